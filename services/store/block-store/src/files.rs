@@ -2,6 +2,7 @@
 //! readers get read-only ones.
 
 mod lease_support;
+pub(crate) mod mover;
 pub(crate) mod publish;
 pub(crate) mod ranges;
 mod read;
@@ -9,7 +10,7 @@ pub(crate) mod recount;
 pub(crate) mod transient;
 
 use crate::check::Checks;
-use crate::data_dir::is_file;
+use crate::data_dir::{DATA_DIRECTORY, DiskNumber, disk_of, is_file, number_on};
 use crate::disk::{Disk, DiskFile, SyncMode};
 use crate::files::lease_support::LeaseSupport;
 use crate::files::publish::PublishQueue;
@@ -66,26 +67,34 @@ impl<D: Disk> Files<D> {
         }
     }
 
-    /// The next free file name in `writing/`.
-    pub(crate) fn next_number(&self) -> u64 {
+    /// The next free file name in `writing/` of `disk`.
+    pub(crate) fn next_number(&self, disk: DiskNumber) -> u64 {
         let number = self.next_writer.get();
         self.next_writer.set(number + 1);
-        number
+        number_on(disk, number)
     }
 
     /// Creates a file with `length` bytes of reserved space. Returns its number and a descriptor
     /// that can only write to it.
     pub(crate) async fn create(&self, length: u32) -> Result<(u64, OwnedFd), BlockError> {
         let bytes = u64::from(length) + FOOTER_BYTES as u64;
-        if self.shared.space()?.free_bytes < bytes {
-            return Err(BlockError::Full);
+        loop {
+            let disk = self.shared.choose_disk(bytes)?;
+            match self.create_on(disk, bytes).await {
+                // The disk has failed, so the next choice is another one.
+                Err(BlockError::Disk(_)) if disk != DATA_DIRECTORY => {}
+                created => return created,
+            }
         }
-        let number = self.next_number();
+    }
+
+    async fn create_on(&self, disk: DiskNumber, bytes: u64) -> Result<(u64, OwnedFd), BlockError> {
+        let number = self.next_number(disk);
         let file = self
             .shared
             .data_dir
             .create_temporary(number)
-            .map_err(self.shared.on_error("creating a file"))?;
+            .map_err(self.shared.on_disk_error(disk, "creating a file"))?;
         self.shared
             .data_dir
             .set_usage(SpaceUser::Temporary(number), bytes);
@@ -116,7 +125,11 @@ impl<D: Disk> Files<D> {
             Ok(()) => Ok((number, file)),
             Err(errno) => {
                 self.abandon(number);
-                Err(self.shared.io_error("reserving space for a file", errno))
+                Err(self
+                    .shared
+                    .on_disk_error(disk, "reserving space for a file")(
+                    errno
+                ))
             }
         }
     }
@@ -125,7 +138,7 @@ impl<D: Disk> Files<D> {
     pub(crate) fn abandon(&self, number: u64) {
         if let Err(errno) = self.shared.data_dir.remove_temporary(number) {
             runtime::warn!(
-                "cannot remove blocks/writing/{number}: {}",
+                "cannot remove an unfinished block file: {}",
                 os_error(&errno)
             );
         }
@@ -176,21 +189,21 @@ impl<D: Disk> Files<D> {
     /// Steps 1 to 4 of a commit. Returns the number of the file to publish, which differs from
     /// `number` if the file had to be copied.
     async fn seal(&self, number: u64, id: &BlockId, footer: Footer) -> Result<u64, BlockError> {
-        let shared = &self.shared;
+        let (shared, disk) = (&self.shared, disk_of(number));
         let reader = shared
             .data_dir
             .open_temporary(number, OFlags::RDONLY)
-            .map_err(shared.on_error("opening a written file"))?;
+            .map_err(shared.on_disk_error(disk, "opening a written file"))?;
         match self.disk.has_no_writer(reader.as_fd()) {
             Ok(true) => {}
             Ok(false) => return Err(BlockError::StillOpen),
             Err(errno) => {
-                self.lease_support.warn_once(&shared.data_dir, errno);
+                self.lease_support.warn_once(&shared.data_dir, disk, errno);
                 return self.copy_without_lease(number, reader, id, footer).await;
             }
         }
         let size = rustix::fs::fstat(&reader)
-            .map_err(shared.on_error("fstat"))?
+            .map_err(shared.on_disk_error(disk, "fstat"))?
             .st_size;
         if u64::try_from(size) != Ok(u64::from(footer.length)) {
             return Err(BlockError::Damaged);
@@ -198,16 +211,15 @@ impl<D: Disk> Files<D> {
         let writer = shared
             .data_dir
             .open_temporary(number, OFlags::WRONLY)
-            .map_err(shared.on_error("opening a written file"))?;
+            .map_err(shared.on_disk_error(disk, "opening a written file"))?;
         let file = self.disk.adopt(writer);
         let (written, _) = file
             .write_at(footer.encode(id), u64::from(footer.length))
             .await;
-        written.map_err(shared.on_error("writing a footer"))?;
+        written.map_err(shared.on_disk_error(disk, "writing a footer"))?;
         let _permit = self.syncs.acquire().await;
-        // Fatal in every case: after a failed sync it is unknown which writes were lost.
         let synced = file.sync(SyncMode::Data).await;
-        synced.map_err(shared.on_fatal_error("fdatasync of a block"))?;
+        synced.map_err(shared.on_sync_error(disk, "fdatasync of a block"))?;
         Ok(number)
     }
 
@@ -237,19 +249,34 @@ impl<D: Disk> Files<D> {
         key: HashKey,
         bytes: Vec<u8>,
     ) -> Result<u64, BlockError> {
+        let disk = match self.shared.choose_disk((bytes.len() + FOOTER_BYTES) as u64) {
+            // The caller has checked the space, and may use a little of the reserve.
+            Err(BlockError::Full) => DATA_DIRECTORY,
+            chosen => chosen?,
+        };
+        self.write_block_on(disk, id, key, bytes).await
+    }
+
+    async fn write_block_on(
+        &self,
+        disk: DiskNumber,
+        id: &BlockId,
+        key: HashKey,
+        bytes: Vec<u8>,
+    ) -> Result<u64, BlockError> {
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        let number = self.next_number();
+        let number = self.next_number(disk);
         let shared = &self.shared;
         let file = shared.data_dir.create_temporary(number);
         let file = self
             .disk
-            .adopt(file.map_err(shared.on_error("creating a file"))?);
+            .adopt(file.map_err(shared.on_disk_error(disk, "creating a file"))?);
         let file_bytes = u64::from(length) + FOOTER_BYTES as u64;
         shared
             .data_dir
             .set_usage(SpaceUser::Temporary(number), file_bytes);
         let written = async {
-            let io_error = shared.on_error("writing a block");
+            let io_error = shared.on_disk_error(disk, "writing a block");
             let (written, mut bytes) = file.write_at(bytes, 0).await;
             written.map_err(io_error)?;
             bytes.clear();
@@ -258,7 +285,7 @@ impl<D: Disk> Files<D> {
             written.map_err(io_error)?;
             let _permit = self.syncs.acquire().await;
             let synced = file.sync(SyncMode::Data).await;
-            synced.map_err(shared.on_fatal_error("fdatasync of a block"))
+            synced.map_err(shared.on_sync_error(disk, "fdatasync of a block"))
         };
         match written.await {
             Ok(()) => Ok(number),
@@ -334,8 +361,18 @@ impl<D: Disk> Files<D> {
     /// Whether the block exists and does not look changed since its last check. The contents are
     /// not read. A changed file is checked again soon.
     pub(crate) fn appears_intact(&self, id: &BlockId) -> Result<bool, BlockError> {
-        let stat = self.shared.data_dir.stat_block(id);
-        let stat = stat.map_err(self.shared.on_error("opening a block's file"))?;
+        let on_error = self.shared.on_error("opening a block's file");
+        // The catalog answers, so that the disk can sleep.
+        if self
+            .shared
+            .data_dir
+            .find_further(id)
+            .map_err(on_error)?
+            .is_some()
+        {
+            return Ok(true);
+        }
+        let stat = self.shared.data_dir.stat_block(id).map_err(on_error)?;
         let Some(stat) = stat.filter(|stat| is_file(stat) && stat.st_size > FOOTER_BYTES as i64)
         else {
             return Ok(self.packs.locate(id)?.is_some());
@@ -356,12 +393,12 @@ impl<D: Disk> Files<D> {
     ///
     /// Fails if the directory cannot be read. The next start creates a missing directory.
     pub(crate) fn count_partition(&self, partition: u8) -> Result<(), BlockError> {
-        match self
-            .shared
-            .tallies
-            .set_files(partition, &self.list_ids(partition)?)
-        {
+        let ids = self.list_ids(partition)?;
+        // The further disk has logged the cause.
+        let is_explained = self.shared.data_dir.take_stale(partition);
+        match self.shared.tallies.set_files(partition, &ids) {
             0 => {}
+            1.. if is_explained => {}
             extra @ 1.. => runtime::warn!(
                 "blocks/files/{partition:02x} contains {} that the block-store did not write",
                 count(extra, "file")
@@ -371,10 +408,12 @@ impl<D: Disk> Files<D> {
                 self.shared
                     .missing_files
                     .set(self.shared.missing_files.get() + missing);
-                runtime::error!(
-                    "{} disappeared from blocks/files/{partition:02x}; check whether another program deletes files there",
-                    count(missing, "block")
-                );
+                if !is_explained {
+                    runtime::error!(
+                        "{} disappeared from blocks/files/{partition:02x}; check whether another program deletes files there",
+                        count(missing, "block")
+                    );
+                }
             }
         }
         Ok(())

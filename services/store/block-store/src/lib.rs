@@ -1,8 +1,8 @@
-//! block-store: keeps immutable blocks on one disk, and hands them out as descriptors.
+//! block-store: keeps immutable blocks on the disks of one node, and hands them out as descriptors.
 //!
-//! Given: `door`, `bus`, and a root directory, which is its data directory. Serves:
-//! `protocol::block`, and `protocol::copies` to the block-stores of other nodes. Calls:
-//! `protocol::copies` of other nodes.
+//! Given: `door`, `bus`, a root directory, which is its data directory, and a directory `disk:…` on
+//! each further disk. Serves: `protocol::block`, and `protocol::copies` to the block-stores of
+//! other nodes. Calls: `protocol::copies` of other nodes.
 //!
 //! - `store`: answers the calls; sweep and scrub
 //! - `files`: large blocks, one file each
@@ -12,6 +12,7 @@
 //! - `pins`, `epochs`: which blocks a sweep may remove
 //! - `occupancy`: the space that counts against the capacity
 //! - `data_dir`: the directory layout
+//! - `disk_choice`: the disk for a new block, and the space on all disks
 //!
 //! Invariants: the store knows nothing of objects and buckets. It accepts no paths from callers. It
 //! reads the contents of a large block only to check or copy the block.
@@ -21,6 +22,7 @@
 mod check;
 mod data_dir;
 pub mod disk;
+mod disk_choice;
 mod epochs;
 mod files;
 mod footer;
@@ -45,6 +47,7 @@ mod tests;
 use disk::Ring;
 use peers::PeerLinks;
 use protocol::block::{BlockError, Blocks};
+use protocol::disks::{DiskId, GRANT_PREFIX};
 use protocol::text::os_error;
 use runtime::{Bus, Conversations, Given};
 use rustix::io::Errno;
@@ -65,6 +68,8 @@ pub const MANIFEST: &str = include_str!("../manifest.toml");
 const RING_ENTRIES: u32 = 256;
 /// After a disk failure, how long to keep sending responses, in milliseconds.
 const DRAIN_DELAY_MS: u64 = 20;
+/// After a stop request, how long uploads in progress may continue.
+const UPLOADS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why the block-store exited.
 #[derive(Debug, thiserror::Error)]
@@ -93,6 +98,19 @@ pub struct Settings {
     pub capacity_bytes: Option<NonZeroU64>,
     /// The rate at which this node's zone may send repairs to other zones; `None`: no fixed limit.
     pub repair_bytes_per_second: Option<NonZeroU64>,
+    /// The node's further disks, including missing ones.
+    pub disks: Vec<DiskSettings>,
+}
+
+/// A further disk.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct DiskSettings {
+    /// Its identity.
+    pub id: DiskId,
+    /// Whether its blocks move to the other disks.
+    pub is_draining: bool,
+    /// Its device number; `None` if it is missing. Like any setting, a change restarts the store.
+    pub device: Option<u64>,
 }
 
 /// Takes the descriptors, opens the store, and serves until the supervisor stops it or the disk
@@ -102,6 +120,13 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let door = given.channel("door").map_err(Error::Given)?;
     let bus = given.channel("bus").map_err(Error::Given)?;
     let capacity = settings.capacity_bytes;
+    let mut granted = given.descriptors_named(GRANT_PREFIX);
+    let with_directory = |disk: DiskSettings| {
+        let name = disk.id.directory();
+        let at = granted.iter().position(|(path, _)| path.ends_with(&name));
+        (disk, at.map(|at| granted.remove(at).1))
+    };
+    let disks = settings.disks.into_iter().map(with_directory).collect();
     let supervisor = given.finish().map_err(Error::Given)?;
 
     runtime::heap::keep_freed(runtime::heap::USUAL_KIB);
@@ -111,22 +136,28 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     // the operations in progress.
     let ring = ManuallyDrop::new(tokio_uring::Runtime::new(&ring).map_err(Error::Ring)?);
     ring.block_on(async {
-            let bus = Bus::new(bus).map_err(Error::Ring)?;
-            let peers = Rc::new(PeerLinks::new(bus));
-            let store = Rc::new(Store::open(root, capacity, Ring, peers).await?);
-            let repair_rate = &store.replication.repair_rate;
-            repair_rate.bytes_per_second.set(settings.repair_bytes_per_second);
-            supervisor.ready("blocks").map_err(Error::Given)?;
-            tokio::task::spawn_local(store.clone().run_scrub());
-            tokio::task::spawn_local(store.clone().run_replication());
-            let conversations = Conversations::of::<Blocks, _>(store.clone())
-                .and::<protocol::copies::Copies, _>(store.copy_service());
-            tokio::select! {
-                served = runtime::serve_all(door, supervisor, conversations) => served.map_err(Error::Given),
-                reason = store.wait_for_failure() => {
-                    tokio::time::sleep(Duration::from_millis(DRAIN_DELAY_MS)).await;
-                    Err(Error::Disk(reason))
-                }
+        let bus = Bus::new(bus).map_err(Error::Ring)?;
+        let peers = Rc::new(PeerLinks::new(bus));
+        let store = Rc::new(Store::open_with_disks(root, disks, capacity, Ring, peers).await?);
+        let repair_rate = &store.replication.repair_rate;
+        repair_rate
+            .bytes_per_second
+            .set(settings.repair_bytes_per_second);
+        supervisor.ready("blocks").map_err(Error::Given)?;
+        tokio::task::spawn_local(store.clone().run_scrub());
+        tokio::task::spawn_local(store.clone().run_replication());
+        let conversations = Conversations::of::<Blocks, _>(store.clone())
+            .and::<protocol::copies::Copies, _>(store.copy_service());
+        tokio::select! {
+            served = runtime::serve_all(door, supervisor, conversations) => {
+                served.map_err(Error::Given)?;
+                let _ = tokio::time::timeout(UPLOADS_TIMEOUT, store.wait_for_uploads()).await;
+                Ok(())
             }
-        })
+            reason = store.wait_for_failure() => {
+                tokio::time::sleep(Duration::from_millis(DRAIN_DELAY_MS)).await;
+                Err(Error::Disk(reason))
+            }
+        }
+    })
 }

@@ -196,6 +196,11 @@ impl Pins {
         self.pinned.contains_key(&local_id)
     }
 
+    /// Whether no block is pinned.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.pinned.is_empty()
+    }
+
     fn next_sequence(&mut self) -> u64 {
         self.next += 1;
         self.next

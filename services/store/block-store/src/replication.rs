@@ -461,7 +461,11 @@ impl<D: Disk> Replication<D> {
 
     /// Whether there is space for a block of this size.
     fn has_space_for(&self, bytes: usize) -> Result<bool, BlockError> {
-        Ok(self.shared.space()?.free_bytes >= (bytes + FOOTER_BYTES) as u64)
+        let space = match bytes <= protocol::block::PACKED_BYTES_MAX {
+            true => self.shared.space()?,
+            false => self.shared.total_space()?,
+        };
+        Ok(space.free_bytes >= (bytes + FOOTER_BYTES) as u64)
     }
 
     /// Stores a whole block. It is on disk when this returns, even if it already existed.

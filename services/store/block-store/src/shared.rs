@@ -1,7 +1,7 @@
 //! State that files and packs share: the directory, free space, pins, results of checks, and disk
 //! failures.
 
-use crate::data_dir::DataDir;
+use crate::data_dir::{DataDir, DiskNumber, is_shortage};
 use crate::epochs::Epochs;
 use crate::integrity::{CheckCache, DamagedBlocks};
 use crate::occupancy::Occupancy;
@@ -60,6 +60,10 @@ pub(crate) struct Shared {
     pub(crate) partitions_to_count: RefCell<BTreeSet<u8>>,
     /// Wakes the recount when a partition is added to `partitions_to_count`.
     pub(crate) count_needed: Notify,
+    /// Wakes the mover, because a block has gone to the data directory instead of a further disk.
+    pub(crate) move_needed: Notify,
+    /// The number of disk choices so far.
+    pub(crate) choices: Cell<u64>,
     failure: RefCell<Option<String>>,
     failure_signal: Notify,
 }
@@ -150,18 +154,55 @@ impl Shared {
             repair_needed: Notify::new(),
             partitions_to_count: RefCell::default(),
             count_needed: Notify::new(),
+            move_needed: Notify::new(),
+            choices: Cell::new(0),
             failure: RefCell::default(),
             failure_signal: Notify::new(),
         }
     }
 
-    /// The current free space.
+    /// The current free space of the data directory.
     pub(crate) fn space(&self) -> Result<DiskSpace, BlockError> {
+        self.uncapped_space().map(|space| self.capped(space))
+    }
+
+    /// Like [`Shared::space`], but ignores the configured capacity.
+    pub(crate) fn uncapped_space(&self) -> Result<DiskSpace, BlockError> {
         let stat = rustix::fs::fstatfs(&self.data_dir.root)
             .map_err(|errno| self.io_error("fstatfs of the data directory", errno))?;
-        let space = DiskSpace::from(stat);
+        Ok(DiskSpace::from(stat))
+    }
+
+    /// Applies the configured capacity, if there is one.
+    pub(crate) fn capped(&self, space: DiskSpace) -> DiskSpace {
         let occupancy = self.data_dir.occupancy.as_ref();
-        Ok(occupancy.map_or(space, |occupancy| space.capped_by(&occupancy.borrow())))
+        occupancy.map_or(space, |occupancy| space.capped_by(&occupancy.borrow()))
+    }
+
+    /// Like [`Shared::on_error`], for an operation on `disk`. If that is a further disk, only the
+    /// disk fails, and the store continues.
+    pub(crate) fn on_disk_error(
+        &self,
+        disk: DiskNumber,
+        operation: &str,
+    ) -> impl Fn(Errno) -> BlockError + Copy {
+        move |errno| match self.data_dir.further(disk) {
+            Some(disk) if !is_shortage(errno) => BlockError::Disk(disk.fail(operation, errno)),
+            _ => self.io_error(operation, errno),
+        }
+    }
+
+    /// Like [`Shared::on_disk_error`], but every error is a failure: after a failed sync it is
+    /// unknown which writes were lost.
+    pub(crate) fn on_sync_error(
+        &self,
+        disk: DiskNumber,
+        operation: &str,
+    ) -> impl Fn(Errno) -> BlockError {
+        move |errno| match self.data_dir.further(disk) {
+            Some(disk) => BlockError::Disk(disk.fail(operation, errno)),
+            None => self.fatal_error(operation, errno),
+        }
     }
 
     /// Converts the error of a system call. Running out of space or descriptors is reported to the
@@ -266,7 +307,12 @@ impl Shared {
             Errno::MFILE | Errno::NFILE | Errno::NOMEM => {
                 self.io_error("opening a block's file", errno)
             }
-            _ => self.report_damage(local_id, &format!("read error: {}", os_error(&errno))),
+            _ => {
+                if let LocalId::ById(id) = local_id {
+                    self.data_dir.test_disks_of(&id);
+                }
+                self.report_damage(local_id, &format!("read error: {}", os_error(&errno)))
+            }
         }
     }
 }

@@ -1,11 +1,11 @@
 //! The store: handles client requests.
 
+pub(crate) mod disk_scrub;
 pub(crate) mod scrub;
 mod sweep;
 
-use crate::Error;
 use crate::check;
-use crate::data_dir::{DataDir, PackKind};
+use crate::data_dir::{DataDir, FurtherDisk, PackKind};
 use crate::disk::{Disk, DiskFile, SyncMode};
 use crate::epochs::Epochs;
 use crate::files::Files;
@@ -17,6 +17,7 @@ use crate::peers::Peers;
 use crate::pins::{LocalId, SessionId};
 use crate::replication::{CopyService, FetchOutcome, Lane, Replication};
 use crate::shared::Shared;
+use crate::{DiskSettings, Error};
 use protocol::applications::VOLUME_SERVICE;
 use protocol::block::{
     BlockAnswer, BlockCall, BlockError, BlockId, BlockLocation, BlockRef, Blocks, HashKey,
@@ -69,7 +70,21 @@ impl<D: Disk + Clone> Store<D> {
         disk: D,
         peers: Rc<dyn Peers>,
     ) -> Result<Self, Error> {
+        Self::open_with_disks(root, Vec::new(), capacity, disk, peers).await
+    }
+
+    /// Like [`Store::open`], with the node's further disks. A missing disk has no directory.
+    pub async fn open_with_disks(
+        root: OwnedFd,
+        further: Vec<(DiskSettings, Option<OwnedFd>)>,
+        capacity: Option<NonZeroU64>,
+        disk: D,
+        peers: Rc<dyn Peers>,
+    ) -> Result<Self, Error> {
         let mut data_dir = DataDir::open(root).map_err(Error::Directory)?;
+        data_dir.has_disks = !further.is_empty();
+        let open = |(settings, root): (_, Option<_>)| Some(FurtherDisk::open(&settings, root?));
+        data_dir.disks = further.into_iter().filter_map(open).collect();
         data_dir.occupancy = capacity.map(|bytes| RefCell::new(Occupancy::new(bytes.get())));
         let epochs = Epochs::begin(&data_dir).map_err(Error::Directory)?;
         let shared = Rc::new(Shared::new(data_dir, epochs));
@@ -97,6 +112,7 @@ impl<D: Disk + Clone> Store<D> {
             replication: Rc::new(replication.map_err(Error::Directory)?),
         };
         store.load_scrub_time().await;
+        store.load_disk_scrubs().await;
         Ok(store)
     }
 }
@@ -104,7 +120,7 @@ impl<D: Disk + Clone> Store<D> {
 impl<D: Disk> Store<D> {
     /// Scrubs all blocks slowly, for as long as the store runs. To be spawned as a task.
     pub async fn run_scrub(self: Rc<Self>) {
-        crate::store::scrub::scrub(self).await;
+        tokio::join!(scrub::scrub(self.clone()), self.run_disk_scrubs());
     }
 
     /// The service that exposes this store's blocks to other nodes.
@@ -122,8 +138,16 @@ impl<D: Disk> Store<D> {
             self.replication.clone().run_repairs(),
             self.replication.clone().run_unreferenced_reviews(),
             crate::files::recount::recount(self.files.clone()),
+            self.files.run_mover(),
             self.clone().run_occupancy_measurements(),
         );
+    }
+
+    /// Waits until no client is writing a file or holds a pin, so that a restart fails no upload.
+    pub(crate) async fn wait_for_uploads(&self) {
+        while self.shared.data_dir.has_temporaries() || !self.shared.pins.borrow().is_empty() {
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        }
     }
 
     /// Waits until the disk has failed. Then the process must exit.
@@ -303,7 +327,7 @@ impl<D: Disk> Store<D> {
     }
 
     fn usage(&self) -> Result<Usage, BlockError> {
-        let space = self.shared.space()?;
+        let space = self.shared.total_space()?;
         Ok(Usage {
             capacity_bytes: space.capacity_bytes,
             free_bytes: space.free_bytes,
@@ -391,6 +415,7 @@ impl<D: Disk> Store<D> {
                 BlockAnswer::Done
             }
             BlockCall::Inodes => BlockAnswer::Inodes(self.shared.space()?.inodes),
+            BlockCall::Disks => BlockAnswer::Disks(self.shared.disk_usage()?),
             BlockCall::Unreadable => {
                 BlockAnswer::Unreadable(self.replication.list_unreadable().await)
             }

@@ -3,6 +3,7 @@
 
 mod capacity;
 mod damage;
+mod disks;
 pub(crate) mod full;
 mod indexed_packs;
 mod large;

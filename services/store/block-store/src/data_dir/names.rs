@@ -29,6 +29,16 @@ pub(super) fn block_name(id: &BlockId) -> String {
     format!("{FILES}/{first}/{rest}")
 }
 
+/// The name of a block's file on a further disk ends with the file's size.
+pub(super) fn sized_block_name(id: &BlockId, file_bytes: u32) -> String {
+    format!("{}.{file_bytes:08x}", block_name(id))
+}
+
+pub(super) fn parse_sized_block_name(partition: u8, name: &str) -> Option<(BlockId, u32)> {
+    let (name, file_bytes) = name.split_once('.')?;
+    parse_block_name(partition, name).zip(parse_pack_name(file_bytes))
+}
+
 pub(super) fn unrepaired_name(id: &BlockId) -> String {
     format!("{id:?}{UNREPAIRED}")
 }

@@ -6,7 +6,7 @@
 //! had a descriptor. That file becomes the block.
 
 use crate::check::matches_id;
-use crate::data_dir::DataDir;
+use crate::data_dir::{DATA_DIRECTORY, DataDir, DiskNumber, disk_of};
 use crate::disk::{Disk, DiskFile};
 use crate::files::Files;
 use crate::footer::Footer;
@@ -51,11 +51,15 @@ impl Default for LeaseSupport {
 
 impl LeaseSupport {
     /// Logs once that the file system does not support leases.
-    pub(crate) fn warn_once(&self, data_dir: &DataDir, errno: Errno) {
+    pub(crate) fn warn_once(&self, data_dir: &DataDir, disk: DiskNumber, errno: Errno) {
         if !self.has_warned.replace(true) {
-            let name = file_system(data_dir);
+            let name = file_system(data_dir, disk);
+            let place = match data_dir.further(disk) {
+                Some(disk) => format!("disk {}", disk.id),
+                None => "the data directory".into(),
+            };
             runtime::warn!(
-                "the data directory is on {name}, which does not support file leases ({}), so each uploaded block is written twice; use a local ext4, XFS or btrfs file system for faster uploads",
+                "{place} is on {name}, which does not support file leases ({}), so each uploaded block is written twice; use a local ext4, XFS or btrfs file system for faster uploads",
                 os_error(&errno)
             );
         }
@@ -63,8 +67,8 @@ impl LeaseSupport {
 }
 
 /// The name of the file system, or its number.
-fn file_system(data_dir: &DataDir) -> String {
-    let Ok(stat) = rustix::fs::fstatfs(&data_dir.root) else {
+fn file_system(data_dir: &DataDir, disk: DiskNumber) -> String {
+    let Ok(stat) = rustix::fs::fstatfs(data_dir.directory(disk)) else {
         return "an unknown file system".into();
     };
     // The low 32 bits, because the field's type and sign differ between architectures.
@@ -79,11 +83,12 @@ fn file_system(data_dir: &DataDir) -> String {
 impl<D: Disk> Files<D> {
     /// Requests one lease at startup, so that the warning is logged before the first upload.
     pub(crate) fn probe_leases(&self) -> Result<(), Errno> {
-        let (data_dir, number) = (&self.shared.data_dir, self.next_number());
+        let (data_dir, number) = (&self.shared.data_dir, self.next_number(DATA_DIRECTORY));
         drop(data_dir.create_temporary(number)?);
         let file = data_dir.open_temporary(number, OFlags::RDONLY)?;
         if let Err(errno) = self.disk.has_no_writer(file.as_fd()) {
-            self.lease_support.warn_once(data_dir, errno);
+            self.lease_support
+                .warn_once(data_dir, DATA_DIRECTORY, errno);
         }
         data_dir.remove_temporary(number).map(drop)
     }
@@ -104,7 +109,10 @@ impl<D: Disk> Files<D> {
         let file = self.disk.adopt(written);
         // One byte more than expected, to detect a longer file.
         let (read, bytes) = file.read_at(Vec::new(), 0, length + 1).await;
-        read.map_err(self.shared.on_error("opening a written file"))?;
+        read.map_err(
+            self.shared
+                .on_disk_error(disk_of(number), "opening a written file"),
+        )?;
         if bytes.len() != length || !matches_id(id, &footer.key, &bytes) {
             return Err(BlockError::Damaged);
         }

@@ -2,16 +2,17 @@
 //! form the next group.
 
 use crate::check::Unthrottled;
+use crate::data_dir::{DATA_DIRECTORY, DiskNumber, FurtherDisk, disk_of};
 use crate::disk::{Disk, DiskFile, SyncMode};
 use crate::files::Files;
 use crate::shared::cancelled;
+use futures_util::future::join_all;
 use protocol::block::{BlockError, BlockId};
 use rustix::io::Errno;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
 
 /// The maximum number of files in one group.
 const GROUP_FILES_MAX: usize = 256;
@@ -58,26 +59,33 @@ impl<D: Disk> Files<D> {
         response.await.map_err(cancelled)?
     }
 
-    /// Renames one file, or keeps the block that exists already.
-    async fn rename(&self, writer: u64, id: &BlockId) -> Result<(), BlockError> {
+    /// Renames one file, or keeps the block that exists already. Returns the disk that has it.
+    async fn rename(&self, writer: u64, id: &BlockId) -> Result<DiskNumber, BlockError> {
         let data_dir = &self.shared.data_dir;
         match self.packs.read_by_id(id).await {
             Err(BlockError::NoSuchBlock | BlockError::Damaged) => {}
             existing => {
                 self.abandon(writer);
-                return existing.map(drop);
+                return existing.map(|_| DATA_DIRECTORY);
             }
         }
         let mut renamed = data_dir.publish(writer, id);
         if renamed == Err(Errno::EXIST) {
-            match self.check(id, &Unthrottled).await {
-                Ok(_) => {
+            let checked = self.check(id, &Unthrottled).await;
+            let holder = data_dir.disk_with(id);
+            let holder = holder.map_err(self.shared.on_error("opening a block's file"))?;
+            match (checked, holder) {
+                (Ok(_), Some(disk)) => {
                     self.abandon(writer);
-                    return Ok(());
+                    return Ok(disk);
+                }
+                // Its further disk has failed meanwhile, or has lost the file.
+                (Ok(_) | Err(BlockError::NoSuchBlock), None) => {
+                    renamed = data_dir.publish(writer, id);
                 }
                 // The check has quarantined the old file, or could not read it. The new file
                 // replaces it.
-                Err(BlockError::Damaged) => {
+                (Err(BlockError::Damaged), _) => {
                     if data_dir.remove_block(id) == Ok(true) {
                         self.shared.tallies.count_file(id, -1);
                     }
@@ -87,40 +95,49 @@ impl<D: Disk> Files<D> {
                         return Err(BlockError::Refused(reason));
                     }
                 }
-                Err(error) => return Err(error),
+                (Err(error), _) => return Err(error),
             }
         }
-        renamed.map_err(self.shared.on_error("renaming a block's file"))?;
+        renamed.map_err(
+            self.shared
+                .on_disk_error(disk_of(writer), "renaming a block's file"),
+        )?;
         self.shared.mark_intact(id);
         self.shared.tallies.count_file(id, 1);
-        Ok(())
+        if disk_of(writer) == DATA_DIRECTORY {
+            self.shared.move_needed.notify_one();
+        }
+        Ok(disk_of(writer))
     }
 
-    /// Syncs the directories of a group, with one fsync each.
-    async fn sync_directories(self: &Rc<Self>, partitions: BTreeSet<u8>) -> Result<(), BlockError> {
-        let mut syncs = JoinSet::new();
-        for partition in partitions {
-            let files = self.clone();
-            syncs.spawn_local(async move {
-                let _permit = files.syncs.acquire().await;
-                let shared = &files.shared;
-                let directory = shared
-                    .data_dir
-                    .open_block_directory(partition)
-                    .map_err(shared.on_error("opening a directory of blocks"))?;
-                files
-                    .disk
-                    .adopt(directory)
-                    .sync(SyncMode::All)
-                    .await
-                    .map_err(shared.on_fatal_error("fsync of a directory"))
-            });
-        }
-        let mut result = Ok(());
-        while let Some(joined) = syncs.join_next().await {
-            result = result.and(joined.map_err(cancelled).flatten());
-        }
-        result
+    /// Syncs the directory of `partition` on `disk`.
+    pub(super) async fn sync_directory(
+        &self,
+        disk: DiskNumber,
+        partition: u8,
+    ) -> Result<(), BlockError> {
+        let _permit = self.syncs.acquire().await;
+        let shared = &self.shared;
+        let directory = shared.data_dir.open_block_directory(disk, partition);
+        let directory =
+            directory.map_err(shared.on_disk_error(disk, "opening a directory of blocks"))?;
+        let synced = self.disk.adopt(directory).sync(SyncMode::All).await;
+        synced.map_err(shared.on_sync_error(disk, "fsync of a directory"))?;
+        // After another operation has failed, a successful sync proves nothing.
+        let failure = shared.data_dir.further(disk).and_then(FurtherDisk::failure);
+        failure.map_or(Ok(()), |reason| Err(BlockError::Disk(reason)))
+    }
+
+    /// Syncs the directories of a group, with one fsync each. Returns the errors by disk.
+    async fn sync_directories(
+        self: &Rc<Self>,
+        directories: BTreeSet<(DiskNumber, u8)>,
+    ) -> BTreeMap<DiskNumber, BlockError> {
+        let syncs = directories.into_iter().map(async |(disk, partition)| {
+            let synced = self.sync_directory(disk, partition).await;
+            synced.err().map(|error| (disk, error))
+        });
+        join_all(syncs).await.into_iter().flatten().collect()
     }
 }
 
@@ -139,18 +156,18 @@ async fn publish_groups<D: Disk>(files: Rc<Files<D>>) {
         for PublishRequest { writer, id, reply } in group {
             files.publish_queue.unsynced.borrow_mut().insert(id);
             match files.rename(writer, &id).await {
-                Ok(()) => renamed.push((id, reply)),
+                Ok(disk) => renamed.push((disk, id, reply)),
                 // The caller may have disconnected.
                 Err(error) => drop(reply.send(Err(error))),
             }
         }
         // Sync even for blocks that already existed, because their own commits may not be durable
         // yet.
-        let partitions = renamed.iter().map(|(id, _)| id.partition());
-        let synced = files.sync_directories(partitions.collect()).await;
+        let directories = renamed.iter().map(|(disk, id, _)| (*disk, id.partition()));
+        let errors = files.sync_directories(directories.collect()).await;
         files.publish_queue.unsynced.borrow_mut().clear();
-        for (_, reply) in renamed {
-            let _ = reply.send(synced.clone());
+        for (disk, _, reply) in renamed {
+            let _ = reply.send(errors.get(&disk).cloned().map_or(Ok(()), Err));
         }
     }
 }

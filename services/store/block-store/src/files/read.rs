@@ -2,7 +2,7 @@
 //! quarantined.
 
 use crate::check::{Checks, Throttle, Unthrottled, Verdict, matches_id};
-use crate::data_dir::is_file;
+use crate::data_dir::{DATA_DIRECTORY, DiskNumber, is_file};
 use crate::disk::{Disk, DiskFile};
 use crate::files::Files;
 use crate::footer::{FOOTER_BYTES, Footer};
@@ -25,7 +25,15 @@ impl<D: Disk> Files<D> {
         if self.packs.locate(id)?.is_some() {
             return self.packs.read_by_id(id).await;
         }
-        let (file, stat) = self.find(id)?;
+        self.read_file(id, self.find(id)?).await
+    }
+
+    /// Like [`Files::read_block`], for one open file of the block.
+    pub(super) async fn read_file(
+        &self,
+        id: &BlockId,
+        (file, stat): (OwnedFd, Stat),
+    ) -> Result<(HashKey, Vec<u8>), BlockError> {
         let file = self.disk.adopt(file);
         let bytes_max = BLOCK_BYTES_MAX as usize + FOOTER_BYTES;
         let (read, mut bytes) = file.read_at(Vec::new(), 0, bytes_max).await;
@@ -80,8 +88,24 @@ impl<D: Disk> Files<D> {
 
     /// Opens the file of a block, and returns it with its current metadata.
     pub(super) fn find(&self, id: &BlockId) -> Result<(OwnedFd, Stat), BlockError> {
+        self.inspect(id, self.shared.data_dir.open_block(id))
+    }
+
+    /// Like [`Files::find`], for the file on `disk`.
+    pub(super) fn find_on(
+        &self,
+        disk: DiskNumber,
+        id: &BlockId,
+    ) -> Result<(OwnedFd, Stat), BlockError> {
+        self.inspect(id, self.shared.data_dir.open_block_on(disk, id))
+    }
+
+    fn inspect(
+        &self,
+        id: &BlockId,
+        found: Result<OwnedFd, Errno>,
+    ) -> Result<(OwnedFd, Stat), BlockError> {
         let local_id = LocalId::ById(*id);
-        let found = self.shared.data_dir.open_block(id);
         let found = found.and_then(|file| rustix::fs::fstat(&file).map(|stat| (file, stat)));
         match found {
             Ok((file, stat)) if !is_file(&stat) => {
@@ -127,17 +151,28 @@ impl<D: Disk> Files<D> {
         }
     }
 
-    /// Verifies a block for the scrub, bypassing both the page cache and the check cache.
+    /// Verifies a block on `disk`, bypassing both the page cache and the check cache.
     pub(crate) async fn scrub_block(
         &self,
+        disk: DiskNumber,
         id: &BlockId,
         checks: &Checks,
         throttle: &impl Throttle,
     ) -> Result<u32, BlockError> {
-        if self.packs.locate(id)?.is_some() {
+        if disk == DATA_DIRECTORY && self.packs.locate(id)?.is_some() {
             return self.scrub_record(id, throttle).await;
         }
-        let file = self.disk.adopt(self.find(id)?.0);
+        self.scrub_file(disk, id, checks, throttle).await
+    }
+
+    pub(super) async fn scrub_file(
+        &self,
+        disk: DiskNumber,
+        id: &BlockId,
+        checks: &Checks,
+        throttle: &impl Throttle,
+    ) -> Result<u32, BlockError> {
+        let file = self.disk.adopt(self.find_on(disk, id)?.0);
         // Best effort: if the kernel ignores the hint, the cached pages are checked instead.
         let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
         let verdict = checks.check_file(id, &file, throttle, || false).await;

@@ -1,6 +1,8 @@
 //! Detects block files that were added or removed externally. Periodically lists each directory and
-//! recounts those that have changed.
+//! recounts those that have changed. Further disks are not listed, so that they can sleep; their
+//! partitions are recounted when a read or a failure reveals a loss.
 
+use crate::data_dir::DATA_DIRECTORY;
 use crate::disk::Disk;
 use crate::files::Files;
 use crate::integrity::FileStamp;
@@ -29,10 +31,18 @@ pub(crate) async fn recount<D: Disk>(files: Rc<Files<D>>) {
             let next = partitions.next().and_then(|next| u8::try_from(next).ok());
             shared.partitions_to_count.borrow_mut().extend(next);
         }
+        for partition in shared.data_dir.stale_partitions() {
+            if files.count_partition(partition).is_err() {
+                return;
+            }
+            tokio::task::yield_now().await;
+        }
         loop {
             let next = shared.partitions_to_count.borrow_mut().pop_first();
             let Some(partition) = next else { break };
-            let directory = shared.data_dir.open_block_directory(partition);
+            let directory = shared
+                .data_dir
+                .open_block_directory(DATA_DIRECTORY, partition);
             let stat = directory.and_then(rustix::fs::fstat);
             let stamp = stat.as_ref().ok().map(FileStamp::from);
             if stamp.is_some() && stamps.get(&partition) == Some(&stamp) {

@@ -1,6 +1,7 @@
 //! Transient blocks: blocks from other nodes that a full disk cannot keep. Each is a temporary file
 //! that lasts as long as its readers need it.
 
+use crate::data_dir::DATA_DIRECTORY;
 use crate::disk::{Disk, DiskFile};
 use crate::files::Files;
 use crate::limits::length_mismatch;
@@ -141,7 +142,7 @@ impl<D: Disk> Files<D> {
         if u64::from(length) > reservation.bytes {
             return Err(length_mismatch(length, reservation.bytes));
         }
-        let number = self.next_number();
+        let number = self.next_number(DATA_DIRECTORY);
         let file = self.shared.data_dir.create_temporary(number);
         let file = file.map_err(self.shared.on_error("creating a file"))?;
         let transient = TransientBlock {

@@ -83,7 +83,7 @@ impl<D: Disk> Replication<D> {
         let losses = self.shared.damage.borrow().total_found() + self.shared.missing_files.get();
         let mut backlog = StoreBacklog {
             generation: self.pending.first_epoch.wrapping_add(losses),
-            is_capped: self.shared.space()?.is_capped,
+            is_capped: self.shared.total_space()?.is_capped,
             ..StoreBacklog::default()
         };
         let Some(placement) = self.placement() else {

@@ -7,14 +7,17 @@
 //! Disk errors tend to be correlated. As soon as any read finds a damaged block, the whole disk is
 //! scrubbed at a higher rate, so that the other damage is repaired while other nodes still have the
 //! blocks.
+//!
+//! Further disks have their own schedule: see [`super::disk_scrub`].
 
 use crate::check::{CHUNK_BYTES, Checks, Throttle};
+use crate::data_dir::{DATA_DIRECTORY, DiskNumber};
 use crate::disk::{Disk, DiskFile};
 use crate::packs::WalkStep;
 use crate::shared::random_bytes;
 use crate::store::Store;
 use futures_util::FutureExt;
-use protocol::block::{BlockError, BlockLocation, BlockRef};
+use protocol::block::{BlockError, BlockId, BlockLocation, BlockRef};
 use protocol::text::{count, os_error};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -28,7 +31,7 @@ const SCRUB_INTERVAL_S: u64 = 24 * 3_600;
 /// The rate in bytes per second. It takes about 0.3 % of a core, and covers 14 GiB an hour.
 const BYTES_PER_SECOND: u64 = 4 * 1024 * 1024;
 /// The rate after a block was found damaged.
-const BYTES_PER_SECOND_AFTER_DAMAGE: u64 = 8 * BYTES_PER_SECOND;
+pub(super) const BYTES_PER_SECOND_AFTER_DAMAGE: u64 = 8 * BYTES_PER_SECOND;
 /// Pause between two directories or packs, in milliseconds.
 const BATCH_DELAY_MS: u64 = 20;
 
@@ -153,7 +156,7 @@ impl<D: Disk> Throttle for ScrubThrottle<'_, D> {
     }
 }
 
-/// Scrubs every block: files, starting with directory `start`, then records. Returns the number of
+/// Scrubs the data directory: files, starting with directory `start`, then records. Returns the number of
 /// blocks.
 pub(crate) async fn scrub_all<D: Disk>(
     store: &Store<D>,
@@ -164,18 +167,10 @@ pub(crate) async fn scrub_all<D: Disk>(
     let mut blocks = 0;
     for step in 0..=u8::MAX {
         let partition = start.wrapping_add(step);
-        for id in store.files.list_ids(partition)? {
-            match store.files.scrub_block(&id, &checks, throttle).await {
-                Ok(_) => blocks += 1,
-                Err(BlockError::Damaged) => {
-                    blocks += 1;
-                    store.replication.repair(&id).await;
-                }
-                // Removed meanwhile, or descriptors ran out.
-                Err(BlockError::NoSuchBlock | BlockError::Refused(_)) => {}
-                Err(error) => return Err(error),
-            }
-        }
+        let mut ids = store.files.list_ids(partition)?;
+        let data_dir = &store.shared.data_dir;
+        ids.retain(|id| !matches!(data_dir.find_further(id), Ok(Some(_))));
+        blocks += scrub_blocks(store, DATA_DIRECTORY, ids, &checks, throttle).await?;
         throttle.between_batches().await;
     }
     store.files.packs.discard_unindexed(throttle).await?;
@@ -186,6 +181,30 @@ pub(crate) async fn scrub_all<D: Disk>(
         next = number
             .checked_add(1)
             .and_then(|number| store.packs.first_number_from(number));
+    }
+    Ok(blocks)
+}
+
+/// Scrubs those of `ids` that are on `disk`, and repairs damaged ones. Returns their number.
+pub(super) async fn scrub_blocks<D: Disk>(
+    store: &Store<D>,
+    disk: DiskNumber,
+    ids: Vec<BlockId>,
+    checks: &Checks,
+    throttle: &impl Throttle,
+) -> Result<u64, BlockError> {
+    let mut blocks = 0;
+    for id in ids {
+        match store.files.scrub_block(disk, &id, checks, throttle).await {
+            Ok(_) => blocks += 1,
+            Err(BlockError::Damaged) => {
+                blocks += 1;
+                store.replication.repair(&id).await;
+            }
+            // Moved or removed meanwhile, or descriptors ran out.
+            Err(BlockError::NoSuchBlock | BlockError::Refused(_)) => {}
+            Err(error) => return Err(error),
+        }
     }
     Ok(blocks)
 }

@@ -41,7 +41,7 @@ pub(crate) struct DamageSearch {
     sweep: Rc<Sweep>,
     found: watch::Sender<Damage>,
     requested: Notify,
-    recovered: Notify,
+    check_requested: Notify,
 }
 
 impl DamageSearch {
@@ -52,7 +52,7 @@ impl DamageSearch {
             sweep,
             found: watch::Sender::default(),
             requested: Notify::new(),
-            recovered: Notify::new(),
+            check_requested: Notify::new(),
         }
     }
 
@@ -83,12 +83,29 @@ impl DamageSearch {
 
     /// Starts a check for missing blocks, because a recovery has excluded nodes.
     pub(crate) fn check_after_recovery(&self) {
-        self.recovered.notify_one();
+        self.check_requested.notify_one();
     }
 
     /// Runs until the service ends.
     pub(crate) async fn run(&self) {
-        tokio::join!(self.run_searches(), self.run_checks());
+        tokio::join!(self.run_searches(), self.run_checks(), self.watch_disks());
+    }
+
+    /// Starts a check for missing blocks when one of the node's further disks stops working.
+    async fn watch_disks(&self) {
+        let mut working = Vec::new();
+        loop {
+            if let Ok(BlockAnswer::Disks(disks)) =
+                block_store::ask(&self.blocks, &BlockCall::Disks).await
+            {
+                let disks = disks.iter().filter(|disk| disk.failure.is_none());
+                let before = std::mem::replace(&mut working, disks.map(|disk| disk.id).collect());
+                if before.iter().any(|disk| !working.contains(disk)) {
+                    self.check_requested.notify_one();
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     async fn run_searches(&self) {
@@ -221,7 +238,10 @@ impl DamageSearch {
             } else {
                 CHECK_INTERVAL
             };
-            if timeout(pause, self.recovered.notified()).await.is_ok() {
+            if timeout(pause, self.check_requested.notified())
+                .await
+                .is_ok()
+            {
                 is_due = true;
                 sleep(FIRST_CHECK_DELAY).await;
             }

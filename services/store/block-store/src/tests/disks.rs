@@ -1,0 +1,314 @@
+//! A store with further disks.
+
+use super::*;
+use crate::DiskSettings;
+use protocol::block::DiskUsage;
+use protocol::disks::DiskId;
+use tempfile::TempDir;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Role {
+    Active,
+    Draining,
+    Missing,
+}
+use Role::{Active, Draining, Missing};
+
+/// A data directory and two further disks.
+struct Machine {
+    data: TempDir,
+    disks: [TempDir; 2],
+    io: TestDisk,
+}
+
+impl Machine {
+    fn new() -> Self {
+        Self {
+            data: tempfile::tempdir().unwrap(),
+            disks: std::array::from_fn(|_| tempfile::tempdir().unwrap()),
+            io: TestDisk::default(),
+        }
+    }
+
+    async fn start(&self, roles: &[Role]) -> (Node, Client<Blocks>) {
+        let open = |directory: &TempDir| OwnedFd::from(File::open(directory.path()).unwrap());
+        let further = (1..).zip(roles).zip(&self.disks).map(|((id, role), disk)| {
+            let settings = DiskSettings {
+                id: DiskId(id),
+                is_draining: *role == Draining,
+                device: None,
+            };
+            (settings, (*role != Missing).then(|| open(disk)))
+        });
+        let (root, io) = (open(&self.data), self.io.clone());
+        let store = Store::open_with_disks(root, further.collect(), None, io, Rc::new(NoPeers));
+        let node = Node::serve(store.await.unwrap());
+        for partition in 0..=u8::MAX {
+            node.store.files.count_partition(partition).unwrap();
+        }
+        let client = node.connect();
+        (node, client)
+    }
+
+    /// Starts a store with these disks, writes `count` blocks, and stops it.
+    async fn fill(&self, roles: &[Role], count: u64) -> Vec<BlockRef> {
+        let (node, client) = self.start(roles).await;
+        let blocks = put_many(&client, count).await;
+        node.crash().await;
+        blocks
+    }
+
+    /// The number of block files in the data directory and on each disk.
+    fn files(&self) -> [usize; 3] {
+        [&self.data, &self.disks[0], &self.disks[1]].map(|directory| {
+            let files = directory.path().join("files");
+            if files.exists() {
+                files_below(&files).len()
+            } else {
+                0
+            }
+        })
+    }
+}
+
+fn content(seed: u64) -> Vec<u8> {
+    test_bytes(seed, 70_000)
+}
+
+async fn put_many(client: &Client<Blocks>, count: u64) -> Vec<BlockRef> {
+    let mut blocks = Vec::new();
+    for seed in 0..count {
+        blocks.push(put_file(client, &content(seed)).await.unwrap());
+    }
+    unpin(client, &blocks).await;
+    blocks
+}
+
+async fn assert_readable(client: &Client<Blocks>, blocks: &[BlockRef]) {
+    for block in blocks {
+        assert_eq!(id_of(&get(client, *block).await.unwrap()), block.id);
+    }
+}
+
+async fn report(client: &Client<Blocks>) -> Vec<DiskUsage> {
+    match call(client, BlockCall::Disks).await.unwrap() {
+        (BlockAnswer::Disks(disks), _) => disks,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn large_blocks_are_spread_and_small_ones_stay() {
+    run(async {
+        let machine = Machine::new();
+        let mut blocks = machine.fill(&[Active, Active], 10).await;
+        let (_node, client) = machine.start(&[Active, Active]).await;
+        blocks.push(put_small(&client, b"small").await.unwrap());
+        // Repeated uploads find their blocks on either disk.
+        put_many(&client, 10).await;
+        let [own, first, second] = machine.files();
+        assert!(own == 0 && first >= 4 && second >= 4 && first + second == 10);
+        only_file(machine.data.path(), "packs");
+        assert_readable(&client, &blocks).await;
+        assert_eq!(
+            report(&client).await[1].blocks,
+            Some((first as u64, first as u64 * 70_064))
+        );
+        delete(&client, &condemn(&client, &blocks[..10]).await).await;
+        assert_eq!((machine.files(), usage(&client).await.files), ([0; 3], 0));
+    });
+}
+
+#[test]
+fn sweep_and_lookups_do_not_access_a_further_disk() {
+    run(async {
+        let machine = Machine::new();
+        let blocks = machine.fill(&[Active], 3).await;
+        let (node, client) = machine.start(&[Active]).await;
+        // Any access would now fail the disk.
+        std::fs::remove_dir_all(machine.disks[0].path().join("files")).unwrap();
+        let next = BlockCall::CondemnNext {
+            after: None,
+            limit: 100,
+        };
+        let (answer, _) = call(&client, next).await.unwrap();
+        assert!(matches!(answer, BlockAnswer::Condemned { blocks, .. } if blocks.len() == 3));
+        assert_eq!(node.store.files.appears_intact(&blocks[0].id), Ok(true));
+        crate::store::scrub::scrub_all(&node.store, 0, &crate::check::Unthrottled)
+            .await
+            .unwrap();
+        assert!(node.store.files.move_blocks(true).await);
+        let disk = &report(&client).await[1];
+        assert_eq!((&disk.failure, disk.blocks.unwrap().0), (&None, 3));
+    });
+}
+
+#[test]
+fn blocks_move_to_a_new_disk_and_back() {
+    run(async {
+        let machine = Machine::new();
+        let blocks = machine.fill(&[], 6).await;
+        for (roles, expected) in [
+            (&[Active][..], [0, 6, 0]),
+            (&[Draining, Active], [0, 0, 6]),
+            (&[Draining, Draining], [6, 0, 0]),
+        ] {
+            let (node, client) = machine.start(roles).await;
+            let readers = assert_readable(&client, &blocks);
+            tokio::join!(node.store.files.move_blocks(true), readers);
+            assert_eq!((machine.files(), usage(&client).await.files), (expected, 6));
+            assert_readable(&client, &blocks).await;
+            node.crash().await;
+        }
+    });
+}
+
+/// Runs the mover until it waits in its sync with this number: 0 is the file's, 1 the directory's.
+async fn move_until_sync(
+    machine: &Machine,
+    node: &Node,
+    sync: usize,
+) -> tokio::task::JoinHandle<bool> {
+    machine.io.0.hold_syncs.set(true);
+    machine.io.0.permits.set(sync);
+    let files = node.store.files.clone();
+    let mover = tokio::task::spawn_local(async move { files.move_blocks(true).await });
+    let state = &machine.io.0;
+    while state.permits.get() > 0 || state.waiting_syncs.get() == 0 {
+        tokio::task::yield_now().await;
+    }
+    mover
+}
+
+#[test]
+fn drain_continues_after_a_crash_at_either_sync() {
+    for (sync, at_crash) in [(0, [0, 1, 0]), (1, [0, 1, 1])] {
+        run(async {
+            let machine = Machine::new();
+            let blocks = machine.fill(&[Active], 1).await;
+            let (node, _) = machine.start(&[Draining, Active]).await;
+            move_until_sync(&machine, &node, sync).await.abort();
+            node.crash().await;
+            machine.io.release();
+            assert_eq!(machine.files(), at_crash);
+            let (node, client) = machine.start(&[Draining, Active]).await;
+            assert!(node.store.files.move_blocks(true).await);
+            assert_eq!(machine.files(), [0, 0, 1]);
+            assert_readable(&client, &blocks).await;
+        });
+    }
+}
+
+#[test]
+fn block_deleted_during_its_move_stays_deleted() {
+    for sync in [0, 1] {
+        run(async {
+            let machine = Machine::new();
+            let blocks = machine.fill(&[Active], 1).await;
+            let (node, client) = machine.start(&[Draining, Active]).await;
+            let mover = move_until_sync(&machine, &node, sync).await;
+            assert_eq!(
+                delete(&client, &condemn(&client, &blocks).await).await,
+                blocks
+            );
+            machine.io.release();
+            assert!(mover.await.unwrap());
+            assert_eq!((machine.files(), usage(&client).await.files), ([0; 3], 0));
+            assert!(files_below(&machine.disks[1].path().join("writing")).is_empty());
+        });
+    }
+}
+
+#[test]
+fn returning_disk_loses_only_verified_duplicates() {
+    run(async {
+        let machine = Machine::new();
+        let blocks = machine.fill(&[Active, Missing], 3).await;
+        machine.fill(&[Missing, Active], 3).await;
+        flip_bit(&files_below(&machine.disks[1].path().join("files"))[0], 9);
+        let (node, client) = machine.start(&[Active, Active]).await;
+        assert_eq!(usage(&client).await.files, 3);
+        node.store.files.move_blocks(true).await;
+        assert_eq!(machine.files(), [0, 1, 2]);
+        assert_readable(&client, &blocks).await;
+        let usage = usage(&client).await;
+        assert_eq!((usage.files, usage.damaged), (3, 0));
+    });
+}
+
+#[test]
+fn failed_disk_gets_no_writes_but_is_still_read() {
+    run(async {
+        let machine = Machine::new();
+        let blocks = machine.fill(&[Active], 2).await;
+        let (node, client) = machine.start(&[Active]).await;
+        machine.io.0.fail_syncs.set(true);
+        let failed = put_file(&client, &content(7)).await;
+        assert!(matches!(failed, Err(BlockError::Disk(_))), "{failed:?}");
+        machine.io.0.fail_syncs.set(false);
+        assert!(report(&client).await[1].failure.is_some());
+        // Other nodes must not count on its blocks.
+        assert_eq!(node.store.files.appears_intact(&blocks[0].id), Ok(false));
+        assert_eq!(node.store.shared.data_dir.stale_partitions().len(), 256);
+        assert_readable(&client, &blocks).await;
+        put_many(&client, 1).await;
+        assert_eq!(machine.files(), [1, 2, 0]);
+    });
+}
+
+#[test]
+fn create_skips_a_dead_disk() {
+    run(async {
+        let machine = Machine::new();
+        let (_node, client) = machine.start(&[Active, Active]).await;
+        std::fs::remove_dir_all(machine.disks[0].path().join("writing")).unwrap();
+        put_many(&client, 4).await;
+        assert_eq!(machine.files(), [0, 0, 4]);
+    });
+}
+
+#[test]
+fn drain_rescues_the_blocks_of_a_failed_disk() {
+    run(async {
+        let machine = Machine::new();
+        let blocks = machine.fill(&[Active], 3).await;
+        // It cannot be prepared, like a read-only file system.
+        let writing = machine.disks[0].path().join("writing");
+        std::fs::remove_dir(&writing).unwrap();
+        std::fs::write(&writing, b"").unwrap();
+        let (node, client) = machine.start(&[Draining, Active]).await;
+        assert_eq!(usage(&client).await.files, 0);
+        assert!(node.store.files.move_blocks(true).await);
+        assert_eq!(
+            (machine.files(), usage(&client).await.files),
+            ([0, 3, 3], 3)
+        );
+        assert_eq!(report(&client).await[1].blocks, Some((0, 0)));
+        assert_readable(&client, &blocks).await;
+    });
+}
+
+#[test]
+fn scrub_finds_damage_and_is_not_repeated_after_a_restart() {
+    run(async {
+        let machine = Machine::new();
+        let blocks = machine.fill(&[Active], 1).await;
+        let (node, _) = machine.start(&[Active]).await;
+        node.store.scrub_due_disks(runtime::unix_ms()).await;
+        node.crash().await;
+        flip_bit(&only_file(machine.disks[0].path(), "files"), 9);
+        let (node, client) = machine.start(&[Active]).await;
+        node.store.scrub_due_disks(runtime::unix_ms()).await;
+        assert_eq!(usage(&client).await.damaged, 0);
+        node.store
+            .scrub_due_disks(runtime::unix_ms() + 31 * 24 * 3_600_000)
+            .await;
+        node.crash().await;
+        only_file(machine.disks[0].path(), "damaged");
+        let (_node, client) = machine.start(&[Active]).await;
+        assert_eq!(get(&client, blocks[0]).await, Err(BlockError::Damaged));
+        put_many(&client, 1).await;
+        assert_readable(&client, &blocks).await;
+        assert_eq!(usage(&client).await.damaged, 0);
+    });
+}
