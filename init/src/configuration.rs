@@ -39,7 +39,12 @@ const STILL_APPLYING: &str = "the change is still being applied; try again in a 
 /// The name of the empty file with which the node's owner approves exactly this call. Only the
 /// owner can create a file in the data directory; a compromised `console` service cannot.
 pub fn approval_file(call: &ConfigCall) -> String {
-    let bytes = protocol::wire::encode::<Inspect>(&InspectCall::Config(call.clone()));
+    approval_of(&InspectCall::Config(call.clone()))
+}
+
+/// See [`approval_file`].
+pub(crate) fn approval_of(call: &InspectCall) -> String {
+    let bytes = protocol::wire::encode::<Inspect>(call);
     format!("config.{}", blake3::hash(&bytes.unwrap_or_default()))
 }
 

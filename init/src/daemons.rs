@@ -4,6 +4,7 @@
 mod channels;
 mod resources;
 
+use crate::disks::{Disk, Disks};
 use crate::identity::Keys;
 use crate::log::Log;
 use crate::processes::Processes;
@@ -93,12 +94,14 @@ impl Daemons {
     pub(crate) fn new(
         config: &Config,
         identity: &Identity,
+        disks: &[Disk],
         keys: Keys,
         cgroups: Cgroups,
         challenges: Option<Vec<Challenge>>,
         is_appliance: bool,
     ) -> Result<Self, Error> {
         let resources = DaemonResources::new(config, identity, keys, cgroups, challenges)?;
+        let resources = DaemonResources::new(config, identity, disks, keys, cgroups)?;
         let policy = &config.guests.policy;
         Ok(Self {
             daemons: DAEMONS
@@ -146,6 +149,22 @@ impl Daemons {
             if name == "bus" {
                 attach(daemon, self.resources.added_listeners());
             }
+        }
+        Ok(())
+    }
+
+    /// Applies a change of the further disks. The orchestrator restarts the block-store.
+    pub(crate) fn set_disks(
+        &mut self,
+        config: &Config,
+        identity: &Identity,
+        disks: &[Disk],
+    ) -> Result<(), Error> {
+        let before = std::mem::replace(&mut self.resources.disks, disks.to_vec());
+        self.reload(config, identity)?;
+        if Disks::capacity_bytes(&before) != Disks::capacity_bytes(disks) {
+            // It announces the node's capacity.
+            self.restart(&["membership".into()]);
         }
         Ok(())
     }

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 /// On a node that runs as root, each service has this user id plus its rank.
 pub(crate) const FIRST_USER: u32 = 770_000;
-const DIRECTORY: OFlags = OFlags::RDONLY
+pub(crate) const DIRECTORY: OFlags = OFlags::RDONLY
     .union(OFlags::DIRECTORY)
     .union(OFlags::CLOEXEC);
 /// The processes of a killed node must exit within this time.
@@ -29,6 +29,9 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// The file with the identity: a line `NAME=VALUE` for each field.
 const IDENTITY: &str = "node";
+/// The first line of [`IDENTITY`] while the node has further disks. Releases 0.1 and 0.2 would
+/// report the blocks on them as lost. They cannot parse this capacity, and so refuse to start.
+const DISKS_MARK: &str = "capacity=this node has further disks, which need release 0.3 or later\n";
 /// The roster file, written by membership.
 const ROSTER: &str = "roster";
 
@@ -195,7 +198,7 @@ impl DataDir {
         Ok(file)
     }
 
-    /// The size of the block disk in bytes, which is the node's default capacity.
+    /// The size of the file system of `blocks/` in bytes.
     pub(crate) fn disk_bytes(&self) -> u64 {
         let blocks = openat(&self.directory, "blocks", DIRECTORY, Mode::empty());
         let disk = rustix::fs::fstatvfs(blocks.as_ref().unwrap_or(&self.directory));
@@ -245,12 +248,7 @@ impl DataDir {
 
     fn make(&self, name: &str, mode: u32, user: Option<u32>) -> Result<(), Errno> {
         self.create(name, mode)?;
-        let owner = user.unwrap_or_else(|| rustix::process::geteuid().as_raw());
-        if statat(&self.directory, name, AtFlags::SYMLINK_NOFOLLOW)?.st_uid != owner {
-            // Recursive, because an earlier run as another user may have left files.
-            change_owner(self.directory.as_fd(), name.as_bytes(), owner)?;
-        }
-        Ok(())
+        own_directory(&self.directory, name, user)
     }
 
     /// Loads or generates the identity, and applies the configured zone and capacity.
@@ -288,6 +286,7 @@ impl DataDir {
             Err(errno) => return Err(errno),
         };
         let text = String::from_utf8_lossy(&text);
+        let text = text.strip_prefix(DISKS_MARK).unwrap_or(&text);
         let value = |name: &str| {
             text.lines()
                 .find_map(|line| line.strip_prefix(name)?.strip_prefix('='))
@@ -313,6 +312,9 @@ impl DataDir {
         if let Some(bytes) = identity.capacity_bytes {
             text.push_str(&format!("capacity={bytes}\n"));
         }
+        if crate::disks::is_in_use(self.directory.as_fd()) {
+            text.insert_str(0, DISKS_MARK);
+        }
         files::replace(self.directory.as_fd(), IDENTITY, text.as_bytes())
     }
 }
@@ -321,6 +323,29 @@ impl AsFd for DataDir {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.directory.as_fd()
     }
+}
+
+/// Adds or removes [`DISKS_MARK`]. Before the first start there is nothing to mark.
+pub(crate) fn mark_disks(data: BorrowedFd<'_>, has_disks: bool) -> Result<(), Errno> {
+    let text = match files::read(data, IDENTITY) {
+        Err(Errno::NOENT) => return Ok(()),
+        other => other?,
+    };
+    match (text.strip_prefix(DISKS_MARK.as_bytes()), has_disks) {
+        (None, true) => files::replace(data, IDENTITY, &[DISKS_MARK.as_bytes(), &text].concat()),
+        (Some(rest), false) => files::replace(data, IDENTITY, rest),
+        _ => Ok(()),
+    }
+}
+
+/// Gives the directory `name` to `user`; `None`: to the user of this process.
+pub(crate) fn own_directory(parent: &OwnedFd, name: &str, user: Option<u32>) -> Result<(), Errno> {
+    let owner = user.unwrap_or_else(|| rustix::process::geteuid().as_raw());
+    if statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?.st_uid != owner {
+        // Recursive, because an earlier run as another user may have left files.
+        change_owner(parent.as_fd(), name.as_bytes(), owner)?;
+    }
+    Ok(())
 }
 
 /// Makes `owner` the owner of `name` and everything in it.

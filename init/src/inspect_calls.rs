@@ -135,6 +135,10 @@ impl Init {
                 Ok(report) => InspectAnswer::Config(report),
                 Err(why) => InspectAnswer::Refused(why),
             },
+            InspectCall::Disks(call) => match self.answer_disks(call) {
+                Ok(disks) => InspectAnswer::Disks(disks),
+                Err(why) => InspectAnswer::Refused(why),
+            },
             InspectCall::Power(action) => {
                 log.info(format!("an operator requested {action:?}"));
                 stopping.get_or_insert(action);

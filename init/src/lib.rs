@@ -16,6 +16,7 @@ mod configuration;
 mod daemons;
 mod data;
 mod disk_lock;
+pub mod disks;
 mod files;
 mod guests;
 mod host;
@@ -205,6 +206,7 @@ struct Init {
     appliance: Option<Appliance>,
     disk_lock: Option<DiskLock>,
     upload: upload::Upload,
+    disks: disks::Disks,
 }
 
 impl Init {
@@ -239,11 +241,14 @@ impl Init {
         }
         let (appliance, console) = config.devices.take().map(Appliance::new).unzip();
         let mut log = log::Log::new(console);
-        let ignored = ignored_settings(&config.node, &identity, config.data.disk_bytes());
+        let disks = disks::Disks::open(&config, keys.node_key)?;
+        let disk_bytes = config.data.disk_bytes() + disks::Disks::capacity_bytes(&disks.all);
+        let ignored = ignored_settings(&config.node, &identity, disk_bytes);
         for warning in ignored
             .iter()
             .chain(&config.guests.warnings)
             .chain(&warnings)
+            .chain(&disks.warnings())
         {
             log.warn(warning);
         }
@@ -259,6 +264,9 @@ impl Init {
             keys,
             cgroups,
             challenges,
+            &disks.all,
+            keys,
+            cgroups,
             appliance.is_some(),
         )?;
         let mut init = Self {
@@ -278,6 +286,7 @@ impl Init {
             processes,
             appliance,
             disk_lock,
+            disks,
         };
         if init.appliance.is_some() && init.disk_encryption() == DiskEncryption::Ignored {
             init.log.warn("the disk is not encrypted: `encrypt` in [disk] applies only when the data partition is created");
@@ -307,6 +316,7 @@ impl Init {
             self.serve_devices();
             self.reload_name_files();
             self.advance_trial();
+            self.watch_disks();
             let events = self.daemons.handle_events(&mut self.log, &mut buffer);
             self.daemons.reap_orphans();
             if let Some(reason) = events.failed {
@@ -344,6 +354,7 @@ impl Init {
         let deadlines = [
             self.daemons.deadline(),
             self.trial_deadline(),
+            self.disks.deadline(),
             self.appliance.as_ref().map(Appliance::deadline),
         ];
         let longest = Instant::now() + Duration::from_secs(60);

@@ -28,8 +28,10 @@ pub struct Facts<'a> {
     pub identity: &'a Identity,
     /// The node's public key.
     pub node_key: NodeKey,
-    /// The size of the data disk.
+    /// The total size of the data disk and the further disks.
     pub disk_bytes: u64,
+    /// The further disks.
+    pub disks: &'a [crate::disks::Disk],
     /// The data disk's `MAJOR:MINOR` device number, for cgroups.
     pub disk: Option<&'a str>,
     /// The base of the services' uid range.

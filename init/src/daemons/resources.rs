@@ -2,6 +2,7 @@
 
 use super::{DAEMONS, starts_services};
 use crate::data::FIRST_USER;
+use crate::disks::{Disk, Disks};
 use crate::guests::GuestListeners;
 use crate::identity::Keys;
 use crate::{Config, DataDir, Error, Facts, Identity, NameFiles, Ssh, appliance};
@@ -22,6 +23,7 @@ pub(super) struct DaemonResources {
     challenges: Option<Vec<Challenge>>,
     /// The disk size at startup, cached so that a reload does not change the settings of the store.
     disk_bytes: u64,
+    pub(super) disks: Vec<Disk>,
     /// The programs of the services that are not built in.
     programs: Vec<(String, Rc<OwnedFd>)>,
     data: OwnedFd,
@@ -42,6 +44,7 @@ impl DaemonResources {
     pub(super) fn new(
         config: &Config,
         identity: &Identity,
+        disks: &[Disk],
         keys: Keys,
         cgroups: Cgroups,
         challenges: Option<Vec<Challenge>>,
@@ -65,6 +68,7 @@ impl DaemonResources {
             keys,
             challenges,
             disk_bytes: config.data.disk_bytes(),
+            disks: disks.to_vec(),
             programs: Vec::new(),
             data: duplicate(config.data.as_fd())?,
             run: config.data.subdirectory("run")?,
@@ -110,7 +114,8 @@ impl DaemonResources {
             hosts: config.name_files.as_ref().map_or(&[], NameFiles::hosts),
             identity,
             node_key: self.keys.node_key,
-            disk_bytes: self.disk_bytes,
+            disk_bytes: self.disk_bytes + Disks::capacity_bytes(&self.disks),
+            disks: &self.disks,
             disk: self.spawner.cgroups.disk.as_deref(),
             first_user: self.spawner.first_user,
             renewal: &config.renewal,

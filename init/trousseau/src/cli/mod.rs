@@ -6,6 +6,7 @@ mod backup;
 mod caps;
 mod complete;
 mod config;
+mod disk;
 mod exec;
 mod function;
 mod image;
@@ -222,6 +223,9 @@ fn dispatch(
     let Ok(command) = Command::from_arg_matches(&parsed.matches) else {
         if parsed.matches.subcommand_name() == Some("config") {
             return config::run(shared, cli_args);
+        }
+        if let Some((directory, force)) = disk::add_options(&parsed.matches) {
+            return disk::add(shared, directory, force);
         }
         if let Some(options) = key_import::options(&parsed.matches) {
             return key_import::run(&options, shared, cli_args);

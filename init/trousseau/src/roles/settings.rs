@@ -86,12 +86,17 @@ fn supervisor_of(facts: &Facts<'_>, is_own: fn(&&Manifest) -> bool) -> orchestra
     let values = own().flat_map(|service| service.settings.values());
     let names = values.filter_map(|value| value.strip_prefix('$'));
     let variables = names.filter_map(|name| Some((name.into(), variables::value(name, facts)?)));
+    let present = facts
+        .disks
+        .iter()
+        .filter(|disk| disk.entry.problem.is_none());
     let (restarted, refused) = facts.renewal.numbers();
     orchestrator::Settings {
         services: own().map(with_settings).collect(),
         variables: variables.collect(),
         first_user: facts.first_user,
         disk: facts.disk.map(str::to_owned),
+        disk_directories: present.map(|disk| disk.entry.directory()).collect(),
         restarted,
         refused,
     }
@@ -119,7 +124,13 @@ fn encoded_settings(service: &Manifest, facts: &Facts<'_>) -> Option<String> {
 }
 
 pub(super) fn block_store(facts: &Facts<'_>) -> block_store::Settings {
+    let disk = |disk: &init::disks::Disk| block_store::DiskSettings {
+        id: disk.entry.id,
+        is_draining: disk.entry.is_draining,
+        device: disk.device.filter(|_| disk.entry.problem.is_none()),
+    };
     block_store::Settings {
+        disks: facts.disks.iter().map(disk).collect(),
         capacity_bytes: capacity_limit(facts).and_then(NonZeroU64::new),
         repair_bytes_per_second: facts.node.cluster.repair_rate.map(|rate| rate.0),
     }

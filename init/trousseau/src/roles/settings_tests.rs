@@ -50,6 +50,7 @@ fn on_node(text: &str, extra: &[(&str, &str)], test: impl FnOnce(&Facts<'_>)) {
         },
         node_key: NodeKey([1; 32]),
         disk_bytes: 1 << 40,
+        disks: &[],
         disk: None,
         first_user: 0,
         renewal: &UpgradeOutcome::default(),

@@ -1,0 +1,276 @@
+//! The list of further disks in the data directory, and the identity file on each disk. Errors are
+//! messages for the operator.
+//!
+//! A disk gets its identity and its directory first, and enters the list last. So an interrupted
+//! [`register`] leaves a disk that the next attempt accepts.
+
+use crate::data::{DIRECTORY, mark_disks};
+use crate::files;
+use crate::identity::Keys;
+use protocol::cluster::NodeKey;
+use protocol::disks::{DISKS_MAX, DiskId, RegisteredDisk};
+use protocol::text::os_error;
+use rustix::fs::{AtFlags, Mode, fstatvfs, fsync, mkdirat, open, statat};
+use rustix::io::Errno;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+/// The file in the data directory, with a line `ID CAPACITY STATE PATH` for each disk.
+const LIST: &str = "disk-list";
+/// The file on each disk, with the lines `node=KEY` and `disk=ID`.
+const IDENTITY: &str = "trousseau-disk";
+/// Names that do not make a directory non-empty: from mkfs, and from an interrupted attempt.
+const IGNORED_NAMES: [&str; 2] = ["lost+found", "trousseau-disk.new"];
+const ACTIVE: &str = "active";
+const DRAINING: &str = "draining";
+/// The longest path in bytes, so that the list fits in a message.
+const PATH_BYTES_MAX: usize = 512;
+
+/// The disks of the node in `data`, in the order in which they were added. Does not look at the
+/// disks, so `problem` is `None`.
+///
+/// # Errors
+/// The list is unreadable or damaged.
+pub fn list(data: &Path) -> Result<Vec<RegisteredDisk>, String> {
+    let file = data.join(LIST);
+    let text = match files::read(open_directory(data)?.as_fd(), LIST) {
+        Err(Errno::NOENT) => return Ok(Vec::new()),
+        other => other.map_err(context(&file))?,
+    };
+    let text = String::from_utf8_lossy(&text);
+    let disks: Option<_> = text.lines().map(parse_line).collect();
+    disks.ok_or_else(|| {
+        format!(
+            "{} is damaged; delete it, start the node, and add each disk again with `trousseau disk add DIR`",
+            file.display()
+        )
+    })
+}
+
+/// Whether the node in `data` has further disks.
+pub(crate) fn is_in_use(data: BorrowedFd<'_>) -> bool {
+    statat(data, LIST, AtFlags::empty()).is_ok_and(|file| file.st_size > 0)
+}
+
+/// Makes `directory` a disk of the node in the existing directory `data`. The node must not be
+/// running, unless its init is the caller; it need not have started before.
+///
+/// `directory` is empty, or a disk of this node that was removed or has a new mount point. Unless
+/// `force` is set, it must not share its file system with `/`, the data directory or another disk.
+/// Safe to interrupt and to repeat.
+///
+/// # Errors
+/// The reason for refusing the directory, or an I/O error.
+pub fn register(data: &Path, directory: &Path, force: bool) -> Result<RegisteredDisk, String> {
+    let canonical = |path: &Path| path.canonicalize().map_err(files::errno);
+    let data = &canonical(data).map_err(context(data))?;
+    let directory = &canonical(directory).map_err(context(directory))?;
+    let is_plain = |path: &&str| path.len() <= PATH_BYTES_MAX && !path.contains(char::is_control);
+    let path = directory
+        .to_str()
+        .filter(is_plain)
+        .ok_or_else(|| format!("the path must be plain text of at most {PATH_BYTES_MAX} bytes"))?;
+    let mount_point = open_directory(directory)?;
+    let keys = Keys::of(open_directory(data)?.as_fd());
+    let key = keys.map_err(|error| error.to_string())?.node_key;
+    let mut disks = list(data)?;
+    let known = match read_identity(&mount_point) {
+        Ok(Some((node, id))) if node == key.to_string() => Some(id),
+        Ok(Some(_)) => {
+            return Err(format!(
+                "{path} is a disk of another node. To reuse it, empty it first"
+            ));
+        }
+        Ok(None) => None,
+        Err(errno) => return Err(context(&directory.join(IDENTITY))(errno)),
+    };
+    if let Some(listed) = disks.iter().find(|disk| Some(disk.id) == known)
+        && verify(listed, &key).is_ok()
+    {
+        return Err(format!("this disk was already added, as {}", listed.path));
+    }
+    disks.retain(|disk| Some(disk.id) != known);
+    check_path(data, directory, &disks)?;
+    if known.is_none() {
+        if !force {
+            check_file_system(data, directory, &disks)?;
+        }
+        check_empty(directory)?;
+    }
+    let id = label(&mount_point, &key, known).map_err(context(directory))?;
+    let size = fstatvfs(&mount_point).map_err(context(directory))?;
+    let disk = RegisteredDisk {
+        id,
+        path: path.into(),
+        capacity_bytes: size.f_blocks.saturating_mul(size.f_frsize),
+        is_draining: false,
+        problem: None,
+    };
+    disks.push(disk.clone());
+    save(data, &disks)?;
+    Ok(disk)
+}
+
+/// Starts or cancels the drain of a disk.
+pub(super) fn set_draining(data: &Path, id: DiskId, is_draining: bool) -> Result<(), String> {
+    let mut disks = list(data)?;
+    let disk = disks.iter_mut().find(|disk| disk.id == id);
+    disk.ok_or(format!("no disk has the id {id}"))?.is_draining = is_draining;
+    save(data, &disks)
+}
+
+/// Removes a disk from the list.
+pub(super) fn remove(data: &Path, id: DiskId) -> Result<(), String> {
+    let mut disks = list(data)?;
+    disks.retain(|disk| disk.id != id);
+    save(data, &disks)
+}
+
+/// Opens the mount point, if this disk is mounted there.
+pub(super) fn verify(disk: &RegisteredDisk, key: &NodeKey) -> Result<OwnedFd, String> {
+    let mount_point = open_directory(Path::new(&disk.path))?;
+    match read_identity(&mount_point) {
+        Ok(None) => Err("it is not mounted".into()),
+        Ok(Some((node, _))) if node != key.to_string() => {
+            Err("a disk of another node is mounted there".into())
+        }
+        Ok(Some((_, id))) if id != disk.id => Err(format!(
+            "disk {id} of this node is mounted there instead of {}",
+            disk.id
+        )),
+        Ok(Some(_)) => Ok(mount_point),
+        Err(errno) => Err(format!("cannot read {IDENTITY}: {}", os_error(&errno))),
+    }
+}
+
+/// Refuses a path that overlaps with the node's other directories.
+fn check_path(data: &Path, directory: &Path, others: &[RegisteredDisk]) -> Result<(), String> {
+    let path = directory.display();
+    if others.iter().any(|disk| Path::new(&disk.path) == directory) {
+        return Err(format!(
+            "{path} is the mount point of a missing disk. Mount that disk, or run `trousseau disk remove {path}` first"
+        ));
+    }
+    let mut used = others
+        .iter()
+        .map(|disk| Path::new(&disk.path))
+        .chain([data]);
+    if let Some(other) = used.find(|one| one.starts_with(directory) || directory.starts_with(one)) {
+        return Err(format!(
+            "{path} and {} are nested; each disk needs a separate directory",
+            other.display()
+        ));
+    }
+    match others.len() < DISKS_MAX {
+        true => Ok(()),
+        false => Err(format!("a node can have at most {DISKS_MAX} further disks")),
+    }
+}
+
+/// Refuses a directory on which no separate disk is mounted.
+fn check_file_system(
+    data: &Path,
+    directory: &Path,
+    others: &[RegisteredDisk],
+) -> Result<(), String> {
+    let device = |path: &Path| Some(path.metadata().ok()?.dev());
+    let own = ["/".into(), data.into(), data.join("blocks")];
+    let mut used = own
+        .into_iter()
+        .chain(others.iter().map(|disk| disk.path.clone().into()));
+    match used.find(|other| device(other) == device(directory)) {
+        None => Ok(()),
+        Some(other) => Err(format!(
+            "{} is on the same file system as {}. Mount the disk first; if it is mounted, restart the node. --force adds the directory anyway",
+            directory.display(),
+            other.display()
+        )),
+    }
+}
+
+fn check_empty(directory: &Path) -> Result<(), String> {
+    let describe = |error| context(directory)(files::errno(error));
+    for entry in directory.read_dir().map_err(describe)? {
+        let name = entry.map_err(describe)?.file_name();
+        if !IGNORED_NAMES.iter().any(|ignored| name == *ignored) {
+            return Err(format!(
+                "{} is not empty: it contains {name:?}. Create an empty directory on the disk, and add that",
+                directory.display()
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Writes the identity file, unless the disk is `known`, and creates the block-store's directory.
+fn label(mount_point: &OwnedFd, key: &NodeKey, known: Option<DiskId>) -> Result<DiskId, Errno> {
+    let id = match known {
+        Some(id) => id,
+        None => {
+            let mut random = [0; 4];
+            rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty())?;
+            let id = DiskId(u32::from_le_bytes(random));
+            let text = format!("node={key}\ndisk={id}\n");
+            files::replace(mount_point.as_fd(), IDENTITY, text.as_bytes())?;
+            id
+        }
+    };
+    match mkdirat(mount_point, id.directory(), Mode::RWXU) {
+        Ok(()) | Err(Errno::EXIST) => fsync(mount_point).map(|()| id),
+        Err(errno) => Err(errno),
+    }
+}
+
+/// The node's key and the disk's id; `None` if there is no identity file.
+fn read_identity(mount_point: &OwnedFd) -> Result<Option<(String, DiskId)>, Errno> {
+    let text = match files::read(mount_point.as_fd(), IDENTITY) {
+        Err(Errno::NOENT) => return Ok(None),
+        other => other?,
+    };
+    let text = String::from_utf8_lossy(&text);
+    let value = |prefix: &str| text.lines().find_map(|line| line.strip_prefix(prefix));
+    let identity = value("node=").zip(value("disk=").and_then(DiskId::parse));
+    let (node, id) = identity.ok_or(Errno::BADMSG)?;
+    Ok(Some((node.into(), id)))
+}
+
+pub(super) fn parse_line(line: &str) -> Option<RegisteredDisk> {
+    let mut fields = line.splitn(4, ' ');
+    Some(RegisteredDisk {
+        id: DiskId::parse(fields.next()?)?,
+        capacity_bytes: fields.next()?.parse().ok()?,
+        is_draining: match fields.next()? {
+            ACTIVE => false,
+            DRAINING => true,
+            _ => return None,
+        },
+        path: fields.next().filter(|path| path.starts_with('/'))?.into(),
+        problem: None,
+    })
+}
+
+/// Replaces the list. Earlier releases are locked out for as long as it has an entry.
+fn save(data: &Path, disks: &[RegisteredDisk]) -> Result<(), String> {
+    let line = |disk: &RegisteredDisk| {
+        let state = if disk.is_draining { DRAINING } else { ACTIVE };
+        format!(
+            "{} {} {state} {}\n",
+            disk.id, disk.capacity_bytes, disk.path
+        )
+    };
+    let text: String = disks.iter().map(line).collect();
+    let directory = open_directory(data)?;
+    mark_disks(directory.as_fd(), true)
+        .and_then(|()| files::replace(directory.as_fd(), LIST, text.as_bytes()))
+        .and_then(|()| mark_disks(directory.as_fd(), !disks.is_empty()))
+        .map_err(context(data))
+}
+
+fn open_directory(path: &Path) -> Result<OwnedFd, String> {
+    open(path, DIRECTORY, Mode::empty()).map_err(context(path))
+}
+
+fn context(path: &Path) -> impl Fn(Errno) -> String {
+    move |errno| format!("{}: {}", path.display(), os_error(&errno))
+}
