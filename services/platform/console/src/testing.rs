@@ -335,6 +335,7 @@ impl MockNode {
                         behind: 0,
                         settled: 0,
                     }),
+                    BlockCall::Disks => BlockAnswer::Disks(vec![Default::default()]),
                     BlockCall::Inodes => BlockAnswer::Inodes(Some(Inodes {
                         total: 100,
                         free: 40,
@@ -383,6 +384,7 @@ impl MockNode {
                 self.trusted.borrow_mut().push((nodes, is_initial));
                 InspectAnswer::Done
             }
+            (true, InspectCall::Disks(_)) => InspectAnswer::Disks(Vec::new()),
             (true, InspectCall::Power(then)) => {
                 self.powers.borrow_mut().push(then);
                 InspectAnswer::Done

@@ -3,9 +3,9 @@
 use crate::buckets::functions::FunctionCommand;
 use crate::scheduled_backups::BackupCommand;
 use crate::{
-    access_keys, applications, buckets, certificates, clock, disk, explain, history, kms, layout,
-    leaving, maintenance, prometheus, publish, reach, recovery, requests, signed, snapshots,
-    status,
+    access_keys, applications, buckets, certificates, clock, disk, disks, explain, history, kms,
+    layout, leaving, maintenance, prometheus, publish, reach, recovery, requests, signed,
+    snapshots, status,
 };
 use clap::{FromArgMatches, Subcommand};
 use command_syntax::{admin, admin_unaudited, inspect};
@@ -99,6 +99,11 @@ pub(crate) enum Command {
     /// Allow or deny the functions of a bucket.
     #[command(subcommand)]
     Function(FunctionCommand),
+    /// Manage the disks of this node.
+    ///
+    /// See docs/operations/disks.md.
+    #[command(subcommand)]
+    Disk(disks::Command),
     /// Show or change which nodes store blocks.
     ///
     /// Changes are staged first, and then applied together. See docs/operations/cluster.md.
@@ -195,6 +200,7 @@ impl Command {
             Self::Reach { host } => reach::reach(console, host.as_deref()).await,
             Self::Certificate(command) => command.run(console, input).await,
             Self::Function(command) => command.run(console).await,
+            Self::Disk(command) => command.run(console).await,
             Self::Layout { command } => command.unwrap_or_default().run(console).await,
             // The platform removes the node, if the store does not depend on it.
             Self::Node(NodeCommand::Leave { node, force: false }) => {

@@ -1,11 +1,12 @@
 //! This node's disk usage, as reported by its block-store.
 
+use crate::disks::state::Disks;
 use console::report::{Answer, CommandError, Report};
 use console::{Console, metrics, node};
 use protocol::block::{self, BlockAnswer, BlockCall, BlockError, Blocks, Inodes, Usage};
 use serde_json::{Value, json};
 
-async fn query(console: &Console, call: BlockCall) -> Result<BlockAnswer, CommandError> {
+pub(crate) async fn query(console: &Console, call: BlockCall) -> Result<BlockAnswer, CommandError> {
     let answer = console.call::<Blocks>("block-store", block::scope::ROOM, &call);
     let failed = |error: BlockError| CommandError::Failed(error.to_string());
     answer.await?.map_err(failed)
@@ -72,6 +73,7 @@ pub(crate) async fn metric_rows(console: &Console) -> Result<Vec<Value>, Command
             metric("disk_free_inodes", inodes.free),
         ]);
     }
+    rows.extend(Disks::of_status(console).await.metrics());
     Ok(rows)
 }
 

@@ -17,6 +17,7 @@ mod clock;
 mod commands;
 mod disk;
 mod disk_encryption;
+mod disks;
 mod explain;
 mod history;
 mod imports;

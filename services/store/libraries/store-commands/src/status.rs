@@ -6,6 +6,7 @@ use crate::backup_times;
 use crate::buckets;
 use crate::certificate_status::Survey;
 use crate::disk;
+use crate::disks::state::Disks;
 use crate::progress::Progress;
 use crate::reach;
 use crate::router;
@@ -135,12 +136,13 @@ async fn collect(console: &Console) -> Result<(OwnStatus, Membership, Assessment
         let node = console::status::of_node(console).await?;
         Ok::<_, CommandError>((Membership::read(console, &node).await, node))
     };
-    let (store, (fields, notes), servers, applications, paths) = tokio::join!(
+    let (store, (fields, notes), servers, applications, paths, disks) = tokio::join!(
         store,
         auxiliary_checks(console),
         Servers::read(console),
         Applications::read(console),
-        console::status::paths(console)
+        console::status::paths(console),
+        Disks::of_status(console)
     );
     let (membership, mut node) = store?;
     for (name, value) in fields
@@ -149,9 +151,12 @@ async fn collect(console: &Console) -> Result<(OwnStatus, Membership, Assessment
     {
         node.add(name, value);
     }
+    if !disks.further.is_empty() {
+        node.add("disks", disks.rows().into());
+    }
     let relay_zone = paths.only_relay.as_ref().map(|relay| relay.zone.as_str());
     let store = membership.assess(node.name(), servers.noun(), relay_zone);
-    let mut assessment = applications.amend(servers.amend(store));
+    let mut assessment = applications.amend(servers.amend(disks.amend(store)));
     assessment
         .findings
         .extend(paths.only_relay.map(crate::relaying::finding));
@@ -309,7 +314,7 @@ pub(crate) async fn health(console: &Console) -> Result<Health, CommandError> {
 }
 
 /// Reads the cluster's state from metadata, with a timeout.
-async fn read_safety(console: &Console) -> Result<Safety, CommandError> {
+pub(crate) async fn read_safety(console: &Console) -> Result<Safety, CommandError> {
     match timeout(METADATA_TIMEOUT, console.read(request::Safety)).await {
 Ok(safety) => Ok(*safety?),
         Err(_) => Err(CommandError::Failed(

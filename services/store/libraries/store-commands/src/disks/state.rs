@@ -1,0 +1,332 @@
+//! The state of this node's disks, from init's list and the block-store's report: rows, findings
+//! and metrics.
+
+use crate::disk::query;
+use crate::safety::{Assessment, Finding, Level};
+use console::Console;
+use console::metrics::metric;
+use console::report::{CommandError, format_bytes};
+use protocol::block::{BLOCK_BYTES_MAX, BlockAnswer, BlockCall, DiskUsage};
+use protocol::disks::{DiskCall, DiskId, RegisteredDisk};
+use protocol::inspect::{InspectAnswer, InspectCall};
+use protocol::text::count;
+use serde_json::{Value, json};
+use std::path::Path;
+
+/// `status` warns when less than 1/N of the data directory's file system is free.
+const FREE_DIVISOR: u64 = 20;
+
+/// The state of a further disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum State {
+    Active,
+    Draining,
+    Drained,
+    Failed,
+    Missing,
+    /// The block-store does not respond, or has not opened the disk.
+    Unknown,
+}
+
+impl State {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Active => "active",
+            Self::Draining => "draining",
+            Self::Drained => "drained",
+            Self::Failed => "failed",
+            Self::Missing => "missing",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+/// A further disk.
+#[derive(Clone)]
+pub(crate) struct Disk {
+    pub(crate) entry: RegisteredDisk,
+    /// `None` if the block-store does not have it.
+    pub(crate) usage: Option<DiskUsage>,
+}
+
+/// All disks of this node.
+#[derive(Default)]
+pub(crate) struct Disks {
+    /// The data directory; `None` if the block-store does not respond.
+    own: Option<DiskUsage>,
+    pub(crate) further: Vec<Disk>,
+}
+
+/// Sends a call to init, and returns the list of disks afterwards.
+pub(crate) async fn call_init(
+    console: &Console,
+    call: DiskCall,
+) -> Result<Vec<RegisteredDisk>, CommandError> {
+    match console.call_init(InspectCall::Disks(call)).await? {
+        InspectAnswer::Disks(disks) => Ok(disks),
+        _ => Err(CommandError::Mismatch("init")),
+    }
+}
+
+async fn usages(console: &Console) -> Option<Vec<DiskUsage>> {
+    match query(console, BlockCall::Disks).await {
+        Ok(BlockAnswer::Disks(usages)) => Some(usages),
+        _ => None,
+    }
+}
+
+impl Disk {
+    pub(crate) fn state(&self) -> State {
+        match &self.usage {
+            _ if self.entry.problem.is_some() => State::Missing,
+            None => State::Unknown,
+            Some(usage) if usage.failure.is_some() => State::Failed,
+            Some(usage) if !usage.is_draining => State::Active,
+            Some(_) if self.blocks() == Some(0) => State::Drained,
+            Some(_) => State::Draining,
+        }
+    }
+
+    /// Why it is missing or has failed.
+    pub(crate) fn problem(&self) -> Option<&str> {
+        let failure = self
+            .usage
+            .as_ref()
+            .and_then(|usage| usage.failure.as_deref());
+        self.entry.problem.as_deref().or(failure)
+    }
+
+    pub(crate) fn blocks(&self) -> Option<u64> {
+        Some(self.usage.as_ref()?.blocks?.0)
+    }
+
+    fn stored_bytes(&self) -> Option<u64> {
+        Some(self.usage.as_ref()?.blocks?.1)
+    }
+
+    pub(crate) fn to_json(&self) -> Value {
+        let usage = self.usage.as_ref().filter(|usage| usage.failure.is_none());
+        json!({
+            "disk": self.entry.id.to_string(), "path": self.entry.path, "state": self.state().as_str(),
+            "capacity_bytes": usage.map_or(self.entry.capacity_bytes, |usage| usage.capacity_bytes),
+            "free_bytes": usage.map(|usage| usage.free_bytes), "blocks": self.blocks(),
+            "stored_bytes": self.stored_bytes(), "problem": self.problem(),
+            "scrubbed_ms": usage.map(|usage| usage.scrubbed_ms).filter(|at| *at > 0),
+        })
+    }
+
+    /// `has_room`: whether another disk can take a block.
+    fn finding(&self, has_room: bool) -> Option<Finding> {
+        let (id, path, problem) = (
+            self.entry.id,
+            &self.entry.path,
+            self.problem().unwrap_or(""),
+        );
+        let left = match self.blocks().zip(self.stored_bytes()) {
+            Some((blocks, bytes)) => {
+                format!("{} ({}) left", count(blocks, "block"), format_bytes(bytes))
+            }
+            None => "its blocks are being counted".into(),
+        };
+        let (level, message, remedy) = match self.state() {
+            State::Active => return None,
+            State::Unknown => (
+                Level::Unknown,
+                format!("The block-store has not opened disk {path}."),
+                "If this lasts, see `trousseau services` and `trousseau logs`.".into(),
+            ),
+            State::Missing => (
+                Level::Degraded,
+                format!("Disk {path} is missing: {problem}."),
+                format!(
+                    "Mount it, and the node uses it again. If it is dead, run `trousseau disk remove {id}`."
+                ),
+            ),
+            State::Failed => (
+                Level::Degraded,
+                match self.entry.is_draining {
+                    true => format!("Disk {path} has failed ({problem}), and is draining: {left}."),
+                    false => format!(
+                        "Disk {path} has failed ({problem}). New blocks go to the other disks."
+                    ),
+                },
+                format!(
+                    "Check its cable and the kernel's log. After a repair, run `trousseau restart block-store`. If it is dead, run `trousseau disk remove {id}`."
+                ),
+            ),
+            State::Draining if !has_room => (
+                Level::Degraded,
+                format!(
+                    "The drain of disk {path} has stopped, because the other disks are full: {left}."
+                ),
+                format!("Add a disk, delete objects, or run `trousseau disk drain --cancel {id}`."),
+            ),
+            State::Draining => (
+                Level::Note,
+                format!("Disk {path} is draining: {left}."),
+                String::new(),
+            ),
+            State::Drained => (
+                Level::Note,
+                format!("Disk {path} is drained."),
+                format!("Run `trousseau disk remove {id}`."),
+            ),
+        };
+        let is_alert = level == Level::Degraded;
+        Some(Finding {
+            level,
+            subject: if is_alert {
+                format!("disk {id}")
+            } else {
+                String::new()
+            },
+            message,
+            remedy,
+        })
+    }
+}
+
+impl Disks {
+    pub(crate) async fn read(console: &Console) -> Result<Self, CommandError> {
+        let entries = call_init(console, DiskCall::List).await?;
+        Ok(Self::join(
+            entries,
+            usages(console).await.unwrap_or_default(),
+        ))
+    }
+
+    /// Like [`Disks::read`], for `status` and metrics: empty on a node without further disks.
+    pub(crate) async fn of_status(console: &Console) -> Self {
+        let entries = call_init(console, DiskCall::List).await.unwrap_or_default();
+        if entries.is_empty() {
+            return Self::default();
+        }
+        Self::join(entries, usages(console).await.unwrap_or_default())
+    }
+
+    /// Whether the block-store runs without this disk.
+    pub(crate) async fn is_released(console: &Console, id: DiskId) -> bool {
+        let usages = usages(console).await;
+        usages.is_some_and(|usages| usages.iter().all(|usage| usage.id != Some(id)))
+    }
+
+    fn join(entries: Vec<RegisteredDisk>, usages: Vec<DiskUsage>) -> Self {
+        let usage = |id| usages.iter().find(|usage| usage.id == id).cloned();
+        let disk = |entry: RegisteredDisk| Disk {
+            usage: usage(Some(entry.id)),
+            entry,
+        };
+        Self {
+            own: usage(None),
+            further: entries.into_iter().map(disk).collect(),
+        }
+    }
+
+    /// The disk with this id or path.
+    pub(crate) fn find(&self, name: &str) -> Result<&Disk, CommandError> {
+        let is_named = |disk: &&Disk| {
+            disk.entry.id.to_string() == name || Path::new(&disk.entry.path) == Path::new(name)
+        };
+        self.further.iter().find(is_named).ok_or_else(|| {
+            CommandError::Failed(format!(
+                "no further disk has the path or id {name:?}; `trousseau disk list` shows them"
+            ))
+        })
+    }
+
+    /// The bytes that must move if `id` drains too, and the room for them on the other disks.
+    pub(crate) fn space_for_drain(&self, id: DiskId) -> (u64, u64) {
+        let (leaving, staying): (Vec<&Disk>, _) = self
+            .further
+            .iter()
+            .partition(|disk| disk.entry.id == id || disk.entry.is_draining);
+        let staying = staying.iter().filter_map(|disk| disk.usage.as_ref());
+        (
+            leaving.iter().filter_map(|disk| disk.stored_bytes()).sum(),
+            staying
+                .chain(&self.own)
+                .map(|usage| usage.usable_bytes)
+                .sum(),
+        )
+    }
+
+    /// The rows of `disk list`, beginning with the data directory.
+    pub(crate) fn rows(&self) -> Vec<Value> {
+        let own = self.own.as_ref();
+        let state = own.map_or(State::Unknown, |_| State::Active);
+        let own = json!({
+            "disk": "data", "path": null, "state": state.as_str(),
+            "capacity_bytes": own.map(|own| own.capacity_bytes), "free_bytes": own.map(|own| own.free_bytes),
+            "blocks": null, "stored_bytes": null, "problem": null,
+            "scrubbed_ms": own.map(|own| own.scrubbed_ms).filter(|at| *at > 0),
+        });
+        std::iter::once(own)
+            .chain(self.further.iter().map(Disk::to_json))
+            .collect()
+    }
+
+    pub(crate) fn findings(&self) -> Vec<Finding> {
+        let usages = self.further.iter().filter_map(|disk| disk.usage.as_ref());
+        let has_room = usages.chain(&self.own).any(|usage| usage.usable_bytes > 0);
+        let further = self
+            .further
+            .iter()
+            .filter_map(|disk| disk.finding(has_room));
+        further.chain(self.data_directory_finding()).collect()
+    }
+
+    /// The node's free space is that of all disks, so it does not show a full data directory.
+    fn data_directory_finding(&self) -> Option<Finding> {
+        let own = self.own.as_ref().filter(|_| !self.further.is_empty())?;
+        let is_full = own.free_bytes < BLOCK_BYTES_MAX;
+        let [free, all] = [own.free_bytes, own.capacity_bytes].map(format_bytes);
+        (is_full || own.free_bytes < own.capacity_bytes / FREE_DIVISOR).then(|| Finding {
+            level: if is_full { Level::Degraded } else { Level::Note },
+            subject: "room of the data directory".into(),
+            message: format!("The disk of the data directory has {free} free of {all}. Metadata and small objects cannot use the further disks."),
+            remedy: "Free space on that disk, or move the data directory to a larger one.".into(),
+        })
+    }
+
+    /// Adds the findings to an assessment.
+    pub(crate) fn amend(&self, mut assessment: Assessment) -> Assessment {
+        for finding in self.findings() {
+            assessment.level = assessment.level.max(finding.level);
+            assessment.findings.push(finding);
+        }
+        assessment
+            .findings
+            .sort_by_key(|finding| std::cmp::Reverse(finding.level));
+        assessment
+    }
+
+    /// The rows of `metrics`.
+    pub(crate) fn metrics(&self) -> Vec<Value> {
+        let failed = self.further.iter().filter_map(Disk::problem).count();
+        let mut rows = vec![metric("disks_failed", "block-store", failed as u64)];
+        rows.extend(
+            self.own
+                .as_ref()
+                .map(|own| metric("data_directory_free_bytes", "block-store", own.free_bytes)),
+        );
+        for disk in &self.further {
+            let usage = disk.usage.as_ref();
+            let values = [
+                ("further_disk_failed", Some(disk.problem().is_some().into())),
+                (
+                    "further_disk_capacity_bytes",
+                    usage.map(|usage| usage.capacity_bytes),
+                ),
+                (
+                    "further_disk_free_bytes",
+                    usage.map(|usage| usage.free_bytes),
+                ),
+                ("further_disk_blocks", disk.blocks()),
+            ];
+            let row =
+                |(name, value): (_, Option<u64>)| Some(metric(name, &disk.entry.path, value?));
+            rows.extend(values.into_iter().filter_map(row));
+        }
+        rows
+    }
+}
