@@ -22,6 +22,11 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} has less than a tenth of its disk left"}
+      - alert: TrousseauDiskFailed
+        expr: trousseau_disks_failed > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} has lost a disk; see `trousseau disk list`"}
       - alert: TrousseauInodesRunOut
         expr: trousseau_disk_free_inodes / trousseau_disk_inodes < 0.1
         for: 15m

@@ -212,6 +212,11 @@ PAGES = {
     "docs/operations/configuration.md": Page(
         before={"s3.hosts": "trousseau up"}, skip={"ssh root@": APPLIANCE, "nano": "needs a person"}
     ),
+    "docs/operations/disks.md": Page(
+        before={"disk add": "trousseau up\nmkdir -p mnt/disk1"},
+        replace={"disk add": "disk add --force"},
+        retry=("disk remove",),
+    ),
     "docs/operations/containers.md": Page(
         replace={
             "sudo trousseau up": "trousseau up",

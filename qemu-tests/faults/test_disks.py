@@ -1,0 +1,141 @@
+"""Further disks: adding, draining and removing them, and a disk that dies on a single node and in a
+cluster."""
+
+import os
+from contextlib import closing
+
+import pytest
+
+from cluster import Cluster, Writers
+from home import NOBODY, Home, wait_until
+from removable_disk import RemovableDisk
+from samples import bytes_of, refused
+from ssh import Keys, SshHome
+
+TIMEOUT = 90
+
+
+@pytest.fixture
+def disks():
+    with closing(RemovableDisk(256)) as first, closing(RemovableDisk(256)) as second:
+        yield first, second
+
+
+def listed(home, disk):
+    return next(row for row in home.run_json("disk", "list") if row["path"] == str(disk.path))
+
+
+def wait_for_state(home, disk, state):
+    wait_until(lambda: listed(home, disk)["state"] == state, TIMEOUT, f"the disk is {state}")
+
+
+def refusal(home, *args):
+    result = home.trousseau("disk", *args)
+    assert result.returncode == 1, result
+    return result.stderr
+
+
+def fill(home, prefix, count):
+    bodies = {f"{prefix}/{number}": bytes_of(100_000, f"{prefix}{number}") for number in range(count)}
+    for key, body in bodies.items():
+        home.put(key, body)
+    return bodies
+
+
+def assert_readable(home, bodies):
+    for key, body in bodies.items():
+        assert home.get(key) == body, key
+
+
+def test_disks_are_added_drained_across_a_crash_and_removed(disks, tmp_path):
+    first, second = disks
+    with SshHome.start(keys=Keys(tmp_path)) as home:
+        bodies = fill(home, "before", 4)
+        assert "same file system" in refusal(home, "add", tmp_path)
+        assert "only the node's owner" in home.ssh("disk", "add", str(first.path)).stderr
+        capacity = home.run_json("status")["disk"]["capacity_bytes"]
+
+        # The client does not retry, so the restarts of the block-store must not fail its uploads.
+        with Writers(1, lambda _, number: bodies.update(fill(home, f"during{number}", 1)), pause=0.1):
+            for disk in disks:
+                assert home.run_json("disk", "add", disk.path)["state"] == "active"
+        assert "already added" in refusal(home, "add", first.path)
+        assert home.run_json("status")["disk"]["capacity_bytes"] > capacity
+        wait_until(lambda: not home.blocks(), TIMEOUT, "the large blocks have left the data directory")
+        bodies |= fill(home, "after", 20)
+        assert min(len(first.blocks()), len(second.blocks())) >= 8 and not home.blocks()
+
+        [store] = [row for row in home.run_json("caps") if row["name"] == "block-store"]
+        assert str(first.path) in str(store["given"]) and not store["alarm"]
+        descriptors = f"/proc/{home.pid('block-store')}/fd"
+        for path in (f"{descriptors}/{number}" for number in os.listdir(descriptors)):
+            assert not os.path.exists(f"{path}/../trousseau-disk"), "`..` leaves the store's directory"
+
+        assert "still has" in refusal(home, "remove", first.path, "--accept-loss")
+        count = len(first.blocks())
+        assert home.ssh("disk", "drain", str(first.path)).returncode == 0
+        wait_until(lambda: len(first.blocks()) < count, TIMEOUT, "the drain has begun", interval_max=0.02)
+        home.kill_tree()
+        home.run()
+        assert_readable(home, bodies)
+        wait_for_state(home, first, "drained")
+        assert f"Disk {first.path} is drained" in home.trousseau("status").stdout
+        assert not first.blocks() and len(second.blocks()) == len(bodies)
+        home.run_json("disk", "remove", first.path)
+        assert [row["path"] for row in home.run_json("disk", "list")] == [None, str(second.path)]
+        assert_readable(home, bodies)
+
+
+def test_single_node_names_the_objects_of_a_dead_disk(disks):
+    first, second = disks
+    for disk in disks:
+        os.chown(disk.path, NOBODY, NOBODY)
+    with Home.start("nobody") as home:
+        home.run_json("disk", "add", first.path)
+        lost = fill(home, "lost", 2)
+        home.run_json("disk", "add", second.path)
+
+        first.die()
+        kept = fill(home, "kept", 4)
+        assert listed(home, first)["state"] in ("failed", "missing") and len(second.blocks()) == len(kept)
+        first.unmount()
+        wait_for_state(home, first, "missing")
+        assert home.stop() == 0
+        home.run()
+
+        def named():
+            return {item["key"] for item in home.run_json("status").get("damaged_objects", [])}
+
+        wait_until(lambda: named() == set(lost), TIMEOUT, "status names the lost objects")
+        assert f"Disk {first.path} is missing: it is not mounted" in str(home.run_json("findings"))
+        assert 'trousseau_disks_failed{of="block-store"} 1' in home.trousseau("metrics", "--prometheus").stdout
+        assert "home/lost/0" in refusal(home, "remove", first.path)
+        with refused("InternalError"):
+            home.get("lost/0")
+        kept |= fill(home, "later", 2)
+        assert not os.listdir(first.path), "the empty mount point was written to"
+
+        first.mount()
+        wait_for_state(home, first, "active")
+        assert_readable(home, lost | kept)
+        assert not named()
+
+
+def test_cluster_refills_a_dead_disk(disks):
+    first, second = disks
+    with Cluster.of(2) as cluster:
+        home, other = cluster[1], cluster[0]
+        for disk in disks:
+            home.run_json("disk", "add", disk.path)
+        bodies = fill(other, "before", 8)
+        wait_until(lambda: first.blocks() | second.blocks() == set(other.blocks()), TIMEOUT, "all copies exist")
+        assert first.blocks()
+
+        first.die()
+        bodies |= fill(home, "after", 4)
+        assert listed(home, first)["state"] in ("failed", "missing")
+        assert home.run_json("status")["cluster"]["state"] != "safe"
+        wait_until(lambda: second.blocks() == set(other.blocks()), 2 * TIMEOUT, "the other disk has all blocks")
+        assert "other nodes send them again" in refusal(home, "remove", first.path)
+        home.run_json("disk", "remove", first.path, "--accept-loss")
+        assert_readable(home, bodies)
