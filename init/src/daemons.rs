@@ -100,8 +100,7 @@ impl Daemons {
         challenges: Option<Vec<Challenge>>,
         is_appliance: bool,
     ) -> Result<Self, Error> {
-        let resources = DaemonResources::new(config, identity, keys, cgroups, challenges)?;
-        let resources = DaemonResources::new(config, identity, disks, keys, cgroups)?;
+        let resources = DaemonResources::new(config, identity, disks, keys, cgroups, challenges)?;
         let policy = &config.guests.policy;
         Ok(Self {
             daemons: DAEMONS

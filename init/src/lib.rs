@@ -261,12 +261,10 @@ impl Init {
         let daemons = Daemons::new(
             &config,
             &identity,
-            keys,
-            cgroups,
-            challenges,
             &disks.all,
             keys,
             cgroups,
+            challenges,
             appliance.is_some(),
         )?;
         let mut init = Self {
