@@ -1,6 +1,7 @@
 //! An appliance's devices (power button, watchdog, screen and serial line), its installed systems,
 //! and the sockets of its daemons.
 
+use crate::{Setup, Summary};
 use machine::system_file::SYSTEM_BYTES_MAX;
 use machine::systems::{self, Systems};
 use machine::{Buttons, Console, EncryptedData, Watchdog};
@@ -38,6 +39,10 @@ pub struct Devices {
     pub systems: Systems,
     /// The data partition, if it is encrypted.
     pub encrypted: Option<EncryptedData>,
+    /// The page on the screen.
+    pub summary: Summary,
+    /// The setup that has just installed the node, until its owner has seen the result.
+    pub setup: Option<Setup>,
 }
 
 /// The appliance state of a running node.
@@ -47,6 +52,8 @@ pub(crate) struct Appliance {
     last_healthy: Instant,
     systems: Systems,
     started: Instant,
+    pub(crate) summary: Summary,
+    pub(crate) setup: Option<Setup>,
     /// The kernel's boot time, up to the start of PID 1.
     pub(crate) kernel_boot_time: Duration,
 }
@@ -59,6 +66,8 @@ impl Appliance {
             last_healthy: Instant::now(),
             systems: devices.systems,
             started: Instant::now(),
+            summary: devices.summary,
+            setup: devices.setup,
             kernel_boot_time: devices.kernel_boot_time,
         };
         (machine, devices.console)
@@ -73,11 +82,14 @@ impl Appliance {
             kernel_boot_time: self.kernel_boot_time,
             systems: self.systems,
             encrypted,
+            summary: self.summary,
+            setup: self.setup,
         }
     }
 
     pub(crate) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.buttons.descriptors()
+        let setup = self.setup.iter().flat_map(Setup::descriptors);
+        self.buttons.descriptors().chain(setup)
     }
 
     pub(crate) fn deadline(&self) -> Instant {
@@ -154,7 +166,7 @@ pub(crate) fn daemon_sockets(daemon: &str) -> Result<Vec<(&'static str, OwnedFd)
     })
 }
 
-const FLAGS: SocketFlags = SocketFlags::CLOEXEC.union(SocketFlags::NONBLOCK);
+pub(crate) const FLAGS: SocketFlags = SocketFlags::CLOEXEC.union(SocketFlags::NONBLOCK);
 
 /// The multicast group for link changes (RTMGRP_LINK of rtnetlink(7)).
 const LINK_GROUP: u32 = 1;

@@ -71,6 +71,10 @@ pub(crate) struct Daemons {
     listeners_due: Option<Instant>,
     /// When the network daemon restarts with new settings.
     network_restart: Option<Instant>,
+    /// The text with which debug-ssh has last reported that it is ready.
+    pub(crate) ssh: String,
+    /// A confined child of init that is supervised elsewhere: the `setup` process.
+    pub(crate) other_child: Option<u32>,
 }
 
 /// The events of one event loop iteration.
@@ -119,6 +123,8 @@ impl Daemons {
             stopping: false,
             listeners_due: Some(Instant::now()),
             network_restart: None,
+            ssh: String::new(),
+            other_child: None,
         })
     }
 
@@ -295,7 +301,7 @@ impl Daemons {
     fn services_have_exited(&self) -> bool {
         let daemons = self.daemons.iter();
         let running = daemons.filter(|daemon| daemon.is_running()).count();
-        self.processes.confined_children() <= running
+        self.processes.confined_children() <= running + usize::from(self.other_child.is_some())
     }
 
     /// Starts the daemon `name`, which is at index `at`, with the descriptors and settings of its
@@ -386,6 +392,9 @@ impl Daemons {
                     Event::Ready(about) => {
                         events.missing.extend(daemon.missing());
                         events.record_ready(&name, &about, log);
+                        if name == "debug-ssh" {
+                            self.ssh = about;
+                        }
                     }
                     Event::Renew(number) if name == "orchestrator" => events.renew = Some(number),
                     Event::Share(share) if name == "membership" => events.shares.push(share),
@@ -435,7 +444,7 @@ impl Daemons {
         while let Some(pid) = waitid(Id::All, peek).ok().and_then(|status| status.pid()) {
             // Daemons are reaped by `SupervisedProcess`, which needs the exit status.
             let raw = u32::try_from(pid.as_raw()).ok();
-            if self.daemons.iter().any(|one| one.pid() == raw) {
+            if self.other_child == raw || self.daemons.iter().any(|one| one.pid() == raw) {
                 return;
             }
             let _ = waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG);

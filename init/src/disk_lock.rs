@@ -45,6 +45,11 @@ impl DiskLock {
         (self.data.is_locked()).then(|| helpers.map(|helper| helper.challenge).collect())
     }
 
+    /// Whether the screen has a prompt or a new recovery key, which the summary must not hide.
+    pub(crate) fn needs_screen(&self) -> bool {
+        self.data.is_locked() || self.data.new_recovery_key.is_some()
+    }
+
     fn helper_names(&self) -> Vec<String> {
         Vec::from_iter(self.data.helpers.iter().map(|helper| helper.name.clone()))
     }

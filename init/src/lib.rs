@@ -28,8 +28,10 @@ mod processes;
 mod renewal;
 pub mod server_command;
 mod settings;
+mod setup_mode;
 mod sockets;
 mod ssh;
+mod summary;
 pub mod trust;
 mod upload;
 
@@ -40,6 +42,8 @@ pub use guests::{Guests, Listen};
 pub use name_files::NameFiles;
 pub use renewal::{InstalledProgram, UpgradeOutcome};
 pub use settings::{Facts, ServicesOf, SettingsOf};
+pub use setup_mode::{Claim, Setup};
+pub use summary::{StatusSource, Summary};
 
 use appliance::Appliance;
 use daemons::Daemons;
@@ -103,6 +107,8 @@ pub struct Config {
     pub launcher: Option<Channel>,
     /// The devices of an appliance.
     pub devices: Option<Devices>,
+    /// Whether setup has just installed the node, and reports its start to the owner.
+    pub is_in_setup: bool,
     /// Whether init is root on the host, and can give each process its own user.
     pub root: bool,
     /// The program with which the launcher can restart the node; `None` if it cannot restart the
@@ -317,9 +323,12 @@ impl Init {
             self.watch_disks();
             let events = self.daemons.handle_events(&mut self.log, &mut buffer);
             self.daemons.reap_orphans();
-            if let Some(reason) = events.failed {
+            if let Some(reason) = events.failed
+                && !self.report_to_setup(&reason)
+            {
                 return Err(Error::Failed(reason));
             }
+            self.serve_setup(&mut buffer);
             self.log_missing_features(events.missing);
             self.serve_disk_lock(&events.shares);
             if let Some(number) = events.renew {
@@ -380,6 +389,7 @@ impl Init {
     /// line.
     fn serve_devices(&mut self) {
         let healthy = self.daemons.all_ready();
+        let needs_screen = self.disk_lock.as_ref().is_some_and(DiskLock::needs_screen);
         // A new system may be the reason why no helper responds. Waiting for a person has no limit.
         let is_starting = !self.ready || self.waits_for_helpers();
         let Some(appliance) = &mut self.appliance else {
@@ -390,6 +400,10 @@ impl Init {
             self.stopping.get_or_insert(Power::Off);
         }
         appliance.ping_watchdog(Instant::now(), healthy);
+        if self.ready && !needs_screen && self.stopping.is_none() {
+            let is_awaited = appliance.setup.as_ref().is_some_and(Setup::is_starting);
+            appliance.summary.update(&self.identity, is_awaited);
+        }
         if is_starting && appliance.has_timed_out(Instant::now()) && self.stopping.is_none() {
             self.log.error("new system did not become ready; rebooting");
             self.stopping = Some(Power::Reboot);

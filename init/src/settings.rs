@@ -20,6 +20,8 @@ pub struct Facts<'a> {
     pub node: &'a NodeConfig,
     /// Where the node runs.
     pub platform: Platform,
+    /// Whether setup has just installed the node, and reports its start to the owner.
+    pub is_in_setup: bool,
     /// All manifests.
     pub policy: &'a Policy,
     /// The entries of the host's `/etc/hosts`.

@@ -3,7 +3,9 @@
 
 use crate::Error;
 use crate::fat32::{self, Entry};
-use machine::layout::{DATA_BYTES_MIN, DATA_NAME, EFI_NAME, NODE_TOML};
+use machine::layout::{
+    DATA_BYTES_MIN, DATA_NAME, EFI_NAME, GENERIC_MARKER, GENERIC_TEXT, NODE_TOML,
+};
 use machine::systems::{LOADER_CONF, entry};
 use machine::table::{self, NewPartition, PartitionKind};
 use machine::tag::{TAG_FILE, Tag};
@@ -38,7 +40,8 @@ const PARTITIONS: [NewPartition<'static>; 2] = [
 ];
 
 /// Writes a disk image of `bytes` (rounded down to 1 MiB) to `path`, with the system `efi`,
-/// systemd-boot (`loader`) and the configuration `node_toml`.
+/// systemd-boot (`loader`) and the configuration `node_toml`. Without a configuration, it is the
+/// generic image.
 ///
 /// The image is sparse, and is renamed into place atomically. The output is reproducible. The
 /// partition GUIDs are derived from the inputs, so the disks of two nodes differ.
@@ -47,14 +50,16 @@ pub fn write_disk(
     bytes: u64,
     efi: &[u8],
     loader: &[u8],
-    node_toml: &[u8],
+    node_toml: Option<&[u8]>,
 ) -> Result<(), Error> {
     if !(SIZE_BYTES_MIN..=SIZE_BYTES_MAX).contains(&bytes) {
         return Err(Error::Size(bytes));
     }
     let bytes = bytes - bytes % MIB;
     let mut identity = blake3::Hasher::new();
-    identity.update(&bytes.to_le_bytes()).update(node_toml);
+    identity
+        .update(&bytes.to_le_bytes())
+        .update(node_toml.unwrap_or_default());
     identity.update(efi).update(loader);
     let identity = identity.finalize();
 
@@ -82,7 +87,7 @@ pub fn write_disk(
 fn efi_partition(
     efi: &[u8],
     loader: &[u8],
-    node_toml: &[u8],
+    node_toml: Option<&[u8]>,
     identity: &[u8; 32],
 ) -> Result<Vec<u8>, Error> {
     let [a, b, c, d, ..] = *identity;
@@ -110,10 +115,13 @@ fn efi_partition(
         Entry::Directory(*b"LOADER     ", settings),
         Entry::File(*b"A       EFI", efi),
         Entry::LongNamedDirectory("a.efi.extra.d", *b"AEFIEX~1D  ", vec![tag]),
-        Entry::LongNamed(NODE_TOML, *b"NODE~1  TOM", node_toml),
+        match node_toml {
+            Some(text) => Entry::LongNamed(NODE_TOML, *b"NODE~1  TOM", text),
+            None => Entry::LongNamed(GENERIC_MARKER, *b"GENERIC TXT", GENERIC_TEXT.as_bytes()),
+        },
     ];
     fat32::volume(EFI_BYTES as usize, &identity, &root).ok_or_else(|| {
-        let wanted = (efi.len() + node_toml.len()) >> 20;
+        let wanted = efi.len() >> 20;
         let why = format!("{wanted} MiB do not fit into {} MiB", EFI_BYTES >> 20);
         Error::Disk("EFI partition", why)
     })

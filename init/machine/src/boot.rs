@@ -8,17 +8,17 @@
 
 use crate::console::Console;
 use crate::crypt::RecoveryKey;
-use crate::disk;
+use crate::disk::{self, Disk};
 use crate::encrypted_data::EncryptedData;
 use crate::error::Error;
 use crate::node_toml::{NodeToml, Place};
 use crate::origin::{self, Origin};
 use crate::power::Buttons;
+use crate::screen;
 use crate::services;
 use crate::sys;
-use crate::systems::{LOADER, Systems};
+use crate::systems::{LOADER, Location, Systems};
 use crate::tag::{self, TAG_FILE, Tag};
-use crate::watchdog::Watchdog;
 use nix::sys::reboot::{RebootMode, reboot, set_cad_enabled};
 use protocol::text::os_error;
 use rustix::fs::{Mode, mkdir, unlink};
@@ -40,6 +40,8 @@ pub const SECOND_STAGE: &str = "init";
 const SECOND_STAGE_C: &CStr = c"init";
 /// The mount point of the data partition.
 pub const DATA: &str = "/data";
+/// An empty directory: the root of the processes that run before the data partition is mounted.
+pub const EMPTY: &str = "/empty";
 /// The file that lists the name servers for commands that pull images. `/etc/resolv.conf` is a link
 /// to it.
 pub const RESOLV_CONF: &str = "/data/server.resolv.conf";
@@ -80,6 +82,15 @@ const SYSCTLS: [(&str, &str); 4] = [
     ("kernel/kptr_restrict", "2"),
 ];
 
+/// The disk from which a machine runs.
+#[derive(Debug, Clone)]
+pub struct BootDisk {
+    pub(crate) disk: Disk,
+    /// The running system, or `None` if it is not on this disk.
+    pub(crate) running: Option<Location>,
+    pub(crate) kernel_boot_time: Duration,
+}
+
 /// A machine that is ready to run a node on [`DATA`].
 #[derive(Debug)]
 pub struct Machine {
@@ -88,12 +99,6 @@ pub struct Machine {
     /// Set if the data partition is encrypted. Then [`EncryptedData::mount`] provides [`DATA`] and
     /// the configuration file.
     pub encrypted: Option<EncryptedData>,
-    /// Messages for the operator about the disk.
-    pub notes: Vec<String>,
-    /// The power buttons.
-    pub buttons: Buttons,
-    /// The watchdog, if the machine has one.
-    pub watchdog: Option<Watchdog>,
     /// The kernel's boot time, up to the start of the first stage.
     pub kernel_boot_time: Duration,
     /// The systems on the EFI partition.
@@ -123,7 +128,7 @@ fn build_root() -> Result<(), Error> {
     let _ = mkdir(NEW_ROOT, Mode::from_raw_mode(0o755));
     mount(c"tmpfs", NEW_ROOT, c"tmpfs", RESTRICTED, options)
         .map_err(|errno| Error::Mount("the root file system".into(), errno))?;
-    for directory in ["proc", "sys", "dev", "data", "efi", "etc"] {
+    for directory in ["proc", "sys", "dev", "data", "efi", "empty", "etc"] {
         mkdir(
             format!("{NEW_ROOT}/{directory}"),
             Mode::from_raw_mode(0o755),
@@ -183,9 +188,9 @@ fn become_second_stage(
     nix::unistd::fexecve(program.as_fd(), &arguments, &[] as &[&CStr]).map_err(exec_error)
 }
 
-/// Runs the second stage until the data partition is mounted. Messages go to `console` immediately.
+/// Runs the second stage until it has found the boot disk. Messages go to `console` immediately.
 /// `kernel_ms` is the kernel's boot time, passed by the first stage.
-pub fn second_stage(console: &mut Console, kernel_ms: Option<&str>) -> Result<Machine, Error> {
+pub fn second_stage(console: &mut Console, kernel_ms: Option<&str>) -> Result<BootDisk, Error> {
     let kernel_ms = kernel_ms.and_then(|word| word.parse().ok());
     for (file, value) in SYSCTLS {
         if let Err(error) = std::fs::write(format!("/proc/sys/{file}"), value) {
@@ -217,25 +222,35 @@ pub fn second_stage(console: &mut Console, kernel_ms: Option<&str>) -> Result<Ma
     notes
         .iter()
         .for_each(|note| console.line(&format!("trousseau: {note}")));
+    Ok(BootDisk {
+        disk: boot_disk,
+        running,
+        kernel_boot_time: kernel_ms.map_or_else(since_boot, Duration::from_millis),
+    })
+}
+
+/// Mounts the data partition, which is created or grown first if necessary. `show_key` gets the
+/// recovery key before a new partition is encrypted.
+pub fn open_disk(
+    console: &mut Console,
+    boot: &BootDisk,
+    show_key: impl FnOnce(&mut Console, &RecoveryKey),
+) -> Result<Machine, Error> {
     let node_toml = NodeToml {
-        device: boot_disk.efi.clone(),
+        device: boot.disk.efi.clone(),
         place: Place::Efi,
     };
     let text = node_toml.read().unwrap_or_default();
-    let new_key = || RecoveryKey::generate().inspect(|key| console.line(&key.announcement()));
-    let disk::Prepared { note, encrypted } = disk::prepare(&boot_disk, &text, new_key)?;
+    let new_key = || RecoveryKey::generate().inspect(|key| show_key(console, key));
+    let disk::Prepared { note, encrypted } = disk::prepare(&boot.disk, &text, new_key)?;
     if let Some(note) = note {
         console.line(&format!("trousseau: {note}"));
-        notes.push(note);
     }
     Ok(Machine {
         node_toml,
         encrypted,
-        notes,
-        buttons: Buttons::open(),
-        watchdog: Watchdog::open(),
-        kernel_boot_time: kernel_ms.map_or_else(since_boot, Duration::from_millis),
-        systems: Systems::find(boot_disk.efi, running),
+        kernel_boot_time: boot.kernel_boot_time,
+        systems: Systems::find(boot.disk.efi.clone(), boot.running),
     })
 }
 
@@ -249,6 +264,7 @@ fn enable_loopback() -> Result<(), Errno> {
 /// Shows an error on the screen and the serial line for [`RESTART_DELAY`] and restarts the machine,
 /// because a slow disk may appear in time at the next boot.
 pub fn fail(console: &mut Console, error: &dyn std::fmt::Display) -> ! {
+    screen::show_log();
     console.line(&format!("trousseau: {error}"));
     console.line(&format!(
         "trousseau: the machine restarts in {} seconds",
@@ -268,20 +284,14 @@ pub fn fail(console: &mut Console, error: &dyn std::fmt::Display) -> ! {
 
 /// Unmounts the data partition, and powers off or restarts the machine. The node must have stopped.
 pub fn end(console: &mut Console, how: End) -> ! {
+    screen::show_log();
     rustix::fs::sync();
-    for left in (0..UNMOUNT_ATTEMPTS).rev() {
-        match unmount(DATA, UnmountFlags::empty()) {
-            // EINVAL: not mounted.
-            Ok(()) | Err(Errno::INVAL) => break,
-            Err(_) if left > 0 => std::thread::sleep(Duration::from_millis(20)),
-            Err(errno) => {
-                console.line(&format!(
-                    "trousseau: cannot unmount {DATA}: {}",
-                    os_error(&errno)
-                ));
-                let _ = mount_remount(DATA, RESTRICTED | MountFlags::RDONLY, c"");
-            }
-        }
+    if let Err(errno) = unmount_data() {
+        console.line(&format!(
+            "trousseau: cannot unmount {DATA}: {}",
+            os_error(&errno)
+        ));
+        let _ = mount_remount(DATA, RESTRICTED | MountFlags::RDONLY, c"");
     }
     rustix::fs::sync();
     let (mode, what) = match how {
@@ -294,5 +304,18 @@ pub fn end(console: &mut Console, how: End) -> ! {
         // Returns only on failure, which cannot happen for the machine's real PID 1.
         let _ = reboot(mode);
         std::thread::sleep(Duration::from_secs(1));
+    }
+}
+
+/// Unmounts the data partition if it is mounted. The node must have stopped.
+pub(crate) fn unmount_data() -> Result<(), Errno> {
+    let mut attempts = 1..UNMOUNT_ATTEMPTS;
+    loop {
+        match unmount(DATA, UnmountFlags::empty()) {
+            // EINVAL: not mounted.
+            Ok(()) | Err(Errno::INVAL) => return Ok(()),
+            Err(errno) if attempts.next().is_none() => return Err(errno),
+            Err(_) => std::thread::sleep(Duration::from_millis(20)),
+        }
     }
 }

@@ -10,6 +10,10 @@ use std::time::{Duration, Instant};
 /// The maximum number of bytes queued for a slow device. Further lines are dropped.
 const PENDING_BYTES_MAX: usize = 64 * 1024;
 
+/// The virtual terminal with the log. The kernel's name `tty0` means the visible one, which may have
+/// a [page](crate::Screen).
+pub(crate) const LOG_TERMINAL: u8 = 1;
+
 /// The screen and the serial lines that the kernel writes to.
 #[derive(Debug, Default)]
 pub struct Console {
@@ -73,12 +77,13 @@ impl Console {
 /// Opens the kernel's consoles, non-blocking.
 pub(crate) fn open_active(access: OFlags) -> Vec<OwnedFd> {
     let active = std::fs::read_to_string("/sys/class/tty/console/active").unwrap_or_default();
+    let active = active.replace("tty0", &format!("tty{LOG_TERMINAL}"));
     let flags = access | OFlags::NOCTTY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let open = |name| open(format!("/dev/{name}"), flags, Mode::empty()).ok();
     active.split_whitespace().filter_map(open).collect()
 }
 
-fn sanitize(text: &str) -> String {
+pub(crate) fn sanitize(text: &str) -> String {
     let printable = |letter: char| if letter.is_control() { '?' } else { letter };
     text.chars().map(printable).collect()
 }

@@ -18,7 +18,7 @@ use std::path::Path;
 pub(crate) struct Disk {
     pub(crate) name: String,
     pub(crate) efi: String,
-    data: Option<String>,
+    pub(crate) data: Option<String>,
     /// The size of a sector.
     sector_bytes: u64,
 }

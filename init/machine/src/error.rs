@@ -1,6 +1,7 @@
 //! Errors that stop a machine from booting. Each is shown on the screen and the serial line, with a
 //! remedy.
 
+use crate::install::REINSTALL_FILE;
 use crate::layout::{DATA_BYTES_MIN, DATA_NAME, EFI_NAME};
 use protocol::text::os_error;
 use rustix::io::Errno;
@@ -27,6 +28,11 @@ pub enum Error {
         "cannot identify the boot disk among {0}: connect only one Trousseau disk, and boot from it"
     )]
     UnknownBootDisk(String),
+    /// A setup stick has booted, and cannot start the node on these disks.
+    #[error(
+        "Trousseau is already installed on {0}: remove the setup stick to start it; to install again, create the file {REINSTALL_FILE} on the stick"
+    )]
+    Installed(String),
     /// The disk has no data partition.
     #[error(
         "{0} has no partition named {DATA_NAME}: write a new image from `trousseau image` to it"

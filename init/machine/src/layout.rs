@@ -17,6 +17,15 @@ pub const EXTRA_NAME_PREFIX: &str = "trousseau-disk-";
 pub const DATA_TYPE: &str = "74726F75-7373-4561-8075-646174610001";
 /// The name of the configuration in the root of the EFI partition.
 pub const NODE_TOML: &str = "node.toml";
+/// The file that the generic image has instead of [`NODE_TOML`]. Only with it can a machine enter
+/// setup mode.
+pub const GENERIC_MARKER: &str = "generic.txt";
+/// The content of that file, for the owner.
+pub const GENERIC_TEXT: &str =
+    "This is the generic Trousseau image. Boot from it, and follow the screen.\r
+For a machine without a screen, create setup-code.txt here, with a code of\r
+at least 12 random letters and digits. Do not delete this file.\r
+";
 /// The smallest data partition after the first boot: the file system template ([`crate::ext4`]) and
 /// some free space.
 pub const DATA_BYTES_MIN: u64 = 160 << 20;

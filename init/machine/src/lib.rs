@@ -3,6 +3,7 @@
 #![deny(unsafe_code)]
 
 pub mod boot;
+mod boot_entry;
 mod console;
 pub mod crypt;
 mod disk;
@@ -10,11 +11,13 @@ pub mod drives;
 mod encrypted_data;
 mod error;
 mod ext4;
+pub mod install;
 mod key_prompt;
 pub mod layout;
 mod node_toml;
 mod origin;
 mod power;
+mod screen;
 pub mod services;
 mod sys;
 pub mod system_file;
@@ -30,6 +33,7 @@ pub use error::Error;
 pub use key_prompt::KeyPrompt;
 pub use node_toml::NodeToml;
 pub use power::Buttons;
+pub use screen::Screen;
 pub use sys::set_quota;
 pub use systems::Systems;
 pub use watchdog::Watchdog;

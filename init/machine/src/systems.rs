@@ -29,6 +29,10 @@ pub const LOADER_CONF: &str = "timeout 0\neditor no\nauto-entries no\nauto-firmw
 /// The file name of systemd-boot in the root file system and in the initramfs.
 pub const LOADER: &str = "loader.efi";
 
+/// The error for a disk that does not store what it is given.
+pub(crate) const READ_BACK_DIFFERS: &str =
+    "the data read back differs from the data written: replace the disk";
+
 /// The number of boot attempts after which a new system counts as failed.
 const BOOT_ATTEMPTS: u32 = 2;
 const DIRECTORY: &str = "/efi";
@@ -201,6 +205,13 @@ fn entries(root: &Path) -> Vec<Entry> {
     entries
 }
 
+/// The last system that became ready.
+pub(crate) fn newest_confirmed(root: &Path) -> Option<Location> {
+    let mut entries = entries(root).into_iter();
+    let confirmed = entries.find(|entry| entry.attempts_left.is_none());
+    confirmed.map(|entry| Location::Slot(entry.slot))
+}
+
 /// The state of the newest system, if it has not been confirmed yet.
 fn state(root: &Path, running: char) -> Option<Upgrade> {
     let newest = entries(root).into_iter().next()?;
@@ -301,9 +312,7 @@ pub(crate) fn write_verified(path: &Path, bytes: &[u8]) -> io::Result<File> {
     file.sync_all()?;
     fadvise(&file, 0, None, Advice::DontNeed)?;
     if fs::read(path)? != bytes {
-        return Err(io::Error::other(
-            "the data read back differs from the data written: replace the disk",
-        ));
+        return Err(io::Error::other(READ_BACK_DIFFERS));
     }
     Ok(file)
 }

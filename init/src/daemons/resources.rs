@@ -110,6 +110,7 @@ impl DaemonResources {
         Facts {
             node,
             platform: config.platform,
+            is_in_setup: config.is_in_setup,
             policy: &config.guests.policy,
             hosts: config.name_files.as_ref().map_or(&[], NameFiles::hosts),
             identity,

@@ -1,19 +1,26 @@
 //! The first process of an appliance: boots the machine, runs the node, and powers off or restarts
 //! the machine.
 
+use crate::control::{Request, Response};
 use crate::extra_services::Service;
 use crate::guest_reader::GuestReader;
-use crate::output;
-use init::{Config, ConfigSource, DataDir, Devices, Next, UpgradeOutcome};
-use machine::boot::{self, DATA};
+use crate::{output, text_file};
+use init::{
+    Claim, Config, ConfigSource, DataDir, Devices, Next, Setup, StatusSource, Summary,
+    UpgradeOutcome,
+};
+use machine::boot::{self, BootDisk, DATA};
+use machine::install::{CODE_FILE, Start};
 use machine::systems::Upgrade;
-use machine::{Console, End, Machine, NodeToml};
+use machine::{Buttons, Console, End, Machine, NodeToml, Watchdog};
 use node_config::Platform;
 use protocol::inspect::Power;
+use rustix::net::RecvFlags;
 use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::rc::Rc;
+use std::task::Poll;
 
 /// Runs the first stage, which the kernel starts. It executes the second stage.
 pub(crate) fn first_stage() -> ! {
@@ -41,21 +48,71 @@ pub(crate) fn second_stage(kernel_ms: Option<&str>) -> ! {
     }
 }
 
-fn run(machine: Machine) -> Result<Power, String> {
+fn run(boot_disk: BootDisk) -> Result<Power, String> {
     let mut console = Console::open();
-    match &machine.watchdog {
+    let embedded = image_services()?;
+    let medium = match Start::detect(boot_disk, &mut console).map_err(|error| error.to_string())? {
+        Start::Setup(medium) => medium,
+        Start::Node(disk) => {
+            let machine = boot::open_disk(&mut console, &disk, |console, key| {
+                console.line(&key.announcement())
+            });
+            let machine = machine.map_err(|error| error.to_string())?;
+            let controls = open_controls(&mut console);
+            return match run_machine(machine, controls, None, &embedded)? {
+                Next::Power(power) => Ok(power),
+                Next::Node(_) => Ok(Power::Reboot),
+            };
+        }
+    };
+    let code = medium.code_file.clone();
+    let code = code.map(|bytes| text_file::decode(bytes, CODE_FILE));
+    let mut setup = Setup::new(medium, code, |warning| console.line(warning))?;
+    let (mut buttons, mut watchdog) = open_controls(&mut console);
+    loop {
+        let machine = match setup.wait_for_owner(&mut buttons, &mut watchdog)? {
+            Claim::Installed(machine) => *machine,
+            Claim::Stopped(power) => return Ok(power),
+        };
+        let devices = match run_machine(machine, (buttons, watchdog), Some(setup), &embedded)? {
+            Next::Power(power) => return Ok(power),
+            Next::Node(devices) => *devices,
+        };
+        let Some(same) = devices.setup else {
+            return Ok(Power::Reboot);
+        };
+        (setup, buttons, watchdog) = (same, devices.buttons, devices.watchdog);
+    }
+}
+
+/// Opens the power buttons, and arms the watchdog.
+fn open_controls(console: &mut Console) -> (Buttons, Option<Watchdog>) {
+    let watchdog = Watchdog::open();
+    match &watchdog {
         Some(watchdog) => console.line(&format!("trousseau: watchdog {}", watchdog.about)),
         None => console.line("trousseau: no watchdog found"),
     }
+    (Buttons::open(), watchdog)
+}
+
+/// Runs the node, and restarts it on request. Returns [`Next::Node`] only if `setup` has abandoned
+/// the node.
+fn run_machine(
+    machine: Machine,
+    (buttons, watchdog): (Buttons, Option<Watchdog>),
+    setup: Option<Setup>,
+    embedded: &[(Service, Rc<OwnedFd>)],
+) -> Result<Next, String> {
     let mut devices = Devices {
-        console,
-        buttons: machine.buttons,
-        watchdog: machine.watchdog,
+        console: Console::open(),
+        buttons,
+        watchdog,
         kernel_boot_time: machine.kernel_boot_time,
         systems: machine.systems,
         encrypted: machine.encrypted,
+        summary: Summary::new(status_source()),
+        setup,
     };
-    let embedded = image_services()?;
     loop {
         let file = match &mut devices.encrypted {
             Some(encrypted) => encrypted.mount().map_err(|error| error.to_string())?,
@@ -67,11 +124,32 @@ fn run(machine: Machine) -> Result<Power, String> {
                 "trousseau: cannot remove the secrets from the EFI partition: {error}"
             ));
         }
-        match run_node(&file, devices, &embedded)? {
-            Next::Power(power) => return Ok(power),
-            Next::Node(same) => devices = *same,
+        match run_node(&file, devices, embedded)? {
+            Next::Node(same) if !same.setup.as_ref().is_some_and(Setup::is_abandoned) => {
+                devices = *same;
+            }
+            next => return Ok(next),
         }
     }
+}
+
+/// Asks the node for its status through the control socket, as the command line does.
+fn status_source() -> StatusSource {
+    let mut sent: Option<Request> = None;
+    Box::new(move || {
+        let send = || Request::send(Path::new(DATA), &["status"], true, None).ok();
+        let Some(mut request) = sent.take().or_else(send) else {
+            return Poll::Ready(None);
+        };
+        match request.receive(RecvFlags::DONTWAIT) {
+            Ok(Response::Complete(status, text)) => Poll::Ready((status == 0).then_some(text)),
+            Ok(Response::Pending | Response::Partial) => {
+                sent = Some(request);
+                Poll::Pending
+            }
+            Err(_) => Poll::Ready(None),
+        }
+    })
 }
 
 fn run_node(
@@ -105,6 +183,7 @@ fn run_node(
         listen: crate::listeners::open_for_guest,
         name_files: None,
         launcher: None,
+        is_in_setup: devices.setup.is_some(),
         devices: Some(devices),
         root: true,
         installed: None,

@@ -82,6 +82,8 @@ const ROLES: &[Role] = &[
     Role { name: "script-init", manifest: None, entry: activation::script, settings: |_| None },
     role!("network", network::MANIFEST, network::run, settings::network),
     role!("clock", clock::MANIFEST, clock::run, settings::clock),
+    // Setup mode derives its settings, because no node exists yet.
+    Role { name: "setup", manifest: Some(setup::MANIFEST), entry: run_setup, settings: |_| None },
 ];
 
 /// Takes the settings of this process, as the type that `_derive` returns.
@@ -90,6 +92,11 @@ fn decode<S: DeserializeOwned>(
     _derive: fn(&Facts<'_>) -> S,
 ) -> Result<S, Box<dyn Error>> {
     Ok(serde_json::from_str(&given.setting(ENCODED_SETTINGS)?)?)
+}
+
+fn run_setup(mut given: Given) -> Result<(), Box<dyn Error>> {
+    let settings = serde_json::from_str(&given.setting(ENCODED_SETTINGS)?)?;
+    Ok(setup::run(given, settings)?)
 }
 
 /// The entry point of a service that checks the policy, and so needs the built-in manifests.

@@ -2,6 +2,7 @@
 //! policy. They are UTF-8, or UTF-16 with a byte order mark, as some editors on Windows write them.
 
 use node_config::FILE_BYTES_MAX;
+use std::fmt::Display;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -20,6 +21,11 @@ pub(crate) fn read(path: &Path) -> Result<String, String> {
     if bytes.len() > FILE_BYTES_MAX {
         return Err(format!("{file}: longer than {FILE_BYTES_MAX} bytes"));
     }
+    decode(bytes, file)
+}
+
+/// Decodes the bytes of `file`, and removes their byte order mark.
+pub(crate) fn decode(bytes: Vec<u8>, file: impl Display) -> Result<String, String> {
     let wide = match bytes.as_slice() {
         [0xff, 0xfe, text @ ..] => Some(units(text, u16::from_le_bytes)),
         [0xfe, 0xff, text @ ..] => Some(units(text, u16::from_be_bytes)),

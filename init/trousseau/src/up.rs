@@ -189,6 +189,7 @@ fn start(
         name_files,
         launcher: Some(theirs),
         devices: None,
+        is_in_setup: false,
         root: user.is_root(),
         installed,
         renewal: handover.map_or_else(UpgradeOutcome::default, |handover| handover.renewal.clone()),

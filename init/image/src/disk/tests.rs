@@ -14,7 +14,14 @@ const NODE: &[u8] = b"name = \"attic\"\n";
 
 fn image(directory: &Path, node_toml: &[u8]) -> std::path::PathBuf {
     let path = directory.join("node.img");
-    write_disk(&path, SIZE_BYTES_DEFAULT, &EFI_FILE, LOADER, node_toml).unwrap();
+    write_disk(
+        &path,
+        SIZE_BYTES_DEFAULT,
+        &EFI_FILE,
+        LOADER,
+        Some(node_toml),
+    )
+    .unwrap();
     path
 }
 
@@ -74,7 +81,7 @@ fn the_same_inputs_give_the_same_bytes_and_guids() {
 fn an_image_is_sparse() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("node.img");
-    write_disk(&path, 1 << 40, &EFI_FILE, LOADER, NODE).unwrap();
+    write_disk(&path, 1 << 40, &EFI_FILE, LOADER, Some(NODE)).unwrap();
     let metadata = std::fs::metadata(path).unwrap();
     assert_eq!(metadata.len(), 1 << 40);
     assert!(metadata.blocks() * 512 < 8 * MIB);
@@ -86,7 +93,7 @@ fn sizes_out_of_range_are_refused() {
     let path = directory.path().join("node.img");
     for bytes in [0, SIZE_BYTES_MIN - 1, SIZE_BYTES_MAX + 1] {
         assert!(matches!(
-            write_disk(&path, bytes, &EFI_FILE, LOADER, NODE),
+            write_disk(&path, bytes, &EFI_FILE, LOADER, Some(NODE)),
             Err(Error::Size(_))
         ));
     }
@@ -98,7 +105,7 @@ fn an_oversized_efi_file_is_refused_and_leaves_no_image() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("node.img");
     let efi = vec![7; EFI_BYTES as usize];
-    assert!(write_disk(&path, SIZE_BYTES_DEFAULT, &efi, LOADER, NODE).is_err());
+    assert!(write_disk(&path, SIZE_BYTES_DEFAULT, &efi, LOADER, Some(NODE)).is_err());
     assert!(!path.exists());
 }
 

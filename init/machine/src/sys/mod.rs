@@ -64,6 +64,17 @@ pub(crate) fn set_watchdog_timeout(watchdog: impl AsFd, seconds: i32) -> Result<
     Ok(seconds)
 }
 
+/// `TIOCLINUX` with `TIOCL_SETKMSGREDIRECT` (ioctl_console(2)): the kernel prints its messages on
+/// this virtual terminal instead of the visible one. Needs CAP_SYS_ADMIN.
+pub(crate) fn redirect_kernel_messages(console: impl AsFd, terminal: u8) -> Result<(), Errno> {
+    const TIOCLINUX: rustix::ioctl::Opcode = 0x541C;
+    const SETKMSGREDIRECT: u8 = 11;
+    // SAFETY: with this subcode, the ioctl reads two bytes at the pointer, which `Setter` passes.
+    let request = unsafe { Setter::<TIOCLINUX, [u8; 2]>::new([SETKMSGREDIRECT, terminal]) };
+    // SAFETY: any descriptor is valid; one that is not a virtual terminal returns an error.
+    unsafe { ioctl(console, request) }
+}
+
 /// Sets a user's disk quota on the file system of `file`, with one inode per 4 KiB. 0 removes the
 /// limit. Needs CAP_SYS_ADMIN, and a file system with quotas.
 pub fn set_quota(file: impl AsFd, user: u32, kib: u64) -> std::io::Result<()> {

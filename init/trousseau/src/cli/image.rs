@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 
 #[derive(clap::Args)]
 #[command(group = ArgGroup::new("results").required(true).multiple(true).args(["output", "efi", "check"]))]
-#[command(group = ArgGroup::new("of_node").args(["output", "check"]).requires("node"))]
+#[command(group = ArgGroup::new("of_node").args(["output", "check"]))]
 pub(super) struct Options {
-    /// The appliance's node.toml. See docs/reference/node-toml.md.
+    /// The appliance's node.toml. Without it, the image is generic, and asks for its settings at the first boot. See docs/reference/node-toml.md.
     #[arg(long, value_name = "FILE", requires = "of_node")]
     node: Option<PathBuf>,
     /// Write this disk image, for a USB stick, a disk or a virtual machine.
@@ -33,7 +33,7 @@ pub(super) struct Options {
     #[arg(long = "service", value_name = "MANIFEST")]
     services: Vec<PathBuf>,
     /// Only check the node.toml and the manifests, which is quick.
-    #[arg(long)]
+    #[arg(long, requires = "node")]
     check: bool,
 }
 
@@ -67,10 +67,16 @@ impl Options {
             std::fs::write(path, &efi).map_err(|error| format!("{}: {error}", path.display()))?;
             report += &format!("{}: {} bytes\n", path.display(), efi.len());
         }
-        if let (Some(path), Some(node)) = (&self.output, &node) {
+        if let Some(path) = &self.output {
             let bytes = self.size_bytes.unwrap_or(SIZE_BYTES_DEFAULT);
-            ::image::write_disk(path, bytes, &efi, &kernel.loader, node.as_bytes())
-                .map_err(text)?;
+            ::image::write_disk(
+                path,
+                bytes,
+                &efi,
+                &kernel.loader,
+                node.as_deref().map(str::as_bytes),
+            )
+            .map_err(text)?;
             report += &format!("{}: disk image of {} MiB\n", path.display(), bytes >> 20);
         }
         let fields = json!({

@@ -82,6 +82,7 @@ fn command_lines_of_earlier_releases_are_accepted() {
         "note --force was used",
         "server install --name a -- sh -c true",
         "image --node f -o a --efi b --size 1G",
+        "image -o a",
         "-V",
     ] {
         assert_eq!(error_of(line), None, "{line}");
@@ -131,7 +132,6 @@ fn options_that_would_have_no_effect_are_refused() {
         "logs --audit --requests",
         "image --node f",
         "image --node f --efi e",
-        "image -o a",
         "image --efi e --size 1G",
         "image --check --node f -o a",
         "function logs f --public",

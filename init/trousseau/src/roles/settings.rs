@@ -40,7 +40,7 @@ pub(super) fn membership(facts: &Facts<'_>) -> membership::Settings {
         advertised_mesh: cluster.mesh().filter(is_advertised),
         invitation: join.map(|Invitation(token)| token),
         // An appliance keeps running, so that ssh stays available.
-        exit_if_refused: !is_appliance(facts),
+        exit_if_refused: !is_appliance(facts) || facts.is_in_setup,
         version: env!("CARGO_PKG_VERSION").into(),
         services: services(facts).map(|one| one.name.clone()).collect(),
         challenges: facts.challenges.map(<[_]>::to_vec),

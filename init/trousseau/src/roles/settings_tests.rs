@@ -41,6 +41,7 @@ fn on_node(text: &str, extra: &[(&str, &str)], test: impl FnOnce(&Facts<'_>)) {
         node: &NodeConfig::defaults(platform).overridden_by(NodeConfig::parse(text).unwrap()),
         platform,
         policy: &Policy::parse(manifests().into_iter().chain(extra.iter().copied())).unwrap(),
+        is_in_setup: false,
         hosts: &[],
         identity: &Identity {
             name: "attic".into(),

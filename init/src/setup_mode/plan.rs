@@ -1,0 +1,162 @@
+//! Describes the disks to the owner, and validates the owner's plan before anything is erased.
+
+use machine::drives::{self, Contents, Drive};
+use machine::install::Medium;
+use node_config::{Document, NodeConfig};
+use protocol::text::os_error;
+use setup::calls::{Disk, Plan};
+
+/// A valid plan.
+pub(super) struct Installation {
+    pub(super) drive: Drive,
+    pub(super) fingerprint: String,
+    pub(super) node_toml: String,
+}
+
+impl Installation {
+    /// The error is for the owner.
+    pub(super) fn of(plan: &Plan, medium: &Medium) -> Result<Self, String> {
+        let node_toml = node_toml(plan)?;
+        let mut all = drives::list()
+            .into_iter()
+            .map(|drive| (describe(&drive, medium), drive));
+        let found = all.find(|(disk, _)| disk.id == plan.disk);
+        let (disk, drive) = found.ok_or("the chosen disk has changed or is gone; choose again")?;
+        if let Some(obstacle) = disk.obstacle {
+            return Err(format!("cannot install on {}: {obstacle}", disk.name));
+        }
+        Ok(Self {
+            drive,
+            fingerprint: disk.id,
+            node_toml,
+        })
+    }
+}
+
+/// All disks, with their current contents.
+pub(super) fn disks(medium: &Medium) -> Vec<Disk> {
+    Vec::from_iter(drives::list().iter().map(|drive| describe(drive, medium)))
+}
+
+fn describe(drive: &Drive, medium: &Medium) -> Disk {
+    let (size, bus) = (drives::capacity(drive.bytes), drive.bus.to_string());
+    let parts = [&size, &bus, &drive.model, &drive.serial].map(String::as_str);
+    let parts = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty()));
+    let mut disk = Disk {
+        id: String::new(),
+        name: drive.name.clone(),
+        description: parts.join(", "),
+        bytes: drive.bytes,
+        contents: "unknown".into(),
+        is_empty: false,
+        is_boot_disk: medium.is_boot_disk(drive),
+        obstacle: medium.obstacle(drive).map(str::to_owned),
+    };
+    match drive.inspect() {
+        Ok(found) => {
+            disk.id = found.fingerprint;
+            disk.contents = found.contents.to_string();
+            disk.is_empty = found.contents == Contents::Empty;
+        }
+        Err(error) => disk.obstacle = Some(format!("it cannot be read: {}", os_error(&error))),
+    }
+    disk
+}
+
+fn node_toml(plan: &Plan) -> Result<String, String> {
+    let keys = plan.admin_keys.trim_start_matches('\u{feff}').trim();
+    if keys.contains("PRIVATE KEY") {
+        return Err("this is a private key; use the file whose name ends in .pub".into());
+    }
+    let required = [
+        ("name", plan.name.as_str()),
+        ("zone", &plan.zone),
+        ("ssh public key", keys),
+    ];
+    if let Some((what, _)) = required.iter().find(|(_, value)| value.trim().is_empty()) {
+        return Err(format!("the {what} is missing"));
+    }
+    let mut document = Document::default();
+    document.assign(&format!("name={}", plan.name))?;
+    document.assign(&format!("zone={}", plan.zone))?;
+    for key in keys.lines().filter(|line| !line.trim().is_empty()) {
+        document.assign(&format!("ssh.admin+={key}"))?;
+    }
+    // A mail program may have wrapped the token.
+    match plan
+        .invitation
+        .as_ref()
+        .map(|text| String::from_iter(text.split_whitespace()))
+    {
+        Some(token) if token.is_empty() => return Err("the invitation is missing".into()),
+        Some(token) => document.assign(&format!("cluster.join={token}"))?,
+        None => document.assign("cluster.mesh=[::]:3901")?,
+    }
+    if plan.encrypt {
+        document.assign("disk.encrypt=true")?;
+    }
+    for assignment in &plan.settings {
+        document.assign(assignment)?;
+    }
+    let text = document.to_string();
+    let node = NodeConfig::parse(&text).map_err(|error| error.message)?;
+    if node
+        .backup
+        .is_some_and(|backup| backup.directory().is_some())
+    {
+        return Err("backup.target: an appliance needs an s3:// target".into());
+    }
+    if node.https.listen.is_some() || node.https.http.is_some() {
+        return Err("setup uses the ports of https; enable it afterwards with `config set`".into());
+    }
+    Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
+    use super::*;
+
+    const KEY: &str =
+        "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIPzZ0XqJ4zS5qV0m1F0qYb0v6o0r0eXb8m8yq0b3J0aH";
+
+    fn plan() -> Plan {
+        Plan {
+            name: "2027".into(),
+            zone: "true".into(),
+            admin_keys: format!("\u{feff}{KEY} a, \"b\" # [c]\r\n\r\n{KEY}\r\n"),
+            settings: vec!["clock.servers=[]".into()],
+            ..Plan::default()
+        }
+    }
+
+    #[test]
+    fn text_of_the_owner_stays_text() {
+        let node = NodeConfig::parse(&node_toml(&plan()).unwrap()).unwrap();
+        assert_eq!(node.name.unwrap().as_str(), "2027");
+        assert_eq!(node.zone.unwrap().as_str(), "true");
+        let keys = Vec::from_iter(node.ssh.admin.iter().map(|key| key.as_str()));
+        assert_eq!(keys, [&format!("{KEY} a, \"b\" # [c]"), KEY]);
+        assert!(node.cluster.mesh().is_some());
+        assert_eq!(node.clock.servers, Some(Vec::new()));
+    }
+
+    #[test]
+    fn invalid_plans_are_refused_with_a_reason() {
+        let check = |change: fn(&mut Plan), expected: &str| {
+            let mut plan = plan();
+            change(&mut plan);
+            let error = node_toml(&plan).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        };
+        check(|plan| plan.name = "a\n[s3]".into(), "not a valid name");
+        check(|plan| plan.admin_keys = " ".into(), "key is missing");
+        check(|plan| plan.admin_keys = "BEGIN PRIVATE KEY".into(), ".pub");
+        check(|plan| plan.admin_keys = "ssh-ed25519".into(), "public key");
+        check(
+            |plan| plan.invitation = Some("AQID".into()),
+            "invalid token",
+        );
+        check(|plan| plan.settings = vec!["nam=x".into()], "unknown field");
+    }
+}
