@@ -21,6 +21,7 @@ mod reference;
 pub(crate) mod remote;
 mod restore;
 pub(crate) mod services;
+mod setup;
 mod shared_options;
 mod site;
 #[cfg(test)]
@@ -137,8 +138,17 @@ enum Command {
     /// Build a disk image that boots as a node: an appliance.
     ///
     /// See docs/install.md.
-    #[command(add = local("image --node node.toml -o attic.img\nimage --efi BOOTX64.EFI"))]
+    #[command(add = local("image -o trousseau.img\nimage --node node.toml -o attic.img\nimage --efi BOOTX64.EFI"))]
     Image(image::Options),
+    /// Set up a machine that has booted the generic image.
+    ///
+    /// Without --code, it lists such machines in the local network. Without --disk, it lists the
+    /// machine's disks. It changes nothing until --erase repeats the ID of that disk. See
+    /// docs/install.md.
+    #[command(add = local(
+        "setup\nsetup 192.168.1.20 --code 7QKM-2XWD-9RTB\nsetup --code 7QKM-2XWD-9RTB --name attic --admin id_ed25519.pub --new-cluster --disk nvme0n1"
+    ))]
+    Setup(Box<setup::Options>),
     /// Print the version of this program.
     #[command(add = local("version"))]
     Version,
@@ -265,6 +275,7 @@ fn dispatch(
         Command::Run { manifests } => services::run(data, &manifests)?,
         Command::Stop { names } => services::stop(data, &names)?,
         Command::Image(options) => options.run()?,
+        Command::Setup(options) => options.run()?,
         Command::Version => return Ok(print(&format!("trousseau {VERSION}\n"))),
         Command::Complete { .. } => return Ok(print(&complete::from_environment())),
         Command::Manual => return Ok(print(&manual::page().map_err(|error| error.to_string())?)),

@@ -316,7 +316,7 @@ fn cluster_size(
 /// The value of an option that can contain a secret: `value` itself, or the content of FILE for
 /// `@FILE`. The file form exists because every user of the host can read the arguments of a
 /// process.
-fn secret(value: &str) -> Result<String, String> {
+pub(super) fn secret(value: &str) -> Result<String, String> {
     match value.strip_prefix('@') {
         None => Ok(value.to_owned()),
         Some(file) => text_file::read(file.as_ref()).map(|text| text.trim().to_owned()),
