@@ -99,15 +99,19 @@ class ConsoleUser:
         expect(self.main).to_contain_text(text)
 
     def check_view(self, name):
-        """Checks that the view fits phone and desktop screens, and passes the accessibility checks
-        in both colour schemes."""
-        self.page.evaluate((JAVASCRIPT / "node_modules/axe-core/axe.min.js").read_text())
-        variants = [(380, "dark"), (1400, "light")]
-        for width, scheme in [(380, "light"), (1400, "dark"), *variants] if PICTURES else variants:
-            self.page.set_viewport_size({"width": width, "height": 800})
-            self.page.emulate_media(color_scheme=scheme)
-            if PICTURES:
-                self.page.screenshot(path=Path(PICTURES) / f"{name}-{width}-{scheme}.png", full_page=True)
-            assert self.page.evaluate("document.documentElement.scrollWidth") <= width
-            violations = self.page.evaluate("axe.run({iframes: false, preload: false})")["violations"]
-            assert [(rule["id"], rule["nodes"][0]["html"]) for rule in violations] == []
+        check_view(self.page, name)
+
+
+def check_view(page, name):
+    """Checks that the view fits phone and desktop screens, and passes the accessibility checks
+    in both colour schemes."""
+    page.evaluate((JAVASCRIPT / "node_modules/axe-core/axe.min.js").read_text())
+    variants = [(380, "dark"), (1400, "light")]
+    for width, scheme in [(380, "light"), (1400, "dark"), *variants] if PICTURES else variants:
+        page.set_viewport_size({"width": width, "height": 800})
+        page.emulate_media(color_scheme=scheme)
+        if PICTURES:
+            page.screenshot(path=Path(PICTURES) / f"{name}-{width}-{scheme}.png", full_page=True)
+        assert page.evaluate("document.documentElement.scrollWidth") <= width
+        violations = page.evaluate("axe.run({iframes: false, preload: false})")["violations"]
+        assert [(rule["id"], rule["nodes"][0]["html"]) for rule in violations] == []

@@ -56,6 +56,16 @@ DISKS = {
 }
 """The QEMU devices for each disk bus. q35 has a built-in AHCI controller."""
 KEYBOARD = ["-device", "qemu-xhci,id=usb", "-device", "usb-kbd,bus=usb.0"]
+SCREEN = ["-device", "VGA,xres=1024,yres=768"]
+
+
+def further_disk(path, bus):
+    """The QEMU devices for another disk, on the bus "nvme" or "sata"."""
+    name, device = Path(path).name, {"nvme": "nvme", "sata": "ide-hd"}[bus]
+    return [
+        "-blockdev", f"driver=raw,node-name={name},file.driver=file,file.filename={path},file.cache.no-flush=on",
+        "-device", f"{device},drive={name},serial={name}",
+    ]  # fmt: skip
 
 
 def node_toml(name="attic", more="", admin=(), s3="", clock=()):
@@ -141,10 +151,16 @@ class Machine(Store):
 
     def __init__(
         self, disk, bus="virtio", card="virtio-net-pci", write_log=None, memory_mb=512, processors=2, devices=(),
-        model="max",
+        model="max", is_isolated=False, tunnels=(),
     ):  # fmt: skip
         """`bus` is a key of DISKS. `card` and `model` are QEMU's names for the network card and the
-        CPU. `write_log` is a file that records every write and flush."""
+        CPU. `write_log` is a file that records every write and flush.
+
+        A machine that `is_isolated` reaches nothing through QEMU's network, except for `tunnels`:
+        TCP addresses in that network, each with the address on the host that it leads to."""
+        self.network = ",restrict=on" * is_isolated + "".join(
+            f",guestfwd=tcp:{inside}-cmd:socat - TCP:{outside}" for inside, outside in dict(tunnels).items()
+        )
         self.directory = Path(tempfile.mkdtemp(prefix="trousseau-machine-"))
         self.disk = Path(disk)
         self.bus, self.card, self.model, self.write_log = bus, card, model, write_log
@@ -185,7 +201,7 @@ class Machine(Store):
             "-drive", f"if=pflash,format=raw,unit=0,readonly=on,file={FIRMWARE / 'OVMF_CODE_4M.fd'}",
             "-drive", f"if=pflash,format=raw,unit=1,file={settings}",
             "-blockdev", block, *DISKS[self.bus],
-            "-netdev", f"user,id=net,{forwards}", "-device", f"{self.card},netdev=net,romfile=",
+            "-netdev", f"user,id=net,{forwards}{self.network}", "-device", f"{self.card},netdev=net,romfile=",
             "-serial", f"file:{self.console_path}",
             "-qmp", f"unix:{self.directory / 'qmp'},server=on,wait=off",
             "-gdb", f"unix:{self.directory / 'debugger'},server=on,wait=off",
@@ -266,6 +282,10 @@ class Machine(Store):
     def press_keys(self, *keys):
         """Presses these keys together; they are given by QEMU's key names."""
         self._monitor("send-key", keys=[{"type": "qcode", "data": key} for key in keys])
+
+    def screenshot(self, path):
+        """Saves the picture of a SCREEN as a PNG."""
+        self._monitor("screendump", filename=str(path), format="png")
 
     def wait_until_ready_again(self):
         """Waits for the next boot. Connections of the previous boot are unusable: QEMU keeps them

@@ -1,6 +1,7 @@
 """The packages that packaging/build creates: each is installed into a temporary root, and its
 program is run from there."""
 
+import gzip
 import os
 import re
 import shutil
@@ -18,10 +19,11 @@ Installed = namedtuple("Installed", "root program unit")
 CONFIGURATION = "etc/trousseau/node.toml"
 
 
-def build(directory, executable):
+def build(directory, executable, options=("--no-image",)):
     """Packages this executable."""
     environment = os.environ | {"TROUSSEAU": str(executable)}
-    return subprocess.run([REPOSITORY / "packaging/build", directory], env=environment, capture_output=True, text=True)
+    command = [REPOSITORY / "packaging/build", *options, directory]
+    return subprocess.run(command, env=environment, capture_output=True, text=True)
 
 
 @pytest.fixture(scope="module")
@@ -138,6 +140,16 @@ def test_packages_are_reproducible(tmp_path):
         small.chmod(0o755)
     assert packages_built[0] == packages_built[1]
     assert sorted(packages_built[0]) == [f"trousseau-{version}-x86_64.tar.gz", f"trousseau_{version}_amd64.deb"]
+
+
+def test_generic_image_is_made_beside_the_packages(tmp_path):
+    version = tomllib.loads((REPOSITORY / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+    small = tmp_path / "trousseau"
+    small.write_text(f'#!/bin/sh\n[ $1 = image ] && echo "$1 $2" >"$3"\necho trousseau {version}\n')
+    small.chmod(0o700)
+    result = build(tmp_path / "packages", small, options=())
+    assert result.returncode == 0, result.stderr
+    assert gzip.decompress((tmp_path / f"packages/trousseau-{version}-x86_64.img.gz").read_bytes()) == b"image -o\n"
 
 
 def test_program_that_cannot_run_is_not_packaged(tmp_path):

@@ -22,7 +22,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from authority import Authority
 from browser import browse
-from cable import DhcpCable
+from cable import CLIENT, DhcpCable
 from console import console_options, fetch, scrape
 from crash_load import Load
 from guests import counter_in, install, probe_in
@@ -36,6 +36,7 @@ from samples import KIB, MIB, PART_MIN, bytes_of
 from scheduled_backups import backup_section, bucket_keys, wait_for_backup
 from ssh import Keys, SshHome
 from time_server import TimeServer
+from unconfigured import SETUP, Laptop, generic_stick, switched_on
 from variants import long
 from webhook import Receiver, notification_to
 
@@ -122,6 +123,7 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, 
         assert home.stop(60) == 0
         reports += home.log() + exercise_public_homes(learner) + exercise_machine_daemons(learner, tmp_path)
         reports += exercise_volume(learner, tmp_path) + exercise_scheduled_backups(learner, tmp_path)
+        reports += exercise_setup(learner, tmp_path / "setup")
         others = ["function", "script", "guest", "server", "container", "app-spawner"]  # For third-party programs.
         command = [learner / "examples/learn", *others, f"orchestrator={home.directory / 'calls'}"]
         done = subprocess.run(command, input=reports, capture_output=True, text=True, timeout=60)
@@ -270,6 +272,20 @@ def exercise_machine_daemons(learner, directory):
     with Machine.start(image.path, devices=cable.devices, memory_mb=1024) as machine:
         wait_until(lambda: "stepped the clock by" in machine.console(), 240, "the clock is set")
         wait_until(lambda: cable.renewals, 240, "a lease is renewed")
+        machine.press_power_button()
+        machine.wait_until_off()
+        return machine.console()
+
+
+def exercise_setup(learner, directory):
+    """Finds an unconfigured machine, and lists its disks. Returns its serial console output."""
+    directory.mkdir()
+    stick = generic_stick(directory, built=learner / "trousseau")
+    with Laptop(directory) as laptop, switched_on(stick, laptop.devices, bus="virtio") as machine:
+        _, code, host = machine.wait_until_console(SETUP).groups()
+        laptop.wait_for_machine()
+        assert [disk["name"] for disk in laptop.setup(host, "--code", code)["disks"]] == ["vda"]
+        assert f"location: https://{CLIENT}/" in laptop.run("curl", "-si", "--noproxy", "*", f"http://{CLIENT}").stdout
         machine.press_power_button()
         machine.wait_until_off()
         return machine.console()

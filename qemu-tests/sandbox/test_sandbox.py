@@ -23,7 +23,7 @@ MANIFESTS = {
         tomllib.loads(path.read_text())
         for path in [*REPOSITORY.glob("services/*/*/manifest.toml"), REPOSITORY / "init/manifest.toml"]
     )
-    if manifest["name"] not in ("network", "clock", "netfilter")  # These run only on an appliance.
+    if manifest["name"] not in ("network", "clock", "netfilter", "setup")  # These run only on an appliance.
 }
 PUBLIC = {"portmap", "names", "reach"}
 """These would use the network of the host on which the tests run, so they have their own test."""
