@@ -14,6 +14,7 @@ mod ext4;
 pub mod install;
 mod key_prompt;
 pub mod layout;
+mod legacy_bios;
 mod node_toml;
 mod origin;
 mod power;

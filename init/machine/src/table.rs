@@ -2,6 +2,7 @@
 
 use crate::error::Error;
 use crate::layout::{DATA_NAME, DATA_TYPE};
+use crate::legacy_bios;
 use gpt::GptConfig;
 use gpt::disk::LogicalBlockSize;
 use gpt::mbr::ProtectiveMBR;
@@ -90,7 +91,13 @@ pub fn create(
     let bytes = disk.seek(SeekFrom::End(0))?;
     let ranges = place(bytes, partitions).ok_or_else(|| other("the partitions do not fit"))?;
     let last_sector = u32::try_from(bytes / sector_bytes - 1).unwrap_or(u32::MAX);
-    let mbr = ProtectiveMBR::with_lb_size(last_sector);
+    let mut mbr = ProtectiveMBR::with_lb_size(last_sector);
+    if partitions
+        .iter()
+        .any(|one| matches!(one.kind, PartitionKind::Efi))
+    {
+        mbr.set_bootcode(legacy_bios::boot_code());
+    }
     mbr.overwrite_lba0(&mut disk).map_err(other)?;
     let config = GptConfig::new().writable(true).logical_block_size(sector);
     let table = config.create_from_device(disk, Some(guid("disk")));

@@ -91,3 +91,24 @@ fn a_partition_with_another_one_after_it_keeps_its_size() {
     assert!(!grow(&file, 512).unwrap());
     assert_eq!(data_bytes(&file), before);
 }
+
+#[test]
+fn boot_code_survives_the_extension() {
+    let file = tempfile::tempfile().unwrap();
+    file.set_len(8 * MIB).unwrap();
+    let partitions = [
+        (EFI_NAME, PartitionKind::Efi),
+        (DATA_NAME, PartitionKind::Data),
+    ]
+    .map(|(name, kind)| NewPartition {
+        name,
+        kind,
+        bytes: Some(MIB),
+    });
+    create(&file, 512, &partitions, &[0; 32]).unwrap();
+    file.set_len(64 * MIB).unwrap();
+    assert!(grow(&file, 512).unwrap());
+    let mut code = [0; 440];
+    file.read_exact_at(&mut code, 0).unwrap();
+    assert_eq!(code, legacy_bios::boot_code());
+}
