@@ -1,11 +1,15 @@
 //! An appliance's devices (power button, watchdog, screen and serial line), its installed systems,
 //! and the sockets of its daemons.
 
+use crate::peer_upload::{PeerUpload, Received};
 use crate::{Setup, Summary};
-use machine::system_file::SYSTEM_BYTES_MAX;
+use machine::system_file::{self, SYSTEM_BYTES_MAX};
 use machine::systems::{self, Systems};
 use machine::{Buttons, Console, EncryptedData, Watchdog};
+use node_config::NodeConfig;
 use protocol::inspect::Upgrade;
+use protocol::systems::{Piece, Progress, SigningKey};
+use protocol::text::os_error;
 use rustix::io::Errno;
 use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
@@ -50,7 +54,8 @@ pub(crate) struct Appliance {
     buttons: Buttons,
     watchdog: Option<Watchdog>,
     last_healthy: Instant,
-    systems: Systems,
+    pub(crate) systems: Systems,
+    peer_upload: PeerUpload,
     started: Instant,
     pub(crate) summary: Summary,
     pub(crate) setup: Option<Setup>,
@@ -65,6 +70,7 @@ impl Appliance {
             watchdog: devices.watchdog,
             last_healthy: Instant::now(),
             systems: devices.systems,
+            peer_upload: PeerUpload::default(),
             started: Instant::now(),
             summary: devices.summary,
             setup: devices.setup,
@@ -140,12 +146,47 @@ impl Appliance {
 
     /// Installs the received system, so that the next start uses it. After an error, the last
     /// confirmed system is still there.
-    pub(crate) fn install(&mut self, file: &Path) -> io::Result<()> {
+    pub(crate) fn install(&mut self, file: &Path, node: &NodeConfig) -> io::Result<()> {
         let mut bytes = Vec::new();
         File::open(file)?
             .take(SYSTEM_BYTES_MAX + 1)
             .read_to_end(&mut bytes)?;
-        self.systems.install(&bytes).map_err(io::Error::other)
+        let trusted = self.trusted_keys(node);
+        self.systems
+            .install(&bytes, &trusted)
+            .map_err(io::Error::other)
+    }
+
+    /// The keys whose systems the appliance installs.
+    pub(crate) fn trusted_keys(&self, node: &NodeConfig) -> Vec<SigningKey> {
+        self.systems
+            .trusted_keys(node.upgrade.keys.iter().map(|key| key.0))
+    }
+
+    /// Stores a piece from another node in the directory `data`, and installs the system after the
+    /// last one. An error is a message for the operator.
+    pub(crate) fn receive(
+        &mut self,
+        piece: &Piece,
+        data: BorrowedFd<'_>,
+        node: &NodeConfig,
+    ) -> Result<Progress, String> {
+        if self.systems.boots_next(&piece.system) {
+            return Ok(Progress::Installed);
+        }
+        let trusted = self.trusted_keys(node);
+        systems::check_offer(&piece.system, &trusted)?;
+        let received = self.peer_upload.receive(data, piece);
+        match received.map_err(|error| format!("cannot store it: {}", os_error(&error)))? {
+            Received::Part(length) => Ok(Progress::Needs(length)),
+            Received::All(file) if system_file::describe(&file).as_ref() != Some(&piece.system) => {
+                Err("the file differs from the offer".into())
+            }
+            Received::All(file) => self
+                .systems
+                .install(&file, &trusted)
+                .map(|()| Progress::Installed),
+        }
     }
 }
 

@@ -1,6 +1,8 @@
 //! Status information about an appliance, for its screen, its serial line and `trousseau status`:
 //! privileged processes, executable files, addresses, memory.
 
+use crate::appliance::Appliance;
+use machine::signature::fingerprint;
 use node_config::NodeConfig;
 use protocol::encryption::DiskEncryption;
 use protocol::inspect::{LIST_MAX, Machine, Process};
@@ -78,8 +80,12 @@ pub(crate) fn boot_time(init_start: Duration) -> String {
     )
 }
 
-/// Addresses and memory, for `trousseau status`.
-pub(crate) fn machine(encryption: DiskEncryption) -> Machine {
+/// Addresses, memory and systems, for `trousseau status`.
+pub(crate) fn machine(
+    appliance: &Appliance,
+    node: &NodeConfig,
+    encryption: DiskEncryption,
+) -> Machine {
     let memory = read_to_string("/proc/meminfo").unwrap_or_default();
     let addresses = addresses().into_iter().map(|ip| ip.to_string());
     Machine {
@@ -87,6 +93,13 @@ pub(crate) fn machine(encryption: DiskEncryption) -> Machine {
         memory_bytes: meminfo(&memory, "MemTotal:"),
         memory_available_bytes: meminfo(&memory, "MemAvailable:"),
         encryption,
+        has_secure_boot: appliance.systems.has_secure_boot,
+        upgrade_keys: appliance
+            .trusted_keys(node)
+            .iter()
+            .map(fingerprint)
+            .collect(),
+        pending_system: appliance.systems.pending().cloned(),
     }
 }
 

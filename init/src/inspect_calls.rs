@@ -3,6 +3,7 @@
 use crate::{Init, appliance_facts, disk_lock, server_command, trust, upgrade};
 use protocol::channel::ReceiveBuffer;
 use protocol::inspect::{InspectAnswer, InspectCall, Node, Power};
+use protocol::systems::{Piece, Progress};
 use protocol::text::os_error;
 use std::os::fd::AsFd;
 use std::{fs, io};
@@ -67,6 +68,7 @@ impl Init {
                 },
                 region: config.node.s3.region.clone().unwrap_or_default(),
                 version: env!("CARGO_PKG_VERSION").into(),
+                kernel: rustix::system::uname().release().to_string_lossy().into(),
                 uptime_ms: started.elapsed().as_millis() as u64,
                 // Not before the start is complete: until then, a new configuration is not saved,
                 // and a new system is not confirmed.
@@ -75,7 +77,7 @@ impl Init {
                 missing: missing.clone(),
                 machine: appliance
                     .as_ref()
-                    .map(|_| appliance_facts::machine(encryption)),
+                    .map(|appliance| appliance_facts::machine(appliance, &config.node, encryption)),
                 upgrade: upgrade(config, appliance.as_ref()),
             }),
             InspectCall::Processes => InspectAnswer::Processes(processes.all()),
@@ -119,6 +121,16 @@ impl Init {
                 self.upload.clean_up();
                 or_refused(answered)
             }
+            InspectCall::ReadSystem { digest, offset } => or_refused(match appliance {
+                Some(appliance) => appliance
+                    .systems
+                    .read_piece(&digest, offset)
+                    .map(InspectAnswer::Piece),
+                None => Err(io::Error::other(APPLIANCE_ONLY)),
+            }),
+            InspectCall::ReceivePiece { sender, piece } => {
+                InspectAnswer::Progress(self.receive_piece(&sender, &piece))
+            }
             InspectCall::SyncApplications => {
                 let started = server_command::start(server_command::SYNC, Vec::new(), config);
                 or_refused(started.map(|()| InspectAnswer::Done))
@@ -147,6 +159,24 @@ impl Init {
         }
     }
 
+    fn receive_piece(&mut self, sender: &str, piece: &Piece) -> Progress {
+        let Some(appliance) = &mut self.appliance else {
+            return Progress::Host;
+        };
+        let was_installed = appliance.systems.boots_next(&piece.system);
+        let progress = appliance.receive(piece, self.config.data.as_fd(), &self.config.node);
+        match &progress {
+            Ok(Progress::Installed) if !was_installed => {
+                self.log.info(format!("installed the system from {sender}"));
+            }
+            Ok(_) => {}
+            Err(why) => self
+                .log
+                .warn(format!("refused the system from {sender}: {why}")),
+        }
+        progress.unwrap_or_else(Progress::Refused)
+    }
+
     /// Answers the calls about uploads and servers.
     fn administer(&mut self, call: InspectCall) -> io::Result<InspectAnswer> {
         let (config, data) = (&self.config, self.config.data.path());
@@ -161,7 +191,7 @@ impl Init {
                     .appliance
                     .as_mut()
                     .ok_or(io::Error::other(APPLIANCE_ONLY))?;
-                file.and_then(|file| appliance.install(file))
+                file.and_then(|file| appliance.install(file, &config.node))
                     .map_err(|why| io::Error::other(format!("cannot install the system: {why}")))?;
             }
             InspectCall::KeepUpload { hash } => {

@@ -24,6 +24,7 @@ mod identity;
 mod inspect_calls;
 mod log;
 mod name_files;
+mod peer_upload;
 mod processes;
 mod renewal;
 pub mod server_command;

@@ -11,6 +11,7 @@ use crate::crypt::RecoveryKey;
 use crate::disk::{self, Disk};
 use crate::encrypted_data::EncryptedData;
 use crate::error::Error;
+use crate::firmware;
 use crate::node_toml::{NodeToml, Place};
 use crate::origin::{self, Origin};
 use crate::power::Buttons;
@@ -124,7 +125,7 @@ pub fn first_stage(seal: impl FnOnce(&File) -> Result<OwnedFd, String>) -> Error
 }
 
 fn build_root() -> Result<(), Error> {
-    let options = c"mode=0755,size=1m,nr_inodes=64";
+    let options = c"mode=0755,size=4m,nr_inodes=256";
     let _ = mkdir(NEW_ROOT, Mode::from_raw_mode(0o755));
     mount(c"tmpfs", NEW_ROOT, c"tmpfs", RESTRICTED, options)
         .map_err(|errno| Error::Mount("the root file system".into(), errno))?;
@@ -147,6 +148,8 @@ fn build_root() -> Result<(), Error> {
     }
     rustix::fs::symlink(RESOLV_CONF, format!("{NEW_ROOT}/etc/resolv.conf")).map_err(Error::Root)?;
     move_loader().map_err(|error| Error::Disk(LOADER.into(), error))?;
+    firmware::copy_into(Path::new(NEW_ROOT))
+        .map_err(|error| Error::Disk(firmware::REALTEK.into(), error))?;
     if let Some(tag) = Tag::read(Path::new(tag::IN_INITRAMFS)) {
         std::fs::write(Path::new(NEW_ROOT).join(TAG_FILE), tag.as_bytes())
             .map_err(|error| Error::Disk(TAG_FILE.into(), error))?;

@@ -3,14 +3,19 @@
 //! | bytes | content |
 //! |---|---|
 //! | any | the unified kernel image |
+//! | 16 + 32 | signed files only: `trousseau number`, and the program's version, padded with spaces |
+//! | 16 + 96 | signed files only: `trousseau signer`, a key, and its [signature](crate::signature) of the SHA-256 digest of the bytes before this field and the last field |
 //! | 16 + 32 | `trousseau sha256`, and the SHA-256 digest of all other bytes; absent in release 0.2 |
 //! | 16 + 32 | `trousseau system`, and the BLAKE3 hash of the program |
 //!
-//! Release 0.2 reads only the last field, so it accepts the files of later releases.
+//! Release 0.2 reads only the last field, so it accepts the files of later releases. In a file
+//! for Secure Boot, the trailer is [a part of the certificate table](crate::secure_boot).
 
+use crate::signature::Signature;
 use crc_fast::CrcAlgorithm;
 use object::read::pe::PeFile64;
 use object::read::{Object, ObjectSection};
+use protocol::systems::SignedSystem;
 use sha2::{Digest, Sha256};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -18,11 +23,17 @@ use std::path::Path;
 
 /// The maximum system image size in bytes. Two images fit into the EFI partition.
 pub const SYSTEM_BYTES_MAX: u64 = 28 << 20;
+/// The length of the trailer that [`append_trailer`] adds.
+pub const TRAILER_BYTES: usize = 2 * FIELD_BYTES;
+/// The length of the trailer that [`append_signed_trailer`] adds.
+pub const SIGNED_TRAILER_BYTES: usize = TRAILER_BYTES + FIELD_BYTES + 16 + 96;
 /// The magic number of LZ4's legacy frame, the format of the initramfs of release 0.2.
 const LZ4_LEGACY: u32 = 0x184C_2102;
 /// The length of each block of a legacy frame except the last.
 const LZ4_BLOCK_BYTES: usize = 8 << 20;
 
+const VERSION_MARK: &[u8; 16] = b"trousseau number";
+const SIGNER_MARK: &[u8; 16] = b"trousseau signer";
 const DIGEST_MARK: &[u8; 16] = b"trousseau sha256";
 const PROGRAM_MARK: &[u8; 16] = b"trousseau system";
 /// The length of a trailer field: a marker and a hash.
@@ -36,9 +47,78 @@ const CPIO_LENGTH: std::ops::Range<usize> = 54..62;
 
 /// Appends the trailer to a unified kernel image that contains `program`.
 pub fn append_trailer(image: &mut Vec<u8>, program: &[u8]) {
-    let last = [&PROGRAM_MARK[..], blake3::hash(program).as_bytes()].concat();
-    let digest = digest(image, &last);
-    image.extend(DIGEST_MARK.iter().chain(&digest).chain(&last));
+    let program = *blake3::hash(program).as_bytes();
+    let digest = digest(image, &program);
+    image.extend([&DIGEST_MARK[..], &digest, PROGRAM_MARK, &program].concat());
+}
+
+/// As [`append_trailer`], with the signature that `sign` makes of its argument.
+///
+/// # Errors
+/// The error of `sign`.
+pub fn append_signed_trailer<E>(
+    image: &mut Vec<u8>,
+    program: &[u8],
+    sign: impl FnOnce(&[u8]) -> Result<Signature, E>,
+) -> Result<(), E> {
+    let version = format!("{:32.32}", env!("CARGO_PKG_VERSION"));
+    image.extend(VERSION_MARK.iter().chain(version.as_bytes()));
+    let Signature { key, value } = sign(&digest(image, blake3::hash(program).as_bytes()))?;
+    image.extend([&SIGNER_MARK[..], &key, &value].concat());
+    append_trailer(image, program);
+    Ok(())
+}
+
+/// The trailer of a signed file.
+struct SignedTrailer<'a> {
+    /// The bytes before the signature's field.
+    image: &'a [u8],
+    version: [u8; 32],
+    signature: Signature,
+    digest: [u8; 32],
+    program: [u8; 32],
+}
+
+impl<'a> SignedTrailer<'a> {
+    /// Parses the end of a file; `None` if the file is not signed.
+    fn parse(file: &'a [u8]) -> Option<Self> {
+        let (rest, program) = split_field(file, PROGRAM_MARK)?;
+        let (rest, digest) = split_field(rest, DIGEST_MARK)?;
+        let (rest, value) = rest.split_last_chunk()?;
+        let (image, key) = split_field(rest, SIGNER_MARK)?;
+        Some(Self {
+            image,
+            version: split_field(image, VERSION_MARK)?.1,
+            signature: Signature { key, value: *value },
+            digest,
+            program,
+        })
+    }
+
+    fn is_valid(&self) -> bool {
+        self.signature
+            .is_valid_for(&digest(self.image, &self.program))
+    }
+
+    fn describe(&self, bytes: u64) -> SignedSystem {
+        SignedSystem {
+            digest: self.digest,
+            bytes,
+            signer: self.signature.key,
+            version: String::from_utf8_lossy(&self.version).trim_end().into(),
+        }
+    }
+}
+
+/// What the trailer of a system says, without verifying it; `None` if the system is not signed.
+pub fn describe(file: &[u8]) -> Option<SignedSystem> {
+    Some(SignedTrailer::parse(file)?.describe(file.len() as u64))
+}
+
+/// As [`describe`], but reads only the trailer.
+pub(crate) fn describe_file(file: &Path) -> Option<SignedSystem> {
+    let (trailer, bytes) = read_end::<SIGNED_TRAILER_BYTES>(file)?;
+    Some(SignedTrailer::parse(&trailer)?.describe(bytes))
 }
 
 /// Whether a bzImage matches the CRC-32 in its last four bytes. Linux 6.12 appends it without the
@@ -50,8 +130,8 @@ pub fn kernel_is_intact(bz_image: &[u8]) -> bool {
     })
 }
 
-/// Checks that a file is a complete and undamaged system. Release 0.2 files have no digest, so
-/// their length, kernel and program are verified instead.
+/// Checks that a file is a complete and undamaged system, and that its signature is valid if it has
+/// one. Release 0.2 files have no digest, so their length, kernel and program are verified instead.
 ///
 /// # Errors
 /// An error message for the operator.
@@ -68,10 +148,12 @@ pub(crate) fn verify(file: &[u8]) -> Result<(), String> {
     let section = |name: &str| pe.section_by_name(name)?.data().ok();
     let (kernel, initramfs) = section(".linux").zip(section(".initrd")).ok_or(foreign)?;
     let damage = match split_field(rest, DIGEST_MARK) {
-        Some((image, expected)) => {
-            let last = [&PROGRAM_MARK[..], &program].concat();
-            (digest(image, &last) != expected).then_some("its checksum is wrong")
+        Some((image, expected)) if digest(image, &program) != expected => {
+            Some("its checksum is wrong")
         }
+        Some(_) => SignedTrailer::parse(file)
+            .is_some_and(|trailer| !trailer.is_valid())
+            .then_some("its signature is invalid"),
         None if sections_end(&pe) != rest.len() as u64 => Some("its length is wrong"),
         None if !kernel_is_intact(kernel) => Some("the checksum of its kernel is wrong"),
         None if program_in(initramfs) != Some(program) => Some("the hash of its program is wrong"),
@@ -93,20 +175,23 @@ pub(crate) fn has_digest(file: &[u8]) -> bool {
 
 /// The hash of the program in a file; `None` if it is not a system.
 pub(crate) fn program_of(file: &Path) -> Option<[u8; 32]> {
-    let file = File::open(file).ok()?;
-    let mut last = [0; FIELD_BYTES];
-    let at = file
-        .metadata()
-        .ok()?
-        .len()
-        .checked_sub(FIELD_BYTES as u64)?;
-    file.read_exact_at(&mut last, at).ok()?;
+    let (last, _) = read_end::<FIELD_BYTES>(file)?;
     Some(split_field(&last, PROGRAM_MARK)?.1)
 }
 
-fn digest(image: &[u8], last: &[u8]) -> [u8; 32] {
-    let digest = Sha256::new().chain_update(image).chain_update(last);
-    digest.finalize().into()
+/// The last bytes of a file, and its length.
+fn read_end<const BYTES: usize>(file: &Path) -> Option<([u8; BYTES], u64)> {
+    let file = File::open(file).ok()?;
+    let (mut end, length) = ([0; BYTES], file.metadata().ok()?.len());
+    file.read_exact_at(&mut end, length.checked_sub(BYTES as u64)?)
+        .ok()?;
+    Some((end, length))
+}
+
+/// The digest of `image` and the last field, which has the hash `program`.
+fn digest(image: &[u8], program: &[u8; 32]) -> [u8; 32] {
+    let digest = Sha256::new().chain_update(image).chain_update(PROGRAM_MARK);
+    digest.chain_update(program).finalize().into()
 }
 
 /// The bytes before the last field, and the hash in that field.

@@ -15,13 +15,18 @@
 //! never becomes ready, the other system boots after the last attempt.
 
 use crate::boot::RESTRICTED;
-use crate::system_file::{self, program_of};
+use crate::secure_boot::{self, Database};
+use crate::signature::check_signer;
+use crate::system_file::{self, SYSTEM_BYTES_MAX, describe_file, program_of};
 use crate::tag;
+use protocol::systems::{PIECE_BYTES_MAX, Piece, SignedSystem, SigningKey};
 use protocol::text::os_error;
 use rustix::fs::{Advice, fadvise};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+use std::ffi::CStr;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 /// The settings of systemd-boot: no menu, no other systems.
@@ -120,22 +125,85 @@ pub struct Systems {
     running: Option<Location>,
     /// The state of the new system, or `None` if there is none or it has been confirmed.
     pub upgrade: Option<Upgrade>,
+    /// Whether the firmware enforces Secure Boot.
+    pub has_secure_boot: bool,
+    /// The running system, if it is signed.
+    signed_running: Option<SignedSystem>,
+    /// The slot with the highest version and its system, if that is signed.
+    signed_newest: Option<(char, SignedSystem)>,
 }
 
 impl Systems {
     /// Reads the boot entries on `device` to determine whether an upgrade is in progress.
     pub(crate) fn find(device: String, running: Option<Location>) -> Self {
-        let upgrade = match running {
-            Some(Location::Slot(slot)) => {
-                with_mounted(&device, MountFlags::RDONLY, |root| Ok(state(root, slot)))
-            }
-            _ => Ok(None),
+        let read = |root: &Path| {
+            let upgrade = match running {
+                Some(Location::Slot(slot)) => state(root, slot),
+                _ => None,
+            };
+            let signed = running.and_then(|running| describe_file(&running.file(root)));
+            Ok((upgrade, signed, signed_newest(root)))
         };
+        let (upgrade, signed_running, signed_newest) =
+            with_mounted(&device, MountFlags::RDONLY, read).unwrap_or_default();
         Self {
             device,
             running,
-            upgrade: upgrade.unwrap_or_default(),
+            upgrade,
+            has_secure_boot: secure_boot::is_enabled(),
+            signed_running,
+            signed_newest,
         }
+    }
+
+    /// The keys whose systems this machine installs: the `configured` ones, and the key that has
+    /// signed the running system.
+    pub fn trusted_keys(
+        &self,
+        configured: impl IntoIterator<Item = SigningKey>,
+    ) -> Vec<SigningKey> {
+        let mut keys = Vec::from_iter(configured);
+        let own = self.signed_running.as_ref().map(|system| system.signer);
+        keys.extend(own.filter(|own| !keys.contains(own)));
+        keys
+    }
+
+    /// The system that was installed and has not been started, if it is signed.
+    pub fn pending(&self) -> Option<&SignedSystem> {
+        let (_, system) = self.signed_newest.as_ref()?;
+        (self.upgrade == Some(Upgrade::Pending)).then_some(system)
+    }
+
+    /// Whether the next boot starts `system`.
+    pub fn boots_next(&self, system: &SignedSystem) -> bool {
+        match self.upgrade {
+            Some(Upgrade::Pending) => self.pending() == Some(system),
+            _ => self.signed_running.as_ref() == Some(system),
+        }
+    }
+
+    /// Reads a piece of the [pending](Self::pending) system; empty if `offset` is too large.
+    ///
+    /// # Errors
+    /// The pending system does not have this digest, or cannot be read.
+    pub fn read_piece(&self, digest: &[u8; 32], offset: u64) -> io::Result<Piece> {
+        let system = self.pending().filter(|system| system.digest == *digest);
+        let (Some(system), Some((slot, _))) = (system.cloned(), &self.signed_newest) else {
+            return Err(io::Error::other("another system was installed meanwhile"));
+        };
+        let length = system
+            .bytes
+            .saturating_sub(offset)
+            .min(PIECE_BYTES_MAX as u64);
+        let mut bytes = vec![0; length as usize];
+        with_mounted(&self.device, MountFlags::RDONLY, |root| {
+            File::open(Location::Slot(*slot).file(root))?.read_exact_at(&mut bytes, offset)
+        })?;
+        Ok(Piece {
+            system,
+            offset,
+            bytes,
+        })
     }
 
     /// Records that the node is ready, which confirms a new system. Returns whether the running
@@ -152,31 +220,95 @@ impl Systems {
             confirm(root, slot)
         })?;
         self.upgrade = None;
+        self.update_loader().map_err(|error| {
+            io::Error::other(format!(
+                "it stays installed, but systemd-boot was not updated: {}",
+                os_error(&error)
+            ))
+        })?;
         Ok(true)
     }
 
-    /// Verifies the file `new`, and installs it for the next boot.
+    /// Installs the running system's systemd-boot if that is signed for Secure Boot, so that an
+    /// upgrade can prepare a disk for Secure Boot, or for a new certificate.
+    fn update_loader(&self) -> io::Result<()> {
+        let loader = fs::read(Path::new("/").join(LOADER))?;
+        if !secure_boot::is_signed(&loader) || self.check_secure_boot(&loader).is_err() {
+            return Ok(());
+        }
+        with_mounted(&self.device, MountFlags::empty(), |root| {
+            let boot = Location::Loader.file(root);
+            match fs::read(&boot)? == loader {
+                true => Ok(()),
+                false => replace(&boot, &loader),
+            }
+        })
+    }
+
+    fn check_secure_boot(&self, file: &[u8]) -> Result<(), String> {
+        if !self.has_secure_boot {
+            return Ok(());
+        }
+        Database::read()?.check(file).map_err(|why| format!(
+            "Secure Boot is on, and the firmware would not start it, because {why}: create it with `--secure-boot-key` and an enrolled `--secure-boot-cert`"
+        ))
+    }
+
+    /// Verifies the file `new`, and installs it for the next boot. If there are
+    /// [`trusted`](Self::trusted_keys) keys, one of them must have signed it.
     ///
     /// # Errors
     /// An error message for the operator. The last confirmed system is unchanged.
-    pub fn install(&mut self, new: &[u8]) -> Result<(), String> {
+    pub fn install(&mut self, new: &[u8], trusted: &[SigningKey]) -> Result<(), String> {
         system_file::verify(new)?;
+        if !trusted.is_empty() {
+            let signer = system_file::describe(new).map(|system| system.signer);
+            check_signer(signer.as_ref(), trusted)?;
+        }
+        self.check_secure_boot(new)?;
         let running = self.running.ok_or(
             "this appliance did not boot from its disk: replace the file on the boot medium, or boot from the disk",
         )?;
         let loader = fs::read(Path::new("/").join(LOADER))
             .map_err(|error| format!("cannot read /{LOADER}: {}", os_error(&error)))?;
+        if running == Location::Loader {
+            let checked = self.check_secure_boot(&loader);
+            checked.map_err(|why| format!("systemd-boot of the running system: {why}"))?;
+        }
         let installed = with_mounted(&self.device, MountFlags::empty(), |root| {
             // The installation starts by removing the entry of any unconfirmed system, so that
             // entry is gone even if a later step fails.
             self.upgrade = None;
-            install(root, running, new, &loader)
+            install(root, running, new, &loader).map(|()| signed_newest(root))
         });
-        installed
+        self.signed_newest = installed
             .map_err(|error| format!("cannot write to the EFI partition: {}", os_error(&error)))?;
         self.upgrade = Some(Upgrade::Pending);
         Ok(())
     }
+}
+
+/// Checks a system that another node offers. Unlike an operator, a node can install neither an
+/// unsigned system nor an earlier version, whose vulnerabilities may be known.
+///
+/// # Errors
+/// An error message for the operator.
+pub fn check_offer(system: &SignedSystem, trusted: &[SigningKey]) -> Result<(), String> {
+    const RUNNING: &str = env!("CARGO_PKG_VERSION");
+    let numbers = |version: &str| {
+        let parts = version.split(['.', '-']).take(3);
+        Vec::from_iter(parts.map(|part| part.parse::<u32>().ok()))
+    };
+    check_signer(Some(&system.signer), trusted)?;
+    if system.bytes > SYSTEM_BYTES_MAX {
+        return Err(format!("it is larger than {} MiB", SYSTEM_BYTES_MAX >> 20));
+    }
+    if numbers(&system.version) < numbers(RUNNING) {
+        return Err(format!(
+            "its version is earlier than {RUNNING}: to go back, run `install` on each appliance"
+        ));
+    }
+    Ok(())
 }
 
 /// Mounts the EFI partition `device` (a name in /dev) only while `work` runs, so that no process
@@ -186,8 +318,17 @@ pub(crate) fn with_mounted<T>(
     flags: MountFlags,
     work: impl FnOnce(&Path) -> io::Result<T>,
 ) -> io::Result<T> {
-    let device = Path::new("/dev").join(device);
-    mount(device, DIRECTORY, c"vfat", RESTRICTED | flags, c"")?;
+    with_file_system(&Path::new("/dev").join(device), c"vfat", flags, work)
+}
+
+/// Mounts a file system of this `kind` while `work` runs.
+pub(crate) fn with_file_system<T>(
+    source: &Path,
+    kind: &CStr,
+    flags: MountFlags,
+    work: impl FnOnce(&Path) -> io::Result<T>,
+) -> io::Result<T> {
+    mount(source, DIRECTORY, kind, RESTRICTED | flags, c"")?;
     let result = work(Path::new(DIRECTORY));
     let unmounted = unmount(DIRECTORY, UnmountFlags::empty());
     let result = result?;
@@ -210,6 +351,11 @@ pub(crate) fn newest_confirmed(root: &Path) -> Option<Location> {
     let mut entries = entries(root).into_iter();
     let confirmed = entries.find(|entry| entry.attempts_left.is_none());
     confirmed.map(|entry| Location::Slot(entry.slot))
+}
+
+fn signed_newest(root: &Path) -> Option<(char, SignedSystem)> {
+    let slot = entries(root).first()?.slot;
+    Some((slot, describe_file(&Location::Slot(slot).file(root))?))
 }
 
 /// The state of the newest system, if it has not been confirmed yet.

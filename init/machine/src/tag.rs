@@ -1,8 +1,8 @@
 //! System tags: an ID stored next to each system image, which tells init which image booted.
 //!
 //! systemd's stub adds the files `SYSTEM.extra.d/*.cred` of the partition from which it was loaded
-//! to the initramfs (systemd-stub(7)). The boot loader's EFI variables are not used: they need
-//! efivarfs, and identify the partition by a GUID that all disks from one image share.
+//! to the initramfs (systemd-stub(7)). The boot loader's EFI variables are not used: they
+//! identify the partition by a GUID that all disks from one image share.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};

@@ -17,6 +17,7 @@ mod keys;
 mod locked;
 mod rate;
 mod secret;
+mod upgrade;
 mod values;
 mod webhooks;
 
@@ -31,6 +32,7 @@ pub use keys::{Effect, KeyRules};
 pub use locked::{LOCKED_HEADING, locked_part};
 pub use rate::Rate;
 pub use secret::Secret;
+pub use upgrade::{Upgrade, UpgradeKey};
 pub use values::{
     Address, Name, NameServer, ObjectOwnership, Proxies, PublicKey, SSH_KEY_KINDS, TimeServer,
 };
@@ -91,6 +93,8 @@ pub struct NodeConfig {
     pub clock: Clock,
     /// The disks; for [`Platform::Appliance`] only.
     pub disk: Disk,
+    /// The verification of new systems; for [`Platform::Appliance`] only.
+    pub upgrade: Upgrade,
     /// The S3 service.
     pub s3: S3,
     /// Static web site hosting from buckets.
@@ -257,6 +261,9 @@ impl NodeConfig {
             disk: Disk {
                 encrypt: overrides.disk.encrypt.or(self.disk.encrypt),
             },
+            upgrade: Upgrade {
+                keys: list(overrides.upgrade.keys, self.upgrade.keys),
+            },
             s3: S3 {
                 listen: overrides.s3.listen.or(self.s3.listen),
                 region: overrides.s3.region.or(self.s3.region),
@@ -369,6 +376,7 @@ impl NodeConfig {
             ("network", "addresses", self.network.addresses.len()),
             ("network", "gateways", self.network.gateways.len()),
             ("clock", "servers", servers),
+            ("upgrade", "keys", self.upgrade.keys.len()),
             ("s3", "hosts", length(&self.s3.hosts)),
             ("ssh", "admin", self.ssh.admin.len()),
             ("ssh", "inspect", self.ssh.inspect.len()),
@@ -431,6 +439,10 @@ impl NodeConfig {
             (
                 self.disk.encrypt == Some(true),
                 "`encrypt` in [disk] has no effect here: use the disk encryption of the operating system",
+            ),
+            (
+                self.upgrade != Upgrade::default(),
+                "[upgrade] has no effect here: the operating system installs the program",
             ),
             (
                 self.ssh.listen.is_none() && self.ssh.has_keys(),

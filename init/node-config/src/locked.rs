@@ -4,11 +4,12 @@ use crate::{NodeConfig, strip_bom};
 use toml::{Table, Value};
 
 /// The settings and whole sections that stay on the EFI partition. None of them is secret.
-const SETTINGS: [&str; 8] = [
+const SETTINGS: [&str; 9] = [
     "name",
     "network",
     "clock",
     "ssh",
+    "upgrade",
     "cluster.mesh",
     "cluster.gossip",
     "https.open_ports",

@@ -7,6 +7,7 @@
 use crate::config::{ConfigCall, ConfigReport};
 use crate::disks::{DiskCall, RegisteredDisk};
 use crate::roles::Role;
+use crate::systems::{Piece, Progress, SignedSystem};
 use crate::trace::Trace;
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
@@ -104,7 +105,7 @@ impl Conversation for Inspect {
     type Answer = InspectAnswer;
     const NAME: &'static str = "inspect";
     const NUMBER: u8 = 9;
-    const VERSION: u8 = 6;
+    const VERSION: u8 = 7;
 }
 
 /// A call from the `console` service.
@@ -206,6 +207,21 @@ pub enum InspectCall {
     ReplaceRecoveryKey,
     /// To `init`: lists or changes the further disks → [`InspectAnswer::Disks`].
     Disks(DiskCall),
+    /// To `init`: a piece of [`Machine::pending_system`] → [`InspectAnswer::Piece`].
+    ReadSystem {
+        /// [`SignedSystem::digest`].
+        digest: [u8; 32],
+        /// The number of bytes before the piece.
+        offset: u64,
+    },
+    /// To `init`: a piece of a system from another node → [`InspectAnswer::Progress`]. After the
+    /// last piece, init verifies and installs the system. Harmless to repeat.
+    ReceivePiece {
+        /// The name of that node, for the log.
+        sender: String,
+        /// The piece.
+        piece: Piece,
+    },
 }
 
 /// A program that has been installed in place of the running one.
@@ -249,6 +265,10 @@ pub enum InspectAnswer {
     RecoveryKey(String),
     /// At most [`crate::disks::DISKS_MAX`].
     Disks(Vec<RegisteredDisk>),
+    /// See [`Piece`].
+    Piece(Piece),
+    /// See [`Progress`].
+    Progress(Progress),
 }
 
 /// The state of the node.
@@ -264,6 +284,8 @@ pub struct Node {
     pub region: String,
     /// The program's version.
     pub version: String,
+    /// The release of the running kernel, as `uname -r` prints it.
+    pub kernel: String,
     /// Milliseconds since `init` started.
     pub uptime_ms: u64,
     /// Whether every service is ready.
@@ -290,6 +312,13 @@ pub struct Machine {
     pub memory_available_bytes: u64,
     /// The state of the data partition.
     pub encryption: crate::encryption::DiskEncryption,
+    /// Whether the firmware enforces Secure Boot.
+    pub has_secure_boot: bool,
+    /// The fingerprints of the keys whose systems it installs. Without any, `install` accepts every
+    /// system.
+    pub upgrade_keys: Vec<String>,
+    /// The system that was installed and has not been started, if it is signed.
+    pub pending_system: Option<SignedSystem>,
 }
 
 /// One process, as the kernel reports it (proc(5)).

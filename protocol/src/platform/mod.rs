@@ -22,6 +22,7 @@ pub mod sandboxes;
 pub mod schedule;
 pub mod server_connections;
 pub mod start;
+pub mod systems;
 pub mod tls;
 pub mod token;
 pub mod trace;

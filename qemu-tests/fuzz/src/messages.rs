@@ -22,6 +22,7 @@ use protocol::relay::{Relay, RelayRequest};
 use protocol::resolver::{Names, Resolve};
 use protocol::roles::Role;
 use protocol::start::{ProcessMessage, Start, StartupGrants, SupervisorMessage};
+use protocol::systems::Systems;
 use protocol::tls::{Cipher, RecordKeys, SessionKeys, TlsVersion};
 use protocol::traffic::Traffic;
 use protocol::wire::{Conversation, Numbered, decode, encode};
@@ -48,6 +49,7 @@ pub(crate) fn run(packet: &[u8]) -> bool {
         decode_any::<Peers>(packet),
         decode_any::<Operator>(packet),
         decode_any::<Inspect>(packet),
+        decode_any::<Systems>(packet),
         decode_any::<Traffic>(packet),
     ]
     .contains(&true)

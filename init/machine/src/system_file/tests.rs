@@ -4,6 +4,7 @@
     reason = "a panic is how a test fails"
 )]
 use super::*;
+use crate::signature::tests::sign;
 use proptest::prelude::*;
 
 const KERNEL_AT: usize = 0x200;
@@ -27,13 +28,14 @@ fn initramfs(program: &[u8]) -> Vec<u8> {
 }
 
 /// A PE file with a kernel and an initramfs.
-fn image(kernel_seed: u8, program: &[u8]) -> Vec<u8> {
+pub(crate) fn image(kernel_seed: u8, program: &[u8]) -> Vec<u8> {
     let mut image = vec![0; KERNEL_AT];
     image[..2].copy_from_slice(b"MZ");
     image[0x3C] = 0x40; // the offset of the headers
     image[0x40..0x47].copy_from_slice(b"PE\0\0\x64\x86\x02");
     image[0x54] = 0xF0; // the length of the optional header
     image[0x58..0x5A].copy_from_slice(&[0x0B, 0x02]);
+    image[0x58 + 108] = 16; // data directories
     let sections = [
         (0x148, b".linux\0\0", kernel(kernel_seed)),
         (0x170, b".initrd\0", initramfs(program)),
@@ -53,6 +55,14 @@ fn image(kernel_seed: u8, program: &[u8]) -> Vec<u8> {
 pub(crate) fn system(kernel_seed: u8, program: &[u8]) -> Vec<u8> {
     let mut image = image(kernel_seed, program);
     append_trailer(&mut image, program);
+    image
+}
+
+/// A system that the key with this seed has signed.
+pub(crate) fn signed_system(key_seed: u8) -> Vec<u8> {
+    let mut image = image(1, b"program");
+    let sign = |message: &[u8]| Ok::<_, ()>(sign(key_seed, message));
+    append_signed_trailer(&mut image, b"program", sign).unwrap();
     image
 }
 
@@ -79,9 +89,33 @@ fn any_damaged_or_missing_byte_is_refused() {
 }
 
 #[test]
+fn changed_file_with_a_new_digest_loses_its_signature() {
+    let file = signed_system(1);
+    assert_eq!(verify(&file), Ok(()));
+    assert_eq!(
+        file.len(),
+        image(1, b"program").len() + SIGNED_TRAILER_BYTES
+    );
+    assert_eq!(describe(&file).unwrap().version, env!("CARGO_PKG_VERSION"));
+    let body = &file[..file.len() - TRAILER_BYTES];
+    let is_signed = |mut body: Vec<u8>, program: &[u8]| {
+        append_trailer(&mut body, program);
+        verify(&body).is_ok() && describe(&body).is_some()
+    };
+    assert!(is_signed(body.into(), b"program"));
+    assert!(!is_signed(body.into(), b"another program"));
+    for at in (0..body.len()).step_by(7) {
+        let mut changed = body.to_vec();
+        changed[at] ^= 1;
+        assert!(!is_signed(changed, b"program"), "byte {at}");
+    }
+}
+
+#[test]
 fn file_ends_as_release_0_2_expects() {
     let (old, new) = (system_of_0_2(b"program"), system(1, b"program"));
     assert!(new.ends_with(&old[old.len() - 48..]));
+    assert!(signed_system(1).ends_with(&old[old.len() - 48..]));
     assert!(has_digest(&new) && !has_digest(&old));
 }
 

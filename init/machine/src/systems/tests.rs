@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 use super::*;
-use crate::system_file::tests::{system, system_of_0_2};
+use crate::signature::tests::key;
+use crate::system_file::tests::{signed_system, system, system_of_0_2};
 use crate::tag::Tag;
 
 /// An EFI partition as `trousseau image` writes it. All systems of these tests have the same
@@ -128,4 +129,91 @@ fn system_at_the_loader_path_moves_to_a_slot() {
         assert_eq!(names(root), ["a.conf", "b+2.conf"]);
     }
     assert_eq!(start(root), ('b', Some(Upgrade::Unconfirmed)));
+}
+
+/// The systems of a machine that has booted from elsewhere, so that nothing is mounted.
+fn running(system: &[u8]) -> Systems {
+    Systems {
+        device: String::new(),
+        running: None,
+        upgrade: None,
+        has_secure_boot: false,
+        signed_running: system_file::describe(system),
+        signed_newest: None,
+    }
+}
+
+#[test]
+fn with_a_trusted_key_only_its_systems_are_installed() {
+    let accepted = "did not boot from its disk"; // the step after the verification
+    let (unsigned, first, second) = (with_kernel(1), signed_system(1), signed_system(2));
+    for (own, configured, new, result) in [
+        (&unsigned, None, &unsigned, accepted),
+        (&unsigned, None, &first, accepted),
+        (&unsigned, Some(key(1)), &first, accepted),
+        (&unsigned, Some(key(1)), &unsigned, "is not signed"),
+        (
+            &unsigned,
+            Some(key(1)),
+            &second,
+            "is signed with the key SHA256:",
+        ),
+        (&first, None, &first, accepted),
+        (&first, None, &unsigned, "is not signed"),
+        (&first, None, &second, "is signed with the key SHA256:"),
+        (&first, Some(key(2)), &second, accepted),
+    ] {
+        let mut systems = running(own);
+        let trusted = systems.trusted_keys(configured);
+        let error = systems.install(new, &trusted).unwrap_err();
+        assert!(error.contains(result), "{result}: {error}");
+    }
+}
+
+#[test]
+fn other_nodes_need_a_trusted_key_and_a_current_version() {
+    let system = system_file::describe(&signed_system(1)).unwrap();
+    let of_version = |version: &str| SignedSystem {
+        version: version.into(),
+        ..system.clone()
+    };
+    let large = SignedSystem {
+        bytes: SYSTEM_BYTES_MAX + 1,
+        ..system.clone()
+    };
+    for (offer, trusted, is_accepted) in [
+        (system.clone(), vec![key(2), key(1)], true),
+        (of_version("10.0.0-rc1"), vec![key(1)], true),
+        (system.clone(), vec![], false),
+        (system.clone(), vec![key(2)], false),
+        (of_version("0.2.10"), vec![key(1)], false),
+        (of_version("x"), vec![key(1)], false),
+        (large, vec![key(1)], false),
+    ] {
+        assert_eq!(
+            check_offer(&offer, &trusted).is_ok(),
+            is_accepted,
+            "{offer:?}"
+        );
+    }
+}
+
+#[test]
+fn pending_system_takes_the_place_of_the_running_one() {
+    let partition = partition();
+    let root = partition.path();
+    let (old, new) = (signed_system(1), signed_system(2));
+    install(root, Location::Slot('a'), &new, b"loader").unwrap();
+    let mut systems = Systems {
+        signed_newest: signed_newest(root),
+        ..running(&old)
+    };
+    let [old, new] = [old, new].map(|file| system_file::describe(&file).unwrap());
+    for (state, next, other) in [
+        (Upgrade::Pending, &new, &old),
+        (Upgrade::Failed, &old, &new),
+    ] {
+        systems.upgrade = Some(state);
+        assert!(systems.boots_next(next) && !systems.boots_next(other));
+    }
 }

@@ -5,6 +5,7 @@ use crate::audit::{AuditLog, Caller};
 use crate::commands::Command;
 use crate::config;
 use crate::report::{Answer, CommandError, Report};
+use crate::rollout::Rollout;
 use clap::{ArgMatches, FromArgMatches};
 use command_syntax::{Access, Parsed, Rejection};
 use manifests::{APP_SPAWNER, Destinations, Policy};
@@ -66,7 +67,7 @@ pub struct Grants {
 
 /// The context in which commands run: links to other services, and the current policy.
 pub struct Console {
-    bus: Bus,
+    pub(crate) bus: Bus,
     init: Link<Inspect>,
     orchestrator: Link<Inspect>,
     app_spawner: Link<Inspect>,
@@ -79,6 +80,7 @@ pub struct Console {
     pub abuse: AbuseReports,
     /// Each command holds a read lock until its response is sent.
     pub(crate) in_flight: RwLock<()>,
+    pub(crate) rollout: Rollout,
     application: Application,
 }
 
@@ -102,6 +104,7 @@ impl Console {
             audit,
             abuse: AbuseReports::default(),
             in_flight: RwLock::default(),
+            rollout: Rollout::default(),
             application,
         }
     }

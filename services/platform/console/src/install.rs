@@ -2,12 +2,13 @@
 //! in base64 chunks, because commands are its only way to reach init.
 
 use crate::console::{Console, Supervisor};
+use crate::node;
 use crate::report::{Answer, CommandError, Report, done};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::{Args, Subcommand};
 use command_syntax::{admin, admin_unaudited};
-use protocol::inspect::{InspectAnswer, InspectCall};
+use protocol::inspect::{InspectAnswer, InspectCall, Machine};
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -41,12 +42,30 @@ pub(crate) async fn install(console: &Console, step: Option<Step>, input: Option
         (Some(Step::Complete { hash }), None) => {
             let call = InspectCall::InstallSystem { hash };
             console.call_once(Supervisor::Init, call).await?;
-            let message =
-                "Installed the system. `upgrade` starts it, in a cluster on one node at a time.";
-            done(message, json!({"installed": true}))
+            installed(node::node(console).await?.machine)
         }
         _ => Err(CommandError::Usage(USAGE.into())),
     }
+}
+
+fn installed(machine: Option<Machine>) -> Answer {
+    let machine = machine.ok_or(CommandError::Mismatch("init"))?;
+    let is_verified = !machine.upgrade_keys.is_empty();
+    let signature = match machine.pending_system {
+        _ if is_verified => "Its signature is valid, and its key is trusted.",
+        Some(_) => {
+            "This appliance trusts no signing key yet. Once this system runs, it requires the key that has signed it, or one in [upgrade]."
+        }
+        None => {
+            "It is not signed. This appliance trusts no signing key, so it accepts any system; see docs/operations/upgrade.md#signed-systems."
+        }
+    };
+    done(
+        format!(
+            "Installed the system. `upgrade` starts it, in a cluster on one node at a time.\n{signature}"
+        ),
+        json!({"installed": true, "verified": is_verified}),
+    )
 }
 
 fn hash(word: &str) -> Result<[u8; 32], &'static str> {

@@ -2,9 +2,10 @@
 //!
 //! Given: `control` (the listening control socket), `door`, `bus`. Serves:
 //! `protocol::inspect::Operator`, to the node's owner on the control socket (any process with
-//! access to its directory), and to debug-ssh through the door. Calls: init, orchestrator,
-//! app-spawner, membership, metadata, and any service that the application's commands call. It
-//! keeps the audit log in the record `audit`, and has no other privileges.
+//! access to its directory), and to debug-ssh through the door; `protocol::systems`, to other
+//! nodes. Calls: init, orchestrator, app-spawner, membership, metadata, the `console` service of
+//! other nodes, and any service that the application's commands call. It keeps the audit log in the
+//! record `audit`, and has no other privileges.
 //!
 //! The application that runs on the platform adds its own commands: see [`Application`].
 #![forbid(unsafe_code)]
@@ -27,6 +28,7 @@ pub mod metrics;
 pub mod node;
 pub mod reconnect;
 pub mod report;
+mod rollout;
 mod schedule;
 mod sessions;
 pub mod slots;
@@ -113,6 +115,7 @@ pub fn run(
         let console = Rc::new(console);
         let control = sessions::ControlSocket::new(control).map_err(Error::Socket)?;
         let door = sessions::Door::new(door).map_err(Error::Socket)?;
+        tokio::task::spawn_local(rollout::follow(console.clone()));
         prepare(&console).await;
         supervisor.ready("")?;
         let follow = |mut given: Given| {

@@ -123,7 +123,7 @@ pub(crate) async fn status(console: &Console) -> Result<(Node, Value), CommandEr
     }
     let mut fields = json!({
         "node": node.name, "zone": node.zone, "s3": format!("http://{}", node.s3), "region": node.region, "version": node.version,
-        "uptime_ms": node.uptime_ms, "ready": node.ready && not_ready.is_empty(), "not_ready": not_ready,
+        "kernel": node.kernel, "uptime_ms": node.uptime_ms, "ready": node.ready && not_ready.is_empty(), "not_ready": not_ready,
         "memory_kb": memory_kb, "limits_missing": node.missing, "services": rows,
     });
     let rolling = match schedule {
@@ -136,7 +136,12 @@ pub(crate) async fn status(console: &Console) -> Result<(Node, Value), CommandEr
     if let Some(upgrade) = &node.upgrade {
         insert(&mut fields, "upgrade", upgrade_status(upgrade));
     }
+    if let Some(rollout) = console.rollout.borrow().describe() {
+        insert(&mut fields, "rollout", rollout);
+    }
     if let Some(machine) = &node.machine {
+        insert(&mut fields, "secure_boot", machine.has_secure_boot);
+        insert(&mut fields, "upgrade_keys", machine.upgrade_keys.clone());
         let total = machine.memory_bytes;
         let used = total.saturating_sub(machine.memory_available_bytes);
         let memory = json!({"memory_kb": total / 1024, "memory_used_kb": used / 1024});

@@ -2,8 +2,8 @@
 
 use crate::console::{Console, Supervisor, optional_with_timeout};
 use crate::report::{Answer, CommandError, done};
-use crate::{cluster, node, status};
-use protocol::inspect::InspectCall;
+use crate::{cluster, node, rollout, status};
+use protocol::inspect::{InspectCall, Machine};
 use protocol::metadata::request;
 use protocol::schedule::ScheduleReport;
 use serde_json::{Value, json};
@@ -13,7 +13,9 @@ use std::time::Duration;
 /// which is when the operator most needs the rest of the output.
 const SCHEDULE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-const NOTHING_TO_UPGRADE: &str = "already running the installed version; install the new release first, on every node (on an appliance: `ssh root@ADDRESS install < BOOTX64.EFI`). Restart the nodes of `up --nodes` manually. See docs/operations/upgrade.md";
+const NOTHING_TO_UPGRADE: &str = "already running the installed version; install the new release first, on every host (on an appliance: `ssh root@ADDRESS install < BOOTX64.EFI`). Restart the nodes of `up --nodes` manually. See docs/operations/upgrade.md";
+
+const NOTHING_SENT: &str = "This appliance has no new, signed system to send, so each node starts the version that is installed on it.";
 
 /// The schedule; `None` while shard 0 has no leader.
 pub(crate) async fn schedule(console: &Console) -> Option<ScheduleReport> {
@@ -62,16 +64,21 @@ fn fields(schedule: &ScheduleReport) -> Value {
 
 /// `restart --rolling`: starts a rolling restart, or shows the state of the one in progress.
 pub(crate) async fn restart(console: &Console) -> Answer {
-    let schedule = console.change(request::RestartRolling).await?;
-    let message = progress(&schedule).map_or_else(
+    let (message, fields) = report(&console.change(request::RestartRolling).await?);
+    done(message, fields)
+}
+
+/// The message and the fields for a rolling restart that was requested.
+pub(crate) fn report(schedule: &ScheduleReport) -> (String, Value) {
+    let message = progress(schedule).map_or_else(
         || "Started a rolling restart of all nodes.".to_owned(),
         |progress| format!("{progress}; `trousseau status` shows the progress"),
     );
-    done(message, fields(&schedule))
+    (message, fields(schedule))
 }
 
 /// `upgrade`: a standalone node starts the installed program. In a cluster, a rolling restart rolls
-/// it out to all nodes.
+/// it out to all nodes, after a signed system has reached the other appliances.
 pub(crate) async fn upgrade(console: &Console) -> Answer {
     let (node, members) = tokio::join!(node::node(console), status::members(console));
     let node = node?;
@@ -79,12 +86,26 @@ pub(crate) async fn upgrade(console: &Console) -> Answer {
         return Err(CommandError::Failed(NOTHING_TO_UPGRADE.into()));
     }
     if members.len() > 1 {
-        return restart(console).await;
+        return upgrade_cluster(console, node.machine).await;
     }
     let call = InspectCall::Renew;
     console.call_once(Supervisor::Init, call).await?;
     let message = "Restarting the node with the installed version.";
     done(message, json!({"upgrading": node.name}))
+}
+
+async fn upgrade_cluster(console: &Console, machine: Option<Machine>) -> Answer {
+    let Some(machine) = machine else {
+        return restart(console).await;
+    };
+    if console.read(request::Schedule).await?.rolling.is_some() {
+        return restart(console).await;
+    }
+    if let Some(system) = machine.pending_system {
+        return rollout::start(console, system).await;
+    }
+    let (message, fields) = report(&console.change(request::RestartRolling).await?);
+    done(format!("{NOTHING_SENT}\n{message}"), fields)
 }
 
 /// `node drain NAME`, `node undrain NAME`.

@@ -6,6 +6,7 @@ use protocol::Channel;
 use protocol::bus::{self, Accept};
 use protocol::channel::{MessageError, ReceiveError};
 use protocol::inspect::{Operator, OperatorCommand, Outcome, TEXT_BYTES_MAX};
+use protocol::systems::Systems;
 use protocol::trace::Side;
 use protocol::wire::{self, Conversation, Numbered};
 use runtime::{AsyncChannel, trace};
@@ -80,6 +81,14 @@ impl Door {
             let Some(socket) = packet.descriptors.pop() else {
                 continue;
             };
+            // The bus limits the connections of other nodes, which must not lock out operators.
+            if wire::speaks::<Systems>(&accept.conversation) {
+                let console = console.clone();
+                tokio::task::spawn_local(runtime::serve_accepted::<Systems, _>(
+                    socket, accept, console,
+                ));
+                continue;
+            }
             if !wire::speaks::<Operator>(&accept.conversation) {
                 runtime::warn!("{} asked for {}", accept.client, accept.conversation);
                 continue;

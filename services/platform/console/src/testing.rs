@@ -180,6 +180,7 @@ pub fn node() -> Node {
         s3: "127.0.0.1:3900".into(),
         region: "us-east-1".into(),
         version: "0".into(),
+        kernel: "6.12.1".into(),
         uptime_ms: 1,
         ready: true,
         founder: true,

@@ -65,8 +65,13 @@ fn status_of_an_appliance_has_its_addresses_and_memory() {
             addresses: vec!["192.168.1.20".into(), "fd00::1".into()],
             memory_bytes: 500 << 20,
             memory_available_bytes: 420 << 20,
+            has_secure_boot: true,
+            upgrade_keys: Vec::new(),
+            pending_system: None,
         });
         let status = json(&console, &["status"]).await;
+        assert_eq!(status["kernel"], "6.12.1");
+        assert_eq!(status["secure_boot"], true);
         assert_eq!(status["machine"]["memory_used_kb"], 80 << 10);
         assert_eq!(
             status["addresses"],

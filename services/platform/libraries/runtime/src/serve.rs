@@ -176,6 +176,15 @@ async fn accept_connections(
     }
 }
 
+/// Serves one connection until it ends. For services that read their door themselves.
+pub async fn serve_accepted<C: Conversation, S: Serve<C>>(
+    socket: OwnedFd,
+    accept: Accept,
+    service: Rc<S>,
+) {
+    serve_connection(socket, accept, service, Arc::new(Semaphore::new(CALLS_MAX))).await;
+}
+
 /// Serves one connection until it ends.
 async fn serve_connection<C: Conversation, S: Serve<C>>(
     socket: OwnedFd,
