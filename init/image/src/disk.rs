@@ -41,7 +41,7 @@ const PARTITIONS: [NewPartition<'static>; 2] = [
 
 /// Writes a disk image of `bytes` (rounded down to 1 MiB) to `path`, with the system `efi`,
 /// systemd-boot (`loader`) and the configuration `node_toml`. Without a configuration, it is the
-/// generic image.
+/// generic image. `certificate` is the one to enrol for Secure Boot.
 ///
 /// The image is sparse, and is renamed into place atomically. The output is reproducible. The
 /// partition GUIDs are derived from the inputs, so the disks of two nodes differ.
@@ -51,6 +51,7 @@ pub fn write_disk(
     efi: &[u8],
     loader: &[u8],
     node_toml: Option<&[u8]>,
+    certificate: Option<&[u8]>,
 ) -> Result<(), Error> {
     if !(SIZE_BYTES_MIN..=SIZE_BYTES_MAX).contains(&bytes) {
         return Err(Error::Size(bytes));
@@ -63,7 +64,7 @@ pub fn write_disk(
     identity.update(efi).update(loader);
     let identity = identity.finalize();
 
-    let partition = efi_partition(efi, loader, node_toml, identity.as_bytes())?;
+    let partition = efi_partition(efi, loader, node_toml, certificate, identity.as_bytes())?;
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".unfinished");
     let temporary = Path::new(&temporary);
@@ -88,6 +89,7 @@ fn efi_partition(
     efi: &[u8],
     loader: &[u8],
     node_toml: Option<&[u8]>,
+    certificate: Option<&[u8]>,
     identity: &[u8; 32],
 ) -> Result<Vec<u8>, Error> {
     let [a, b, c, d, ..] = *identity;
@@ -110,7 +112,7 @@ fn efi_partition(
         Entry::LongNamed("loader.conf", *b"LOADER~1CON", LOADER_CONF.as_bytes()),
         Entry::Directory(*b"ENTRIES    ", vec![first]),
     ];
-    let root = [
+    let mut root = vec![
         Entry::Directory(*b"EFI        ", vec![boot]),
         Entry::Directory(*b"LOADER     ", settings),
         Entry::File(*b"A       EFI", efi),
@@ -120,6 +122,7 @@ fn efi_partition(
             None => Entry::LongNamed(GENERIC_MARKER, *b"GENERIC TXT", GENERIC_TEXT.as_bytes()),
         },
     ];
+    root.extend(certificate.map(|der| Entry::LongNamed("trousseau.cer", *b"TROUSS~1CER", der)));
     fat32::volume(EFI_BYTES as usize, &identity, &root).ok_or_else(|| {
         let wanted = efi.len() >> 20;
         let why = format!("{wanted} MiB do not fit into {} MiB", EFI_BYTES >> 20);

@@ -5,7 +5,6 @@
 //! kernel. There is no `.cmdline` section, because the command line is compiled into the kernel.
 
 use crate::Error;
-use machine::system_file::append_trailer;
 use object::LittleEndian as LE;
 use object::pe::{
     IMAGE_FILE_MACHINE_AMD64, IMAGE_SCN_CNT_INITIALIZED_DATA, IMAGE_SCN_MEM_READ,
@@ -17,17 +16,12 @@ use object::read::pe::PeFile64;
 const TOO_LARGE: Error = Error::Stub("with the kernel, it would be larger than 4 GiB");
 const TRUNCATED: Error = Error::Stub("the file is truncated");
 
-/// The unified image of `stub`, `kernel` (a bzImage) and `initramfs`. `program` is the program in
-/// the initramfs, whose hash is a part of the trailer (`machine::system_file`).
+/// The unified image of `stub`, `kernel` (a bzImage) and `initramfs`.
+/// [`crate::Keys::finish_system`] turns it into a system.
 ///
 /// # Errors
 /// The stub is not an x86-64 PE file, or its section table has no room for two more entries.
-pub fn unified_image(
-    stub: &[u8],
-    kernel: &[u8],
-    initramfs: &[u8],
-    program: &[u8],
-) -> Result<Vec<u8>, Error> {
+pub fn unified_image(stub: &[u8], kernel: &[u8], initramfs: &[u8]) -> Result<Vec<u8>, Error> {
     let pe = PeFile64::parse(stub).map_err(|_| Error::Stub("not a 64-bit PE file"))?;
     let mut headers = *pe.nt_headers();
     if headers.file_header.machine.get(LE) != IMAGE_FILE_MACHINE_AMD64 {
@@ -67,7 +61,6 @@ pub fn unified_image(
     }
     overwrite(&mut image, nt, bytes_of(&headers))?;
     overwrite(&mut image, offset, bytes_of_slice(&table))?;
-    append_trailer(&mut image, program);
     Ok(image)
 }
 
@@ -194,7 +187,7 @@ mod tests {
     #[test]
     fn kernel_and_initramfs_are_sections_without_overlap() {
         let (kernel, initramfs) = (vec![1; 70_001], vec![2; 513]);
-        let image = unified_image(&stub(2), &kernel, &initramfs, b"p").unwrap();
+        let image = unified_image(&stub(2), &kernel, &initramfs).unwrap();
         let pe = PeFile64::parse(image.as_slice()).unwrap();
         let mut end = 0;
         for section in pe.sections() {
@@ -212,7 +205,7 @@ mod tests {
     #[test]
     fn a_stub_without_space_for_two_sections_is_refused() {
         assert!(matches!(
-            unified_image(&stub(1), b"k", b"i", b"p"),
+            unified_image(&stub(1), b"k", b"i"),
             Err(Error::Stub(_))
         ));
     }
@@ -222,8 +215,8 @@ mod tests {
         fn a_damaged_stub_gives_an_error_or_an_image(at in 0_usize..0x400, byte: u8, length in 0_usize..0x407) {
             let mut stub = stub(2);
             stub[at] = byte;
-            let _ = unified_image(&stub, b"kernel", b"initramfs", b"p");
-            let _ = unified_image(&stub[..length], b"kernel", b"initramfs", b"p");
+            let _ = unified_image(&stub, b"kernel", b"initramfs");
+            let _ = unified_image(&stub[..length], b"kernel", b"initramfs");
         }
     }
 }

@@ -13,6 +13,17 @@ pub enum Error {
     /// The kernel build failed, or the kernel is damaged.
     #[error("{0}")]
     Kernel(String),
+    /// The packages with the firmware are unavailable.
+    #[error(
+        "cannot download Debian's packages firmware-realtek, intel-microcode and amd64-microcode: install them, or use --firmware DIRECTORY"
+    )]
+    Firmware,
+    /// Signing with `ssh-keygen`.
+    #[error("cannot sign the system: {0}")]
+    Signature(String),
+    /// Signing with `sbsign`.
+    #[error("cannot sign for Secure Boot: {0}")]
+    SecureBoot(String),
     /// The program is not a static x86-64 ELF file.
     #[error("cannot put the program into the image: {0}")]
     Program(&'static str),

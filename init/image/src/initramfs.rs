@@ -1,10 +1,12 @@
 //! The initramfs: a cpio archive (kernel:
-//! Documentation/driver-api/early-userspace/buffer-format.rst) with `init`, compressed by zstd.
+//! Documentation/driver-api/early-userspace/buffer-format.rst) with `init`, compressed by zstd. An
+//! uncompressed archive with the microcode precedes it (Documentation/arch/x86/microcode.rst).
 //!
 //! `/dev`, `/dev/console` and `/root` come from the kernel's built-in initramfs.
 
-use crate::Error;
+use crate::{Error, Firmware};
 use machine::systems::LOADER;
+use std::collections::BTreeSet;
 
 /// A custom service, added with `trousseau image --service`.
 pub struct Extra {
@@ -19,12 +21,22 @@ pub struct Extra {
 /// Higher levels take several times as long, and save a few per cent.
 const ZSTD_LEVEL: i32 = 9;
 
-/// The compressed archive: `program` as `/init`, systemd-boot as `/loader.efi`, and each extra
-/// service as `/services/NAME/manifest.toml` and `/services/NAME/program`.
+/// Intel's processors need their microcode at a multiple of 16 bytes. The zeros after the name move
+/// it there, if it is the first file.
+const INTEL_MICROCODE: &str = "kernel/x86/microcode/GenuineIntel.bin\0\0\0\0\0\0\0\0\0\0\0\0";
+const AMD_MICROCODE: &str = "kernel/x86/microcode/AuthenticAMD.bin";
+
+/// The archives: `program` as `/init`, systemd-boot as `/loader.efi`, each extra service as
+/// `/services/NAME/manifest.toml` and `/services/NAME/program`, and the firmware.
 ///
 /// # Errors
 /// There is not enough memory.
-pub fn initramfs(program: &[u8], loader: &[u8], extras: &[Extra]) -> Result<Vec<u8>, Error> {
+pub fn initramfs(
+    program: &[u8],
+    loader: &[u8],
+    extras: &[Extra],
+    firmware: &Firmware,
+) -> Result<Vec<u8>, Error> {
     let mut archive = Archive::default();
     archive.add("init", Kind::File(0o555), program);
     archive.add(LOADER, Kind::File(0o444), loader);
@@ -43,7 +55,27 @@ pub fn initramfs(program: &[u8], loader: &[u8], extras: &[Extra]) -> Result<Vec<
         archive.add(&file, Kind::File(0o444), manifest);
         archive.add(&format!("{directory}/program"), Kind::File(0o555), program);
     }
-    compress(&archive.finish())
+    let mut directories = BTreeSet::new();
+    for (path, content) in &firmware.files {
+        let parents = path.match_indices('/').filter_map(|(at, _)| path.get(..at));
+        for parent in parents.filter(|parent| directories.insert(*parent)) {
+            archive.add(parent, Kind::Directory, &[]);
+        }
+        archive.add(path, Kind::File(0o444), content);
+    }
+    Ok([microcode(firmware), compress(&archive.finish())?].concat())
+}
+
+/// The archive has no directories. The kernel finds the microcode without them, and then cannot
+/// unpack the files, which would only waste memory.
+fn microcode(firmware: &Firmware) -> Vec<u8> {
+    if firmware.microcode_bytes() == 0 {
+        return Vec::new();
+    }
+    let mut archive = Archive::default();
+    archive.add(INTEL_MICROCODE, Kind::File(0o444), &firmware.intel);
+    archive.add(AMD_MICROCODE, Kind::File(0o444), &firmware.amd);
+    archive.finish()
 }
 
 enum Kind {
@@ -120,13 +152,27 @@ mod tests {
     }
 
     #[test]
+    fn microcode_comes_first_uncompressed_and_aligned() {
+        let firmware = Firmware {
+            intel: b"intel".into(),
+            ..Firmware::default()
+        };
+        let archives = initramfs(b"program", b"loader", &[], &firmware).unwrap();
+        assert!(archives.starts_with(b"070701"));
+        assert_eq!(archives[160..165], *b"intel");
+    }
+
+    #[test]
     fn compression_is_reproducible_and_lossless() {
         let program: Vec<u8> = (0..9_000_000_u32)
             .flat_map(|n| (n / 7).to_le_bytes())
             .take(9_000_000)
             .collect();
-        let archive = initramfs(&program, b"loader", &[]).unwrap();
-        assert_eq!(archive, initramfs(&program, b"loader", &[]).unwrap());
+        let archive = initramfs(&program, b"loader", &[], &Firmware::default()).unwrap();
+        assert_eq!(
+            archive,
+            initramfs(&program, b"loader", &[], &Firmware::default()).unwrap()
+        );
         let length = zstd::zstd_safe::find_frame_compressed_size(&archive).unwrap();
         assert_eq!(archive.len(), length.next_multiple_of(4));
         let out = zstd::decode_all(&archive[..length]).unwrap();

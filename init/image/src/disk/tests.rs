@@ -20,6 +20,7 @@ fn image(directory: &Path, node_toml: &[u8]) -> std::path::PathBuf {
         &EFI_FILE,
         LOADER,
         Some(node_toml),
+        None,
     )
     .unwrap();
     path
@@ -81,7 +82,7 @@ fn the_same_inputs_give_the_same_bytes_and_guids() {
 fn an_image_is_sparse() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("node.img");
-    write_disk(&path, 1 << 40, &EFI_FILE, LOADER, Some(NODE)).unwrap();
+    write_disk(&path, 1 << 40, &EFI_FILE, LOADER, Some(NODE), None).unwrap();
     let metadata = std::fs::metadata(path).unwrap();
     assert_eq!(metadata.len(), 1 << 40);
     assert!(metadata.blocks() * 512 < 8 * MIB);
@@ -93,7 +94,7 @@ fn sizes_out_of_range_are_refused() {
     let path = directory.path().join("node.img");
     for bytes in [0, SIZE_BYTES_MIN - 1, SIZE_BYTES_MAX + 1] {
         assert!(matches!(
-            write_disk(&path, bytes, &EFI_FILE, LOADER, Some(NODE)),
+            write_disk(&path, bytes, &EFI_FILE, LOADER, Some(NODE), None),
             Err(Error::Size(_))
         ));
     }
@@ -105,7 +106,7 @@ fn an_oversized_efi_file_is_refused_and_leaves_no_image() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("node.img");
     let efi = vec![7; EFI_BYTES as usize];
-    assert!(write_disk(&path, SIZE_BYTES_DEFAULT, &efi, LOADER, Some(NODE)).is_err());
+    assert!(write_disk(&path, SIZE_BYTES_DEFAULT, &efi, LOADER, Some(NODE), None).is_err());
     assert!(!path.exists());
 }
 

@@ -3,8 +3,10 @@
 
 use crate::output::Output;
 use crate::{extra_services, text_file};
-use ::image::{Error, Extra, Kernel, SIZE_BYTES_DEFAULT};
+use ::image::{Error, Extra, Firmware, Kernel, Keys, SIZE_BYTES_DEFAULT};
 use clap::ArgGroup;
+use machine::signature::fingerprint;
+use machine::system_file::{self, SYSTEM_BYTES_MAX};
 use node_config::NodeConfig;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -29,6 +31,21 @@ pub(super) struct Options {
     /// Use the kernel in this directory. By default, it is built once and then cached.
     #[arg(long, value_name = "DIR")]
     kernel: Option<PathBuf>,
+    /// Sign the system with this Ed25519 key of OpenSSH. See docs/operations/upgrade.md#signed-systems.
+    #[arg(long, value_name = "KEY")]
+    sign: Option<PathBuf>,
+    /// Sign the system and its boot loader for Secure Boot with this RSA key, in PEM.
+    #[arg(long, value_name = "FILE", requires = "secure_boot_cert")]
+    secure_boot_key: Option<PathBuf>,
+    /// The certificate of that key, in PEM. See docs/operations/secure-boot.md.
+    #[arg(long, value_name = "FILE", requires = "secure_boot_key")]
+    secure_boot_cert: Option<PathBuf>,
+    /// Take firmware and microcode from the packages unpacked here. By default, they are downloaded.
+    #[arg(long, value_name = "DIR")]
+    firmware: Option<PathBuf>,
+    /// Leave out Realtek's network firmware and the CPU microcode, as for a virtual machine.
+    #[arg(long, conflicts_with = "firmware")]
+    no_firmware: bool,
     /// Add the service of this manifest to the image.
     #[arg(long = "service", value_name = "MANIFEST")]
     services: Vec<PathBuf>,
@@ -43,23 +60,41 @@ impl Options {
         // The configuration is checked first, because building the kernel can take minutes.
         let node = self.node.as_deref().map(read_config).transpose()?;
         let extras = read_services(&self.services)?;
+        let secure_boot = self
+            .secure_boot_key
+            .as_deref()
+            .zip(self.secure_boot_cert.as_deref());
+        let keys = Keys::new(self.sign.as_deref(), secure_boot).map_err(text)?;
         if let (true, Some(path)) = (self.check, &self.node) {
             let report = format!("{}: no errors\n", path.display());
             return Ok((report, json!({"valid": true})));
         }
-        let kernel = match &self.kernel {
+        let mut kernel = match &self.kernel {
             Some(directory) => Kernel::read(directory),
             None => Kernel::build(),
         }
         .map_err(text)?;
+        kernel.loader = keys.sign_for_firmware(kernel.loader).map_err(text)?;
+        let mut warnings = Vec::new();
+        let firmware = self.find_firmware(&mut warnings).map_err(text)?;
         let mut executable = read(Path::new("/proc/self/exe"))?;
         if cfg!(panic = "abort") {
             ::image::erase_unwind_tables(&mut executable);
         }
         let program = ::image::loadable_segments(&executable).map_err(text)?;
-        let initramfs = ::image::initramfs(&program, &kernel.loader, &extras).map_err(text)?;
-        let efi = ::image::unified_image(&kernel.stub, &kernel.bz_image, &initramfs, &program);
-        let efi = efi.map_err(text)?;
+        let initramfs =
+            ::image::initramfs(&program, &kernel.loader, &extras, &firmware).map_err(text)?;
+        let efi = ::image::unified_image(&kernel.stub, &kernel.bz_image, &initramfs);
+        let efi = keys
+            .finish_system(efi.map_err(text)?, &program)
+            .map_err(text)?;
+        let signer = system_file::describe(&efi).map(|system| fingerprint(&system.signer));
+        if efi.len() as u64 > SYSTEM_BYTES_MAX {
+            warnings.push(format!(
+                "`install` will refuse this system, because it is larger than {} MiB; use --no-firmware, or fewer services",
+                SYSTEM_BYTES_MAX >> 20
+            ));
+        }
 
         let hash = blake3::hash(&efi).to_hex();
         let mut report = String::new();
@@ -75,6 +110,7 @@ impl Options {
                 &efi,
                 &kernel.loader,
                 node.as_deref().map(str::as_bytes),
+                keys.certificate(),
             )
             .map_err(text)?;
             report += &format!("{}: disk image of {} MiB\n", path.display(), bytes >> 20);
@@ -85,6 +121,10 @@ impl Options {
             "initramfs_bytes": initramfs.len(),
             "program_bytes": program.len(),
             "efi_blake3": hash.as_str(),
+            "microcode_bytes": firmware.microcode_bytes(),
+            "signed_by": signer,
+            "secure_boot": secure_boot.is_some(),
+            "warnings": warnings,
         });
         report += &format!(
             "EFI file: {} bytes (kernel {}, initramfs {}), BLAKE3 {hash}\n",
@@ -92,7 +132,27 @@ impl Options {
             kernel.bz_image.len(),
             initramfs.len()
         );
+        report.extend(signer.map(|key| format!("Signed with the key {key}\n")));
+        report.extend(
+            warnings
+                .iter()
+                .map(|warning| format!("Warning: {warning}.\n")),
+        );
         Ok((report, fields))
+    }
+
+    /// An image without firmware boots, so a failed download is only a warning.
+    fn find_firmware(&self, warnings: &mut Vec<String>) -> Result<Firmware, Error> {
+        match &self.firmware {
+            Some(root) => Firmware::read(root),
+            None if self.no_firmware => Ok(Firmware::default()),
+            None => Ok(Firmware::find().unwrap_or_else(|error| {
+                warnings.push(format!(
+                    "this system has no network firmware and no CPU microcode: {error}"
+                ));
+                Firmware::default()
+            })),
+        }
     }
 }
 
