@@ -55,6 +55,8 @@ DISKS = {
     "usb": ["-device", "qemu-xhci", "-device", "usb-storage,drive=disk,bootindex=0"],
 }
 """The QEMU devices for each disk bus. q35 has a built-in AHCI controller."""
+SECURE_FLASH = ["-machine", "smm=on", "-global", "driver=cfi.pflash01,property=secure,value=on"]
+"""The firmware for Secure Boot keeps its variables where only its own code can write."""
 KEYBOARD = ["-device", "qemu-xhci,id=usb", "-device", "usb-kbd,bus=usb.0"]
 SCREEN = ["-device", "VGA,xres=1024,yres=768"]
 
@@ -88,15 +90,16 @@ admin = {json.dumps(list(admin))}
 class Image:
     """A disk image as a user gets it: made once, and written to a new disk for every machine."""
 
-    def __init__(self, text, size="1G", services=(), directory=None, built=None):
+    def __init__(self, text, size="1G", services=(), directory=None, built=None, options=(), with_firmware=False):
         """`text` is the content of node.toml. `services` lists manifests for --service. `built` is
-        the path of a different build."""
+        the path of a different build. `options` are further options of `trousseau image`."""
         self.directory = Path(directory or tempfile.mkdtemp(prefix="trousseau-image-"))
         self.path = self.directory / "node.img"
         configuration = self.directory / "node.toml"
         configuration.write_text(text)
-        result = make_image("--node", configuration, "-o", self.path, "--size", size, "--json",
-                          *(word for manifest in services for word in ("--service", manifest)), built=built)
+        result = make_image("--node", configuration, "-o", self.path, "--size", size, "--json", *options,
+                          *(word for manifest in services for word in ("--service", manifest)),
+                          built=built, with_firmware=with_firmware)
         assert result.returncode == 0, result.stderr
         self.facts = json.loads(result.stdout)
 
@@ -117,11 +120,11 @@ class Image:
         shutil.rmtree(self.directory)
 
 
-def make_image(*args, built=None):
+def make_image(*args, built=None, with_firmware=False):
     """Runs `trousseau image ARGS…`, with the kernel in the variable TROUSSEAU_KERNEL if it is
-    set."""
+    set. QEMU needs no firmware and no microcode, so most tests save the time for them."""
     kernel = os.environ.get("TROUSSEAU_KERNEL")
-    args = [*args, *(("--kernel", kernel) if kernel else ())]
+    args = [*args, *(("--kernel", kernel) if kernel else ()), *(() if with_firmware else ("--no-firmware",))]
     command = [built or program(), "image", *map(str, args)]
     return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True)
 
@@ -151,10 +154,11 @@ class Machine(Store):
 
     def __init__(
         self, disk, bus="virtio", card="virtio-net-pci", write_log=None, memory_mb=512, processors=2, devices=(),
-        model="max", is_isolated=False, tunnels=(),
+        model="max", is_isolated=False, tunnels=(), secure_boot=False,
     ):  # fmt: skip
         """`bus` is a key of DISKS. `card` and `model` are QEMU's names for the network card and the
-        CPU. `write_log` is a file that records every write and flush.
+        CPU. `write_log` is a file that records every write and flush. With `secure_boot`, the
+        firmware starts only files that are signed with the test key of Debian's OVMF.
 
         A machine that `is_isolated` reaches nothing through QEMU's network, except for `tunnels`:
         TCP addresses in that network, each with the address on the host that it leads to."""
@@ -172,7 +176,10 @@ class Machine(Store):
         self._s3 = None
         self.seen = 0
         # The firmware writes its settings (the boot order) to this copy of the empty template.
-        shutil.copy(FIRMWARE / "OVMF_VARS_4M.fd", self.directory / "settings")
+        variant = ".snakeoil" if secure_boot else ""
+        shutil.copy(FIRMWARE / f"OVMF_VARS_4M{variant}.fd", self.directory / "settings")
+        self.firmware = FIRMWARE / f"OVMF_CODE_4M{variant}.fd"
+        self.devices += SECURE_FLASH if secure_boot else []
 
     def switch_on(self):
         """Starts the machine without waiting for it."""
@@ -198,7 +205,7 @@ class Machine(Store):
             "qemu-system-x86_64", "-name", "trousseau", "-nodefaults", "-display", "none",
             "-machine", BOARD, "-accel", "tcg,thread=multi", "-cpu", f"{self.model},{WITHOUT_TSC}",
             "-smp", str(self.processors), "-m", str(self.memory_mb),
-            "-drive", f"if=pflash,format=raw,unit=0,readonly=on,file={FIRMWARE / 'OVMF_CODE_4M.fd'}",
+            "-drive", f"if=pflash,format=raw,unit=0,readonly=on,file={self.firmware}",
             "-drive", f"if=pflash,format=raw,unit=1,file={settings}",
             "-blockdev", block, *DISKS[self.bus],
             "-netdev", f"user,id=net,{forwards}{self.network}", "-device", f"{self.card},netdev=net,romfile=",

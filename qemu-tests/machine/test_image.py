@@ -1,13 +1,19 @@
 """`trousseau image`: what it refuses, that its result is reproducible, and what the image
 contains."""
 
+import base64
+import hashlib
 import re
+import struct
 import subprocess
 
 import pytest
 
-from home import REPOSITORY, program
-from machine import Image, make_image
+from home import REPOSITORY, program, wait_until
+from machine import Image, make_image, node_toml, ssh_key
+from systems import fingerprint, system_of
+
+SLOT_BYTES = 28 << 20
 
 
 @pytest.fixture(scope="module")
@@ -78,3 +84,71 @@ def test_image_contains_only_init_and_the_loader(image, tmp_path):
     unpacked = subprocess.run(["zstd", "-dcf", initramfs], stdout=subprocess.PIPE, check=True).stdout
     listed = subprocess.run(["cpio", "-it", "--quiet"], input=unpacked, stdout=subprocess.PIPE, check=True).stdout
     assert listed.decode().split() == ["init", "loader.efi"]
+
+
+@pytest.fixture(scope="module")
+def complete_image(tmp_path_factory):
+    """An image with firmware and both signatures."""
+    directory = tmp_path_factory.mktemp("complete")
+    request = "openssl req -new -x509 -newkey rsa:2048 -nodes -subj /CN=test/ -keyout db.key -out db.pem"
+    subprocess.run(request.split(), cwd=directory, check=True, capture_output=True)
+    secure_boot = ["--secure-boot-key", directory / "db.key", "--secure-boot-cert", directory / "db.pem"]
+    image = Image(node_toml(), directory=directory, options=["--sign", ssh_key(), *secure_boot], with_firmware=True)
+    (directory / "a.efi").write_bytes(system_of(image))
+    yield image
+    image.remove()
+
+
+def test_complete_system_fits_release_0_2(complete_image):
+    system = (complete_image.directory / "a.efi").read_bytes()
+    assert system[-48:-32] == b"trousseau system"
+    assert len(system) <= SLOT_BYTES and complete_image.facts["warnings"] == []
+
+
+def test_signatures_are_valid_for_standard_tools(complete_image):
+    def run(*command, **options):
+        return subprocess.run(command, cwd=directory, check=True, capture_output=True, **options).stdout
+
+    directory = complete_image.directory
+    for name, copy in [("EFI/BOOT/BOOTX64.EFI", "loader.efi"), ("trousseau.cer", "db.cer")]:
+        run("mcopy", "-i", "node.img@@1M", f"::/{name}", copy)
+    assert run("openssl", "x509", "-inform", "DER", "-in", "db.cer") == (directory / "db.pem").read_bytes()
+    for name in "loader.efi", "a.efi":
+        run("sbverify", "--cert", "db.pem", name)
+
+    assert complete_image.facts["signed_by"] == fingerprint(ssh_key())
+    system = (directory / "a.efi").read_bytes()
+    digest = hashlib.sha256(system[:-208] + system[-48:]).digest()
+    pem = run("ssh-keygen", "-q", "-Y", "sign", "-n", "trousseau-system", "-f", ssh_key(), input=digest)
+    assert base64.b64decode(b"".join(pem.splitlines()[1:-1])).endswith(system[-160:-96])
+
+
+def test_image_has_microcode_firmware_and_their_licences(complete_image):
+    def names(archive):
+        listed = subprocess.run(["cpio", "-it", "--quiet"], input=archive, stdout=subprocess.PIPE, check=True)
+        return listed.stdout.decode().split()
+
+    system = (complete_image.directory / "a.efi").read_bytes()
+    length, _, _, offset = struct.unpack_from("<IIII", system, system.index(b".initrd\0", 0, 1024) + 8)
+    initramfs = system[offset : offset + length]
+    assert names(initramfs) == [f"kernel/x86/microcode/{name}.bin" for name in ("GenuineIntel", "AuthenticAMD")]
+    frame = initramfs[initramfs.index(b"TRAILER!!!") + 14 :]
+    files = names(subprocess.run(["zstd", "-dcf"], input=frame, stdout=subprocess.PIPE, check=True).stdout)
+    assert {"init", "lib/firmware/rtl_nic/rtl8168h-2.fw", "licences/intel-microcode"} <= set(files)
+
+
+def test_missing_signing_key_is_reported_before_the_build(tmp_path):
+    result = make_image("--efi", tmp_path / "a.efi", "--sign", tmp_path / "missing")
+    assert result.returncode == 1 and f"{tmp_path}/missing: " in result.stderr
+
+
+def test_legacy_bios_shows_an_explanation(image, tmp_path):
+    """SeaBIOS copies its screen to the serial line if the machine has no graphics card."""
+    screen = tmp_path / "screen"
+    screen.touch()
+    command = ["qemu-system-x86_64", "-nodefaults", "-nographic", "-m", "32", "-serial", f"file:{screen}"]
+    with subprocess.Popen([*command, "-drive", f"file={image.path},format=raw,snapshot=on"]) as qemu:
+        try:
+            wait_until(lambda: re.search(rb"Trousseau needs UEFI: .*CSM", screen.read_bytes()), 120, "the message")
+        finally:
+            qemu.kill()

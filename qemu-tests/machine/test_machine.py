@@ -5,13 +5,11 @@ Most of these tests share one machine, since an emulated computer boots slowly. 
 `machine` starts it again if it is off.
 """
 
-import hashlib
 import json
 import os
 import re
 import socket
 import struct
-import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -31,12 +29,12 @@ from machine import (
     SECRET_KEY,
     Image,
     Machine,
-    make_image,
     node_toml,
     public,
     ssh_key,
 )
 from samples import bytes_of
+from systems import install, make_system, with_correct_digest, without_sections
 from time_server import TimeServer
 from variants import long
 from webhook import Receiver, notification_to
@@ -139,6 +137,7 @@ def test_firmware_boots_the_image_and_s3_serves(first_boot, image, report):
 def test_status_shows_addresses_and_memory(machine, report):
     status = run_json(machine, "status")
     assert status["ready"] and status["limits_missing"] == [], status
+    assert status["kernel"].endswith("-trousseau") and status["secure_boot"] is False
     assert status["s3"] == "http://10.0.2.15:3900"
     used = status["machine"]["memory_used_kb"] * 1024
     report(
@@ -348,19 +347,6 @@ def test_watchdog_resets_a_machine_that_hangs(machine):
     assert_nothing_is_lost(machine)
 
 
-def install(machine, content):
-    with tempfile.TemporaryFile() as file:
-        file.write(content)
-        file.seek(0)
-        return machine.ssh(ssh_key(), "install", stdin=file, timeout=600)
-
-
-def with_correct_digest(system):
-    """Recomputes the trailer of a modified system image."""
-    image, magic, last = system[:-96], system[-96:-80], system[-48:]
-    return image + magic + hashlib.sha256(image + last).digest() + last
-
-
 def in_format_of_0_2(system):
     """Removes the digest and the initramfs end marker from a system image."""
     old = bytearray(system[:-96] + system[-48:])
@@ -373,18 +359,6 @@ def with_damaged_kernel(system):
     damaged = bytearray(system)
     damaged[1 << 20] ^= 1
     return damaged
-
-
-def without_sections(system, *names):
-    """A system image with a correct digest, in which a page of zeros replaces the last
-    sections. An emulated machine needs seconds to receive each megabyte."""
-    headers = [system.index(name.ljust(8, b"\0"), 0, 1024) for name in names]  # in the section table
-    (offset,) = struct.unpack_from("<I", system, headers[0] + 20)
-    short = bytearray(system[:offset] + bytes(4096) + system[-96:])
-    for header in headers:
-        struct.pack_into("<I", short, header + 8, 4096)
-        struct.pack_into("<II", short, header + 16, 4096, offset)
-    return with_correct_digest(short)
 
 
 def truncated_with_a_flipped_bit(system):
@@ -404,11 +378,9 @@ def with_damaged_initramfs(system):
 
 
 @pytest.fixture(scope="module")
-def system(tmp_path_factory):
+def system():
     """The bytes of the EFI file of an upgrade."""
-    file = tmp_path_factory.mktemp("system") / "BOOTX64.EFI"
-    assert make_image("--efi", file).returncode == 0
-    return file.read_bytes()
+    return make_system()
 
 
 @pytest.mark.parametrize("damage, reason", [
@@ -431,7 +403,7 @@ def test_upgrade_over_ssh_is_confirmed_or_rolled_back(machine, system, reinstall
     """With `reinstall`, each system replaces one that is installed but has not been started."""
     for content in [in_format_of_0_2(system), system] if reinstall else [system]:
         result = install(machine, content)
-        assert result.returncode == 0, result
+        assert result.returncode == 0 and "trusts no signing key" in result.stdout, result
     assert "`trousseau upgrade` starts it" in run_json(machine, "status")["upgrade"]
     assert machine.ssh(ssh_key(), "upgrade").returncode == 0
     machine.wait_until_ready_again()

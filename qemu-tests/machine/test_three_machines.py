@@ -17,9 +17,10 @@ import pytest
 from cable import Lan
 from cluster import Writers
 from home import wait_until
-from machine import BOOT_TIMEOUT, Machine, node_toml, public, ssh_key
+from machine import BOOT_TIMEOUT, Image, Machine, node_toml, public, ssh_key
 from replicated import append_and_sync, output, shell, shell_image
 from ssh import server_command
+from systems import fingerprint, install, make_system, signed, system_of, with_correct_digest, without_sections
 from time_server import TimeServer
 
 MEMBERSHIP_TIMEOUT = 300
@@ -95,8 +96,65 @@ def assert_replicated_and_encrypted(lan):
 
 def test_two_machines_form_a_cluster(plain_image, tmp_path):
     lan = Lan(tmp_path, 2)
-    with filled_cluster(plain_image, lan):
+    with filled_cluster(plain_image, lan) as machines:
         assert_replicated_and_encrypted(lan)
+        # Shares these machines, because a boot is expensive.
+        assert_only_trusted_systems_are_passed_on(*machines, system_of(plain_image))
+
+
+def trust(machine, key):
+    run_command(machine, "config", "set", f"'upgrade.keys+={public(key)}'")
+
+
+def status(machine):
+    return json.loads(run_command(machine, "status --json"))
+
+
+def assert_only_trusted_systems_are_passed_on(first, second, system):
+    """The system is only a few pieces long, and cannot boot."""
+    key, other_key = ssh_key("systems"), ssh_key("other")
+    small = without_sections(system, b".linux", b".initrd")
+    small = with_correct_digest(small[:-96] + bytes(range(256)) * 1_000 + small[-96:])
+    trust(first, key)
+    assert status(first)["upgrade_keys"] == [fingerprint(key)]
+    forged = bytearray(signed(small, key))
+    forged[-1000] ^= 1
+    for refused, reason in [
+        (small, "is not signed"),
+        (signed(small, other_key), f"is signed with the key {fingerprint(other_key)}"),
+        (with_correct_digest(forged), "its signature is invalid"),
+    ]:
+        assert reason in install(first, refused).stderr
+    assert "upgrade" not in status(first)
+
+    assert "Its signature is valid" in install(first, signed(small, key)).stdout
+    first.ssh(ssh_key(), "upgrade")
+    wait_until(lambda: "n1 refuses the system" in status(first)["rollout"], BOOT_TIMEOUT, "the refusal")
+    assert "trusts no key" in status(first)["rollout"] and "upgrade" not in status(second)
+    trust(second, key)
+    run_command(first, "upgrade")
+    second.wait_until_console("installed the system from n0")
+    assert "`trousseau upgrade` starts it" in status(second)["upgrade"]
+    wait_until(lambda: "rolling_restart" in status(second), BOOT_TIMEOUT, "the rolling restart begins")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(2400)
+def test_one_upload_upgrades_all_appliances(tmp_path):
+    """The machines trust the key of their image, as those of a distributor do."""
+    signing = ["--sign", ssh_key("systems")]
+    image = Image(node_toml(), directory=tmp_path, options=signing, with_firmware=True)
+    with filled_cluster(image, Lan(tmp_path, 3)) as machines:
+        assert "Its signature is valid" in install(machines[1], make_system(*signing)).stdout
+        for _ in range(2):
+            run_command(machines[1], "upgrade")
+        for machine in machines:
+            machine.wait_until_console("rebooting into the installed system", within=900)
+            machine.wait_until_ready_again()
+            assert "the new system is confirmed" in machine.console()
+        wait_until(lambda: "rolling_restart" not in status(machines[0]), MEMBERSHIP_TIMEOUT, "the restart ends")
+        assert not [machine for machine in machines if "upgrade" in status(machine)]
+        assert_readable_everywhere(machines, BODIES)
 
 
 @pytest.mark.long

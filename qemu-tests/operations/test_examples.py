@@ -348,6 +348,7 @@ PAGES = {
         },
     ),
     "docs/operations/disk-encryption.md": Page(skip={"ssh root@": APPLIANCE}),
+    "docs/operations/secure-boot.md": Page(skip={"trousseau image": "builds a kernel; see test_image.py"}),
     "docs/operations/ssh.md": Page(
         before={"trousseau up": AUTHORIZE_SSH_KEY, "interactive session": "echo help >.tmp/input"},
     ),
