@@ -59,7 +59,7 @@ impl Init {
             }
             InspectCall::Unlock(key) => self.answer_unlock(&key),
             InspectCall::ReplaceRecoveryKey => self.replace_recovery_key(),
-            InspectCall::Node => InspectAnswer::Node(Node {
+            InspectCall::Node => InspectAnswer::Node(Box::new(Node {
                 name: identity.name.clone(),
                 zone: identity.zone.clone(),
                 s3: match appliance {
@@ -79,7 +79,7 @@ impl Init {
                     .as_ref()
                     .map(|appliance| appliance_facts::machine(appliance, &config.node, encryption)),
                 upgrade: upgrade(config, appliance.as_ref()),
-            }),
+            })),
             InspectCall::Processes => InspectAnswer::Processes(processes.all()),
             InspectCall::Services => InspectAnswer::Services(daemons.describe()),
             InspectCall::Logs { service, lines } => {

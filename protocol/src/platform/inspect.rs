@@ -248,7 +248,7 @@ pub enum InspectAnswer {
     /// At most [`LIST_MAX`].
     Processes(Vec<Process>),
     /// See [`Node`].
-    Node(Node),
+    Node(Box<Node>),
     /// At most [`LIST_MAX`].
     Services(Vec<Service>),
     /// The oldest first. At most [`LIST_MAX`] lines, and at most [`TEXT_BYTES_MAX`] in total.

@@ -20,7 +20,7 @@ const GRANTS_LEGEND: &str = "Granted by the manifests, as NAME:KIND (`outside`: 
 /// Queries init for the state of the node.
 pub async fn node(console: &Console) -> Result<Node, CommandError> {
     match console.inspect(Supervisor::Init, InspectCall::Node).await? {
-        InspectAnswer::Node(node) => Ok(node),
+        InspectAnswer::Node(node) => Ok(*node),
         _ => Err(CommandError::Mismatch("init")),
     }
 }

@@ -358,12 +358,12 @@ impl MockNode {
     fn inspect(&self, init: bool, call: InspectCall) -> Option<InspectAnswer> {
         self.count();
         Some(match (init, call) {
-            (true, InspectCall::Node) => InspectAnswer::Node(Node {
+            (true, InspectCall::Node) => InspectAnswer::Node(Box::new(Node {
                 founder: !self.joins.get(),
                 machine: self.machine.borrow().clone(),
                 upgrade: self.upgrade.borrow().clone(),
                 ..node()
-            }),
+            })),
             (true, InspectCall::Processes) => {
                 let names = [(1, "init"), (2, "bus")];
                 InspectAnswer::Processes(names.map(|(pid, name)| process(pid, name)).into())
