@@ -135,7 +135,11 @@ def assert_only_trusted_systems_are_passed_on(first, second, system):
     run_command(first, "upgrade")
     second.wait_until_console("installed the system from n0")
     assert "`trousseau upgrade` starts it" in status(second)["upgrade"]
-    wait_until(lambda: "rolling_restart" in status(second), BOOT_TIMEOUT, "the rolling restart begins")
+
+    def has_begun():
+        return "rebooting into" in first.console() or "n1 has the system" in first.ssh(ssh_key(), "status").stdout
+
+    wait_until(has_begun, BOOT_TIMEOUT, "the rolling restart begins")
 
 
 @pytest.mark.long
