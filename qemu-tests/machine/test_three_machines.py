@@ -132,14 +132,12 @@ def assert_only_trusted_systems_are_passed_on(first, second, system):
     wait_until(lambda: "n1 refuses the system" in status(first)["rollout"], BOOT_TIMEOUT, "the refusal")
     assert "trusts no key" in status(first)["rollout"] and "upgrade" not in status(second)
     trust(second, key)
-    run_command(first, "upgrade")
+    first.ssh(ssh_key(), "upgrade")
     second.wait_until_console("installed the system from n0")
     assert "`trousseau upgrade` starts it" in status(second)["upgrade"]
-
-    def has_begun():
-        return "rebooting into" in first.console() or "n1 has the system" in first.ssh(ssh_key(), "status").stdout
-
-    wait_until(has_begun, BOOT_TIMEOUT, "the rolling restart begins")
+    # Two nodes cannot restart in turn, so the rollout ends here.
+    wait_until(lambda: "No node was restarted" in status(first)["rollout"], BOOT_TIMEOUT, "the rollout ends")
+    assert "n1 refuses" not in status(first)["rollout"]
 
 
 @pytest.mark.long

@@ -68,7 +68,7 @@ impl State {
             }
             Self::Restarting(outcome) => Some(outcome.lines().join(" ")),
             Self::Failed(why) => Some(format!(
-                "{why}. No node was restarted; `upgrade` continues the transfer"
+                "{why}. No node was restarted; run `upgrade` again to continue"
             )),
         }
     }
