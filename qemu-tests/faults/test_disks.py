@@ -11,6 +11,7 @@ from home import NOBODY, Home, wait_until
 from removable_disk import RemovableDisk
 from samples import bytes_of, refused
 from ssh import Keys, SshHome
+from variants import long
 
 TIMEOUT = 90
 
@@ -121,9 +122,11 @@ def test_single_node_names_the_objects_of_a_dead_disk(disks):
         assert not named()
 
 
-def test_cluster_refills_a_dead_disk(disks):
+@pytest.mark.parametrize("trigger", ["reads", long("audit")])
+def test_cluster_refills_a_dead_disk(disks, trigger):
+    """The audit begins after a minute; a read repairs its block at once."""
     first, second = disks
-    with Cluster.of(2) as cluster:
+    with Cluster.of(3) as cluster:
         home, other = cluster[1], cluster[0]
         for disk in disks:
             home.run_json("disk", "add", disk.path)
@@ -135,6 +138,8 @@ def test_cluster_refills_a_dead_disk(disks):
         bodies |= fill(home, "after", 4)
         assert listed(home, first)["state"] in ("failed", "missing")
         assert home.run_json("status")["cluster"]["state"] != "safe"
+        if trigger == "reads":
+            assert_readable(home, bodies)
         wait_until(lambda: second.blocks() == set(other.blocks()), 2 * TIMEOUT, "the other disk has all blocks")
         assert "other nodes send them again" in refusal(home, "remove", first.path)
         home.run_json("disk", "remove", first.path, "--accept-loss")

@@ -31,6 +31,7 @@ const READ_COMMANDS: &[&[&str]] = &[
     &["caps"],
     &["fds"],
     &["fds", "bus"],
+    &["disk", "list"],
     &["layout"],
     &["layout", "show"],
     &["shards"],
@@ -386,8 +387,8 @@ fn inspect_role_may_run_exactly_these_commands() {
     assert_eq!(
         names.join(", "),
         "ban list, bucket info, bucket list, caps, certificate authority, certificate list, \
-         certificate show, fds, layout, layout preview, layout show, logs, members, metrics, reach, \
-         services, shards, snapshot list, status, trace"
+         certificate show, disk list, fds, layout, layout preview, layout show, logs, members, \
+         metrics, reach, services, shards, snapshot list, status, trace"
     );
     run(async {
         let mock = MockNode::new();
