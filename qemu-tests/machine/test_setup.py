@@ -63,6 +63,7 @@ def sees(page, text):
 
 def confirm(page):
     page.get_by_role("button", name="Continue").click()
+    sees(page, "Erase and install?")
     page.get_by_label("Erase everything on nvme0n1").check()
 
 
