@@ -201,6 +201,9 @@ impl Init {
 
     /// Says on the screen and the serial line what the locked node waits for.
     pub(crate) fn announce_locked(&mut self) {
+        if self.stopping.is_some() {
+            return;
+        }
         let helpers = self.disk_lock.as_ref().map(DiskLock::helper_names);
         let (helpers, name) = (helpers.unwrap_or_default(), &self.identity.name);
         let waiting = match helpers.as_slice() {

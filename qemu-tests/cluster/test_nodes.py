@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from cluster import Cluster
 from home import Home, free_port, wait_until
 
 
@@ -142,6 +143,19 @@ def test_last_node_and_unknown_nodes_cannot_be_removed():
         assert result.returncode == 1 and "members: attic" in result.stderr
         assert home.trousseau("node", "forgive", "attic").returncode == 2
         assert own_entry(home)["state"] == "alive"
+
+
+def test_revoke_names_the_members_that_have_not_heard():
+    """They could still unlock the revoked node's disk."""
+    with Cluster() as cluster:
+        first, _, late = (cluster.add(zone=f"z{number}") for number in range(3))
+        wait_until(lambda: len(first.run_json("members")) == 3, 60, "all have joined")
+        late.kill_tree()
+        result = first.trousseau("node", "revoke", "n1")
+        assert "Not confirmed yet by n2." in result.stdout, result
+        assert first.run_json("status")["revocation_unconfirmed_by"] == ["n2"]
+        cluster.restart(2)
+        wait_until(lambda: "revocation_unconfirmed_by" not in first.run_json("status"), 60, "n2 confirms")
 
 
 def test_membership_survives_a_kill_and_a_damaged_roster():

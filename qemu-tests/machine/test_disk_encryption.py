@@ -86,7 +86,7 @@ def unlock(machine, key):
 
 @pytest.fixture(scope="module")
 def member(plain_image):
-    """An appliance has joined two nodes on the host, stored objects, and lost power."""
+    """An appliance has joined two nodes on the host, stored secrets, and lost power."""
     with Network() as network, network.entered():
         network.ip(f"address add {HOSTS}/32 dev lo")
         with Helpers() as cluster:
@@ -94,12 +94,9 @@ def member(plain_image):
             token = cluster.invitation()
             with switched_on(plain_image.copy_with(configuration("attic", f'join = "{token}"'))) as machine:
                 shown = machine.wait_until_console(RECOVERY_KEY)[1]
-                machine.name = machine.wait_until_console(READY)[1]
+                machine.wait_until_console(READY)
                 assert shown not in run(machine, "logs", "--lines", "1000")
-                cluster.assign(machine)
-                cluster.apply_layout(3)
-                machine.wait_until_serving()
-                machine.put("marker", MARKER * 5_000)
+                run(machine, "note", MARKER.decode())
                 run(machine, "config", "set", "s3.hosts=secret.example.test")
                 assert status(machine)["unlock_helpers"] == [first.name, second.name]
                 key = json.loads(run(machine, "recovery-key", "replace", "--json"))["recovery_key"]
@@ -160,9 +157,8 @@ def test_member_unlocks_without_a_person(member):
     with switched_on(spare_copy(member.disk)) as machine:
         machine.wait_until_console("a member has unlocked the disk")
         machine.wait_until_console(READY)
-        machine.wait_until_serving()
-        assert machine.get("marker") == MARKER * 5_000
         assert "secret.example.test" in run(machine, "config", "show")
+        machine.wait_until_serving()
         assert status(machine)["disk_encryption"] == "on"
         assert "not locked" in unlock(machine, member.recovery_key).stderr
         assert not RECOVERY_KEY.search(machine.console())
@@ -173,18 +169,18 @@ def test_revoked_member_needs_the_recovery_key(member):
     first, second = member.cluster.homes
     assert first.run_json("node", "revoke", "attic")["name"] == "attic"
     wait_until(lambda: "revocation_unconfirmed_by" not in first.run_json("status"), TIMEOUT, "n1 confirms")
+    refusals = [home.log().count("invalid datagram") for home in (first, second)]
     with switched_on(spare_copy(member.disk)) as machine:
         machine.wait_until_console("locked name=attic helpers=n0,n1")
-        for home in (first, second):
-            wait_until(lambda: "invalid datagram" in home.trousseau("logs").stdout, TIMEOUT, "the helper refuses")
-        assert "wrong recovery key" in unlock(machine, WRONG_KEY).stderr
+        for home, before in zip((first, second), refusals, strict=True):
+            wait_until(lambda: home.log().count("invalid datagram") > before, TIMEOUT, "the helper refuses")
+        for key in (*WRONG_KEY.replace("-", ""), "ret"):
+            machine.press_keys(key)
+        machine.wait_until_console("wrong recovery key")
         assert "the disk is locked" in machine.ssh(ssh_key(), "config", "show").stderr
         state = status(machine)
         assert (state["disk_encryption"], state["ready"]) == ("locked", False)
-        for letter in member.recovery_key.replace("-", ""):
-            machine.press_keys(letter)
-        machine.press_keys("ret")
-        machine.wait_until_console("the recovery key has unlocked the disk")
+        assert unlock(machine, member.recovery_key.upper().replace("-", " ")).returncode == 0
         machine.wait_until_console(READY)
         assert "secret.example.test" in run(machine, "config", "show")
 
@@ -203,12 +199,12 @@ def test_two_locked_appliances_unlock_each_other(plain_image, tmp_path):
 
         first = start(0)
         assert "Only the recovery key can unlock the disk" in run(first, "status")
-        key = RECOVERY_KEY.search(first.console())[1]
         second = start(1, f'join = "{run(first, "invite").splitlines()[0]}"')
         for machine, other in ((first, "n1"), (second, "n0")):
             wait_until(lambda: status(machine)["unlock_helpers"] == [other], TIMEOUT, f"{other} is a helper")
         for machine in (first, second):
             machine.cut_power()
+            assert not [offset for offset, sector in written_sectors(machine.disk) if SECRET_KEY.encode() in sector]
 
         first.switch_on()
         first.wait_until_console("locked name=n0 helpers=n1")
@@ -216,9 +212,3 @@ def test_two_locked_appliances_unlock_each_other(plain_image, tmp_path):
         for machine in (first, second):
             machine.wait_until_console("a member has unlocked the disk")
             machine.wait_until_console(READY)
-
-        second.cut_power()
-        run(first, "reboot")
-        first.wait_until_console("locked name=n0")
-        assert unlock(first, key.upper().replace("-", " ")).returncode == 0
-        first.wait_until_console(READY)

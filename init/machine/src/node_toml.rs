@@ -15,6 +15,8 @@ use std::path::Path;
 const NEW_NAMES_MAX: u32 = 100;
 /// The temporary file that overwrites the free space of the EFI partition.
 const FILLER: &str = "zeros.tmp";
+/// The smallest cluster of FAT.
+const SECTOR_BYTES: usize = 512;
 
 /// Which file applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,20 +151,33 @@ fn read_in(directory: &Path) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Overwrites all free space, because it contains the old file, and any versions that an editor
-/// has replaced. The filler exists first, so that the next boot repeats an interrupted call.
+/// Overwrites the old file, and then all free space, which may contain versions that an editor has
+/// replaced. The filler exists first, so that the next boot repeats an interrupted call.
 fn replace_and_wipe(root: &Path, text: &str) -> io::Result<()> {
     let mut filler = File::create(root.join(FILLER))?;
     filler.sync_all()?;
+    let old = File::options().write(true).open(root.join(NODE_TOML));
     replace(root, text)?;
-    // The limit is the largest file of FAT.
-    let mut zeros = io::repeat(0).take(u32::MAX.into());
-    let filled = io::copy(&mut zeros, &mut filler);
+    if let Ok(mut old) = old {
+        let mut zeros = io::repeat(0).take(old.metadata()?.len());
+        io::copy(&mut zeros, &mut old)?;
+        old.sync_all()?;
+    }
+    // A large write fails if less than a page is free.
+    let filled = fill(&mut filler, 1 << 20).and_then(|()| fill(&mut filler, SECTOR_BYTES));
     filler.sync_all()?;
     fs::remove_file(root.join(FILLER))?;
-    match filled {
-        Err(error) if error.kind() != io::ErrorKind::StorageFull => Err(error),
-        _ => Ok(()),
+    filled
+}
+
+/// Appends zeros in writes of `bytes` until the partition is full.
+fn fill(file: &mut File, bytes: usize) -> io::Result<()> {
+    let zeros = vec![0; bytes];
+    loop {
+        match file.write_all(&zeros) {
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => return Ok(()),
+            other => other?,
+        }
     }
 }
 

@@ -40,7 +40,7 @@ impl RecoveryKeyCommand {
 /// `unlock`.
 pub(crate) async fn unlock(console: &Console, key: Option<&str>) -> Answer {
     let usage = "send the recovery key on standard input: ssh root@HOST unlock < FILE";
-    let key = key.ok_or_else(|| CommandError::Usage(usage.into()))?;
+    let key = key.ok_or_else(|| CommandError::Failed(usage.into()))?;
     let call = InspectCall::Unlock(key.into());
     console.call_init(call).await?;
     done(
