@@ -9,6 +9,7 @@
 use crate::console::Console;
 use crate::crypt::RecoveryKey;
 use crate::disk::{self, Disk};
+use crate::drives::{Mounts, data_disk};
 use crate::encrypted_data::EncryptedData;
 use crate::error::Error;
 use crate::firmware;
@@ -60,7 +61,7 @@ pub(crate) const RESTRICTED: MountFlags = MountFlags::NOSUID
     .union(MountFlags::NOEXEC);
 
 /// The mounts of the new root: type, directory, flags, options.
-const MOUNTS: [(&CStr, &str, MountFlags, Option<&CStr>); 4] = [
+const MOUNTS: [(&CStr, &str, MountFlags, Option<&CStr>); 5] = [
     (c"proc", "proc", RESTRICTED, None),
     (c"sysfs", "sys", RESTRICTED, None),
     (
@@ -70,6 +71,8 @@ const MOUNTS: [(&CStr, &str, MountFlags, Option<&CStr>); 4] = [
         Some(c"mode=0755"),
     ),
     (c"cgroup2", "sys/fs/cgroup", RESTRICTED, None),
+    // Holds only the mount points of further disks.
+    (c"tmpfs", "disks", RESTRICTED, Some(c"mode=0755,size=4k")),
 ];
 
 /// Sysctls that are not set on the kernel command line: path under /proc/sys, and value.
@@ -129,7 +132,7 @@ fn build_root() -> Result<(), Error> {
     let _ = mkdir(NEW_ROOT, Mode::from_raw_mode(0o755));
     mount(c"tmpfs", NEW_ROOT, c"tmpfs", RESTRICTED, options)
         .map_err(|errno| Error::Mount("the root file system".into(), errno))?;
-    for directory in ["proc", "sys", "dev", "data", "efi", "empty", "etc"] {
+    for directory in ["proc", "sys", "dev", "data", "disks", "efi", "empty", "etc"] {
         mkdir(
             format!("{NEW_ROOT}/{directory}"),
             Mode::from_raw_mode(0o755),
@@ -285,16 +288,18 @@ pub fn fail(console: &mut Console, error: &dyn std::fmt::Display) -> ! {
     end(console, End::Reboot)
 }
 
-/// Unmounts the data partition, and powers off or restarts the machine. The node must have stopped.
+/// Unmounts the disks, and powers off or restarts the machine. The node must have stopped.
 pub fn end(console: &mut Console, how: End) -> ! {
     screen::show_log();
     rustix::fs::sync();
-    if let Err(errno) = unmount_data() {
-        console.line(&format!(
-            "trousseau: cannot unmount {DATA}: {}",
-            os_error(&errno)
-        ));
-        let _ = mount_remount(DATA, RESTRICTED | MountFlags::RDONLY, c"");
+    let further = data_disk::mounted(&Mounts::read());
+    let further = further.into_iter().map(|disk| disk.mount_point());
+    for target in further.chain([DATA.into()]) {
+        if let Err(errno) = unmount_when_idle(&target) {
+            let (path, why) = (target.display(), os_error(&errno));
+            console.line(&format!("trousseau: cannot unmount {path}: {why}"));
+            let _ = mount_remount(&target, RESTRICTED | MountFlags::RDONLY, c"");
+        }
     }
     rustix::fs::sync();
     let (mode, what) = match how {
@@ -312,9 +317,13 @@ pub fn end(console: &mut Console, how: End) -> ! {
 
 /// Unmounts the data partition if it is mounted. The node must have stopped.
 pub(crate) fn unmount_data() -> Result<(), Errno> {
+    unmount_when_idle(Path::new(DATA))
+}
+
+fn unmount_when_idle(target: &Path) -> Result<(), Errno> {
     let mut attempts = 1..UNMOUNT_ATTEMPTS;
     loop {
-        match unmount(DATA, UnmountFlags::empty()) {
+        match unmount(target, UnmountFlags::empty()) {
             // EINVAL: not mounted.
             Ok(()) | Err(Errno::INVAL) => return Ok(()),
             Err(errno) if attempts.next().is_none() => return Err(errno),

@@ -23,10 +23,10 @@ pub(crate) struct Disk {
     sector_bytes: u64,
 }
 
-struct Partition {
-    device: String,
-    disk: String,
-    label: String,
+pub(crate) struct Partition {
+    pub(crate) device: String,
+    pub(crate) disk: String,
+    pub(crate) label: String,
 }
 
 /// The disks in `class` (/sys/class/block) that have a Trousseau EFI partition.
@@ -50,7 +50,7 @@ pub(crate) fn all(class: &Path) -> Vec<Disk> {
 }
 
 /// All partitions with a GPT name, sorted by device.
-fn partitions(class: &Path) -> Vec<Partition> {
+pub(crate) fn partitions(class: &Path) -> Vec<Partition> {
     let entries = std::fs::read_dir(class).into_iter().flatten().flatten();
     let mut all: Vec<Partition> = entries
         .filter_map(|entry| {

@@ -3,8 +3,12 @@
 //! [`list`] reads only sysfs, so it neither wakes a disk nor waits for one. [`Drive::inspect`] and
 //! [`erase`] access the disk, and can block for minutes if it is failing.
 
+mod ata;
 mod contents;
+pub mod data_disk;
 mod erase;
+mod health;
+mod mounts;
 mod partitions;
 mod region;
 mod volume;
@@ -12,10 +16,13 @@ mod volume;
 pub use crate::table::{NewPartition, PartitionKind};
 pub use contents::Contents;
 pub use erase::{EraseError, erase};
+pub use health::{Access, Reading};
+pub use mounts::Mounts;
 pub use partitions::{Partition, Scheme};
 pub use volume::{Format, Volume};
 
 use region::Region;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -50,7 +57,7 @@ pub struct Drive {
     /// partition of an appliance is usually not mounted.
     pub in_use: bool,
     /// The kernel's number for this medium, which it does not reuse until the next boot.
-    sequence: u64,
+    pub sequence: u64,
 }
 
 /// How a disk is connected.
@@ -92,7 +99,16 @@ pub struct Inspection {
 
 /// All disks with a medium, sorted by name. Optical drives and virtual devices are left out.
 pub fn list() -> Vec<Drive> {
-    list_in(Path::new(CLASS), &mounts())
+    list_in(Path::new(CLASS), &Mounts::read())
+}
+
+/// The disks with these names, for a node that shares its host. Unlike [`list`], this leaves out the
+/// serial number of a virtio disk, which the kernel would have to request from the device.
+pub fn named(names: &[String]) -> Vec<Drive> {
+    let (names, mounts) = (BTreeSet::from_iter(names), Mounts::read());
+    let directory = |name| Path::new(CLASS).join(name).canonicalize().ok();
+    let directories = names.into_iter().filter_map(directory);
+    Vec::from_iter(directories.filter_map(|directory| Drive::read_cached(&directory, &mounts)))
 }
 
 /// The disk with this name, which may start with `/dev/`.
@@ -105,6 +121,14 @@ impl Drive {
     /// The device file.
     pub fn path(&self) -> PathBuf {
         Path::new("/dev").join(&self.name)
+    }
+
+    /// The capacity, bus, model and serial number: `4.0 TB SATA, WDC WD40EFRX, serial WCC7K1234567`.
+    pub fn description(&self) -> String {
+        let kind = format!("{} {}", capacity(self.bytes), self.bus);
+        let model = Some(self.model.clone()).filter(|model| !model.is_empty());
+        let serial = (!self.serial.is_empty()).then(|| format!("serial {}", self.serial));
+        Vec::from_iter([Some(kind), model, serial].into_iter().flatten()).join(", ")
     }
 
     /// Reads the contents. This wakes a sleeping disk.
@@ -127,8 +151,15 @@ impl Drive {
         })
     }
 
-    /// `directory` is the disk's directory in /sys/devices; `mounts` is /proc/self/mountinfo.
-    fn read(directory: &Path, mounts: &str) -> Option<Self> {
+    /// `directory` is the disk's directory in /sys/devices.
+    fn read(directory: &Path, mounts: &Mounts) -> Option<Self> {
+        let mut drive = Self::read_cached(directory, mounts)?;
+        drive.serial = attribute(directory, "serial").unwrap_or(drive.serial);
+        Some(drive)
+    }
+
+    /// Reads the attributes that the kernel keeps in memory.
+    fn read_cached(directory: &Path, mounts: &Mounts) -> Option<Self> {
         let name = directory.file_name()?.to_str()?.to_owned();
         let text = |file: &str| attribute(directory, file);
         let number = |file: &str| text(file).and_then(|text| text.parse::<u64>().ok());
@@ -142,7 +173,7 @@ impl Drive {
             .or_else(|| usb.and_then(|usb| attribute(usb, "product")))
             .or_else(|| text("device/model"))
             .or_else(|| text("device/name"));
-        let serial = (text("serial").or_else(|| text("device/serial")))
+        let serial = text("device/serial")
             .or_else(|| printable_bytes(page("device/vpd_pg80")?.get(4..)?))
             .or_else(|| attribute(usb?, "serial"));
         Some(Self {
@@ -161,12 +192,7 @@ impl Drive {
     }
 }
 
-fn mounts() -> String {
-    let bytes = std::fs::read("/proc/self/mountinfo").unwrap_or_default();
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
-fn list_in(class: &Path, mounts: &str) -> Vec<Drive> {
+fn list_in(class: &Path, mounts: &Mounts) -> Vec<Drive> {
     let entries = std::fs::read_dir(class).into_iter().flatten().flatten();
     // Partitions and virtual devices have no `device`; the boot areas of an eMMC are not disks.
     let is_disk = |directory: &PathBuf| {
@@ -211,15 +237,11 @@ fn partition_directories(disk: &Path) -> Vec<(u32, PathBuf)> {
     found
 }
 
-fn is_in_use(disk: &Path, mounts: &str) -> bool {
+fn is_in_use(disk: &Path, mounts: &Mounts) -> bool {
     let is_claimed = |device: &Path| {
         let holders = std::fs::read_dir(device.join("holders"));
-        let is_mounted = |number: String| {
-            let mut lines = mounts.lines();
-            lines.any(|line| line.split(' ').nth(2) == Some(&number))
-        };
         holders.is_ok_and(|mut holders| holders.next().is_some())
-            || attribute(device, "dev").is_some_and(is_mounted)
+            || attribute(device, "dev").is_some_and(|number| mounts.has_device(&number))
     };
     let partitions = partition_directories(disk);
     is_claimed(disk) || partitions.iter().any(|(_, one)| is_claimed(one))

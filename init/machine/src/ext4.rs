@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::sys;
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, open};
 use rustix::io::Errno;
-use rustix::mount::{MountFlags, mount};
+use rustix::mount::{MountFlags, mount, mount_remount};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -28,6 +28,8 @@ const LABEL: (usize, &[u8]) = (SUPERBLOCK + 0x78, b"trousseau-data\0\0");
 /// Marks a partition while the template is being written. After a power cut, the next boot
 /// recognises the mark and starts again.
 const FORMATTING_MARKER: &[u8] = b"trousseau: this file system is being made";
+
+const FLAGS: MountFlags = crate::boot::RESTRICTED.union(MountFlags::NOATIME);
 
 /// The content of a partition.
 #[derive(Debug, PartialEq, Eq)]
@@ -107,9 +109,8 @@ pub(crate) fn zero(partition: &File, from: u64, to: u64) -> Result<(), std::io::
 /// Mounts the file system of `device` at `target`, without set-user-ID, devices or execution, and
 /// grows it to `bytes`.
 pub(crate) fn mount_and_grow(device: &Path, target: &Path, bytes: u64) -> Result<(), Error> {
-    let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC | MountFlags::NOATIME;
     let mount_error = |errno| Error::Mount(device.display().to_string(), errno);
-    mount(device, target, "ext4", flags, c"errors=remount-ro,usrquota").map_err(mount_error)?;
+    mount(device, target, "ext4", FLAGS, c"errors=remount-ro,usrquota").map_err(mount_error)?;
     let root =
         open(target, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).map_err(mount_error)?;
     match sys::resize_ext4(&root, bytes / BLOCK_BYTES) {
@@ -121,6 +122,15 @@ pub(crate) fn mount_and_grow(device: &Path, target: &Path, bytes: u64) -> Result
         }
         Err(errno) => Err(Error::Grow(errno)),
     }
+}
+
+/// Stops the kernel from zeroing the unused inode tables in the background. They are 0.4 % of the
+/// disk, which would keep a large hard disk busy for hours, and the checksummed group descriptors
+/// already mark them as unused. This must follow [`mount_and_grow`]: with this option, growing
+/// would zero them at once.
+pub(crate) fn skip_inode_table_zeroing(target: &Path) -> Result<(), Error> {
+    mount_remount(target, FLAGS, c"noinit_itable")
+        .map_err(|errno| Error::Mount(target.display().to_string(), errno))
 }
 
 #[cfg(test)]

@@ -12,6 +12,8 @@ pub const EFI_NAME: &str = "trousseau-efi";
 pub const DATA_NAME: &str = "trousseau-data";
 /// The GPT name of the only partition of a further data disk starts with this.
 pub const EXTRA_NAME_PREFIX: &str = "trousseau-disk-";
+/// GPT partition name of the only partition of a disk for backups.
+pub const BACKUP_NAME: &str = "trousseau-backup";
 /// GPT partition type of the data partition. A custom type, which no other system mounts or formats
 /// automatically.
 pub const DATA_TYPE: &str = "74726F75-7373-4561-8075-646174610001";

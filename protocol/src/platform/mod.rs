@@ -8,6 +8,7 @@ pub mod cluster;
 pub mod config;
 pub mod disks;
 pub mod dns_records;
+pub mod drives;
 pub mod encryption;
 pub mod inspect;
 pub mod membership;

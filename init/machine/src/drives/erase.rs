@@ -1,6 +1,6 @@
 //! Erases the signatures on a disk, and gives it a new partition table.
 
-use super::{CLASS, Contents, Drive, NewPartition, partition_directories};
+use super::{CLASS, Contents, Drive, Mounts, NewPartition, partition_directories};
 use crate::{ext4, sys, table};
 use protocol::text::os_error;
 use rustix::io::Errno;
@@ -57,7 +57,8 @@ pub fn erase(
     // Read again, because the name may have passed to another disk before it was opened.
     let directory = Path::new(CLASS).join(&drive.name).canonicalize();
     let directory = directory.map_err(io_error)?;
-    let opened = Drive::read(&directory, "").ok_or_else(|| EraseError::Changed(name()))?;
+    let opened =
+        Drive::read(&directory, &Mounts::read()).ok_or_else(|| EraseError::Changed(name()))?;
     erase_file(&opened, &file, fingerprint, partitions)?;
     sys::reread_partitions(&file).map_err(|errno| io_error(errno.into()))?;
     let found = partition_directories(&directory);

@@ -3,7 +3,7 @@
 
 use super::region::{Region, field, has, number, utf16};
 use super::volume::Volume;
-use crate::layout::{DATA_NAME, EFI_NAME, EXTRA_NAME_PREFIX};
+use crate::layout::{BACKUP_NAME, DATA_NAME, EFI_NAME, EXTRA_NAME_PREFIX};
 use std::io::Result;
 
 const PARTITIONS_MAX: usize = 128;
@@ -38,6 +38,7 @@ impl std::fmt::Display for Partition {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match (self.name.as_deref(), &self.volume) {
             (Some(EFI_NAME), _) => write!(out, "Trousseau system"),
+            (Some(BACKUP_NAME), _) => write!(out, "Trousseau backups"),
             (Some(name), _) if name == DATA_NAME || name.starts_with(EXTRA_NAME_PREFIX) => {
                 write!(out, "Trousseau data")
             }

@@ -205,7 +205,8 @@ fn sysfs_gives_whole_disks_with_their_bus_and_use() {
     add("ata2/sr0", &[model]);
     add("usb3/sdc", &[model, ("size", "0\n")]);
     add("virtual/loop0", &[]);
-    let drives = list_in(&class, "20 1 8:1 / /data rw - ext4 /dev/sda1 rw\n");
+    let mounts = Mounts("20 1 8:1 / /data rw - ext4 /dev/sda1 rw\n".into());
+    let drives = list_in(&class, &mounts);
     let found: Vec<_> = (drives.iter())
         .map(|one| (&*one.name, &*one.model, &*one.serial, one.bus, one.in_use))
         .collect();

@@ -2,6 +2,8 @@
 //! watchdog, quotas, the device mapper.
 #![allow(unsafe_code, reason = "ioctl(2), quotactl_fd(2)")]
 
+pub(crate) mod drive_commands;
+
 use rustix::io::Errno;
 use rustix::ioctl::{NoArg, Setter, Updater, ioctl, opcode};
 use std::os::fd::{AsFd, AsRawFd};

@@ -1,0 +1,123 @@
+//! Reads the health of a disk: SMART of an ATA disk, or the health log of an NVMe disk.
+
+use super::ata::Ata;
+use super::region::number;
+use super::{Bus, CLASS, Drive, attribute};
+use crate::sys::drive_commands;
+use protocol::drives::Health;
+use protocol::text::os_error;
+use std::fs::File;
+use std::path::Path;
+
+/// What the reader knows about an ATA disk, and may change on it.
+#[derive(Debug, Clone, Copy)]
+pub struct Access {
+    /// It has just read or written, so it spins even if it cannot report that.
+    pub was_active: bool,
+    /// Enable SMART if it is disabled.
+    pub may_enable: bool,
+    /// Set the standby timer to these seconds; 0 turns it off.
+    pub standby_s: Option<u64>,
+}
+
+/// The result of asking a disk.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Reading {
+    /// It has spun down, and was left alone.
+    Asleep,
+    /// Its health.
+    Health(Health),
+}
+
+impl Drive {
+    /// Why this disk is never asked for its health; `None` if it is asked.
+    pub fn lacks_health(&self) -> Option<String> {
+        let vendor = || attribute(&Path::new(CLASS).join(&self.name), "device/vendor");
+        match self.bus {
+            Bus::Sata | Bus::Nvme => None,
+            // Some sticks stop responding after a command that they do not know.
+            Bus::Usb if self.removable => Some("USB sticks and cards do not report it".into()),
+            Bus::Usb => None,
+            Bus::Scsi if vendor().as_deref() == Some("ATA") => None,
+            _ => Some("only SATA, NVMe and USB disks report it".into()),
+        }
+    }
+
+    /// Asks the disk, without waking it. Needs root, and can block for minutes if the disk hangs.
+    pub fn read_health(&self, access: Access) -> Result<Reading, String> {
+        if let Some(reason) = self.lacks_health() {
+            return Err(reason);
+        }
+        // Read-only, because udev probes a disk after a writer has closed it.
+        let file = File::open(self.path());
+        let file = file.map_err(|error| format!("cannot open the disk: {}", os_error(&error)))?;
+        let reading = match self.bus {
+            Bus::Nvme => drive_commands::nvme_health_log(&file)
+                .map(|log| Reading::Health(parse_nvme_log(&log))),
+            _ => Ata(|command: &[u8; 16], data: &mut [u8]| {
+                drive_commands::scsi(&file, command, data)
+            })
+            .read(self.rotational, access),
+        };
+        reading.map_err(|errno| format!("the disk does not report it: {}", os_error(&errno)))
+    }
+
+    /// The number of sectors that were read and written since the boot.
+    pub fn activity(&self) -> u64 {
+        let stat = std::fs::read_to_string(Path::new(CLASS).join(&self.name).join("stat"));
+        let stat = stat.unwrap_or_default();
+        let field = |index| stat.split_whitespace().nth(index)?.parse::<u64>().ok();
+        [2, 6].into_iter().filter_map(field).sum()
+    }
+}
+
+/// SMART / Health Information of the NVMe Base Specification.
+fn parse_nvme_log(log: &[u8]) -> Health {
+    const TEMPERATURE: u64 = 0x02;
+    const FAILURES: [(u64, &str); 4] = [
+        (0x08, "it has become read-only"),
+        (0x04, "its reliability is degraded"),
+        (0x01, "it has run out of spare blocks"),
+        (0x10, "its power loss protection has failed"),
+    ];
+    let warnings = number(log, 0, 1);
+    let failure = FAILURES.iter().find(|(bit, _)| warnings & bit != 0);
+    Health {
+        failure: failure.map(|(_, text)| (*text).to_owned()),
+        is_too_hot: warnings & TEMPERATURE != 0,
+        temperature_c: number(log, 1, 2).checked_sub(273),
+        wear_percent: Some(number(log, 5, 1)),
+        power_on_hours: Some(number(log, 128, 8)),
+        media_errors: Some(number(log, 160, 8)),
+        ..Health::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn the_nvme_log_is_read() {
+        let mut log = [0; 512];
+        log[..6].copy_from_slice(&[0x02, 0x5f, 0x01, 100, 10, 7]);
+        (log[129], log[160]) = (1, 4);
+        let expected = Health {
+            is_too_hot: true,
+            temperature_c: Some(78),
+            wear_percent: Some(7),
+            power_on_hours: Some(256),
+            media_errors: Some(4),
+            ..Health::default()
+        };
+        assert_eq!(parse_nvme_log(&log), expected);
+    }
+
+    proptest! {
+        #[test]
+        fn only_critical_warnings_are_failures(log in prop::collection::vec(any::<u8>(), 1..512)) {
+            prop_assert_eq!(parse_nvme_log(&log).failure.is_some(), log[0] & 0x1d != 0);
+        }
+    }
+}
