@@ -80,7 +80,11 @@ impl Init {
                     .map(|appliance| appliance_facts::machine(appliance, &config.node, encryption)),
                 upgrade: upgrade(config, appliance.as_ref()),
             })),
-            InspectCall::Processes => InspectAnswer::Processes(processes.all()),
+            InspectCall::Processes => {
+                let mut all = processes.all();
+                all.retain(|process| !self.drives.has_job(process.pid));
+                InspectAnswer::Processes(all)
+            }
             InspectCall::Services => InspectAnswer::Services(daemons.describe()),
             InspectCall::Logs { service, lines } => {
                 InspectAnswer::Logs(log.last(service.as_deref(), lines))
@@ -149,6 +153,10 @@ impl Init {
             },
             InspectCall::Disks(call) => match self.answer_disks(call) {
                 Ok(disks) => InspectAnswer::Disks(disks),
+                Err(why) => InspectAnswer::Refused(why),
+            },
+            InspectCall::Drives(call) => match self.answer_drives(call) {
+                Ok(drives) => InspectAnswer::Drives(drives),
                 Err(why) => InspectAnswer::Refused(why),
             },
             InspectCall::Power(action) => {

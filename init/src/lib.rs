@@ -17,6 +17,7 @@ mod daemons;
 mod data;
 mod disk_lock;
 pub mod disks;
+pub mod drives;
 mod files;
 mod guests;
 mod host;
@@ -214,6 +215,7 @@ struct Init {
     disk_lock: Option<DiskLock>,
     upload: upload::Upload,
     disks: disks::Disks,
+    drives: drives::Drives,
 }
 
 impl Init {
@@ -246,8 +248,13 @@ impl Init {
         if !sockets::can_query_peers() {
             missing.push("socket peer information: this kernel has no UNIX_DIAG, so `caps` cannot compare sockets with the manifests".into());
         }
-        let (appliance, console) = config.devices.take().map(Appliance::new).unzip();
+        let (mut appliance, console) = config.devices.take().map(Appliance::new).unzip();
         let mut log = log::Log::new(console);
+        let drives = drives::Drives::open(&config, &mut log, || {
+            if let Some(appliance) = &mut appliance {
+                appliance.ping_watchdog(Instant::now(), true);
+            }
+        });
         let disks = disks::Disks::open(&config, keys.node_key)?;
         let disk_bytes = config.data.disk_bytes() + disks::Disks::capacity_bytes(&disks.all);
         let ignored = ignored_settings(&config.node, &identity, disk_bytes);
@@ -292,6 +299,7 @@ impl Init {
             appliance,
             disk_lock,
             disks,
+            drives,
         };
         if init.appliance.is_some() && init.disk_encryption() == DiskEncryption::Ignored {
             init.log.warn("the disk is not encrypted: `encrypt` in [disk] applies only when the data partition is created");
@@ -354,6 +362,7 @@ impl Init {
                     None => Next::Power(action),
                 });
             }
+            self.watch_drives();
             self.answer(&mut buffer);
         }
     }

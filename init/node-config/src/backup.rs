@@ -2,6 +2,7 @@
 
 use crate::{S3_KEY_BYTES_MAX, Secret, Violation, dns};
 use manifests::Destination;
+use protocol::drives::BACKUP_MOUNT_POINT;
 use serde::Deserialize;
 use std::num::NonZeroUsize;
 
@@ -43,6 +44,11 @@ impl Backup {
     pub fn directory(&self) -> Option<&str> {
         let path = self.target.trim_end_matches('/');
         path.starts_with('/').then_some(path)
+    }
+
+    /// The path, if it is the only one that an appliance accepts.
+    pub fn appliance_directory(&self) -> Option<&str> {
+        self.directory().filter(|path| *path == BACKUP_MOUNT_POINT)
     }
 
     /// The URL of the S3 store, without a final slash.

@@ -69,8 +69,8 @@ impl KeyRules {
             }
             ("cluster", "copies") => first_start("use `trousseau layout copies N`"),
             ("cluster", "mesh" | "gossip" | "capacity") => NODE_RESTART,
-            ("cluster", "repair_rate") | ("clock", "servers") => LIVE,
             ("upgrade", "keys") => LIVE,
+            ("cluster", "repair_rate") | ("clock", "servers") | ("disk", "spin_down") => LIVE,
 
             ("disk", "encrypt") => first_start("to change it, install the appliance again"),
 

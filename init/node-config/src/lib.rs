@@ -17,6 +17,7 @@ mod keys;
 mod locked;
 mod rate;
 mod secret;
+mod spin_down;
 mod upgrade;
 mod values;
 mod webhooks;
@@ -32,6 +33,7 @@ pub use keys::{Effect, KeyRules};
 pub use locked::{LOCKED_HEADING, locked_part};
 pub use rate::Rate;
 pub use secret::Secret;
+pub use spin_down::SpinDown;
 pub use upgrade::{Upgrade, UpgradeKey};
 pub use values::{
     Address, Name, NameServer, ObjectOwnership, Proxies, PublicKey, SSH_KEY_KINDS, TimeServer,
@@ -141,6 +143,8 @@ pub struct Clock {
 pub struct Disk {
     /// Whether the data partition is encrypted when it is created.
     pub encrypt: Option<bool>,
+    /// When further hard disks spin down.
+    pub spin_down: Option<SpinDown>,
 }
 
 /// The S3 service.
@@ -260,6 +264,7 @@ impl NodeConfig {
             },
             disk: Disk {
                 encrypt: overrides.disk.encrypt.or(self.disk.encrypt),
+                spin_down: overrides.disk.spin_down.or(self.disk.spin_down),
             },
             upgrade: Upgrade {
                 keys: list(overrides.upgrade.keys, self.upgrade.keys),
@@ -431,6 +436,10 @@ impl NodeConfig {
             (
                 self.network != Network::default(),
                 "[network] has no effect here: the operating system configures the network",
+            ),
+            (
+                self.disk.spin_down.is_some(),
+                "`spin_down` in [disk] has no effect here: use the operating system's tools, such as `hdparm -S`",
             ),
             (
                 self.clock != Clock::default(),

@@ -7,6 +7,7 @@
 use crate::data::{DIRECTORY, mark_disks};
 use crate::files;
 use crate::identity::Keys;
+use machine::drives::data_disk::DataDisk;
 use protocol::cluster::NodeKey;
 use protocol::disks::{DISKS_MAX, DiskId, RegisteredDisk};
 use protocol::text::os_error;
@@ -98,7 +99,7 @@ pub fn register(data: &Path, directory: &Path, force: bool) -> Result<Registered
         }
         check_empty(directory)?;
     }
-    let id = label(&mount_point, &key, known).map_err(context(directory))?;
+    let id = label(&mount_point, directory, &key, known).map_err(context(directory))?;
     let size = fstatvfs(&mount_point).map_err(context(directory))?;
     let disk = RegisteredDisk {
         id,
@@ -204,13 +205,22 @@ fn check_empty(directory: &Path) -> Result<(), String> {
 }
 
 /// Writes the identity file, unless the disk is `known`, and creates the block-store's directory.
-fn label(mount_point: &OwnedFd, key: &NodeKey, known: Option<DiskId>) -> Result<DiskId, Errno> {
+fn label(
+    mount_point: &OwnedFd,
+    path: &Path,
+    key: &NodeKey,
+    known: Option<DiskId>,
+) -> Result<DiskId, Errno> {
     let id = match known {
         Some(id) => id,
         None => {
             let mut random = [0; 4];
             rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty())?;
-            let id = DiskId(u32::from_le_bytes(random));
+            let id = match DataDisk::at(path) {
+                // An appliance has chosen the id when it named the partition.
+                Some(DataDisk::Blocks(id)) => id,
+                _ => DiskId(u32::from_le_bytes(random)),
+            };
             let text = format!("node={key}\ndisk={id}\n");
             files::replace(mount_point.as_fd(), IDENTITY, text.as_bytes())?;
             id

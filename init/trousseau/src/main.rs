@@ -50,6 +50,9 @@ fn main() -> ExitCode {
         init::server_command::SYNC_ROLE => {
             return installer::replicated::sync::run(arguments.next().unwrap_or_default().as_ref());
         }
+        init::drives::job::ROLE => {
+            return init::drives::job::run(&arguments.next().unwrap_or_default());
+        }
         installer::unpack::ROLE => return installer::unpack::run(),
         _ => {}
     }

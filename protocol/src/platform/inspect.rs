@@ -6,6 +6,7 @@
 
 use crate::config::{ConfigCall, ConfigReport};
 use crate::disks::{DiskCall, RegisteredDisk};
+use crate::drives::{DriveCall, Drives};
 use crate::roles::Role;
 use crate::systems::{Piece, Progress, SignedSystem};
 use crate::trace::Trace;
@@ -222,6 +223,8 @@ pub enum InspectCall {
         /// The piece.
         piece: Piece,
     },
+    /// To `init`: reads or adds physical disks → [`InspectAnswer::Drives`].
+    Drives(DriveCall),
 }
 
 /// A program that has been installed in place of the running one.
@@ -269,6 +272,8 @@ pub enum InspectAnswer {
     Piece(Piece),
     /// See [`Progress`].
     Progress(Progress),
+    /// See [`Drives`].
+    Drives(Drives),
 }
 
 /// The state of the node.

@@ -67,8 +67,9 @@ pub(super) fn value(name: &str, facts: &Facts<'_>) -> Option<String> {
 
         "backup-target" => join_spaced(backup.map(Backup::address)),
         "backup-store" => destinations(Outside::BackupStore),
-        // An appliance mounts no other disk.
-        "backup-directory" if settings::is_appliance(facts) => String::new(),
+        "backup-directory" if settings::is_appliance(facts) => {
+            join_spaced(backup.and_then(Backup::appliance_directory))
+        }
         "backup-directory" => join_spaced(backup.and_then(Backup::directory)),
 
         "old-stores" => join_spaced(

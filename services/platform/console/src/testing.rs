@@ -386,6 +386,7 @@ impl MockNode {
                 InspectAnswer::Done
             }
             (true, InspectCall::Disks(_)) => InspectAnswer::Disks(Vec::new()),
+            (true, InspectCall::Drives(_)) => InspectAnswer::Drives(Default::default()),
             (true, InspectCall::Power(then)) => {
                 self.powers.borrow_mut().push(then);
                 InspectAnswer::Done

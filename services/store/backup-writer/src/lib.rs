@@ -177,7 +177,9 @@ impl Job {
             (None, HostDirectory::Local) => ScheduledTarget::Root(TargetLocation::Local),
             (None, HostDirectory::External) => ScheduledTarget::Root(TargetLocation::External),
             (None, HostDirectory::Unavailable(reason)) if reason.is_empty() => {
-                return Err(Failure("an appliance needs an s3:// target".into()));
+                return Err(Failure(
+                    "an appliance needs an s3:// target, or /disks/backup".into(),
+                ));
             }
             (None, HostDirectory::Unavailable(reason)) => {
                 return Err(Failure(format!(

@@ -1,0 +1,327 @@
+//! The physical disks below the node's directories: polls their health and, on an appliance,
+//! formats and mounts them. [`crate::disks`] then finds them at their mount points.
+//!
+//! Init itself reads only sysfs. Everything that waits for a drive is a [`job`].
+
+pub mod job;
+mod mounter;
+mod watched;
+
+use crate::log::Log;
+use crate::{Config, Init, disks};
+use job::Change;
+use machine::drives::data_disk::{self, DataDisk};
+use machine::drives::{self, Mounts};
+use mounter::{Mounter, Running};
+use node_config::{NodeConfig, Platform};
+use protocol::disks::{DISKS_MAX, RegisteredDisk};
+use protocol::drives::{APPLIANCE_ONLY, DRIVES_MAX, DriveCall, Drives as Report};
+use std::path::Path;
+use std::time::{Duration, Instant};
+use watched::{Policy, Watched};
+
+const HEALTH_INTERVAL: Duration = Duration::from_secs(600);
+/// How soon an appliance notices that a disk was connected or disconnected.
+const MOUNT_INTERVAL: Duration = Duration::from_secs(2);
+/// How long the start waits for a disk to appear, and for all disks to be mounted. A slower disk
+/// joins the running node.
+const APPEAR_TIMEOUT: Duration = Duration::from_secs(10);
+const MOUNT_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Erases the drive `name`, makes it a further disk of the appliance whose data partition is mounted
+/// at `data`, and leaves it mounted. `fingerprint` is from [`drives::Drive::inspect`]. The node must
+/// not be running, and need not have started before. Takes minutes for a large hard disk.
+///
+/// # Errors
+/// A message for the operator.
+pub fn add_drive(data: &Path, name: &str, fingerprint: &str) -> Result<RegisteredDisk, String> {
+    let (drive, fingerprint) = (name.into(), fingerprint.into());
+    let disk = DataDisk::generate()?;
+    Change::Format { drive, fingerprint }.apply(data, disk)?;
+    disks::register(data, &disk.mount_point(), false)
+}
+
+/// The drives of a running node.
+pub(crate) struct Drives {
+    watched: Vec<Watched>,
+    /// `None` on a host, which mounts its disks itself.
+    mounter: Option<Mounter>,
+    /// The node's directories and the standby timer at the last poll. A change brings the next one
+    /// forward.
+    polled: (Vec<String>, Option<u64>),
+    next_poll: Instant,
+    next_mount: Instant,
+}
+
+impl Drives {
+    /// On an appliance, mounts the further disks. `tick` is called while it waits for them.
+    pub(crate) fn open(config: &Config, log: &mut Log, mut tick: impl FnMut()) -> Self {
+        let (data, started) = (config.data.path(), Instant::now());
+        let mut mounter = (config.platform == Platform::Appliance).then(|| Mounter::new(data));
+        if let Some(mounter) = &mut mounter {
+            // `Disks::open` reports a damaged list.
+            let listed = disks::list(data).unwrap_or_default();
+            let wanted = Vec::from_iter(listed.iter().filter_map(data_disk_of));
+            while !wanted.is_empty() && started.elapsed() < MOUNT_TIMEOUT {
+                while let Some((ended, result)) = mounter.next_ended() {
+                    log_change(log, &ended, &result);
+                }
+                let are_connected = mounter.reconcile(&wanted) == Ok(true);
+                let has_waited = are_connected || started.elapsed() > APPEAR_TIMEOUT;
+                if has_waited && mounter.running().is_empty() {
+                    break;
+                }
+                tick();
+                std::thread::sleep(Duration::from_millis(50));
+            }
+            // The loop repeats a failed attempt once, and keeps its error for `disk list`.
+            mounter.forget_failures();
+        }
+        Self {
+            watched: Vec::new(),
+            mounter,
+            polled: Default::default(),
+            next_poll: started,
+            next_mount: started,
+        }
+    }
+
+    /// Whether the process `pid` is a job, and so a part of init.
+    pub(crate) fn has_job(&self, pid: u32) -> bool {
+        let changes = self.changes().iter().map(|one| &one.job);
+        let mut jobs = self.watched.iter().flat_map(Watched::jobs).chain(changes);
+        jobs.any(|job| job.pid == pid)
+    }
+
+    fn changes(&self) -> &[Running] {
+        self.mounter.as_ref().map_or(&[], Mounter::running)
+    }
+
+    fn is_changing(&self, drive: &str) -> bool {
+        self.changes().iter().any(|one| one.drive == drive)
+    }
+
+    fn find(&mut self, name: &str) -> Option<&mut Watched> {
+        self.watched.iter_mut().find(|one| one.drive.name == name)
+    }
+
+    /// Updates the list of drives. The first of `paths` is the data directory.
+    fn scan(&mut self, paths: &[String]) {
+        let mounts = Mounts::read();
+        let below = |path: &String| mounts.disks_of(path.as_ref());
+        let below: Vec<Vec<String>> = paths.iter().map(below).collect();
+        let found = match self.mounter {
+            Some(_) => drives::list(),
+            None => drives::named(&below.concat()),
+        };
+        let mut known = std::mem::take(&mut self.watched);
+        for drive in found.into_iter().take(DRIVES_MAX) {
+            let identity = |drive: &drives::Drive| (drive.name.clone(), drive.sequence);
+            let index = (known.iter()).position(|one| identity(&one.drive) == identity(&drive));
+            let mut one = index.map_or_else(|| Watched::new(drive.clone()), |at| known.remove(at));
+            let holds = |names: &Vec<String>| names.contains(&drive.name);
+            let held = paths.iter().zip(&below).filter(|(_, names)| holds(names));
+            one.paths = held.map(|(path, _)| path.clone()).collect();
+            one.is_main = below.first().is_some_and(holds);
+            one.drive = drive;
+            self.watched.push(one);
+        }
+    }
+
+    fn report(&self, data: &Path) -> Report {
+        let report = |one: &Watched| {
+            let mut report = one.report();
+            report.is_changing = self.is_changing(&report.name);
+            if let Some(contents) = &mut report.contents {
+                contents.is_former_disk = former_disk(data, &report.name).is_some();
+            }
+            report
+        };
+        Report {
+            is_appliance: self.mounter.is_some(),
+            all: self.watched.iter().map(report).collect(),
+        }
+    }
+}
+
+impl Init {
+    /// Answers a call about drives. An error is a message for the operator.
+    pub(crate) fn answer_drives(&mut self, call: DriveCall) -> Result<Report, String> {
+        match call {
+            DriveCall::List => {}
+            DriveCall::Refresh => {
+                self.mount_disks();
+                self.poll_drives(true);
+            }
+            DriveCall::Add {
+                name,
+                erase,
+                is_for_backups,
+            } => self.add_drive(&name, erase, is_for_backups)?,
+        }
+        Ok(self.drives.report(self.config.data.path()))
+    }
+
+    /// Collects the results of jobs, and starts those that are due. The loop runs often enough.
+    pub(crate) fn watch_drives(&mut self) {
+        self.drives.watched.iter_mut().for_each(Watched::collect);
+        while let Some((ended, result)) = self.drives.mounter.as_mut().and_then(Mounter::next_ended)
+        {
+            self.finish_change(&ended, result);
+        }
+        if self.stopping.is_some() {
+            return;
+        }
+        let now = Instant::now();
+        if now >= self.drives.next_mount {
+            self.mount_disks();
+        }
+        let has_changed = self.drives.polled != (self.directories(), self.policy().standby_s);
+        if self.ready && (has_changed || now >= self.drives.next_poll) {
+            self.poll_drives(false);
+        }
+    }
+
+    fn mount_disks(&mut self) {
+        self.drives.next_mount = Instant::now() + MOUNT_INTERVAL;
+        let listed = self.disks.all.iter().map(|disk| &disk.entry);
+        let wanted = listed.filter_map(data_disk_of);
+        let wanted = Vec::from_iter(wanted.chain(backup_disk(&self.config.node)));
+        if let Some(Err(why)) = (self.drives.mounter.as_mut()).map(|one| one.reconcile(&wanted)) {
+            self.log.error(format!("cannot mount the disks: {why}"));
+        }
+    }
+
+    fn poll_drives(&mut self, is_requested: bool) {
+        let (paths, policy) = (self.directories(), self.policy());
+        self.drives.scan(&paths);
+        self.drives.polled = (paths, policy.standby_s);
+        self.drives.next_poll = Instant::now() + HEALTH_INTERVAL;
+        let changing = Vec::from_iter(self.drives.changes().iter().map(|one| one.drive.clone()));
+        for one in &mut self.drives.watched {
+            one.read_health(policy, is_requested);
+            if one.drive.in_use || changing.contains(&one.drive.name) {
+                one.forget_contents();
+            } else if is_requested && policy.is_appliance {
+                one.read_contents();
+            }
+        }
+    }
+
+    /// The data directory, then the disks that are present.
+    fn directories(&self) -> Vec<String> {
+        let listed = self.disks.all.iter().map(|disk| &disk.entry);
+        let present = listed.filter(|disk| disk.problem.is_none());
+        let mut paths = vec![self.config.data.path().display().to_string()];
+        paths.extend(present.map(|disk| disk.path.clone()));
+        let backups = backup_disk(&self.config.node).filter(|_| self.appliance.is_some());
+        paths.extend(backups.map(|disk| disk.mount_point().display().to_string()));
+        paths
+    }
+
+    fn policy(&self) -> Policy {
+        let is_appliance = self.appliance.is_some();
+        Policy {
+            is_root: self.config.root,
+            is_appliance,
+            standby_s: is_appliance
+                .then(|| self.config.node.disk.spin_down.unwrap_or_default().seconds),
+        }
+    }
+
+    fn add_drive(
+        &mut self,
+        name: &str,
+        erase: Option<String>,
+        is_for_backups: bool,
+    ) -> Result<(), String> {
+        self.appliance.as_ref().ok_or(APPLIANCE_ONLY)?;
+        // The list of disks and their keys are on the data partition.
+        if self.is_locked() {
+            return Err("the data partition is locked; unlock it first".into());
+        }
+        self.drives.scan(&self.directories());
+        let (data, is_changing) = (self.config.data.path(), self.drives.is_changing(name));
+        let one = self.drives.find(name);
+        let one = one.ok_or_else(|| job::not_connected(name))?;
+        if one.drive.in_use || is_changing {
+            return Err(format!("{name} is in use"));
+        }
+        let former = former_disk(data, name);
+        let is_listed = |disk| (self.disks.all.iter()).any(|one| data_disk_of(&one.entry) == disk);
+        if erase.is_some() && former.as_ref().is_some_and(|one| is_listed(Some(one.disk))) {
+            return Err(format!(
+                "{name} is a disk of this node; run `trousseau disk remove` for it first"
+            ));
+        }
+        if !is_for_backups && self.disks.all.len() >= DISKS_MAX {
+            return Err(format!("a node can have at most {DISKS_MAX} further disks"));
+        }
+        let drive = name.to_owned();
+        let (disk, change) = match (erase, former) {
+            (Some(fingerprint), _) if is_for_backups => {
+                (DataDisk::Backups, Change::Format { drive, fingerprint })
+            }
+            (Some(fingerprint), _) => {
+                (DataDisk::generate()?, Change::Format { drive, fingerprint })
+            }
+            (None, Some(location)) if !is_for_backups => {
+                let partition = mounter::device(&location);
+                (location.disk, Change::Mount { partition })
+            }
+            (None, _) => return Err(format!("{name} must be erased")),
+        };
+        one.error = None;
+        one.forget_contents();
+        let mounter = self.drives.mounter.as_mut().ok_or(APPLIANCE_ONLY)?;
+        if mounter.is_running(disk) || data_disk::mounted(&Mounts::read()).contains(&disk) {
+            let path = disk.mount_point();
+            return Err(format!(
+                "another drive is at {}; disconnect it first",
+                path.display()
+            ));
+        }
+        mounter.start(disk, name, change, true)
+    }
+
+    fn finish_change(&mut self, ended: &Running, mut result: Result<(), String>) {
+        let is_listed =
+            (self.disks.all.iter()).any(|one| data_disk_of(&one.entry) == Some(ended.disk));
+        if ended.is_new && ended.disk != DataDisk::Backups && !is_listed {
+            let (data, path) = (self.config.data.path(), ended.disk.mount_point());
+            result = result.and_then(|()| disks::register(data, &path, false).map(drop));
+        }
+        result = result.and(self.reload_disks());
+        log_change(&mut self.log, ended, &result);
+        self.poll_drives(false);
+        if let (Some(one), Err(why)) = (self.drives.find(&ended.drive), result) {
+            one.error = Some(why);
+        }
+    }
+}
+
+fn log_change(log: &mut Log, ended: &Running, result: &Result<(), String>) {
+    let path = ended.disk.mount_point();
+    let is_mounted = data_disk::mounted(&Mounts::read()).contains(&ended.disk);
+    match result {
+        Err(why) => log.error(format!("disk {}: {why}", path.display())),
+        Ok(()) if is_mounted => log.info(format!("mounted {} at {}", ended.drive, path.display())),
+        Ok(()) => log.info(format!("unmounted {}", path.display())),
+    }
+}
+
+fn data_disk_of(entry: &RegisteredDisk) -> Option<DataDisk> {
+    DataDisk::at(entry.path.as_ref())
+}
+
+/// The disk for backups, if the target of `[backup]` is on it.
+fn backup_disk(node: &NodeConfig) -> Option<DataDisk> {
+    let directory = node.backup.as_ref()?.appliance_directory();
+    directory.map(|_| DataDisk::Backups)
+}
+
+/// The partition of the drive `name` that this node has formatted for blocks.
+fn former_disk(data: &Path, name: &str) -> Option<data_disk::Location> {
+    let mut connected = data_disk::connected().into_iter();
+    connected.find(|one| one.drive == name && one.disk.belongs_to(data))
+}

@@ -1,0 +1,111 @@
+//! Keeps the further disks of an appliance mounted: mounts a wanted disk when it appears, and
+//! unmounts one that has disappeared or is no longer wanted.
+
+use super::job::{Change, Job, Task};
+use machine::drives::Mounts;
+use machine::drives::data_disk::{self, DataDisk, Location};
+use std::path::{Path, PathBuf};
+
+pub(super) struct Mounter {
+    data: PathBuf,
+    running: Vec<Running>,
+    /// The disks that could not be mounted. Each is tried again after it has been reconnected.
+    failed: Vec<(DataDisk, String)>,
+}
+
+pub(super) struct Running {
+    pub(super) disk: DataDisk,
+    /// The name of its drive; empty if that has disappeared.
+    pub(super) drive: String,
+    /// Whether an operator is adding the disk.
+    pub(super) is_new: bool,
+    pub(super) job: Job,
+}
+
+impl Mounter {
+    pub(super) fn new(data: &Path) -> Self {
+        Self {
+            data: data.into(),
+            running: Vec::new(),
+            failed: Vec::new(),
+        }
+    }
+
+    pub(super) fn running(&self) -> &[Running] {
+        &self.running
+    }
+
+    /// Starts the jobs that make `wanted` the mounted disks. Returns whether all are connected.
+    pub(super) fn reconcile(&mut self, wanted: &[DataDisk]) -> Result<bool, String> {
+        let (connected, mounts) = (data_disk::connected(), Mounts::read());
+        let mounted = data_disk::mounted(&mounts);
+        let locations = |disk: DataDisk| connected.iter().filter(move |one| one.disk == disk);
+        self.failed
+            .retain(|(disk, drive)| locations(*disk).any(|one| one.drive == *drive));
+        for &disk in &mounted {
+            let drives = mounts.disks_of(&disk.mount_point());
+            let location = locations(disk).find(|one| drives.contains(&one.drive));
+            if !self.is_running(disk) && (location.is_none() || !wanted.contains(&disk)) {
+                let drive = location.map_or("", |one| &one.drive);
+                let partition = location.map(device);
+                self.start(disk, drive, Change::Unmount { partition }, false)?;
+            }
+        }
+        for &disk in wanted {
+            let is_untried = |one: &&Location| !self.failed.contains(&(disk, one.drive.clone()));
+            if !self.is_running(disk)
+                && !mounted.contains(&disk)
+                && let Some(location) = locations(disk).find(is_untried)
+            {
+                let partition = device(location);
+                self.start(disk, &location.drive, Change::Mount { partition }, false)?;
+            }
+        }
+        Ok(wanted.iter().all(|disk| locations(*disk).next().is_some()))
+    }
+
+    pub(super) fn start(
+        &mut self,
+        disk: DataDisk,
+        drive: &str,
+        change: Change,
+        is_new: bool,
+    ) -> Result<(), String> {
+        let job = Job::start(&Task::Change {
+            data: self.data.clone(),
+            mount_point: disk.mount_point(),
+            change,
+        })?;
+        self.running.push(Running {
+            disk,
+            drive: drive.into(),
+            is_new,
+            job,
+        });
+        Ok(())
+    }
+
+    /// Removes a job that has ended, and returns it with its result.
+    pub(super) fn next_ended(&mut self) -> Option<(Running, Result<(), String>)> {
+        let mut jobs = self.running.iter_mut().enumerate();
+        let (index, result) = jobs.find_map(|(index, one)| Some((index, one.job.result()?)))?;
+        let ended = self.running.swap_remove(index);
+        let attempt = (ended.disk, ended.drive.clone());
+        self.failed.retain(|failed| *failed != attempt);
+        self.failed.extend(result.is_err().then_some(attempt));
+        Some((ended, result.map(drop)))
+    }
+
+    pub(super) fn forget_failures(&mut self) {
+        self.failed.clear();
+    }
+
+    pub(super) fn is_running(&self, disk: DataDisk) -> bool {
+        self.running.iter().any(|one| one.disk == disk)
+    }
+}
+
+/// The device file of a partition.
+pub(super) fn device(location: &Location) -> PathBuf {
+    Path::new("/dev").join(&location.partition)
+}

@@ -1,0 +1,178 @@
+//! The last readings of one drive, and when the next are due.
+
+use super::job::{Job, Output, Task};
+use machine::drives::Drive;
+use protocol::drives::{self, DriveContents, Health};
+use std::time::{Duration, Instant};
+
+/// The interval for an idle hard disk, and for a drive that has refused the last request.
+const IDLE_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
+/// A job that takes longer is waiting for a hung drive.
+const HUNG_AFTER: Duration = Duration::from_secs(120);
+
+/// How this node may treat a drive.
+#[derive(Clone, Copy)]
+pub(super) struct Policy {
+    pub(super) is_root: bool,
+    pub(super) is_appliance: bool,
+    /// The standby timer of further hard disks; `None`: the node sets no timer.
+    pub(super) standby_s: Option<u64>,
+}
+
+pub(super) struct Watched {
+    pub(super) drive: Drive,
+    /// The node's directories on it.
+    pub(super) paths: Vec<String>,
+    /// Whether it holds the data directory.
+    pub(super) is_main: bool,
+    pub(super) contents: Option<DriveContents>,
+    pub(super) error: Option<String>,
+    health: Option<Health>,
+    no_health: Option<String>,
+    is_asleep: bool,
+    /// The last request for its health: when, and the drive's activity and timer then.
+    asked: Option<Instant>,
+    activity: u64,
+    standby_s: Option<u64>,
+    health_job: Option<Job>,
+    contents_job: Option<Job>,
+}
+
+impl Watched {
+    pub(super) fn new(drive: Drive) -> Self {
+        Self {
+            activity: drive.activity(),
+            drive,
+            paths: Vec::new(),
+            is_main: false,
+            contents: None,
+            error: None,
+            health: None,
+            no_health: None,
+            is_asleep: false,
+            asked: None,
+            standby_s: None,
+            health_job: None,
+            contents_job: None,
+        }
+    }
+
+    /// Starts to read the health, if that is due or `is_requested`.
+    pub(super) fn read_health(&mut self, policy: Policy, is_requested: bool) {
+        let needs_root = || (!policy.is_root).then(|| "the node does not run as root".into());
+        if let Some(reason) = self.drive.lacks_health().or_else(needs_root) {
+            self.no_health = Some(reason);
+            return;
+        }
+        let activity = self.drive.activity();
+        let was_active = activity != self.activity;
+        let spins_down = self.drive.rotational && !self.is_main;
+        let standby_s = policy.standby_s.filter(|_| spins_down);
+        let is_due = is_requested || standby_s != self.standby_s || self.is_due(was_active);
+        if self.health_job.is_some() || !is_due {
+            return;
+        }
+        (self.asked, self.activity) = (Some(Instant::now()), activity);
+        self.standby_s = standby_s;
+        let task = Task::ReadHealth {
+            drive: self.drive.name.clone(),
+            was_active,
+            may_enable: policy.is_appliance,
+            standby_s,
+        };
+        match Job::start(&task) {
+            Ok(job) => self.health_job = Some(job),
+            Err(why) => self.no_health = Some(why),
+        }
+    }
+
+    /// Reading SMART restarts the standby timer, so an idle hard disk is left alone.
+    fn is_due(&self, was_active: bool) -> bool {
+        if self.asked.is_none_or(|at| at.elapsed() >= IDLE_INTERVAL) {
+            return true;
+        }
+        match &self.health {
+            Some(health) => was_active || !self.drive.rotational || health.is_too_hot,
+            None => was_active && self.is_asleep,
+        }
+    }
+
+    /// Starts to read the contents. They are read once, so an unused disk can stay asleep.
+    pub(super) fn read_contents(&mut self) {
+        if self.contents.is_none() && self.contents_job.is_none() {
+            let drive = self.drive.name.clone();
+            match Job::start(&Task::ReadContents { drive }) {
+                Ok(job) => self.contents_job = Some(job),
+                Err(why) => self.error = Some(why),
+            }
+        }
+    }
+
+    /// Discards the contents, which are about to change.
+    pub(super) fn forget_contents(&mut self) {
+        (self.contents, self.contents_job) = (None, None);
+    }
+
+    /// Takes the results of the jobs that have ended.
+    pub(super) fn collect(&mut self) {
+        match take_result(&mut self.health_job) {
+            Some(Ok(Output::Health(health))) => {
+                (self.health, self.no_health, self.is_asleep) = (Some(health), None, false);
+            }
+            Some(Ok(_)) => {
+                (self.no_health, self.is_asleep) = (None, true);
+                if let Some(health) = &mut self.health {
+                    (health.temperature_c, health.is_too_hot) = (None, false);
+                }
+            }
+            // The last reading stays, so that a failing drive does not appear to recover.
+            Some(Err(why)) => (self.no_health, self.is_asleep) = (Some(why), false),
+            None => {}
+        }
+        match take_result(&mut self.contents_job) {
+            Some(Ok(Output::Contents {
+                summary,
+                fingerprint,
+            })) => {
+                self.contents = Some(DriveContents {
+                    summary,
+                    fingerprint,
+                    is_former_disk: false,
+                });
+            }
+            Some(Err(why)) => self.error = Some(why),
+            _ => {}
+        }
+    }
+
+    pub(super) fn jobs(&self) -> impl Iterator<Item = &Job> {
+        self.health_job.iter().chain(&self.contents_job)
+    }
+
+    pub(super) fn report(&self) -> drives::Drive {
+        let is_hung = self.jobs().any(|job| job.started.elapsed() > HUNG_AFTER);
+        let hung = is_hung.then(|| "the drive does not respond".into());
+        drives::Drive {
+            name: self.drive.name.clone(),
+            description: self.drive.description(),
+            model: self.drive.model.clone(),
+            serial: self.drive.serial.clone(),
+            bytes: self.drive.bytes,
+            paths: self.paths.clone(),
+            holds_data_directory: self.is_main,
+            contents: self.contents.clone(),
+            health: self.health.clone(),
+            is_asleep: self.is_asleep,
+            no_health: hung.or_else(|| self.no_health.clone()),
+            is_being_read: !is_hung && self.jobs().next().is_some(),
+            is_changing: false,
+            error: self.error.clone().filter(|_| self.paths.is_empty()),
+        }
+    }
+}
+
+fn take_result(job: &mut Option<Job>) -> Option<Result<Output, String>> {
+    let result = job.as_mut()?.result()?;
+    *job = None;
+    Some(result)
+}
