@@ -74,6 +74,7 @@ pub(crate) async fn metric_rows(console: &Console) -> Result<Vec<Value>, Command
         ]);
     }
     rows.extend(Disks::of_status(console).await.metrics());
+    rows.extend(crate::drives::metric_rows(console).await);
     Ok(rows)
 }
 

@@ -3,6 +3,8 @@
 
 pub(crate) mod state;
 
+use crate::drives;
+use crate::drives::add::DriveOptions;
 use crate::status::read_safety;
 use clap::Subcommand;
 use command_syntax::{admin, inspect};
@@ -32,25 +34,29 @@ const COLUMNS: &[&str] = &[
 /// The commands that begin with `disk`.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// List the disks of this node: state, size, free space and blocks.
+    /// List the disks of this node: state, size, free space, blocks and health.
     #[command(add = inspect("disk list"))]
     List,
     /// Use a further disk for large blocks.
     ///
     /// Large blocks move there from the data directory. Only the node's owner can add a directory,
-    /// on its host. See docs/operations/disks.md.
+    /// on its host. See docs/operations/disks.md. An appliance formats a drive instead: see
+    /// docs/operations/drives.md.
     #[command(add = admin("disk add /mnt/disk1"))]
     Add {
-        /// The mount point of the disk, or an empty directory on it.
+        /// The mount point of the disk, or an empty directory on it. On an appliance: the name of a
+        /// drive, such as sdb.
         directory: String,
         /// Accept a directory on the same file system as /, the data directory or another disk.
-        #[arg(long)]
+        #[arg(long, conflicts_with_all = ["erase", "backup"])]
         force: bool,
+        #[command(flatten)]
+        drive: DriveOptions,
     },
     /// Move all blocks of a disk to the other disks of this node, in the background.
     #[command(add = admin("disk drain /mnt/disk1"))]
     Drain {
-        /// Its path or id.
+        /// Its path, its id, or the name of its drive.
         disk: String,
         /// Stop moving blocks, and use the disk again.
         #[arg(long)]
@@ -59,7 +65,7 @@ pub(crate) enum Command {
     /// Stop using a disk that is drained, dead or missing. Its files are not deleted.
     #[command(add = admin("disk remove /mnt/disk1"))]
     Remove {
-        /// Its path or id.
+        /// Its path, its id, or the name of its drive.
         disk: String,
         /// Remove a dead or missing disk with its blocks. Without this option, the command shows
         /// what would be lost.
@@ -72,7 +78,14 @@ impl Command {
     pub(crate) async fn run(self, console: &Console) -> Answer {
         match self {
             Self::List => list(console).await,
-            Self::Add { directory, force } => add(console, directory, force).await,
+            Self::Add {
+                directory,
+                force,
+                drive,
+            } => match drive.is_set() || drives::is_appliance(console).await {
+                true => drives::add::add(console, &directory, drive).await,
+                false => add(console, directory, force).await,
+            },
             Self::Drain {
                 disk,
                 cancel: false,
@@ -84,20 +97,26 @@ impl Command {
 }
 
 async fn list(console: &Console) -> Answer {
+    let drives = drives::refreshed(console).await?;
     let disks = Disks::read(console).await?;
     let rows = disks.rows();
     let parts = vec![
         Report::Table(COLUMNS, rows.clone()),
+        drives::describe(&drives),
         Report::Lines(crate::status::lines(&disks.findings())),
     ];
-    Ok(Report::Page(parts, rows.into()))
+    Ok(Report::Page(parts, drives::join(rows, &drives).into()))
 }
 
 async fn add(console: &Console, path: String, force: bool) -> Answer {
     let added = call_init(console, DiskCall::Add { path, force })
         .await?
         .pop();
-    let id = added.ok_or(CommandError::Mismatch("init"))?.id;
+    report_added(console, added.ok_or(CommandError::Mismatch("init"))?.id).await
+}
+
+/// Waits until the block-store uses a new disk.
+pub(crate) async fn report_added(console: &Console, id: DiskId) -> Answer {
     let disk = wait_for(console, id, |disk| disk.usage.is_some()).await?;
     let (path, size) = (&disk.entry.path, format_bytes(disk.entry.capacity_bytes));
     if let Some(problem) = disk.problem() {
@@ -122,7 +141,8 @@ async fn drain(console: &Console, name: &str) -> Answer {
     let disk = counted(console, name).await?;
     let (id, path) = (disk.entry.id, &disk.entry.path);
     if let (State::Missing, Some(problem)) = (disk.state(), disk.problem()) {
-        let error = format!("disk {path} is missing: {problem}. Mount it, or remove it");
+        let error =
+            format!("disk {path} is missing: {problem}. Connect and mount it, or remove it");
         return Err(CommandError::Failed(error));
     }
     let (needed, available) = Disks::read(console).await?.space_for_drain(id);
@@ -140,7 +160,7 @@ async fn drain(console: &Console, name: &str) -> Answer {
 }
 
 async fn cancel_drain(console: &Console, name: &str) -> Answer {
-    let id = Disks::read(console).await?.find(name)?.entry.id;
+    let id = id_of(console, name).await?;
     let disk = set_draining(console, id, false).await?;
     let message = format!("Disk {} is not draining.", disk.entry.path);
     done(message, disk.to_json())
@@ -155,11 +175,11 @@ async fn remove(console: &Console, name: &str, accepts_loss: bool) -> Answer {
         disk = counted(console, name).await?;
     }
     let is_empty = disk.blocks() == Some(0) && disk.state() == State::Drained;
-    let mut message = format!("Removed disk {path}. It can be unmounted.");
+    let mut loss = String::new();
     match disk.state() {
         _ if is_empty => {}
         State::Missing | State::Failed if accepts_loss => {
-            message += &format!(" {}", describe_loss(console).await);
+            loss = format!(" {}", describe_loss(console).await);
         }
         State::Missing | State::Failed => {
             let rescue = match (disk.state(), disk.blocks()) {
@@ -182,6 +202,8 @@ async fn remove(console: &Console, name: &str, accepts_loss: bool) -> Answer {
     }
     call_init(console, DiskCall::Remove { disk: id }).await?;
     poll(async || Disks::is_released(console, id).await.then_some(())).await?;
+    let advice = drives::add::wait_for_release(console).await?;
+    let message = format!("Removed disk {path}. {advice}{loss}");
     done(message, json!({"removed": id.to_string(), "path": path}))
 }
 
@@ -232,9 +254,16 @@ async fn set_draining(
     .await
 }
 
+/// The disk with this path or id, or the only one on the drive with this name.
+pub(crate) async fn id_of(console: &Console, name: &str) -> Result<DiskId, CommandError> {
+    let path = drives::only_path_on(console, name).await;
+    let disks = Disks::read(console).await?;
+    Ok(disks.find(path.as_deref().unwrap_or(name))?.entry.id)
+}
+
 /// The disk with this name, once the block-store has counted its blocks.
 async fn counted(console: &Console, name: &str) -> Result<Disk, CommandError> {
-    let id = Disks::read(console).await?.find(name)?.entry.id;
+    let id = id_of(console, name).await?;
     wait_for(console, id, |disk| disk.blocks().is_some()).await
 }
 

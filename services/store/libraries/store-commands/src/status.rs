@@ -168,10 +168,20 @@ async fn collect(console: &Console) -> Result<(OwnStatus, Membership, Assessment
     Ok((node, membership, assessment))
 }
 
-/// Output fields and notes that are unrelated to replication: backups, certificates, port
+/// Output fields and notes that are unrelated to replication: drives, backups, certificates, port
 /// forwarding, reachability, clocks and policies.
 async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec<Finding>) {
-    let (clocks, policies, backups, (schedule, failed_backups), imports, survey, ports, tests) = tokio::join!(
+    let (
+        clocks,
+        policies,
+        backups,
+        (schedule, failed_backups),
+        imports,
+        survey,
+        ports,
+        tests,
+        (drive_health, drives),
+    ) = tokio::join!(
         crate::clock::findings(console),
         crate::policy_status::findings(console),
         optional_with_timeout(QUERY_TIMEOUT, console.read(request::BackupTimes)),
@@ -179,7 +189,8 @@ async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec
         optional_with_timeout(QUERY_TIMEOUT, crate::imports::findings(console)),
         Survey::recent(console),
         router::ports(console),
-        reach::recent(console)
+        reach::recent(console),
+        crate::drives::status(console)
     );
     let backups = backups.flatten();
     let mut fields: Vec<_> = survey.fields().collect();
@@ -189,6 +200,7 @@ async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec
             .map(|at| ("last_backup_ms", at.last_ms.into())),
     );
     fields.extend(schedule);
+    fields.extend(drive_health);
     fields.extend(router::to_json(&ports).map(|ports| ("router", ports)));
     if !tests.is_empty() {
         fields.push(("public", tests.iter().map(reach::sentence).collect()));
@@ -197,6 +209,7 @@ async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec
     let overdue = Vec::from_iter(backup_times::overdue(backups, runtime::unix_ms()));
     let (ports, tests) = (router::findings(&ports, &tests), reach::findings(&tests));
     let notes = [
+        drives,
         failed_backups,
         overdue,
         imports.unwrap_or_default(),

@@ -139,7 +139,7 @@ impl Disk {
                 Level::Degraded,
                 format!("Disk {path} is missing: {problem}."),
                 format!(
-                    "Mount it, and the node uses it again. If it is dead, run `trousseau disk remove {id}`."
+                    "Mount it (on an appliance: connect it), and the node uses it again. If it is dead, run `trousseau disk remove {id}`."
                 ),
             ),
             State::Failed => (
