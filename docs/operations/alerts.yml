@@ -32,6 +32,11 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} has less than a tenth of its inodes left"}
+      - alert: TrousseauDriveUnhealthy
+        expr: trousseau_drive_problems > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} has a drive that is failing, worn or too hot; see `trousseau status`"}
       - alert: TrousseauRequestsFail
         expr: sum by (instance) (rate(trousseau_requests_total{status=~"5.."}[10m])) / sum by (instance) (rate(trousseau_requests_total[10m])) > 0.05
         for: 10m

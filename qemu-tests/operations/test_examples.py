@@ -217,6 +217,7 @@ PAGES = {
         replace={"disk add": "disk add --force"},
         retry=("disk remove",),
     ),
+    "docs/operations/drives.md": Page(skip={"ssh root@": APPLIANCE}),
     "docs/operations/containers.md": Page(
         replace={
             "sudo trousseau up": "trousseau up",

@@ -1,0 +1,121 @@
+"""Further drives of an appliance: contents, formatting, identity, health, and backups to USB."""
+
+import json
+import re
+import subprocess
+
+from home import wait_until
+from machine import Image, Machine, node_toml, public, ssh_key
+from samples import bytes_of
+
+OBJECTS = {f"large-{number}": bytes_of(2_000_000 + number) for number in range(2)}
+
+
+def new_drive(path, size=2 << 30):
+    with path.open("wb") as file:
+        file.truncate(size)
+    return path
+
+
+def blockdev(path):
+    file = f"file.driver=file,file.filename={path},file.cache.no-flush=on"
+    return ["-blockdev", f"driver=raw,node-name={path.name},{file}"]
+
+
+def sata(path, port):
+    return [*blockdev(path), "-device", f"ide-hd,drive={path.name},serial={path.name},bus=ide.{port}"]
+
+
+def run(machine, *words, status=0):
+    result = machine.ssh(ssh_key(), *words)
+    assert result.returncode == status, result.stdout + result.stderr
+    return result.stdout + result.stderr
+
+
+def disks(machine):
+    return json.loads(run(machine, "disk", "list", "--json"))
+
+
+def drives(machine):
+    """The drives by serial number."""
+    return {drive["serial"]: drive for disk in disks(machine) for drive in disk["drives"]}
+
+
+def erase_and_add(machine, name, *options):
+    """Runs the command that the refusal suggests."""
+    refusal = run(machine, "disk", "add", name, *options, status=1)
+    return run(machine, *re.search(r"run `trousseau (.*)`", refusal)[1].split())
+
+
+def add_a_used_drive(machine):
+    found = drives(machine)
+    photos = found["photos"]
+    assert (photos["contents"], photos["health"]) == ('ext4 "Photos"', "good")
+    assert 0 < photos["temperature_celsius"] < 60
+    assert found["ssd"]["contents"] == "empty"
+    assert "in use" in run(machine, "disk", "add", "vda", "--erase", photos["fingerprint"], status=1)
+    refusal = run(machine, "disk", "add", photos["name"], "--erase", found["ssd"]["fingerprint"], status=1)
+    assert "does not match" in refusal and 'ext4 "Photos"' in refusal
+    path = re.search(r"Added disk (\S+)", erase_and_add(machine, photos["name"]))[1]
+    machine.wait_until_serving()
+    for name, body in OBJECTS.items():
+        machine.put(name, body)
+    return path
+
+
+def blocks_on(machine, path):
+    return next(disk["blocks"] for disk in disks(machine) if disk["path"] == path)
+
+
+def replace_the_drive(machine, path):
+    erase_and_add(machine, "nvme0n1")
+    run(machine, "disk", "drain", "sdb")
+    wait_until(lambda: blocks_on(machine, path) == 0, 120, "the drain")
+    run(machine, "disk", "remove", "sdb")
+    removed = drives(machine)["photos"]
+    assert removed["paths"] == [] and removed["contents"].startswith("Trousseau data")
+
+
+def report_a_failing_drive(machine):
+    machine._monitor("qom-set", path="ssd", property="smart_critical_warning", value=4)
+    assert drives(machine)["ssd"]["health"] == "failing"
+    assert re.search(r"nvme0n1 .* is failing.*\n  -> Run `trousseau disk drain /disks/", run(machine, "status"))
+    metrics = run(machine, "metrics", "--prometheus")
+    assert 'trousseau_drive_failing{of="nvme0n1"} 1' in metrics
+    assert 'trousseau_drive_problems{of="init"} 1' in metrics
+
+
+def back_up_to_usb(machine):
+    machine._monitor("device_add", driver="usb-storage", id="usb", drive="usb", serial="usb")
+    usb = wait_until(lambda: drives(machine).get("usb"), 60, "the USB disk")
+    assert usb["health"] == "unknown"
+    assert "ready for backups" in erase_and_add(machine, usb["name"], "--backup")
+    wait_until(lambda: machine.ssh(ssh_key(), "backup", "now").returncode == 0, 120, "a backup")
+    machine._monitor("device_del", id="usb")
+    machine.wait_until_console("unmounted /disks/backup")
+    assert "mounted?" in run(machine, "backup", "now", status=1)
+
+
+def test_drives_are_added_found_again_watched_and_removed(tmp_path):
+    image = Image(node_toml(more='[backup]\ntarget = "/disks/backup"', admin=[public(ssh_key())]), directory=tmp_path)
+    photos, other, ssd, usb = (new_drive(tmp_path / name) for name in ("photos", "other", "ssd", "usb"))
+    subprocess.run(["/sbin/mkfs.ext4", "-q", "-L", "Photos", photos], check=True)
+    nvme = [*blockdev(ssd), "-device", "nvme,id=ssd,drive=ssd,serial=ssd"]
+    with Machine.start(image.path, memory_mb=1024, devices=[*sata(photos, 0), *nvme]) as machine:
+        path = add_a_used_drive(machine)
+        assert blocks_on(machine, path) > 0
+        machine.press_power_button()
+        machine.wait_until_off()
+        assert "cannot unmount" not in machine.console()
+    subprocess.run(["/sbin/e2fsck", "-fn", f"{photos}?offset={1 << 20}"], check=True, capture_output=True)
+
+    devices = [*sata(other, 0), *sata(photos, 1), *nvme, *blockdev(usb), "-device", "qemu-xhci"]
+    with Machine.start(image.path, memory_mb=1024, devices=devices) as machine:
+        assert {name: machine.get(name) for name in OBJECTS} == OBJECTS
+        assert "is missing" not in machine.console()
+        assert drives(machine)["photos"]["paths"] == [path]
+        replace_the_drive(machine, path)
+        machine.wait_until_serving()
+        assert {name: machine.get(name) for name in OBJECTS} == OBJECTS
+        report_a_failing_drive(machine)
+        back_up_to_usb(machine)
