@@ -66,7 +66,7 @@ pub struct Setup {
     pending: Option<Installation>,
     /// The disk with the new node.
     installed: Option<BootDisk>,
-    /// The recovery key of that disk, if it is encrypted.
+    /// The recovery key of the accepted plan. Each response has it, because a restart would lose it.
     recovery_key: Option<String>,
     /// When the server stops.
     closing: Option<Instant>,
@@ -202,6 +202,7 @@ impl Setup {
             host: self.host.clone(),
             proof: self.code.server_proof(&self.certificate.der).into(),
             stage,
+            recovery_key: self.recovery_key.clone(),
         })
     }
 
@@ -223,6 +224,7 @@ impl Setup {
                     "setup: {peer} has started the installation on {disk}"
                 ));
                 self.stage = working(format!("Preparing {disk}"));
+                self.recovery_key = installation.recovery_key.as_ref().map(ToString::to_string);
                 (self.plan, self.pending) = (Some(plan), Some(installation));
             }
         }
@@ -234,7 +236,7 @@ impl Setup {
         // Not before the undo, which changes the disk and with it the ID in a new plan.
         self.after_undo = Some(waiting_after(error));
         self.stage = working("Undoing the installation");
-        self.plan = None;
+        (self.plan, self.recovery_key) = (None, None);
     }
 }
 

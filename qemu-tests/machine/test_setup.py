@@ -120,9 +120,13 @@ def test_browser_installs_a_member_on_the_internal_disk(page, tmp_path):
         page.get_by_label("Name", exact=True).fill("attic")
         confirm(page)
         page.get_by_role("button", name="Erase and install").click()
+        expect(page.locator("#recovery")).to_be_visible(timeout=60_000)
+        early_key = page.locator("#recovery-key").inner_text()
+        assert page.locator("#progress").is_visible(), "a restart from now on must not lose the key"
         sees(page, "attic is ready")
         check_view(page, "setup-done")
         recovery_key = page.locator("#recovery-key").inner_text()
+        assert recovery_key == early_key
 
         scan = ["ssh-keyscan", "-T", "60", "-t", "ed25519", "-p", str(machine.ssh_port), "127.0.0.1"]
         scanned = subprocess.run(scan, capture_output=True)

@@ -235,19 +235,19 @@ pub fn second_stage(console: &mut Console, kernel_ms: Option<&str>) -> Result<Bo
     })
 }
 
-/// Mounts the data partition, which is created or grown first if necessary. `show_key` gets the
-/// recovery key before a new partition is encrypted.
+/// Mounts the data partition, which is created or grown first if necessary. `recovery_key` provides
+/// the key before a new partition is encrypted; the owner must be able to see it by then.
 pub fn open_disk(
     console: &mut Console,
     boot: &BootDisk,
-    show_key: impl FnOnce(&mut Console, &RecoveryKey),
+    recovery_key: impl FnOnce(&mut Console) -> std::io::Result<RecoveryKey>,
 ) -> Result<Machine, Error> {
     let node_toml = NodeToml {
         device: boot.disk.efi.clone(),
         place: Place::Efi,
     };
     let text = node_toml.read().unwrap_or_default();
-    let new_key = || RecoveryKey::generate().inspect(|key| show_key(console, key));
+    let new_key = || recovery_key(console);
     let disk::Prepared { note, encrypted } = disk::prepare(&boot.disk, &text, new_key)?;
     if let Some(note) = note {
         console.line(&format!("trousseau: {note}"));

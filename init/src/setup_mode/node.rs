@@ -103,7 +103,7 @@ impl Setup {
             name: name.into(),
             addresses: self.addresses.clone(),
             host_key: host_key.into(),
-            recovery_key: self.recovery_key.take(),
+            recovery_key: self.recovery_key.clone(),
             next_steps,
         });
         self.closing = Some(Instant::now() + UNREAD_RESULT_LIFETIME);

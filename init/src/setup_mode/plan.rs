@@ -1,5 +1,6 @@
 //! Describes the disks to the owner, and validates the owner's plan before anything is erased.
 
+use machine::crypt::RecoveryKey;
 use machine::drives::{self, Contents, Drive};
 use machine::install::Medium;
 use node_config::{Document, NodeConfig};
@@ -11,12 +12,17 @@ pub(super) struct Installation {
     pub(super) drive: Drive,
     pub(super) fingerprint: String,
     pub(super) node_toml: String,
+    /// Set if the disks are to be encrypted.
+    pub(super) recovery_key: Option<RecoveryKey>,
 }
 
 impl Installation {
     /// The error is for the owner.
     pub(super) fn of(plan: &Plan, medium: &Medium) -> Result<Self, String> {
         let node_toml = node_toml(plan)?;
+        let node = NodeConfig::parse(&node_toml).map_err(|error| error.message)?;
+        let recovery_key = (node.disk.encrypt == Some(true)).then(RecoveryKey::generate);
+        let recovery_key = recovery_key.transpose().map_err(|error| os_error(&error))?;
         let mut all = drives::list()
             .into_iter()
             .map(|drive| (describe(&drive, medium), drive));
@@ -29,6 +35,7 @@ impl Installation {
             drive,
             fingerprint: disk.id,
             node_toml,
+            recovery_key,
         })
     }
 }

@@ -13,6 +13,7 @@ use nix::sys::signalfd::SignalFd;
 use protocol::channel::ReceiveBuffer;
 use protocol::inspect::Power;
 use setup::calls::Stage;
+use std::io;
 use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::sync::mpsc;
@@ -126,9 +127,10 @@ impl Loop<'_> {
                 // The installation is complete, so the next boot starts the node.
                 Ok(_) if self.stopping.is_some() => {}
                 Ok(mut machine) => {
-                    let encrypted = machine.encrypted.as_mut();
-                    let key = encrypted.and_then(|data| data.new_recovery_key.take());
-                    self.setup.recovery_key = key.as_ref().map(ToString::to_string);
+                    // Only the owner gets the recovery key, so the screen must not show it.
+                    if let Some(data) = &mut machine.encrypted {
+                        data.new_recovery_key = None;
+                    }
                     self.setup.stage = working("Starting the node");
                     break Claim::Installed(machine.into());
                 }
@@ -263,12 +265,14 @@ fn install(
         drive,
         fingerprint,
         node_toml,
+        recovery_key,
     } = installation;
     let (name, console) = (&drive.name, &mut Console::open());
     let progress = |percent| report(format!("Copying the system to {name}: {percent} %"));
     let disk = medium.install(drive, fingerprint, node_toml, progress, console);
     let disk = disk.map_err(|error| format!("cannot install on {name}: {error}"))?;
     report(format!("Creating the file system on {name}"));
-    // Only the owner gets the recovery key, with the result.
-    boot::open_disk(console, installed.insert(disk), |_, _| ()).map_err(|error| error.to_string())
+    let key = recovery_key.clone().ok_or_else(|| io::Error::other("the plan has none"));
+    let machine = boot::open_disk(console, installed.insert(disk), |_| key);
+    machine.map_err(|error| error.to_string())
 }

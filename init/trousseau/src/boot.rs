@@ -10,6 +10,7 @@ use init::{
     UpgradeOutcome,
 };
 use machine::boot::{self, BootDisk, DATA};
+use machine::crypt::RecoveryKey;
 use machine::install::{CODE_FILE, Start};
 use machine::systems::Upgrade;
 use machine::{Buttons, Console, End, Machine, NodeToml, Watchdog};
@@ -54,8 +55,8 @@ fn run(boot_disk: BootDisk) -> Result<Power, String> {
     let medium = match Start::detect(boot_disk, &mut console).map_err(|error| error.to_string())? {
         Start::Setup(medium) => medium,
         Start::Node(disk) => {
-            let machine = boot::open_disk(&mut console, &disk, |console, key| {
-                console.line(&key.announcement())
+            let machine = boot::open_disk(&mut console, &disk, |console| {
+                RecoveryKey::generate().inspect(|key| console.line(&key.announcement()))
             });
             let machine = machine.map_err(|error| error.to_string())?;
             let controls = open_controls(&mut console);

@@ -222,7 +222,12 @@ fn describe(disk: &Disk) -> String {
 /// Shows the progress on the standard error until setup has succeeded or failed.
 fn follow(appliance: &mut Appliance, mut state: State) -> Result<Output, String> {
     let (mut shown, mut deadline) = (String::new(), Instant::now() + PATIENCE);
+    let mut shown_key = None;
     loop {
+        if state.recovery_key != shown_key && !matches!(state.stage, Stage::Done(_)) {
+            shown_key = state.recovery_key;
+            notice(&shown_key.as_deref().map(describe_key).unwrap_or_default());
+        }
         let step = match state.stage {
             Stage::Done(outcome) => return Ok(report(&outcome)),
             Stage::Waiting { error, .. } => {
@@ -256,6 +261,10 @@ fn follow(appliance: &mut Appliance, mut state: State) -> Result<Output, String>
     }
 }
 
+fn describe_key(key: &str) -> String {
+    format!("Recovery key: {key}\nIt is shown only during setup. Keep it away from the machine.\n\n")
+}
+
 fn report(outcome: &Outcome) -> Output {
     let mut text = format!("{} is ready.\n\n", outcome.name);
     text.extend(
@@ -265,11 +274,7 @@ fn report(outcome: &Outcome) -> Output {
             .map(|ip| format!("  address       {ip}\n")),
     );
     text += &format!("  ssh host key  {}\n\n", outcome.host_key);
-    if let Some(key) = &outcome.recovery_key {
-        text += &format!(
-            "Recovery key: {key}\nIt is shown only now. Keep it away from the machine.\n\n"
-        );
-    }
+    text.extend(outcome.recovery_key.as_deref().map(describe_key));
     text.extend(outcome.next_steps.iter().map(|step| format!("{step}\n")));
     (printable(&text), json!(outcome))
 }

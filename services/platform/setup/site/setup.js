@@ -56,6 +56,10 @@ async function call(action) {
   if (answer.denied && byId('progress').hidden) showView('claim');
   if (!answer.state) throw new Error(answer.denied ?? answer.error);
   byId('host').textContent = answer.state.host;
+  const key = answer.state.recovery_key ?? '';
+  byId('recovery').hidden = !key;
+  // Writing it again would clear the owner's selection.
+  if (byId('recovery-key').textContent !== key) byId('recovery-key').textContent = key;
   return answer.state.stage;
 }
 
@@ -133,10 +137,9 @@ function showOutcome(outcome) {
   byId('ready').textContent = `${outcome.name} is ready`;
   byId('addresses').textContent = outcome.addresses.join('\n');
   byId('host-key').textContent = outcome.host_key;
-  byId('recovery').hidden = !outcome.recovery_key;
-  byId('recovery-key').textContent = outcome.recovery_key;
   const parts = (/** @type {string} */ step) => step.split('`').map((text, at) => at % 2 ? element('code', {}, text) : text);
   byId('next-steps').replaceChildren(...outcome.next_steps.map(step => element('li', {}, ...parts(step))));
+  byId('next-steps').parentElement.before(byId('recovery'));
   showView('done');
 }
 

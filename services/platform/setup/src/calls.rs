@@ -91,6 +91,8 @@ pub struct State {
     pub proof: [u8; 32],
     /// The progress of setup.
     pub stage: Stage,
+    /// The key that unlocks the disk, from the moment a plan with encryption is accepted.
+    pub recovery_key: Option<String>,
 }
 
 /// The progress of setup.

@@ -32,6 +32,7 @@ fn serve(code: Code) -> SocketAddr {
                 host: "test".into(),
                 proof: code.server_proof(&certificate.der).into(),
                 stage: Stage::Joining { problem: None },
+                recovery_key: None,
             });
             let answer = postcard::to_stdvec(&answer).unwrap();
             ours.send(&answer, &[]).await.unwrap();
