@@ -20,18 +20,19 @@ const DESCRIPTION: &str = "Trousseau";
 const DESCRIPTION_AT: usize = 6;
 
 /// Adds an entry for the EFI partition of `disk`. It replaces that of an earlier installation.
-pub(crate) fn register(disk: &Path) -> io::Result<()> {
+/// With `is_next`, the next boot uses it even if the firmware prefers USB to the boot order.
+pub(crate) fn register(disk: &Path, is_next: bool) -> io::Result<()> {
     let table = gpt::GptConfig::new().open(disk).map_err(io::Error::other)?;
     let mut partitions = table.partitions().iter();
     let efi = partitions.find(|(_, one)| one.name == EFI_NAME);
     let (number, efi) = efi.ok_or(io::ErrorKind::NotFound)?;
     mount(c"efivarfs", MOUNT_POINT, c"efivarfs", RESTRICTED, c"")?;
-    let result = put_first(Path::new(MOUNT_POINT), &load_option(*number, efi));
+    let result = put_first(Path::new(MOUNT_POINT), &load_option(*number, efi), is_next);
     unmount(MOUNT_POINT, UnmountFlags::empty())?;
     result
 }
 
-fn put_first(variables: &Path, option: &[u8]) -> io::Result<()> {
+fn put_first(variables: &Path, option: &[u8], is_next: bool) -> io::Result<()> {
     let path = |name: &str| variables.join(format!("{name}-{VENDOR}"));
     let read = |name: &str| match fs::read(path(name)) {
         Ok(bytes) => Ok(bytes.get(ATTRIBUTES.len()..).unwrap_or_default().to_vec()),
@@ -50,6 +51,9 @@ fn put_first(variables: &Path, option: &[u8]) -> io::Result<()> {
     let number = own.or_else(|| (0..=u16::MAX).find(|number| !path(&entry(*number)).exists()));
     let number = number.ok_or(io::ErrorKind::StorageFull)?;
     write(&entry(number), option)?;
+    if is_next {
+        write("BootNext", &number.to_le_bytes())?;
+    }
     order.retain(|other| *other != number);
     order.insert(0, number);
     let order = Vec::from_iter(order.into_iter().flat_map(u16::to_le_bytes));
@@ -99,7 +103,9 @@ mod tests {
         fs::write(path("BootOrder"), [7, 0, 0, 0, 0, 0]).unwrap();
         for number in [1, 2] {
             let option = load_option(number, &Partition::zero());
-            put_first(variables.path(), &option).unwrap();
+            put_first(variables.path(), &option, number == 2).unwrap();
+            let next = fs::read(path("BootNext")).ok();
+            assert_eq!(next, (number == 2).then(|| vec![7, 0, 0, 0, 1, 0]));
             assert!(fs::read(path("Boot0001")).unwrap().ends_with(&option));
             let order = fs::read(path("BootOrder")).unwrap();
             assert_eq!(order, [7, 0, 0, 0, 1, 0, 0, 0]);

@@ -30,7 +30,7 @@ pub enum Error {
     UnknownBootDisk(String),
     /// A setup stick has booted, and cannot start the node on these disks.
     #[error(
-        "Trousseau is already installed on {0}: remove the setup stick to start it; to install again, create the file {REINSTALL_FILE} on the stick"
+        "Trousseau is already installed on {0}: remove the setup stick, which delays or prevents its start; to install again, create the file {REINSTALL_FILE} on the stick"
     )]
     Installed(String),
     /// The disk has no data partition.

@@ -84,6 +84,7 @@ impl Start {
 }
 
 /// Runs the installed node only with its own system, because an older program may damage its data.
+/// Otherwise, and if an upgrade is waiting, the next boot goes to the node's own boot loader.
 fn hand_over(
     stick: BootDisk,
     location: Location,
@@ -104,12 +105,13 @@ fn hand_over(
     });
     let theirs = with_mounted(&disk.efi, MountFlags::RDONLY, |root| {
         let location = systems::newest_confirmed(root).ok_or(io::ErrorKind::NotFound)?;
-        Ok((location, hash(location.file(root))?))
+        let is_upgrade_waiting = systems::is_upgrade_waiting(root, location);
+        Ok((location, hash(location.file(root))?, is_upgrade_waiting))
     });
     match (own, theirs) {
-        (Ok(own), Ok((location, theirs))) if own == theirs => {
+        (Ok(own), Ok((location, theirs, false))) if own == theirs => {
             console.line(&format!(
-                "trousseau: starting the node on {names}; remove the setup stick, or upgrades will not take effect"
+                "trousseau: starting the node on {names}; remove the setup stick"
             ));
             Ok(BootDisk {
                 disk: disk.clone(),
@@ -117,7 +119,16 @@ fn hand_over(
                 ..stick
             })
         }
-        _ => Err(Error::Installed(names)),
+        _ => {
+            console.line(&match boot_entry::register(&device(&disk.name), true) {
+                Ok(()) => format!("trousseau: the next boot starts the system on {names}"),
+                Err(error) => format!(
+                    "trousseau: cannot select {names} for the next boot: {}",
+                    os_error(&error)
+                ),
+            });
+            Err(Error::Installed(names))
+        }
     }
 }
 
@@ -177,7 +188,7 @@ impl Medium {
             fs::remove_file(root.join(GENERIC_MARKER))
         })?;
         if !self.is_boot_disk(drive)
-            && let Err(error) = boot_entry::register(&drive.path())
+            && let Err(error) = boot_entry::register(&drive.path(), false)
         {
             let (name, error) = (&drive.name, os_error(&error));
             console.line(&format!(
@@ -278,11 +289,11 @@ fn is_generic(root: &Path) -> io::Result<bool> {
     Ok(root.join(GENERIC_MARKER).try_exists()? && !root.join(NODE_TOML).try_exists()?)
 }
 
-/// An interrupted copy has neither a configuration nor data.
+/// An interrupted copy has neither a configuration nor data. Unreadable data counts as installed.
 fn is_installed(disk: &Disk) -> bool {
     let has_configuration = |root: &Path| root.join(NODE_TOML).try_exists();
     let has_configuration = with_mounted(&disk.efi, MountFlags::RDONLY, has_configuration);
-    matches!(has_configuration, Ok(true)) || matches!(has_blank_data(disk), Ok(false))
+    matches!(has_configuration, Ok(true)) || !matches!(has_blank_data(disk), Ok(true))
 }
 
 fn has_blank_data(disk: &Disk) -> io::Result<bool> {

@@ -358,6 +358,11 @@ fn signed_newest(root: &Path) -> Option<(char, SignedSystem)> {
     Some((slot, describe_file(&Location::Slot(slot).file(root))?))
 }
 
+/// Whether the boot loader would start a newer system than the `confirmed` one.
+pub(crate) fn is_upgrade_waiting(root: &Path, confirmed: Location) -> bool {
+    matches!(confirmed, Location::Slot(slot) if state(root, slot) == Some(Upgrade::Pending))
+}
+
 /// The state of the newest system, if it has not been confirmed yet.
 fn state(root: &Path, running: char) -> Option<Upgrade> {
     let newest = entries(root).into_iter().next()?;
