@@ -6,6 +6,7 @@
 
 mod early_daemon;
 mod guesses;
+mod inventory;
 mod node;
 mod plan;
 mod sockets;
@@ -17,6 +18,7 @@ use crate::appliance_facts;
 use crate::log::Log;
 use early_daemon::EarlyDaemon;
 use guesses::Guesses;
+use inventory::Inventory;
 use machine::boot::BootDisk;
 use machine::install::{CODE_FILE, Medium};
 use plan::Installation;
@@ -27,8 +29,10 @@ use rustix::net::{RecvFlags, SendFlags};
 use setup::calls::{Action, Answer, Call, Plan, Stage, State};
 use setup::{Certificate, Code};
 use sockets::Sockets;
+use std::cell::Cell;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use supervision::Spawner;
@@ -40,9 +44,13 @@ const UNREAD_RESULT_LIFETIME: Duration = Duration::from_secs(3_600);
 /// It stays available for this long once a client has read it. The node may need the ports.
 const READ_RESULT_LIFETIME: Duration = Duration::from_secs(30);
 
+/// Says why ssh would ignore a public key.
+pub type KeyCheck = fn(&str) -> Result<(), String>;
+
 /// The state of setup, from the boot until the owner has seen the result.
 pub struct Setup {
     medium: Arc<Medium>,
+    check_key: KeyCheck,
     /// The temporary host name.
     host: String,
     code: Code,
@@ -56,6 +64,7 @@ pub struct Setup {
     channel: Option<Channel>,
     addresses: Vec<IpAddr>,
     guesses: Guesses,
+    inventory: Inventory,
     /// The list of disks is filled in for each response.
     stage: Stage,
     /// Set from the abandonment of an installation until it is undone.
@@ -68,6 +77,8 @@ pub struct Setup {
     installed: Option<BootDisk>,
     /// The recovery key of the accepted plan. Each response has it, because a restart would lose it.
     recovery_key: Option<String>,
+    /// Set once the node is ready or admitted. Its installation is then never undone.
+    is_final: Rc<Cell<bool>>,
     /// When the server stops.
     closing: Option<Instant>,
 }
@@ -78,6 +89,7 @@ impl Setup {
     pub fn new(
         medium: Medium,
         chosen_code: Option<Result<String, String>>,
+        check_key: KeyCheck,
         warn: impl FnOnce(&str),
     ) -> Result<Self, String> {
         let chosen = chosen_code.map(|text| text?.parse::<Code>()).transpose();
@@ -88,6 +100,7 @@ impl Setup {
         let host = format!("trousseau-{}", hex::encode(random::<3>()?));
         Ok(Self {
             medium: Arc::new(medium),
+            check_key,
             is_code_from_file: chosen.is_some(),
             code: chosen.unwrap_or(Code::generate(random()?)),
             certificate: Certificate::generate(&host).map_err(|error| error.to_string())?,
@@ -98,12 +111,14 @@ impl Setup {
             channel: None,
             addresses: Vec::new(),
             guesses: Guesses::default(),
+            inventory: Inventory::default(),
             stage: waiting_after(None),
             after_undo: None,
             plan: None,
             pending: None,
             installed: None,
             recovery_key: None,
+            is_final: Rc::default(),
             closing: None,
         })
     }
@@ -111,6 +126,17 @@ impl Setup {
     /// Whether the new node must stop, so that its installation can be undone.
     pub fn is_abandoned(&self) -> bool {
         self.after_undo.is_some()
+    }
+
+    /// A function for an error that ends the new node: it undoes the installation, unless that is
+    /// final by then. Otherwise the machine would restart into the same error.
+    pub fn undo_on_error(&self) -> impl FnOnce() -> Result<(), String> + use<> {
+        let (medium, is_final) = (self.medium.clone(), self.is_final.clone());
+        let installed = self.installed.clone();
+        move || match installed {
+            Some(disk) if !is_final.get() => undo(&medium, &disk),
+            _ => Ok(()),
+        }
     }
 
     fn is_waiting(&self) -> bool {
@@ -191,7 +217,10 @@ impl Setup {
         }
         let mut stage = self.stage.clone();
         match &mut stage {
-            Stage::Waiting { disks, .. } => *disks = plan::disks(&self.medium),
+            Stage::Waiting { disks, .. } => {
+                let found = self.inventory.disks(&self.medium);
+                *disks = found.into_iter().map(|(disk, _)| disk).collect();
+            }
             Stage::Done(_) => {
                 let latest = Instant::now() + READ_RESULT_LIFETIME;
                 self.closing = self.closing.min(Some(latest));
@@ -210,15 +239,18 @@ impl Setup {
         match action {
             Action::Status => {}
             Action::Install(plan) if self.plan.as_ref() == Some(&plan) => {}
+            Action::StartOver if self.is_final.get() => {
+                return Err("the node is already a member of its cluster".into());
+            }
             Action::StartOver if matches!(self.stage, Stage::Joining { .. }) => self.abandon(None),
             Action::StartOver if self.is_abandoned() => {}
             _ if !self.is_waiting() => {
                 return Err("another request has already started the installation".into());
             }
             Action::StartOver => {}
-            Action::Check(plan) => drop(Installation::of(&plan, &self.medium)?),
+            Action::Check(plan) => drop(self.check(&plan)?),
             Action::Install(plan) => {
-                let installation = Installation::of(&plan, &self.medium)?;
+                let installation = self.check(&plan)?;
                 let disk = &installation.drive.name;
                 log.info(format!(
                     "setup: {peer} has started the installation on {disk}"
@@ -231,6 +263,10 @@ impl Setup {
         Ok(())
     }
 
+    fn check(&mut self, plan: &Plan) -> Result<Installation, String> {
+        Installation::of(plan, self.check_key, self.inventory.disks(&self.medium))
+    }
+
     /// Returns to the form, once the node has stopped and the installation is undone.
     fn abandon(&mut self, error: Option<String>) {
         // Not before the undo, which changes the disk and with it the ID in a new plan.
@@ -238,6 +274,11 @@ impl Setup {
         self.stage = working("Undoing the installation");
         (self.plan, self.recovery_key) = (None, None);
     }
+}
+
+fn undo(medium: &Medium, disk: &BootDisk) -> Result<(), String> {
+    let result = medium.undo(disk);
+    result.map_err(|error| format!("cannot undo the installation: {error}"))
 }
 
 fn waiting_after(error: Option<String>) -> Stage {

@@ -107,6 +107,10 @@ def test_browser_installs_a_member_on_the_internal_disk(page, tmp_path):
         page.get_by_role("button", name="Continue").click()
         sees(page, "invalid token")
         page.get_by_label("Invitation").fill(token)
+        page.get_by_label("SSH public key").fill(public(ssh_key())[:60])  # This is still valid base64.
+        page.get_by_role("button", name="Continue").click()
+        sees(page, "incomplete or damaged")
+        page.get_by_label("SSH public key").fill(public(ssh_key()))
         confirm(page)
         assert LABEL.encode() in disk.open("rb").read(4096), "nothing is erased before the confirmation"
         check_view(page, "setup-confirm")

@@ -172,8 +172,7 @@ impl Medium {
             false => self.copy_to(drive, fingerprint, progress)?,
         };
         with_mounted(&disk.efi, MountFlags::empty(), |root| {
-            tag::renew(&self.location.file(root))?;
-            owner_files(root, CODE_FILE).try_for_each(fs::remove_file)
+            tag::renew(&self.location.file(root))
         })?;
         // Before the commit, so that a stick that is left in never offers to erase the new node. A
         // write-protected stick keeps the file.
@@ -185,6 +184,7 @@ impl Medium {
         let (device, place) = (disk.efi.clone(), Place::Efi);
         NodeToml { device, place }.write(node_toml)?;
         with_mounted(&disk.efi, MountFlags::empty(), |root| {
+            owner_files(root, CODE_FILE).try_for_each(fs::remove_file)?;
             fs::remove_file(root.join(GENERIC_MARKER))
         })?;
         if !self.is_boot_disk(drive)
@@ -198,6 +198,27 @@ impl Medium {
         Ok(BootDisk {
             disk,
             ..self.boot.clone()
+        })
+    }
+
+    /// Makes a disk unconfigured again, after its node has failed to start or to join. This deletes
+    /// the node's data. The node must have stopped.
+    pub fn undo(&self, installed: &BootDisk) -> io::Result<()> {
+        let disk = &installed.disk;
+        unmount_data()?;
+        // This fails if the partition is not encrypted.
+        let _ = crypt::close(DATA_NAME);
+        let data = disk.data.as_ref().ok_or(io::ErrorKind::NotFound)?;
+        let data = File::options().write(true).open(device(data))?;
+        ext4::zero(&data, 0, BLANK_BYTES as u64)?;
+        data.sync_all()?;
+        with_mounted(&disk.efi, MountFlags::empty(), |root| {
+            // The next boot may come from this disk, on a machine without a screen.
+            if let Some(code) = &self.code_file {
+                systems::write_verified(&root.join(CODE_FILE), code)?;
+            }
+            systems::write_verified(&root.join(GENERIC_MARKER), GENERIC_TEXT.as_bytes())?;
+            fs::remove_file(root.join(NODE_TOML))
         })
     }
 
@@ -232,23 +253,6 @@ impl Medium {
         copy_verified(&source, &target, self.efi_bytes, progress)?;
         Ok(disk)
     }
-}
-
-/// Makes a disk unconfigured again, after its node has failed to start or to join. This deletes the
-/// node's data. The node must have stopped.
-pub fn undo(installed: &BootDisk) -> io::Result<()> {
-    let disk = &installed.disk;
-    unmount_data()?;
-    // This fails if the partition is not encrypted.
-    let _ = crypt::close(DATA_NAME);
-    let data = disk.data.as_ref().ok_or(io::ErrorKind::NotFound)?;
-    let data = File::options().write(true).open(device(data))?;
-    ext4::zero(&data, 0, BLANK_BYTES as u64)?;
-    data.sync_all()?;
-    with_mounted(&disk.efi, MountFlags::empty(), |root| {
-        systems::write_verified(&root.join(GENERIC_MARKER), GENERIC_TEXT.as_bytes())?;
-        fs::remove_file(root.join(NODE_TOML))
-    })
 }
 
 /// Copies a partition backwards, so that it has no boot sector until the rest is on the disk. Each

@@ -2,11 +2,13 @@
 //! owner, and then stops the server.
 
 use super::{CGROUP, Setup, UNREAD_RESULT_LIFETIME};
+use crate::identity::Keys;
 use crate::log::Log;
 use crate::summary::ClusterState;
-use crate::{Init, host};
+use crate::{DataDir, Init, host};
 use protocol::channel::ReceiveBuffer;
 use setup::calls::{Outcome, Stage};
+use std::os::fd::AsFd;
 use std::time::Instant;
 use supervision::STOP_TIMEOUT;
 
@@ -22,6 +24,7 @@ impl Init {
         let Some(setup) = &mut appliance.setup else {
             return;
         };
+        setup.note_admission(&self.config.data);
         if self.ready && self.stopping.is_none() && setup.is_starting() {
             let (name, cluster) = (&self.identity.name, appliance.summary.cluster.as_ref());
             match cluster {
@@ -56,9 +59,13 @@ impl Init {
     /// over.
     pub(crate) fn report_to_setup(&mut self, error: &str) -> bool {
         let setup = self.appliance.as_mut().and_then(|one| one.setup.as_mut());
-        let Some(setup) = setup.filter(|setup| !matches!(setup.stage, Stage::Done(_))) else {
+        let Some(setup) = setup else {
             return false;
         };
+        setup.note_admission(&self.config.data);
+        if setup.is_final.get() {
+            return false;
+        }
         if setup.is_starting() {
             setup.abandon(Some(error.into()));
         }
@@ -72,14 +79,16 @@ impl Setup {
         matches!(self.stage, Stage::Working { .. } | Stage::Joining { .. }) && !self.is_abandoned()
     }
 
+    /// Undoing the installation of a member would leave a dead node in the cluster's roster.
+    fn note_admission(&self, data: &DataDir) {
+        if self.is_starting() && !self.is_final.get() {
+            self.is_final.set(is_admitted(data) == Some(true));
+        }
+    }
+
     /// `ssh` is the text with which debug-ssh has reported that it is ready.
     fn finish(&mut self, name: &str, is_founder: bool, ssh: &str) {
-        // Only debug-ssh decodes the keys completely. Nobody could administer a node without one.
-        let Some(host_key) = usable_host_key(ssh) else {
-            let why =
-                "ssh accepts none of the public keys; create one with `ssh-keygen -t ed25519`";
-            return self.abandon(Some(why.into()));
-        };
+        self.is_final.set(true);
         let address = self.addresses.first().map(ToString::to_string);
         let ssh = format!("ssh root@{}", address.as_deref().unwrap_or("ADDRESS"));
         let is_on_boot_disk = self
@@ -102,7 +111,7 @@ impl Setup {
         self.stage = Stage::Done(Outcome {
             name: name.into(),
             addresses: self.addresses.clone(),
-            host_key: host_key.into(),
+            host_key: host_key(ssh).unwrap_or_default().into(),
             recovery_key: self.recovery_key.clone(),
             next_steps,
         });
@@ -110,10 +119,16 @@ impl Setup {
     }
 }
 
-/// The fingerprint in `host key SHA256:…, 1 authorised key`, unless that number is 0.
-fn usable_host_key(ready: &str) -> Option<&str> {
-    let (fingerprint, keys) = ready.strip_prefix("host key ")?.split_once(", ")?;
-    (!keys.starts_with("0 ")).then_some(fingerprint)
+/// The fingerprint in `host key SHA256:…, 1 authorised key`.
+fn host_key(ready: &str) -> Option<&str> {
+    Some(ready.strip_prefix("host key ")?.split_once(", ")?.0)
+}
+
+/// Whether the stored roster has this node and another one.
+fn is_admitted(data: &DataDir) -> Option<bool> {
+    let roster = membership::stored_roster(DataDir::roster(data.as_fd()).ok()?)?;
+    let key = Keys::of(data.as_fd()).ok()?.node_key;
+    Some(roster.member(&key).is_some() && roster.members().count() > 1)
 }
 
 fn last_problem(log: &Log) -> Option<String> {

@@ -1,8 +1,8 @@
-//! Describes the disks to the owner, and validates the owner's plan before anything is erased.
+//! Validates the owner's plan before anything is erased.
 
+use super::KeyCheck;
 use machine::crypt::RecoveryKey;
-use machine::drives::{self, Contents, Drive};
-use machine::install::Medium;
+use machine::drives::Drive;
 use node_config::{Document, NodeConfig};
 use protocol::text::os_error;
 use setup::calls::{Disk, Plan};
@@ -18,15 +18,15 @@ pub(super) struct Installation {
 
 impl Installation {
     /// The error is for the owner.
-    pub(super) fn of(plan: &Plan, medium: &Medium) -> Result<Self, String> {
+    pub(super) fn of(plan: &Plan, check_key: KeyCheck, disks: Vec<(Disk, Drive)>) -> Result<Self, String> {
         let node_toml = node_toml(plan)?;
         let node = NodeConfig::parse(&node_toml).map_err(|error| error.message)?;
+        for key in &node.ssh.admin {
+            check_key(key.as_str()).map_err(|why| format!("cannot use an ssh public key: {why}"))?;
+        }
         let recovery_key = (node.disk.encrypt == Some(true)).then(RecoveryKey::generate);
         let recovery_key = recovery_key.transpose().map_err(|error| os_error(&error))?;
-        let mut all = drives::list()
-            .into_iter()
-            .map(|drive| (describe(&drive, medium), drive));
-        let found = all.find(|(disk, _)| disk.id == plan.disk);
+        let found = disks.into_iter().find(|(disk, _)| disk.id == plan.disk);
         let (disk, drive) = found.ok_or("the chosen disk has changed or is gone; choose again")?;
         if let Some(obstacle) = disk.obstacle {
             return Err(format!("cannot install on {}: {obstacle}", disk.name));
@@ -38,36 +38,6 @@ impl Installation {
             recovery_key,
         })
     }
-}
-
-/// All disks, with their current contents.
-pub(super) fn disks(medium: &Medium) -> Vec<Disk> {
-    Vec::from_iter(drives::list().iter().map(|drive| describe(drive, medium)))
-}
-
-fn describe(drive: &Drive, medium: &Medium) -> Disk {
-    let (size, bus) = (drives::capacity(drive.bytes), drive.bus.to_string());
-    let parts = [&size, &bus, &drive.model, &drive.serial].map(String::as_str);
-    let parts = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty()));
-    let mut disk = Disk {
-        id: String::new(),
-        name: drive.name.clone(),
-        description: parts.join(", "),
-        bytes: drive.bytes,
-        contents: "unknown".into(),
-        is_empty: false,
-        is_boot_disk: medium.is_boot_disk(drive),
-        obstacle: medium.obstacle(drive).map(str::to_owned),
-    };
-    match drive.inspect() {
-        Ok(found) => {
-            disk.id = found.fingerprint;
-            disk.contents = found.contents.to_string();
-            disk.is_empty = found.contents == Contents::Empty;
-        }
-        Err(error) => disk.obstacle = Some(format!("it cannot be read: {}", os_error(&error))),
-    }
-    disk
 }
 
 fn node_toml(plan: &Plan) -> Result<String, String> {

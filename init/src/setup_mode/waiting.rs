@@ -2,11 +2,11 @@
 
 use super::early_daemon::EarlyDaemon;
 use super::plan::Installation;
-use super::{Setup, working};
+use super::{Setup, undo, working};
 use crate::log::Log;
 use crate::{appliance, signals};
 use machine::boot::{self, BootDisk};
-use machine::install::{self, CODE_FILE, Medium};
+use machine::install::{CODE_FILE, Medium};
 use machine::{Buttons, Console, Machine, Screen, Watchdog};
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
@@ -156,8 +156,7 @@ impl Loop<'_> {
 
     fn undo(&mut self) -> Result<(), String> {
         if let Some(disk) = self.setup.installed.take() {
-            install::undo(&disk)
-                .map_err(|error| format!("cannot undo the installation: {error}"))?;
+            undo(&self.setup.medium, &disk)?;
         }
         if let Some(stage) = self.setup.after_undo.take() {
             self.setup.stage = stage;

@@ -68,14 +68,21 @@ fn run(boot_disk: BootDisk) -> Result<Power, String> {
     };
     let code = medium.code_file.clone();
     let code = code.map(|bytes| text_file::decode(bytes, CODE_FILE));
-    let mut setup = Setup::new(medium, code, |warning| console.line(warning))?;
+    let mut setup = Setup::new(medium, code, debug_ssh::check_key, |warning| console.line(warning))?;
     let (mut buttons, mut watchdog) = open_controls(&mut console);
     loop {
         let machine = match setup.wait_for_owner(&mut buttons, &mut watchdog)? {
             Claim::Installed(machine) => *machine,
             Claim::Stopped(power) => return Ok(power),
         };
-        let devices = match run_machine(machine, (buttons, watchdog), Some(setup), &embedded)? {
+        let undo = setup.undo_on_error();
+        let next = run_machine(machine, (buttons, watchdog), Some(setup), &embedded);
+        if next.is_err()
+            && let Err(why) = undo()
+        {
+            console.line(&format!("trousseau: {why}"));
+        }
+        let devices = match next? {
             Next::Power(power) => return Ok(power),
             Next::Node(devices) => *devices,
         };

@@ -74,6 +74,17 @@ impl AuthorizedKeys {
     }
 }
 
+/// Checks that the owner of a public key in OpenSSH's format could log in.
+///
+/// # Errors
+/// Why the key would be ignored.
+pub fn check_key(line: &str) -> Result<(), String> {
+    match PublicKey::from_openssh(line) {
+        Ok(_) => parse_line(line).map(drop),
+        Err(error) => Err(format!("it is incomplete or damaged ({error})")),
+    }
+}
+
 fn parse_line(line: &str) -> Result<(KeyData, Option<Role>), String> {
     let (first, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
     let (role, key) = match Role::named(first) {

@@ -31,6 +31,8 @@ mod system_upload;
 #[cfg(test)]
 mod tests;
 
+pub use keys::check_key;
+
 use connection_limits::ConnectionLimits;
 use console::Console;
 use keys::AuthorizedKeys;
