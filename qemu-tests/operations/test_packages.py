@@ -2,6 +2,7 @@
 program is run from there."""
 
 import gzip
+import json
 import os
 import re
 import shutil
@@ -22,7 +23,7 @@ CONFIGURATION = "etc/trousseau/node.toml"
 def build(directory, executable, options=("--no-image",)):
     """Packages this executable."""
     environment = os.environ | {"TROUSSEAU": str(executable)}
-    command = [REPOSITORY / "packaging/build", *options, directory]
+    command = [REPOSITORY / "packaging/build", directory, *options]
     return subprocess.run(command, env=environment, capture_output=True, text=True)
 
 
@@ -145,11 +146,21 @@ def test_packages_are_reproducible(tmp_path):
 def test_generic_image_is_made_beside_the_packages(tmp_path):
     version = tomllib.loads((REPOSITORY / "Cargo.toml").read_text())["workspace"]["package"]["version"]
     small = tmp_path / "trousseau"
-    small.write_text(f'#!/bin/sh\n[ $1 = image ] && echo "$1 $2" >"$3"\necho trousseau {version}\n')
-    small.chmod(0o700)
-    result = build(tmp_path / "packages", small, options=())
+
+    def build_with(warnings):
+        facts = json.dumps({"warnings": warnings, "signed_by": "key"})
+        image = f"""echo "$1 $2" >"$3"; echo "$7 $8" >"$5"; echo '{facts}'"""
+        small.write_text(f"#!/bin/sh\nif [ $1 = image ]; then {image}; else echo trousseau {version}; fi\n")
+        small.chmod(0o700)
+        return build(tmp_path / "packages", small, options=("--", "--sign", "key"))
+
+    result = build_with(["no firmware"])
+    assert result.returncode == 1 and "no firmware" in result.stderr
+    assert not list(tmp_path.glob("packages/*.img.gz"))
+    result = build_with([])
     assert result.returncode == 0, result.stderr
     assert gzip.decompress((tmp_path / f"packages/trousseau-{version}-x86_64.img.gz").read_bytes()) == b"image -o\n"
+    assert (tmp_path / f"packages/trousseau-{version}-x86_64.efi").read_text() == "--sign key\n"
 
 
 def test_program_that_cannot_run_is_not_packaged(tmp_path):
