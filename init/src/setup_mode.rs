@@ -45,7 +45,7 @@ const UNREAD_RESULT_LIFETIME: Duration = Duration::from_secs(3_600);
 const READ_RESULT_LIFETIME: Duration = Duration::from_secs(30);
 
 /// Says why ssh would ignore a public key.
-pub type KeyCheck = fn(&str) -> Result<(), String>;
+type KeyCheck = fn(&str) -> Result<(), String>;
 
 /// The state of setup, from the boot until the owner has seen the result.
 pub struct Setup {

@@ -7,7 +7,7 @@
 
 use crate::boot::{BootDisk, unmount_data};
 use crate::disk::{self, Disk};
-use crate::drives::{self, Drive, NewPartition, PartitionKind};
+use crate::drives::{self, Drive, Mounts, NewPartition, PartitionKind, data_disk};
 use crate::error::Error;
 use crate::ext4::{self, Content};
 use crate::layout::{
@@ -205,6 +205,9 @@ impl Medium {
     /// the node's data. The node must have stopped.
     pub fn undo(&self, installed: &BootDisk) -> io::Result<()> {
         let disk = &installed.disk;
+        for further in data_disk::mounted(&Mounts::read()) {
+            further.unmount(None).map_err(io::Error::other)?;
+        }
         unmount_data()?;
         // This fails if the partition is not encrypted.
         let _ = crypt::close(DATA_NAME);

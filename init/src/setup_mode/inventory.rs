@@ -1,6 +1,7 @@
 //! Describes the disks to the owner. A failing disk can block a read for minutes, so threads read
 //! the contents, and init waits for them only briefly.
 
+use machine::drives::data_disk::DRIVE_BYTES_MIN;
 use machine::drives::{self, Contents, Drive, Inspection};
 use machine::install::Medium;
 use protocol::text::os_error;
@@ -51,18 +52,23 @@ impl Inventory {
 }
 
 fn describe(drive: &Drive, found: io::Result<Inspection>, medium: &Medium) -> Disk {
-    let (size, bus) = (drives::capacity(drive.bytes), drive.bus.to_string());
-    let parts = [&size, &bus, &drive.model, &drive.serial].map(String::as_str);
-    let parts = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty()));
+    let data_obstacle = if medium.is_boot_disk(drive) {
+        Some("it contains the setup image")
+    } else if drive.read_only {
+        Some("it is write-protected")
+    } else {
+        (drive.bytes < DRIVE_BYTES_MIN).then_some("it is too small")
+    };
     let mut disk = Disk {
         id: String::new(),
         name: drive.name.clone(),
-        description: parts.join(", "),
+        description: drive.description(),
         bytes: drive.bytes,
         contents: "unknown".into(),
         is_empty: false,
         is_boot_disk: medium.is_boot_disk(drive),
         obstacle: medium.obstacle(drive).map(str::to_owned),
+        data_obstacle: data_obstacle.map(str::to_owned),
     };
     match found {
         Ok(found) => {
@@ -70,7 +76,10 @@ fn describe(drive: &Drive, found: io::Result<Inspection>, medium: &Medium) -> Di
             disk.contents = found.contents.to_string();
             disk.is_empty = found.contents == Contents::Empty;
         }
-        Err(error) => disk.obstacle = Some(format!("it cannot be read: {}", os_error(&error))),
+        Err(error) => {
+            let obstacle = format!("it cannot be read: {}", os_error(&error));
+            (disk.obstacle, disk.data_obstacle) = (Some(obstacle.clone()), Some(obstacle));
+        }
     }
     disk
 }

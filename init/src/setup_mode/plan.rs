@@ -4,13 +4,18 @@ use super::KeyCheck;
 use machine::crypt::RecoveryKey;
 use machine::drives::Drive;
 use node_config::{Document, NodeConfig};
+use protocol::disks::DISKS_MAX;
 use protocol::text::os_error;
 use setup::calls::{Disk, Plan};
+
+const CHANGED: &str = "a chosen disk has changed or is gone; choose again";
 
 /// A valid plan.
 pub(super) struct Installation {
     pub(super) drive: Drive,
     pub(super) fingerprint: String,
+    /// The further disks.
+    pub(super) data_disks: Vec<Disk>,
     pub(super) node_toml: String,
     /// Set if the disks are to be encrypted.
     pub(super) recovery_key: Option<RecoveryKey>,
@@ -26,18 +31,39 @@ impl Installation {
         }
         let recovery_key = (node.disk.encrypt == Some(true)).then(RecoveryKey::generate);
         let recovery_key = recovery_key.transpose().map_err(|error| os_error(&error))?;
+        let data_disks = data_disks(plan, disks.iter().map(|(disk, _)| disk))?;
         let found = disks.into_iter().find(|(disk, _)| disk.id == plan.disk);
-        let (disk, drive) = found.ok_or("the chosen disk has changed or is gone; choose again")?;
+        let (disk, drive) = found.ok_or(CHANGED)?;
         if let Some(obstacle) = disk.obstacle {
             return Err(format!("cannot install on {}: {obstacle}", disk.name));
         }
         Ok(Self {
             drive,
             fingerprint: disk.id,
+            data_disks,
             node_toml,
             recovery_key,
         })
     }
+}
+
+fn data_disks<'a>(plan: &Plan, all: impl Iterator<Item = &'a Disk>) -> Result<Vec<Disk>, String> {
+    let chosen = all.filter(|disk| plan.data_disks.contains(&disk.id));
+    let chosen: Vec<Disk> = chosen.cloned().collect();
+    for disk in &chosen {
+        let is_system_disk = (disk.id == plan.disk).then_some("it is the system disk");
+        if let Some(obstacle) = is_system_disk.or(disk.data_obstacle.as_deref()) {
+            return Err(format!("cannot store data on {}: {obstacle}", disk.name));
+        }
+    }
+    let is_found = |id: &String| chosen.iter().any(|disk| disk.id == *id);
+    if !plan.data_disks.iter().all(is_found) {
+        return Err(CHANGED.into());
+    }
+    if chosen.len() > DISKS_MAX {
+        return Err(format!("a node can have at most {DISKS_MAX} further disks"));
+    }
+    Ok(chosen)
 }
 
 fn node_toml(plan: &Plan) -> Result<String, String> {
@@ -116,6 +142,30 @@ mod tests {
         assert_eq!(keys, [&format!("{KEY} a, \"b\" # [c]"), KEY]);
         assert!(node.cluster.mesh().is_some());
         assert_eq!(node.clock.servers, Some(Vec::new()));
+    }
+
+    #[test]
+    fn only_the_chosen_and_usable_disks_store_data() {
+        let all = ["system", "stick", "first", "second"].map(|name| Disk {
+            id: name.into(),
+            name: name.into(),
+            data_obstacle: (name == "stick").then(|| "it is too small".into()),
+            ..Disk::default()
+        });
+        let choose = |ids: &[&str]| {
+            let plan = Plan {
+                disk: "system".into(),
+                data_disks: ids.iter().map(|id| (*id).to_owned()).collect(),
+                ..Plan::default()
+            };
+            data_disks(&plan, all.iter())
+        };
+        let chosen = choose(&["second", "second"]).unwrap();
+        let names = Vec::from_iter(chosen.iter().map(|disk| disk.name.as_str()));
+        assert_eq!(names, ["second"]);
+        assert!(choose(&["system"]).unwrap_err().contains("the system disk"));
+        assert!(choose(&["stick"]).unwrap_err().contains("too small"));
+        assert_eq!(choose(&["first", "gone"]).unwrap_err(), CHANGED);
     }
 
     #[test]

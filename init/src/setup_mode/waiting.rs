@@ -263,6 +263,7 @@ fn install(
     let Installation {
         drive,
         fingerprint,
+        data_disks,
         node_toml,
         recovery_key,
     } = installation;
@@ -273,5 +274,10 @@ fn install(
     report(format!("Creating the file system on {name}"));
     let key = recovery_key.clone().ok_or_else(|| io::Error::other("the plan has none"));
     let machine = boot::open_disk(console, installed.insert(disk), |_| key);
-    machine.map_err(|error| error.to_string())
+    let machine = machine.map_err(|error| error.to_string())?;
+    for disk in data_disks {
+        report(format!("Creating the file system on {}", disk.name));
+        crate::drives::add_drive(boot::DATA.as_ref(), &disk.name, &disk.id)?;
+    }
+    Ok(machine)
 }

@@ -27,7 +27,7 @@ pub const MOUNT_POINTS: &str = "/disks";
 /// file is empty if the disk is not encrypted. It outlives `disk remove`, so the disk can return.
 const KEYS: &str = "disk-keys";
 /// Room for the partition tables and a LUKS header.
-const DRIVE_BYTES_MIN: u64 = DATA_BYTES_MIN + (8 << 20);
+pub const DRIVE_BYTES_MIN: u64 = DATA_BYTES_MIN + (8 << 20);
 /// The service that used a disk must release it within this time.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
 

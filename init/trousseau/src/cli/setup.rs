@@ -36,6 +36,9 @@ pub(super) struct Options {
     /// Install on this disk.
     #[arg(long, value_name = "NAME", requires_all = ["code", "name", "admin", "cluster"])]
     disk: Option<String>,
+    /// Store large blocks on this further disk. It is erased, and encrypted like the system disk.
+    #[arg(long = "data-disk", value_name = "NAME", requires = "disk")]
+    data_disks: Vec<String>,
     /// Confirm that the disk with this ID may be erased. The list of disks shows the IDs.
     #[arg(long, value_name = "ID", requires = "disk")]
     erase: Vec<String>,
@@ -95,26 +98,30 @@ impl Options {
                     .map(|why| format!("The last attempt failed: {why}\n")),
             );
             text.extend(disks.iter().map(describe));
-            text += "\nChoose one with --disk NAME.\n";
+            text += "\nChoose the system disk with --disk NAME, and further ones with --data-disk NAME.\n";
             let fields = json!({"host": state.host, "disks": disks, "last_error": error});
             return Ok((printable(&text), fields));
         };
         let disk = find_disk(disks, name)?;
         plan.disk = disk.id.clone();
-        call(&mut appliance, Action::Check(plan.clone()))?;
-        if !self.erase.contains(&disk.id) {
-            return Err(format!(
-                "nothing was changed; this disk would be erased:\n{}\nTo confirm, add --erase {}",
-                describe(disk),
-                disk.id
-            ));
+        let mut erased = vec![disk];
+        for name in &self.data_disks {
+            let further = find_disk(disks, name)?;
+            if !plan.data_disks.contains(&further.id) {
+                plan.data_disks.push(further.id.clone());
+                erased.push(further);
+            }
         }
-        notice(&format!("Erasing {}: {}\n", disk.name, disk.contents));
+        call(&mut appliance, Action::Check(plan.clone()))?;
+        confirm(&erased, &self.erase)?;
+        for disk in erased {
+            notice(&format!("Erasing {}: {}\n", disk.name, disk.contents));
+        }
         let state = call(&mut appliance, Action::Install(plan))?;
         follow(&mut appliance, state)
     }
 
-    /// The plan, without its disk.
+    /// The plan, without its disks.
     fn plan(&self) -> Result<Plan, String> {
         let admin_keys = control::read_files(&self.admin)?;
         if admin_keys.contains("PRIVATE KEY") {
@@ -205,6 +212,20 @@ fn find_disk<'a>(disks: &'a [Disk], name: &str) -> Result<&'a Disk, String> {
     })
 }
 
+/// Requires the ID of each disk that would be erased.
+fn confirm(erased: &[&Disk], ids: &[String]) -> Result<(), String> {
+    let missing = erased.iter().filter(|disk| !ids.contains(&disk.id));
+    let options = Vec::from_iter(missing.map(|disk| format!("--erase {}", disk.id)));
+    if options.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "nothing was changed; setup would erase:\n{}\nTo confirm, add {}",
+        String::from_iter(erased.iter().copied().map(describe)),
+        options.join(" ")
+    ))
+}
+
 fn describe(disk: &Disk) -> String {
     let boot = if disk.is_boot_disk {
         " (boot disk)"
@@ -213,10 +234,13 @@ fn describe(disk: &Disk) -> String {
     };
     let mut text = format!("\n{}{boot}: {}\n", disk.name, disk.description);
     text += &format!("  contents: {}\n", disk.contents);
-    text + &match &disk.obstacle {
-        Some(obstacle) => format!("  cannot be the system disk: {obstacle}\n"),
-        None => format!("  ID: {}\n", disk.id),
+    if let Some(obstacle) = &disk.obstacle {
+        text += &format!("  cannot be the system disk: {obstacle}\n");
     }
+    if disk.obstacle.is_none() || disk.data_obstacle.is_none() {
+        text += &format!("  ID: {}\n", disk.id);
+    }
+    text
 }
 
 /// Shows the progress on the standard error until setup has succeeded or failed.
@@ -282,6 +306,18 @@ fn report(outcome: &Outcome) -> Output {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_erased_disk_needs_its_id() {
+        let [system, further] = ["1a", "2b"].map(|id| Disk {
+            id: id.into(),
+            ..Disk::default()
+        });
+        let (erased, ids) = ([&system, &further], ["1a", "2b"].map(String::from));
+        assert_eq!(confirm(&erased, &ids), Ok(()));
+        let refusal = confirm(&erased, &["1a".to_owned()]);
+        assert!(refusal.is_err_and(|text| text.ends_with("add --erase 2b")));
+    }
 
     #[test]
     fn address_can_be_written_as_on_the_screen() {

@@ -3,9 +3,9 @@
 
 /**
  * @typedef {{id: string, name: string, description: string, contents: string, is_empty: boolean,
- *   is_boot_disk: boolean, obstacle: ?string}} Disk
+ *   is_boot_disk: boolean, obstacle: ?string, data_obstacle: ?string}} Disk
  * @typedef {{name: string, zone: string, admin_keys: string, invitation: ?string, disk: string,
- *   encrypt: boolean, settings: string[]}} Plan
+ *   data_disks: string[], encrypt: boolean, settings: string[]}} Plan
  * @typedef {{name: string, addresses: string[], host_key: string, recovery_key: ?string,
  *   next_steps: string[]}} Outcome
  * @typedef {{waiting?: {disks: Disk[], error: ?string}, working?: {step: string},
@@ -91,8 +91,7 @@ function describe(disk) {
   return element('span', {className: 'disk'},
     element('strong', {}, disk.name),
     element('small', {}, disk.description),
-    element('span', {className: disk.is_empty || disk.is_boot_disk ? '' : 'warn'}, contents),
-    element('small', {}, disk.obstacle ? `Cannot be the system disk: ${disk.obstacle}` : ''));
+    element('span', {className: disk.is_empty || disk.is_boot_disk ? '' : 'warn'}, contents));
 }
 
 /** Keeps the chosen disk, which the confirmation shows again. @param {Disk[]} current */
@@ -102,7 +101,26 @@ function listDisks(current) {
   byId('disks').replaceChildren(...disks.map(disk => {
     const state = {disabled: Boolean(disk.obstacle), checked: !disk.obstacle && disk.name === chosen};
     const radio = element('input', {type: 'radio', name: 'disk', value: disk.name, required: true, ...state});
-    return element('label', {className: 'choice'}, radio, describe(disk));
+    const text = describe(disk);
+    if (disk.obstacle) text.append(element('small', {}, `Cannot be the system disk: ${disk.obstacle}`));
+    return element('label', {className: 'choice'}, radio, text);
+  }));
+  listDataDisks();
+}
+
+/** @returns {string[]} The names of the ticked further disks. */
+function tickedDisks() {
+  return [...byId('data-disks').querySelectorAll(':checked')].map(box => box.value);
+}
+
+/** Offers the disks that remain once the system disk is chosen. */
+function listDataDisks() {
+  const [ticked, system] = [tickedDisks(), byId('disks').querySelector(':checked')?.value];
+  const offered = disks.filter(disk => system && disk.name !== system && !disk.data_obstacle);
+  byId('further').hidden = !offered.length;
+  byId('data-disks').replaceChildren(...offered.map(disk => {
+    const box = element('input', {type: 'checkbox', value: disk.name, checked: ticked.includes(disk.name)});
+    return element('label', {className: 'choice'}, box, describe(disk));
   }));
 }
 
@@ -113,6 +131,8 @@ async function review() {
   listDisks(stage.waiting.disks);
   const disk = disks.find(one => one.name === fields.disk?.value);
   if (!disk) throw new Error('Choose the system disk.');
+  const further = disks.filter(one => tickedDisks().includes(one.name));
+  const erased = [disk, ...further];
   const joins = fields.cluster.value === 'join';
   plan = {
     name: fields.node.value,
@@ -120,15 +140,16 @@ async function review() {
     admin_keys: fields.keys.value,
     invitation: joins ? fields.invitation.value : null,
     disk: disk.id,
+    data_disks: further.map(one => one.id),
     encrypt: fields.encrypt.checked,
     settings: fields.settings.value.split('\n').filter((/** @type {string} */ line) => line.trim()),
   };
   await call({check: plan});
   byId('confirm').reset();
   byId('summary').textContent = `The node ${plan.name} in zone ${plan.zone} will ${joins ? 'join the' : 'start a new'} ` +
-    `cluster. Its disk will ${plan.encrypt ? '' : 'not '}be encrypted.`;
-  byId('erased').replaceChildren(describe(disk));
-  byId('consent').textContent = `Erase everything on ${disk.name}. This cannot be undone.`;
+    `cluster. Its ${further.length ? 'disks' : 'disk'} will ${plan.encrypt ? '' : 'not '}be encrypted.`;
+  byId('erased').replaceChildren(...erased.map(one => element('p', {}, describe(one))));
+  byId('consent').textContent = `Erase everything on ${erased.map(one => one.name).join(', ')}. This cannot be undone.`;
   showView('confirm');
 }
 
@@ -167,6 +188,7 @@ byId('back').addEventListener('click', () => {
   showError('');
   showView('plan');
 });
+byId('disks').addEventListener('change', listDataDisks);
 for (const radio of fields.cluster) {
   radio.addEventListener('change', () => { fields.encrypt.checked = radio.value === 'join'; });
 }

@@ -64,7 +64,9 @@ pub struct Plan {
     pub invitation: Option<String>,
     /// The [`Disk::id`] of the system disk.
     pub disk: String,
-    /// Whether the data partition is encrypted.
+    /// The [`Disk::id`] of each further disk, which is erased and then stores large blocks.
+    pub data_disks: Vec<String>,
+    /// Whether the data partition and the further disks are encrypted.
     pub encrypt: bool,
     /// Further settings of `node.toml`, as `trousseau config set` takes them.
     pub settings: Vec<String>,
@@ -121,7 +123,7 @@ pub enum Stage {
 }
 
 /// A disk of the appliance.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disk {
     /// Changes with the device and with its contents, so a plan erases only what the owner saw.
     pub id: String,
@@ -139,6 +141,8 @@ pub struct Disk {
     pub is_boot_disk: bool,
     /// Why it cannot be the system disk.
     pub obstacle: Option<String>,
+    /// Why it cannot be a further disk.
+    pub data_obstacle: Option<String>,
 }
 
 /// The result of a successful setup.
