@@ -1,16 +1,14 @@
 //! Puts a disk first in the firmware's boot order (UEFI specification, 3.1.3 and 10.3.5), so that
 //! neither a setup stick nor the entry of an erased system takes precedence.
 
-use crate::boot::RESTRICTED;
 use crate::layout::EFI_NAME;
+use crate::secure_boot::{variable, with_variables};
 use gpt::partition::Partition;
-use rustix::mount::{UnmountFlags, mount, unmount};
+use rustix::mount::MountFlags;
 use std::fs;
 use std::io;
 use std::path::Path;
 
-/// Unused between two accesses to an EFI partition.
-const MOUNT_POINT: &str = "/efi";
 /// `EFI_GLOBAL_VARIABLE`.
 const VENDOR: &str = "8be4df61-93ca-11d2-aa0d-00e098032b8c";
 /// Non-volatile, and accessible at boot and at run time. A file of efivarfs starts with these bytes.
@@ -26,19 +24,15 @@ pub(crate) fn register(disk: &Path, is_next: bool) -> io::Result<()> {
     let mut partitions = table.partitions().iter();
     let efi = partitions.find(|(_, one)| one.name == EFI_NAME);
     let (number, efi) = efi.ok_or(io::ErrorKind::NotFound)?;
-    mount(c"efivarfs", MOUNT_POINT, c"efivarfs", RESTRICTED, c"")?;
-    let result = put_first(Path::new(MOUNT_POINT), &load_option(*number, efi), is_next);
-    unmount(MOUNT_POINT, UnmountFlags::empty())?;
-    result
+    let option = load_option(*number, efi);
+    with_variables(MountFlags::empty(), |root| {
+        put_first(root, &option, is_next)
+    })
 }
 
 fn put_first(variables: &Path, option: &[u8], is_next: bool) -> io::Result<()> {
     let path = |name: &str| variables.join(format!("{name}-{VENDOR}"));
-    let read = |name: &str| match fs::read(path(name)) {
-        Ok(bytes) => Ok(bytes.get(ATTRIBUTES.len()..).unwrap_or_default().to_vec()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(error),
-    };
+    let read = |name: &str| variable(variables, &format!("{name}-{VENDOR}"));
     let write = |name: &str, value: &[u8]| fs::write(path(name), [&ATTRIBUTES, value].concat());
     let entry = |number: u16| format!("Boot{number:04X}");
     let is_own = |number: &u16| {

@@ -49,7 +49,7 @@ impl Database {
 
     /// Reads the firmware's database.
     pub(crate) fn read() -> Result<Self, String> {
-        let read = with_variables(|root| {
+        let read = with_variables(MountFlags::RDONLY, |root| {
             Ok(Self {
                 allowed: entries(&variable(root, DB)?),
                 forbidden: entries(&variable(root, DBX)?),
@@ -81,7 +81,8 @@ impl Database {
 
 /// Whether the firmware enforces Secure Boot.
 pub(crate) fn is_enabled() -> bool {
-    with_variables(|root| variable(root, SECURE_BOOT)).is_ok_and(|value| value == [1])
+    with_variables(MountFlags::RDONLY, |root| variable(root, SECURE_BOOT))
+        .is_ok_and(|value| value == [1])
 }
 
 /// Whether a PE file has a certificate table.
@@ -142,12 +143,16 @@ impl<'a> Authenticode<'a> {
     }
 }
 
-fn with_variables<T>(work: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
-    with_file_system(Path::new("efivarfs"), c"efivarfs", MountFlags::RDONLY, work)
+/// Mounts the firmware's variables while `work` runs.
+pub(crate) fn with_variables<T>(
+    flags: MountFlags,
+    work: impl FnOnce(&Path) -> io::Result<T>,
+) -> io::Result<T> {
+    with_file_system(Path::new("efivarfs"), c"efivarfs", flags, work)
 }
 
 /// The value of a variable; empty if it does not exist.
-fn variable(root: &Path, name: &str) -> io::Result<Vec<u8>> {
+pub(crate) fn variable(root: &Path, name: &str) -> io::Result<Vec<u8>> {
     match fs::read(root.join(name)) {
         Ok(bytes) => Ok(bytes.get(ATTRIBUTES_BYTES..).unwrap_or_default().into()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),

@@ -51,6 +51,15 @@ impl Backup {
         self.directory().filter(|path| *path == BACKUP_MOUNT_POINT)
     }
 
+    /// Why an appliance cannot use this target.
+    pub fn appliance_problem(&self) -> Option<String> {
+        (self.directory() != self.appliance_directory()).then(|| {
+            format!(
+                "target in [backup]: an appliance needs an s3:// target, or {BACKUP_MOUNT_POINT}"
+            )
+        })
+    }
+
     /// The URL of the S3 store, without a final slash.
     pub fn endpoint(&self) -> Option<&str> {
         Some(self.endpoint.as_deref()?.trim_end_matches('/'))

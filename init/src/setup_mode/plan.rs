@@ -23,11 +23,16 @@ pub(super) struct Installation {
 
 impl Installation {
     /// The error is for the owner.
-    pub(super) fn of(plan: &Plan, check_key: KeyCheck, disks: Vec<(Disk, Drive)>) -> Result<Self, String> {
+    pub(super) fn of(
+        plan: &Plan,
+        check_key: KeyCheck,
+        disks: Vec<(Disk, Drive)>,
+    ) -> Result<Self, String> {
         let node_toml = node_toml(plan)?;
         let node = NodeConfig::parse(&node_toml).map_err(|error| error.message)?;
         for key in &node.ssh.admin {
-            check_key(key.as_str()).map_err(|why| format!("cannot use an ssh public key: {why}"))?;
+            check_key(key.as_str())
+                .map_err(|why| format!("cannot use an ssh public key: {why}"))?;
         }
         let recovery_key = (node.disk.encrypt == Some(true)).then(RecoveryKey::generate);
         let recovery_key = recovery_key.transpose().map_err(|error| os_error(&error))?;
@@ -103,11 +108,8 @@ fn node_toml(plan: &Plan) -> Result<String, String> {
     }
     let text = document.to_string();
     let node = NodeConfig::parse(&text).map_err(|error| error.message)?;
-    if node
-        .backup
-        .is_some_and(|backup| backup.directory().is_some())
-    {
-        return Err("backup.target: an appliance needs an s3:// target".into());
+    if let Some(problem) = node.backup.and_then(|backup| backup.appliance_problem()) {
+        return Err(problem);
     }
     if node.https.listen.is_some() || node.https.http.is_some() {
         return Err("setup uses the ports of https; enable it afterwards with `config set`".into());

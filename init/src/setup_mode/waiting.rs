@@ -272,7 +272,9 @@ fn install(
     let disk = medium.install(drive, fingerprint, node_toml, progress, console);
     let disk = disk.map_err(|error| format!("cannot install on {name}: {error}"))?;
     report(format!("Creating the file system on {name}"));
-    let key = recovery_key.clone().ok_or_else(|| io::Error::other("the plan has none"));
+    let key = recovery_key
+        .clone()
+        .ok_or_else(|| io::Error::other("the plan has none"));
     let machine = boot::open_disk(console, installed.insert(disk), |_| key);
     let machine = machine.map_err(|error| error.to_string())?;
     for disk in data_disks {

@@ -68,7 +68,9 @@ fn run(boot_disk: BootDisk) -> Result<Power, String> {
     };
     let code = medium.code_file.clone();
     let code = code.map(|bytes| text_file::decode(bytes, CODE_FILE));
-    let mut setup = Setup::new(medium, code, debug_ssh::check_key, |warning| console.line(warning))?;
+    let mut setup = Setup::new(medium, code, debug_ssh::check_key, |warning| {
+        console.line(warning)
+    })?;
     let (mut buttons, mut watchdog) = open_controls(&mut console);
     loop {
         let machine = match setup.wait_for_owner(&mut buttons, &mut watchdog)? {

@@ -165,8 +165,7 @@ fn read_config(file: &Path) -> Result<String, String> {
     let text = text_file::read(file)?;
     let checked = NodeConfig::parse(&text);
     let backup = checked.map_err(|error| error.in_file(file))?.backup;
-    if backup.is_some_and(|backup| backup.directory() != backup.appliance_directory()) {
-        let problem = "target in [backup]: an appliance needs an s3:// target, or /disks/backup";
+    if let Some(problem) = backup.and_then(|backup| backup.appliance_problem()) {
         return Err(format!("{}: {problem}", file.display()));
     }
     Ok(text)

@@ -286,7 +286,9 @@ fn follow(appliance: &mut Appliance, mut state: State) -> Result<Output, String>
 }
 
 fn describe_key(key: &str) -> String {
-    format!("Recovery key: {key}\nIt is shown only during setup. Keep it away from the machine.\n\n")
+    format!(
+        "Recovery key: {key}\nIt is shown only during setup. Keep it away from the machine.\n\n"
+    )
 }
 
 fn report(outcome: &Outcome) -> Output {
