@@ -61,15 +61,6 @@ KEYBOARD = ["-device", "qemu-xhci,id=usb", "-device", "usb-kbd,bus=usb.0"]
 SCREEN = ["-device", "VGA,xres=1024,yres=768"]
 
 
-def further_disk(path, bus):
-    """The QEMU devices for another disk, on the bus "nvme" or "sata"."""
-    name, device = Path(path).name, {"nvme": "nvme", "sata": "ide-hd"}[bus]
-    return [
-        "-blockdev", f"driver=raw,node-name={name},file.driver=file,file.filename={path},file.cache.no-flush=on",
-        "-device", f"{device},drive={name},serial={name}",
-    ]  # fmt: skip
-
-
 def node_toml(name="attic", more="", admin=(), s3="", clock=()):
     """The text of a node.toml with the keys that these tests use. `clock` lists time servers,
     because tests must not use the public ones."""
@@ -172,6 +163,7 @@ class Machine(Store):
         self.port, self.ssh_port, self.https_port, self.pages_port = (free_port() for _ in range(4))
         self.guest_ports = {inside: free_port() for inside in (80, 5432, 8080)}
         self.console_path = self.directory / "console"
+        self.s3_key = ACCESS_KEY, SECRET_KEY
         self.process = None
         self._s3 = None
         self.seen = 0
@@ -294,12 +286,15 @@ class Machine(Store):
         """Saves the picture of a SCREEN as a PNG."""
         self._monitor("screendump", filename=str(path), format="png")
 
-    def wait_until_ready_again(self):
+    def wait_until_reboot(self):
         """Waits for the next boot. Connections of the previous boot are unusable: QEMU keeps them
         open, but the machine has lost their state."""
         self.wait_until_console(FIRMWARE_LINE)
         self._s3 = None
         self.switched_on = time.monotonic()
+
+    def wait_until_ready_again(self):
+        self.wait_until_reboot()
         return self.wait_until_ready()
 
     def wait_until_off(self, within=POWER_OFF_TIMEOUT):
@@ -348,9 +343,9 @@ class Machine(Store):
     # The client's view.
 
     def client(self, **config):
-        """A boto3 client with the key of node.toml; its timeouts allow for an emulated CPU."""
+        """A boto3 client with `s3_key`; its timeouts allow for an emulated CPU."""
         settings = {"connect_timeout": 30, "max_pool_connections": 32} | config
-        return s3_client(f"http://127.0.0.1:{self.port}", ACCESS_KEY, SECRET_KEY, "us-east-1", **settings)
+        return s3_client(f"http://127.0.0.1:{self.port}", *self.s3_key, "us-east-1", **settings)
 
     @property
     def s3(self):
@@ -374,6 +369,20 @@ class Machine(Store):
             command += ["-o", option]
         command += [*options, f"{user}@127.0.0.1", *map(str, args)]
         return subprocess.run(command, stdin=stdin, capture_output=True, text=True, timeout=timeout)
+
+    def command(self, *args):
+        """Returns the output of an administrator's command. It retries until that succeeds."""
+        results = []
+
+        def succeeds():
+            results.append(self.ssh(ssh_key(), *args))
+            return results[-1].returncode == 0
+
+        wait_until(succeeds, BOOT_TIMEOUT, lambda: f"{args} succeeds: {results[-1].stderr}")
+        return results[-1].stdout
+
+    def status(self):
+        return json.loads(self.command("status", "--json"))
 
 
 @cache

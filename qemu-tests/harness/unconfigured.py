@@ -5,9 +5,12 @@ therefore cut off from the host's network.
 """
 
 import json
+import shutil
 import subprocess
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
+
+from playwright.sync_api import expect, sync_playwright
 
 from cable import CLIENT, DhcpCable
 from home import program, wait_until
@@ -17,19 +20,36 @@ SETUP = r"trousseau: setup url=(https://[\d.]+/) code=(\S+) host=(\S+)\n"
 """The line on the serial console. One with an IPv6 address may come before it."""
 
 
-def generic_stick(directory, built=None):
-    """Returns the path of a new stick with the generic image."""
+def generic_stick(directory, built=None, options=()):
+    """Returns the path of a new stick with the generic image, made with these `options`."""
     stick = Path(directory) / "stick"
-    result = make_image("-o", stick, built=built)
+    result = make_image("-o", stick, *options, built=built)
     assert result.returncode == 0, result.stderr
     return stick
 
 
-def switched_on(stick, devices=(), bus="usb", **options):
+def switched_on(stick, devices=(), bus="usb", is_isolated=True, **options):
     """A machine that is booting from the stick."""
-    machine = Machine(stick, bus=bus, memory_mb=1024, devices=devices, is_isolated=True, **options)
+    machine = Machine(stick, bus=bus, memory_mb=1024, devices=devices, is_isolated=is_isolated, **options)
     machine.switch_on()
     return machine
+
+
+@contextmanager
+def setup_page():
+    """A page in Chromium that accepts the machine's certificate. No script may fail in it."""
+    errors = []
+    with sync_playwright() as playwright:
+        chromium = playwright.chromium.launch(executable_path=shutil.which("chromium"))
+        page = chromium.new_context(ignore_https_errors=True).new_page()
+        page.set_default_timeout(240_000)
+        page.on("pageerror", lambda error: errors.append(error.stack))
+        yield page
+    assert errors == []
+
+
+def sees(page, text):
+    expect(page.get_by_role("main")).to_contain_text(text, use_inner_text=True, timeout=400_000)
 
 
 class Laptop(DhcpCable):

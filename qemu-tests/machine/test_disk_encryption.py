@@ -2,37 +2,25 @@
 nothing. The unit tests of `membership` cover the helpers' protocol."""
 
 import json
-import os
 import re
 import shutil
-import subprocess
 import tempfile
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from cable import Lan
-from cluster import Cluster
-from home import free_port, wait_until
+from encrypted import HEADER_BYTES, HOSTS, Helpers, decrypt, extract_data_partition, volume_key, written_sectors
+from home import wait_until
 from internet import Network
 from machine import READY, SECRET_KEY, Machine, copy_disk, node_toml, public, ssh_key
 
 TIMEOUT = 240
-HOSTS = "192.0.2.1"
-"""The address of the nodes on the host. QEMU puts the appliance behind NAT."""
 MARKER = b"a thief must not read this"
 RECOVERY_KEY = re.compile(r"trousseau: recovery key (\S+)")
 WRONG_KEY = "cccc-" * 7 + "cccc"
-SECTOR = 4096
-HEADER_BYTES = 2 << 20
-
-
-class Helpers(Cluster):
-    def mesh(self):
-        return f"{HOSTS}:{free_port()}"
 
 
 @dataclass
@@ -65,12 +53,7 @@ def spare_copy(disk):
 
 
 def run(machine, *args):
-    """Runs a command over ssh, and retries until it succeeds."""
-    def output():
-        result = machine.ssh(ssh_key(), *args)
-        return result.returncode == 0 and result.stdout
-
-    return wait_until(output, TIMEOUT, f"{args} succeeds")
+    return machine.command(*args)
 
 
 def status(machine):
@@ -106,37 +89,6 @@ def member(plain_image):
             secrets = [MARKER, SECRET_KEY.encode(), token.encode(), b"secret.example.test"]
             yield Member(cluster, disk, key, secrets)
             shutil.rmtree(disk.parent)
-
-
-def extract_data_partition(disk, target):
-    listing = subprocess.run(["/sbin/sgdisk", "-i", "2", disk], capture_output=True, text=True, check=True).stdout
-    start, sectors = (int(re.search(rf"{name}: (\d+)", listing)[1]) for name in ("First sector", "Partition size"))
-    with target.open("wb") as partition:
-        partition.truncate(sectors * 512)
-        for offset, sector in written_sectors(disk):
-            if 0 <= offset - start * 512 < sectors * 512:
-                os.pwrite(partition.fileno(), sector, offset - start * 512)
-    return target
-
-
-def written_sectors(path):
-    zeros = bytes(SECTOR)
-    with path.open("rb") as file:
-        for number, sector in enumerate(iter(lambda: file.read(SECTOR), b"")):
-            if sector != zeros:
-                yield number * SECTOR, sector
-
-
-def volume_key(partition, recovery_key):
-    """Asks cryptsetup; None if it refuses the key."""
-    command = ["/sbin/cryptsetup", "luksDump", "-q", "--dump-volume-key", partition]
-    result = subprocess.run(command, input=f"{recovery_key}\n", capture_output=True, text=True)
-    return bytes.fromhex(result.stdout.split("MK dump:")[1]) if result.returncode == 0 else None
-
-
-def decrypt(key, offset, sector):
-    tweak = ((offset - HEADER_BYTES) // 512).to_bytes(16, "little")
-    return Cipher(algorithms.AES(key), modes.XTS(tweak)).decryptor().update(sector)
 
 
 def test_disk_reveals_secrets_only_with_the_recovery_key(member, tmp_path):

@@ -1,9 +1,9 @@
 """Further drives of an appliance: contents, formatting, identity, health, and backups to USB."""
 
-import json
 import re
 import subprocess
 
+from drives import blockdev, disks, drives, further_disk, new_drive
 from home import wait_until
 from machine import Image, Machine, node_toml, public, ssh_key
 from samples import bytes_of
@@ -11,34 +11,14 @@ from samples import bytes_of
 OBJECTS = {f"large-{number}": bytes_of(2_000_000 + number) for number in range(2)}
 
 
-def new_drive(path, size=2 << 30):
-    with path.open("wb") as file:
-        file.truncate(size)
-    return path
-
-
-def blockdev(path):
-    file = f"file.driver=file,file.filename={path},file.cache.no-flush=on"
-    return ["-blockdev", f"driver=raw,node-name={path.name},{file}"]
-
-
 def sata(path, port):
-    return [*blockdev(path), "-device", f"ide-hd,drive={path.name},serial={path.name},bus=ide.{port}"]
+    return further_disk(path, "sata", f"bus=ide.{port}")
 
 
 def run(machine, *words, status=0):
     result = machine.ssh(ssh_key(), *words)
     assert result.returncode == status, result.stdout + result.stderr
     return result.stdout + result.stderr
-
-
-def disks(machine):
-    return json.loads(run(machine, "disk", "list", "--json"))
-
-
-def drives(machine):
-    """The drives by serial number."""
-    return {drive["serial"]: drive for disk in disks(machine) for drive in disk["drives"]}
 
 
 def erase_and_add(machine, name, *options):
@@ -100,7 +80,7 @@ def test_drives_are_added_found_again_watched_and_removed(tmp_path):
     image = Image(node_toml(more='[backup]\ntarget = "/disks/backup"', admin=[public(ssh_key())]), directory=tmp_path)
     photos, other, ssd, usb = (new_drive(tmp_path / name) for name in ("photos", "other", "ssd", "usb"))
     subprocess.run(["/sbin/mkfs.ext4", "-q", "-L", "Photos", photos], check=True)
-    nvme = [*blockdev(ssd), "-device", "nvme,id=ssd,drive=ssd,serial=ssd"]
+    nvme = further_disk(ssd, "nvme")
     with Machine.start(image.path, memory_mb=1024, devices=[*sata(photos, 0), *nvme]) as machine:
         path = add_a_used_drive(machine)
         assert blocks_on(machine, path) > 0

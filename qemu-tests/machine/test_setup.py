@@ -3,18 +3,18 @@ itself."""
 
 import json
 import re
-import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import expect, sync_playwright
+from playwright.sync_api import expect
 
 from cable import CLIENT
 from console import PICTURES, check_view
+from drives import further_disk
 from home import Home, free_port, wait_until
-from machine import SCREEN, further_disk, public, ssh_key
-from unconfigured import SETUP, Laptop, generic_stick, switched_on
+from machine import SCREEN, public, ssh_key
+from unconfigured import SETUP, Laptop, generic_stick, sees, setup_page, switched_on
 
 MEMBER = "10.0.2.100:3901"
 """The address at which the machine reaches the cluster."""
@@ -47,18 +47,8 @@ def read_qr_code(machine, picture):
 
 @pytest.fixture
 def page():
-    errors = []
-    with sync_playwright() as playwright:
-        chromium = playwright.chromium.launch(executable_path=shutil.which("chromium"))
-        page = chromium.new_context(ignore_https_errors=True).new_page()
-        page.set_default_timeout(240_000)
-        page.on("pageerror", lambda error: errors.append(error.stack))
+    with setup_page() as page:
         yield page
-    assert errors == []
-
-
-def sees(page, text):
-    expect(page.get_by_role("main")).to_contain_text(text, use_inner_text=True, timeout=400_000)
 
 
 def confirm(page):
