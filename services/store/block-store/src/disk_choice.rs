@@ -10,6 +10,8 @@ use protocol::block::{BLOCK_BYTES_MAX, BlockError, DiskUsage};
 /// On a node with further disks, large blocks leave 1/N of the data directory's file system to
 /// metadata and packs. Otherwise the refill after a disk failure would stop all writes.
 const HEADROOM_DIVISOR: u64 = 10;
+/// The upper limit of that space.
+const HEADROOM_BYTES_MAX: u64 = 8 << 30;
 /// 2⁶⁴ divided by the golden ratio. Its multiples are spread evenly over the range of `u64`.
 const GOLDEN_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -40,7 +42,7 @@ impl Shared {
         if !self.data_dir.has_disks {
             return space.free_bytes;
         }
-        let headroom = space.capacity_bytes / HEADROOM_DIVISOR;
+        let headroom = HEADROOM_BYTES_MAX.min(space.capacity_bytes / HEADROOM_DIVISOR);
         whole_blocks(space.free_bytes.saturating_sub(headroom))
     }
 

@@ -36,6 +36,8 @@ pub(crate) struct FurtherDisk {
     pub(crate) is_draining: bool,
     pub(super) root: Directory,
     catalog: RefCell<Catalog>,
+    /// A directory could not be listed, so the catalog lacks blocks.
+    has_unlisted: Cell<bool>,
     failure: OnceCell<String>,
     /// Partitions that have lost blocks without a change of the tallies.
     pub(super) stale: RefCell<BTreeSet<u8>>,
@@ -55,6 +57,7 @@ impl FurtherDisk {
             is_draining: settings.is_draining,
             root: Directory(root),
             catalog: RefCell::default(),
+            has_unlisted: Cell::new(false),
             failure: OnceCell::new(),
             stale: RefCell::default(),
             has_damage: Cell::new(false),
@@ -126,11 +129,10 @@ impl FurtherDisk {
         Some(space)
     }
 
-    /// The number of its blocks and the size of their files, once all partitions are loaded.
+    /// The number of its blocks and the size of their files, once all of them are known.
     pub(crate) fn totals(&self) -> Option<(u64, u64)> {
         let catalog = self.catalog.borrow();
-        catalog
-            .is_complete()
+        (catalog.is_complete() && !self.has_unlisted.get())
             .then_some((catalog.blocks, catalog.bytes))
     }
 
@@ -146,7 +148,10 @@ impl FurtherDisk {
             match listed {
                 Ok(()) => {}
                 Err(errno) if is_shortage(errno) => return Err(errno),
-                Err(errno) => drop(self.fail("listing its blocks", errno)),
+                Err(errno) => {
+                    self.has_unlisted.set(true);
+                    self.fail("listing its blocks", errno);
+                }
             }
             self.catalog.borrow_mut().load(partition, entries);
         }

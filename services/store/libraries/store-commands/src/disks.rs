@@ -174,10 +174,9 @@ async fn remove(console: &Console, name: &str, accepts_loss: bool) -> Answer {
         set_draining(console, id, true).await?;
         disk = counted(console, name).await?;
     }
-    let is_empty = disk.blocks() == Some(0) && disk.state() == State::Drained;
     let mut loss = String::new();
     match disk.state() {
-        _ if is_empty => {}
+        State::Drained => {}
         State::Missing | State::Failed if accepts_loss => {
             loss = format!(" {}", describe_loss(console).await);
         }
@@ -261,10 +260,13 @@ pub(crate) async fn id_of(console: &Console, name: &str) -> Result<DiskId, Comma
     Ok(disks.find(path.as_deref().unwrap_or(name))?.entry.id)
 }
 
-/// The disk with this name, once the block-store has counted its blocks.
+/// The disk with this name, once the block-store has counted its blocks or the disk has failed.
 async fn counted(console: &Console, name: &str) -> Result<Disk, CommandError> {
     let id = id_of(console, name).await?;
-    wait_for(console, id, |disk| disk.blocks().is_some()).await
+    wait_for(console, id, |disk| {
+        disk.blocks().is_some() || disk.state() == State::Failed
+    })
+    .await
 }
 
 /// Waits until the disk meets the condition, or init reports it as missing.

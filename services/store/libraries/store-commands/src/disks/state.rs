@@ -80,9 +80,9 @@ impl Disk {
         match &self.usage {
             _ if self.entry.problem.is_some() => State::Missing,
             None => State::Unknown,
+            Some(usage) if usage.is_draining && self.blocks() == Some(0) => State::Drained,
             Some(usage) if usage.failure.is_some() => State::Failed,
             Some(usage) if !usage.is_draining => State::Active,
-            Some(_) if self.blocks() == Some(0) => State::Drained,
             Some(_) => State::Draining,
         }
     }
@@ -126,7 +126,7 @@ impl Disk {
             Some((blocks, bytes)) => {
                 format!("{} ({}) left", count(blocks, "block"), format_bytes(bytes))
             }
-            None => "its blocks are being counted".into(),
+            None => "its blocks are not counted".into(),
         };
         let (level, message, remedy) = match self.state() {
             State::Active => return None,
