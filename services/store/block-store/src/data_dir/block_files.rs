@@ -210,6 +210,15 @@ impl DataDir {
         }
     }
 
+    /// Removes the unreadable file on `disk` of a block that is present, and keeps its other files.
+    /// Returns whether the block has ceased to be present.
+    pub(crate) fn remove_unreadable(&self, disk: DiskNumber, id: &BlockId) -> Result<bool, Errno> {
+        let bytes = self.block_usage(id);
+        self.remove_copy(disk, id)?;
+        self.count_file(id, self.block_usage(id) - bytes);
+        Ok(self.disk_with(id)?.is_none())
+    }
+
     /// Removes the block's file in the data directory. Returns whether it existed.
     fn remove_own(&self, id: &BlockId) -> Result<bool, Errno> {
         match self.root.remove(&block_name(id)) {

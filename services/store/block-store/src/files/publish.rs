@@ -70,33 +70,37 @@ impl<D: Disk> Files<D> {
             }
         }
         let mut renamed = data_dir.publish(writer, id);
-        if renamed == Err(Errno::EXIST) {
-            let checked = self.check(id, &Unthrottled).await;
+        let find_holder = || {
             let holder = data_dir.disk_with(id);
-            let holder = holder.map_err(self.shared.on_error("opening a block's file"))?;
-            match (checked, holder) {
+            holder.map_err(self.shared.on_error("opening a block's file"))
+        };
+        // Each disk can have a file of the block, and each round checks one.
+        for _ in 0..=data_dir.disks.len() {
+            if renamed != Err(Errno::EXIST) {
+                break;
+            }
+            let first = find_holder()?;
+            let checked = self.check(id, &Unthrottled).await;
+            match (checked, find_holder()?) {
                 (Ok(_), Some(disk)) => {
                     self.abandon(writer);
                     return Ok(disk);
                 }
-                // Its further disk has failed meanwhile, or has lost the file.
-                (Ok(_) | Err(BlockError::NoSuchBlock), None) => {
-                    renamed = data_dir.publish(writer, id);
-                }
-                // The check has quarantined the old file, or could not read it. The new file
-                // replaces it.
-                (Err(BlockError::Damaged), _) => {
-                    if data_dir.remove_block(id) == Ok(true) {
+                // The check could not read the file, and has left it in place.
+                (Err(BlockError::Damaged), Some(disk)) if first == Some(disk) => {
+                    if data_dir.remove_unreadable(disk, id) == Ok(true) {
                         self.shared.tallies.count_file(id, -1);
                     }
-                    renamed = data_dir.publish(writer, id);
-                    if renamed == Err(Errno::EXIST) {
-                        let reason = format!("cannot replace the existing file of block {id:?}");
-                        return Err(BlockError::Refused(reason));
-                    }
                 }
+                // The file is quarantined, or its further disk has failed or has lost it.
+                (Err(BlockError::Damaged), _) | (Ok(_) | Err(BlockError::NoSuchBlock), None) => {}
                 (Err(error), _) => return Err(error),
             }
+            renamed = data_dir.publish(writer, id);
+        }
+        if renamed == Err(Errno::EXIST) {
+            let reason = format!("cannot replace the existing file of block {id:?}");
+            return Err(BlockError::Refused(reason));
         }
         renamed.map_err(
             self.shared

@@ -58,6 +58,14 @@ impl Machine {
         blocks
     }
 
+    /// Makes reads of one block file on this further disk fail. Returns its path.
+    fn make_unreadable(&self, disk: usize) -> PathBuf {
+        let path = files_below(&self.disks[disk].path().join("files")).remove(0);
+        let inode = rustix::fs::stat(&path).unwrap().st_ino;
+        self.io.0.unreadable_inode.set(inode);
+        path
+    }
+
     /// The number of block files in the data directory and on each disk.
     fn files(&self) -> [usize; 3] {
         [&self.data, &self.disks[0], &self.disks[1]].map(|directory| {
@@ -310,5 +318,22 @@ fn scrub_finds_damage_and_is_not_repeated_after_a_restart() {
         put_many(&client, 1).await;
         assert_readable(&client, &blocks).await;
         assert_eq!(usage(&client).await.damaged, 0);
+    });
+}
+
+#[test]
+fn storing_a_block_again_keeps_its_intact_file() {
+    run(async {
+        let machine = Machine::new();
+        let blocks = machine.fill(&[Active, Missing], 1).await;
+        machine.fill(&[Missing, Active], 1).await;
+        // The new file is written to the first disk.
+        let (_node, client) = machine.start(&[Active, Draining]).await;
+        machine.make_unreadable(0);
+        put_many(&client, 1).await;
+        assert_eq!(machine.files(), [0, 0, 1]);
+        assert_readable(&client, &blocks).await;
+        let usage = usage(&client).await;
+        assert_eq!((usage.files, usage.damaged), (1, 0));
     });
 }
