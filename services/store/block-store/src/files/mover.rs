@@ -50,26 +50,40 @@ impl<D: Disk> Files<D> {
     }
 
     async fn move_blocks_of(&self, source: DiskNumber, checks: &Checks) -> bool {
-        let mut is_complete = true;
+        let data_dir = &self.shared.data_dir;
+        let (mut has_unreadable, mut has_other_errors) = (false, false);
         for partition in 0..=u8::MAX {
             // Unlike a yield, this lets timers fire, such as that of the heartbeat.
             tokio::time::sleep(Duration::from_millis(1)).await;
-            let Ok(ids) = self.shared.data_dir.blocks_on(source, partition) else {
+            let Ok(ids) = data_dir.blocks_on(source, partition) else {
                 return false;
             };
-            let moves = iter(ids).map(async |id| self.move_block(source, &id, checks).await);
+            let moves = iter(ids).map(async |id| (id, self.move_block(source, &id, checks).await));
             let mut results = moves.buffer_unordered(MOVES_MAX);
             let mut is_full = false;
-            while let Some(result) = results.next().await {
-                // A block that was deleted meanwhile needs no move.
-                is_complete &= matches!(result, Ok(()) | Err(BlockError::NoSuchBlock));
-                is_full |= result == Err(BlockError::Full);
+            while let Some((id, result)) = results.next().await {
+                let is_left = || matches!(data_dir.file_bytes_on(source, &id), Ok(Some(_)));
+                match result {
+                    // A block that was deleted meanwhile needs no move.
+                    Ok(()) | Err(BlockError::NoSuchBlock) => {}
+                    Err(BlockError::Full) => is_full = true,
+                    // A damaged file that was not quarantined is unreadable.
+                    Err(BlockError::Damaged) if is_left() => has_unreadable = true,
+                    Err(_) => has_other_errors = true,
+                }
             }
             if is_full {
                 return false;
             }
         }
-        is_complete
+        // Only unreadable blocks are left, so this drain cannot end.
+        if has_unreadable
+            && !has_other_errors
+            && let Some(disk) = data_dir.further(source).filter(|disk| disk.is_draining)
+        {
+            disk.fail("reading a block", Errno::IO);
+        }
+        !has_unreadable && !has_other_errors
     }
 
     /// Removes the file on `source` if the block belongs elsewhere, or is there already.
@@ -87,12 +101,39 @@ impl<D: Disk> Files<D> {
             None => return Ok(()),
         };
         // Also for an existing file: an earlier process may have exited before its sync.
-        self.sync_directory(target, id.partition()).await?;
-        self.scrub_file(target, id, checks, &Unthrottled).await?;
+        let synced = self.sync_directory(target, id.partition()).await;
+        self.publish_queue.rescued.borrow_mut().remove(id);
+        synced?;
+        let verified = self.scrub_file(target, id, checks, &Unthrottled).await;
+        if verified == Err(BlockError::Damaged) {
+            self.scrub_file(source, id, checks, &Unthrottled).await?;
+            self.discard_copy(source, target, id)?;
+            // The next pass copies it again.
+            return Err(BlockError::Refused("the copy is damaged".into()));
+        }
+        verified?;
         // No other task runs between this check and the removal.
         if self.is_present_on(target, id)? {
             let removed = data_dir.remove_copy(source, id);
             removed.map_err(self.shared.on_disk_error(source, "removing a block"))?;
+        }
+        Ok(())
+    }
+
+    /// Removes an unreadable file on `target`, which would hide the intact one on `source`.
+    fn discard_copy(
+        &self,
+        source: DiskNumber,
+        target: DiskNumber,
+        id: &BlockId,
+    ) -> Result<(), BlockError> {
+        let (shared, data_dir) = (&self.shared, &self.shared.data_dir);
+        let has_source = matches!(data_dir.file_bytes_on(source, id), Ok(Some(_)));
+        if has_source && self.is_present_on(target, id)? {
+            let is_absent = data_dir.remove_unreadable(target, id);
+            if is_absent.map_err(shared.on_disk_error(target, "removing a block"))? {
+                shared.tallies.count_file(id, -1);
+            }
         }
         Ok(())
     }
@@ -138,15 +179,7 @@ impl<D: Disk> Files<D> {
         if target == source {
             return Err(BlockError::Full);
         }
-        let read = async { self.read_file(id, self.find_on(source, id)?).await };
-        let (key, bytes) = read.await.inspect_err(|error| {
-            // A file that was not quarantined is unreadable, so this drain cannot end.
-            if let (BlockError::Damaged, Some(disk), Ok(_)) =
-                (error, data_dir.further(source), file_bytes())
-            {
-                disk.fail("reading a block", Errno::IO);
-            }
-        })?;
+        let (key, bytes) = self.read_file(id, self.find_on(source, id)?).await?;
         let number = self.write_block_on(target, id, key, bytes).await?;
         // A sweep may have removed the block meanwhile. No other task runs until the rename.
         let published = file_bytes().and_then(|_| {
@@ -156,7 +189,10 @@ impl<D: Disk> Files<D> {
                 false => data_dir.publish_copy(number, id),
             };
             match renamed {
-                Ok(()) if is_rescue => shared.tallies.count_file(id, 1),
+                Ok(()) if is_rescue => {
+                    self.publish_queue.rescued.borrow_mut().insert(*id);
+                    shared.tallies.count_file(id, 1);
+                }
                 Ok(()) => {}
                 Err(Errno::EXIST) => self.abandon(number),
                 Err(errno) => {

@@ -24,12 +24,14 @@ pub(crate) struct PublishQueue {
     is_running: Cell<bool>,
     /// Blocks whose files have been renamed, but whose directories are not synced yet.
     unsynced: RefCell<BTreeSet<BlockId>>,
+    /// Like `unsynced`, for the blocks that the mover has copied from a failed disk.
+    pub(super) rescued: RefCell<BTreeSet<BlockId>>,
 }
 
 impl PublishQueue {
     /// Whether a power cut could still undo the rename of this block's file.
     pub(crate) fn is_unsynced(&self, id: &BlockId) -> bool {
-        self.unsynced.borrow().contains(id)
+        self.unsynced.borrow().contains(id) || self.rescued.borrow().contains(id)
     }
 }
 

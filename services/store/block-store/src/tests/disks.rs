@@ -337,3 +337,56 @@ fn storing_a_block_again_keeps_its_intact_file() {
         assert_eq!((usage.files, usage.damaged), (1, 0));
     });
 }
+
+#[test]
+fn unreadable_duplicate_is_copied_again() {
+    run(async {
+        let machine = Machine::new();
+        let blocks = machine.fill(&[Active, Missing], 1).await;
+        machine.fill(&[Missing, Active], 1).await;
+        let (node, client) = machine.start(&[Draining, Active]).await;
+        machine.make_unreadable(1);
+        assert!(!node.store.files.move_blocks(false).await);
+        assert_eq!(machine.files(), [0, 1, 0]);
+        assert_readable(&client, &blocks).await;
+        // The next file may get the same inode.
+        machine.io.0.unreadable_inode.set(0);
+        assert!(node.store.files.move_blocks(false).await);
+        assert_eq!(
+            (machine.files(), usage(&client).await.files),
+            ([0, 0, 1], 1)
+        );
+        assert_eq!(report(&client).await[1].failure, None);
+    });
+}
+
+#[test]
+fn bad_sector_fails_a_draining_disk_after_its_other_blocks_have_moved() {
+    run(async {
+        let machine = Machine::new();
+        machine.fill(&[Active], 6).await;
+        let (node, client) = machine.start(&[Draining, Active]).await;
+        let unreadable = machine.make_unreadable(0);
+        assert!(!node.store.files.move_blocks(false).await);
+        // A failed disk would have kept the files of the blocks that have moved.
+        assert_eq!(only_file(machine.disks[0].path(), "files"), unreadable);
+        assert_eq!(machine.files(), [0, 1, 5]);
+        assert!(report(&client).await[1].failure.is_some());
+    });
+}
+
+#[test]
+fn rescued_block_is_unsynced_until_its_directory_is_synced() {
+    run(async {
+        let machine = Machine::new();
+        let blocks = machine.fill(&[Active], 1).await;
+        let (node, _) = machine.start(&[Draining, Active]).await;
+        node.store.shared.data_dir.disks[0].fail("writing", rustix::io::Errno::IO);
+        let mover = move_until_sync(&machine, &node, 1).await;
+        let queue = &node.store.files.publish_queue;
+        assert!(queue.is_unsynced(&blocks[0].id));
+        machine.io.release();
+        assert!(mover.await.unwrap());
+        assert!(!queue.is_unsynced(&blocks[0].id));
+    });
+}
