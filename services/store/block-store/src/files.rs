@@ -396,6 +396,9 @@ impl<D: Disk> Files<D> {
         let ids = self.list_ids(partition)?;
         // The further disk has logged the cause.
         let is_explained = self.shared.data_dir.take_stale(partition);
+        if is_explained {
+            self.shared.measurement_needed.notify_one();
+        }
         match self.shared.tallies.set_files(partition, &ids) {
             0 => {}
             1.. if is_explained => {}

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 /// The interval between full measurements, which correct the total after external file changes.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
-/// The delay after a failed measurement.
-const RETRY_DELAY: Duration = Duration::from_secs(60);
+/// The minimum pause between two measurements.
+const PAUSE_MIN: Duration = Duration::from_secs(60);
 
 /// A file or a group of files whose size is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,17 +76,17 @@ impl<D: Disk> Store<D> {
     /// Measures periodically until the store exits. Returns at once if no capacity is configured.
     pub(crate) async fn run_occupancy_measurements(self: Rc<Self>) {
         while self.shared.data_dir.occupancy.is_some() {
-            let delay = match self.measure_occupancy().await {
-                Ok(()) => MEASURE_INTERVAL,
-                Err(errno) => {
-                    runtime::warn!(
-                        "cannot measure the disk usage of blocks: {}",
-                        os_error(&errno)
-                    );
-                    RETRY_DELAY
-                }
-            };
-            tokio::time::sleep(delay).await;
+            let measured = self.measure_occupancy().await.inspect_err(|errno| {
+                runtime::warn!(
+                    "cannot measure the disk usage of blocks: {}",
+                    os_error(errno)
+                );
+            });
+            tokio::time::sleep(PAUSE_MIN).await;
+            if measured.is_ok() {
+                let needed = self.shared.measurement_needed.notified();
+                let _ = tokio::time::timeout(MEASURE_INTERVAL, needed).await;
+            }
         }
     }
 

@@ -62,6 +62,8 @@ pub(crate) struct Shared {
     pub(crate) count_needed: Notify,
     /// Wakes the mover, because a block has gone to the data directory instead of a further disk.
     pub(crate) move_needed: Notify,
+    /// Wakes the measurement of the occupancy, because a further disk has lost blocks.
+    pub(crate) measurement_needed: Notify,
     /// The number of disk choices so far.
     pub(crate) choices: Cell<u64>,
     failure: RefCell<Option<String>>,
@@ -155,6 +157,7 @@ impl Shared {
             partitions_to_count: RefCell::default(),
             count_needed: Notify::new(),
             move_needed: Notify::new(),
+            measurement_needed: Notify::new(),
             choices: Cell::new(0),
             failure: RefCell::default(),
             failure_signal: Notify::new(),

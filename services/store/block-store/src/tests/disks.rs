@@ -258,6 +258,9 @@ fn failed_disk_gets_no_writes_but_is_still_read() {
         // Other nodes must not count on its blocks.
         assert_eq!(node.store.files.appears_intact(&blocks[0].id), Ok(false));
         assert_eq!(node.store.shared.data_dir.stale_partitions().len(), 256);
+        node.store.files.count_partition(0).unwrap();
+        let measurement = node.store.shared.measurement_needed.notified();
+        assert!(futures_util::FutureExt::now_or_never(measurement).is_some());
         assert_readable(&client, &blocks).await;
         put_many(&client, 1).await;
         assert_eq!(machine.files(), [1, 2, 0]);
