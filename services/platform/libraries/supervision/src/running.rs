@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 
 /// A process that is not ready after this time is killed.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
+/// The hang timeout of a process with further disks. Its system calls wait while hard disks spin up.
+const DISKS_HANG_TIMEOUT: Duration = Duration::from_secs(120);
 /// A process that reports a failure has this long to exit before it is killed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of messages and trapped calls handled per process in one loop iteration, so
@@ -59,6 +61,8 @@ pub(crate) struct Running {
     since: Instant,
     /// The time of its last heartbeat.
     last_heartbeat: Instant,
+    /// How long it may be silent once it is ready.
+    hang_timeout: Duration,
     /// Why the supervisor terminated it. Takes precedence over the exit status.
     exit_reason: Option<Reason>,
     kill_at: Option<Instant>,
@@ -67,7 +71,13 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    pub(crate) fn new(child: Child, start: Channel, log: OwnedFd, cgroup: Cgroup) -> Self {
+    pub(crate) fn new(
+        child: Child,
+        start: Channel,
+        log: OwnedFd,
+        cgroup: Cgroup,
+        has_disks: bool,
+    ) -> Self {
         let now = Instant::now();
         Self {
             child,
@@ -79,6 +89,10 @@ impl Running {
             ready: false,
             since: now,
             last_heartbeat: now,
+            hang_timeout: match has_disks {
+                true => DISKS_HANG_TIMEOUT,
+                false => Duration::from_millis(HANG_TIMEOUT_MS),
+            },
             exit_reason: None,
             kill_at: None,
             denied: BTreeSet::new(),
@@ -164,7 +178,7 @@ impl Running {
 
     fn heartbeat_timeout(&self) -> Duration {
         match self.ready {
-            true => Duration::from_millis(HANG_TIMEOUT_MS),
+            true => self.hang_timeout,
             false => READY_TIMEOUT,
         }
     }

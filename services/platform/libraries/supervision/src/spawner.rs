@@ -96,7 +96,8 @@ impl Spawner {
         limits.memory_mb += options.disks().iter().map(|_| DISK_MEMORY_MB).sum::<u32>();
         let cgroup = self.cgroups.prepare(&manifest.name, &limits);
         let child = self.confine(options, &cgroup, process_end.into_socket(), stderr.as_fd())?;
-        Ok(Running::new(child, start, log, cgroup))
+        let has_disks = !options.disks().is_empty();
+        Ok(Running::new(child, start, log, cgroup, has_disks))
     }
 
     /// Spawns the process in its sandbox, with a given cgroup, start channel and log.
