@@ -167,7 +167,17 @@ async fn cancel_drain(console: &Console, name: &str) -> Answer {
 }
 
 async fn remove(console: &Console, name: &str, accepts_loss: bool) -> Answer {
-    let mut disk = counted(console, name).await?;
+    let mut disk = match counted(console, name).await {
+        Ok(disk) => disk,
+        // Only after the wait, because every disk is unknown while the block-store restarts.
+        Err(error) => {
+            let id = id_of(console, name).await?.to_string();
+            let disk = Disks::read(console).await?.find(&id)?.clone();
+            (disk.state() == State::Unknown)
+                .then_some(disk)
+                .ok_or(error)?
+        }
+    };
     let (id, path) = (disk.entry.id, disk.entry.path.clone());
     if disk.state() == State::Active && disk.blocks() == Some(0) {
         // Otherwise it could get a block before the block-store has restarted without it.
@@ -177,10 +187,10 @@ async fn remove(console: &Console, name: &str, accepts_loss: bool) -> Answer {
     let mut loss = String::new();
     match disk.state() {
         State::Drained => {}
-        State::Missing | State::Failed if accepts_loss => {
+        State::Missing | State::Failed | State::Unknown if accepts_loss => {
             loss = format!(" {}", describe_loss(console).await);
         }
-        State::Missing | State::Failed => {
+        State::Missing | State::Failed | State::Unknown => {
             let rescue = match (disk.state(), disk.blocks()) {
                 (State::Failed, Some(1..)) => format!(
                     " `trousseau disk drain {id}` copies the blocks that are still readable."

@@ -47,6 +47,8 @@ pub(crate) struct Disk {
     pub(crate) entry: RegisteredDisk,
     /// `None` if the block-store does not have it.
     pub(crate) usage: Option<DiskUsage>,
+    /// The block-store responds, but runs without it.
+    is_unopened: bool,
 }
 
 /// All disks of this node.
@@ -87,13 +89,16 @@ impl Disk {
         }
     }
 
-    /// Why it is missing or has failed.
+    /// Why it is missing, has failed or is not in use.
     pub(crate) fn problem(&self) -> Option<&str> {
         let failure = self
             .usage
             .as_ref()
             .and_then(|usage| usage.failure.as_deref());
-        self.entry.problem.as_deref().or(failure)
+        let unopened = self
+            .is_unopened
+            .then_some("the block-store has not opened it");
+        self.entry.problem.as_deref().or(failure).or(unopened)
     }
 
     pub(crate) fn blocks(&self) -> Option<u64> {
@@ -131,9 +136,14 @@ impl Disk {
         let (level, message, remedy) = match self.state() {
             State::Active => return None,
             State::Unknown => (
-                Level::Unknown,
+                match self.is_unopened {
+                    true => Level::Degraded,
+                    false => Level::Unknown,
+                },
                 format!("The block-store has not opened disk {path}."),
-                "If this lasts, see `trousseau services` and `trousseau logs`.".into(),
+                format!(
+                    "If this lasts, see `trousseau logs`, and run `trousseau restart block-store`. If it is dead, run `trousseau disk remove {id}`."
+                ),
             ),
             State::Missing => (
                 Level::Degraded,
@@ -214,6 +224,7 @@ impl Disks {
         let usage = |id| usages.iter().find(|usage| usage.id == id).cloned();
         let disk = |entry: RegisteredDisk| Disk {
             usage: usage(Some(entry.id)),
+            is_unopened: !usages.is_empty() && usage(Some(entry.id)).is_none(),
             entry,
         };
         Self {
@@ -328,5 +339,30 @@ impl Disks {
             rows.extend(values.into_iter().filter_map(row));
         }
         rows
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disk_that_a_running_store_lacks_is_a_problem() {
+        let entry = RegisteredDisk {
+            id: DiskId(1),
+            path: "/mnt/disk1".into(),
+            capacity_bytes: 0,
+            is_draining: false,
+            problem: None,
+        };
+        let running = vec![DiskUsage::default()];
+        for (usages, level, problems) in
+            [(vec![], Level::Unknown, 0), (running, Level::Degraded, 1)]
+        {
+            let further = Disks::join(vec![entry.clone()], usages).further;
+            let finding = further.iter().find_map(|disk| disk.finding(true));
+            assert_eq!(finding.map(|finding| finding.level), Some(level));
+            assert_eq!(further.iter().filter_map(Disk::problem).count(), problems);
+        }
     }
 }
