@@ -10,6 +10,7 @@ use clap::Subcommand;
 use command_syntax::{admin, inspect};
 use console::Console;
 use console::report::{Answer, CommandError, Report, done, format_bytes};
+use protocol::damage::LISTED_OBJECTS_MAX;
 use protocol::disks::{DiskCall, DiskId};
 use protocol::text::count;
 use serde_json::json;
@@ -239,7 +240,9 @@ async fn describe_loss(console: &Console) -> String {
             named.join(", ")
         );
     }
-    text + " `trousseau status` lists the unreadable objects."
+    text + &format!(
+        " `trousseau status` names up to {LISTED_OBJECTS_MAX} unreadable objects; many more can be affected."
+    )
 }
 
 async fn set_draining(
