@@ -116,7 +116,8 @@ pub(crate) fn mount_and_grow(device: &Path, target: &Path, bytes: u64) -> Result
     match sys::resize_ext4(&root, bytes / BLOCK_BYTES) {
         Ok(()) => Ok(()),
         // Not fatal: the file system is usable at its old size, and a damaged one is read-only.
-        Err(errno @ (Errno::ROFS | Errno::NOSPC)) => {
+        // EPERM: it has recorded an error, and cannot grow until e2fsck has run.
+        Err(errno @ (Errno::ROFS | Errno::NOSPC | Errno::PERM)) => {
             eprintln!("trousseau: {}", Error::Grow(errno));
             Ok(())
         }
