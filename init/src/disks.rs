@@ -16,6 +16,7 @@ use protocol::cluster::NodeKey;
 use protocol::disks::{DiskCall, RegisteredDisk};
 use protocol::inspect::InspectCall;
 use protocol::text::os_error;
+use rustix::io::Errno;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -85,7 +86,7 @@ impl Disks {
                 (known.entry.id, &known.entry.path, known.device) == (entry.id, &entry.path, device)
             };
             entry.problem = match self.all.iter().find(is_unchanged) {
-                Some(known) if known.entry.problem.is_none() => None,
+                Some(known) if is_settled(&known.entry) => known.entry.problem.clone(),
                 _ => prepare(config, &entry, &self.key).err(),
             };
             Disk { entry, device }
@@ -93,6 +94,13 @@ impl Disks {
         self.all = entries.into_iter().map(find).collect();
         self.next_check = Instant::now() + CHECK_INTERVAL;
     }
+}
+
+/// Whether the last result of [`prepare`] stands until the device changes. An I/O error does,
+/// because each attempt would block init's loop while the kernel retries.
+fn is_settled(entry: &RegisteredDisk) -> bool {
+    let problem = entry.problem.as_ref();
+    problem.is_none_or(|problem| problem.ends_with(&os_error(&Errno::IO)))
 }
 
 /// Verifies the disk's identity, and gives its directory to the block-store's user.

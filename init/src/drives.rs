@@ -1,7 +1,7 @@
 //! The physical disks below the node's directories: polls their health and, on an appliance,
 //! formats and mounts them. [`crate::disks`] then finds them at their mount points.
 //!
-//! Init itself reads only sysfs. Everything that waits for a drive is a [`job`].
+//! This module reads only sysfs. Everything that waits for a drive is a [`job`].
 
 pub mod job;
 mod mounter;

@@ -124,3 +124,13 @@ proptest::proptest! {
         proptest::prop_assert!(parse_line(&line).is_none_or(|disk| disk.path.starts_with('/')));
     }
 }
+
+#[test]
+fn only_an_io_error_ends_the_attempts_to_use_a_disk() {
+    let mut disk = Host::new().add("a").unwrap();
+    assert!(is_settled(&disk));
+    disk.problem = Some("it is not mounted".into());
+    assert!(!is_settled(&disk));
+    disk.problem = Some(format!("cannot read it: {}", os_error(&Errno::IO)));
+    assert!(is_settled(&disk));
+}
