@@ -348,23 +348,24 @@ pub(crate) fn own_directory(parent: &OwnedFd, name: &str, user: Option<u32>) -> 
     Ok(())
 }
 
-/// Makes `owner` the owner of `name` and everything in it.
+/// Makes `owner` the owner of `name` and everything in it. `name` comes last, so that
+/// [`own_directory`] repeats an interrupted change.
 fn change_owner(parent: BorrowedFd<'_>, name: &[u8], owner: u32) -> Result<(), Errno> {
-    let (user, group) = (Some(Uid::from_raw(owner)), Some(Gid::from_raw(owner)));
-    chownat(parent, name, user, group, AtFlags::SYMLINK_NOFOLLOW)?;
-    let directory = match openat(parent, name, DIRECTORY | OFlags::NOFOLLOW, Mode::empty()) {
-        Ok(directory) => directory,
-        Err(Errno::NOTDIR | Errno::LOOP) => return Ok(()),
-        Err(errno) => return Err(errno),
-    };
-    for entry in rustix::fs::Dir::read_from(&directory)? {
-        let entry = entry?;
-        match entry.file_name().to_bytes() {
-            b"." | b".." => {}
-            name => change_owner(directory.as_fd(), name, owner)?,
+    match openat(parent, name, DIRECTORY | OFlags::NOFOLLOW, Mode::empty()) {
+        Ok(directory) => {
+            for entry in rustix::fs::Dir::read_from(&directory)? {
+                let entry = entry?;
+                match entry.file_name().to_bytes() {
+                    b"." | b".." => {}
+                    name => change_owner(directory.as_fd(), name, owner)?,
+                }
+            }
         }
+        Err(Errno::NOTDIR | Errno::LOOP) => {}
+        Err(errno) => return Err(errno),
     }
-    Ok(())
+    let (user, group) = (Some(Uid::from_raw(owner)), Some(Gid::from_raw(owner)));
+    chownat(parent, name, user, group, AtFlags::SYMLINK_NOFOLLOW)
 }
 
 #[cfg(test)]
