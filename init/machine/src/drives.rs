@@ -27,6 +27,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 const CLASS: &str = "/sys/class/block";
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// The unit of the sysfs attribute `size`, whatever the disk's sector size.
 const SYSFS_SECTOR_BYTES: u64 = 512;
 /// The most characters of a model, a serial number or a label.
@@ -93,7 +94,7 @@ pub struct Inspection {
     /// To be shown before the disk is erased.
     pub contents: Contents,
     /// 12 hexadecimal digits that [`erase`] needs. They cover the name, model, serial number, size
-    /// and contents, and change if the disk is replaced, reconnected or formatted.
+    /// and contents, and change if the disk is replaced, reconnected or formatted, and at a reboot.
     pub fingerprint: String,
 }
 
@@ -143,6 +144,8 @@ impl Drive {
         let described = (name, model, serial, self.bytes, self.sequence, &contents);
         let mut hasher = blake3::Hasher::new();
         hasher.update(format!("{described:?}").as_bytes());
+        // The sequence number repeats after a reboot.
+        hasher.update(&std::fs::read(BOOT_ID)?);
         // The GUIDs and serial numbers of the table or the file system.
         hasher.update(&disk.read(0, 128 << 10)?);
         Ok(Inspection {

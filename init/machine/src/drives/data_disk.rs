@@ -225,7 +225,8 @@ fn write_key_file(path: &Path, passphrase: &[u8]) -> io::Result<()> {
         .recursive(true)
         .mode(0o700)
         .create(directory)?;
-    let temporary = directory.join("new");
+    // Several disks can be formatted at once.
+    let temporary = path.with_extension("new");
     let mut file = File::create(&temporary)?;
     file.write_all(passphrase)?;
     file.sync_all()?;
