@@ -212,21 +212,24 @@ impl Systems {
     /// # Errors
     /// The EFI partition cannot be written.
     pub fn confirm(&mut self) -> io::Result<bool> {
-        let (Some(Upgrade::Unconfirmed), Some(Location::Slot(slot))) = (self.upgrade, self.running)
-        else {
+        let Some(Location::Slot(slot)) = self.running else {
             return Ok(false);
         };
-        with_mounted(&self.device, MountFlags::empty(), |root| {
-            confirm(root, slot)
-        })?;
-        self.upgrade = None;
+        let was_unconfirmed = self.upgrade == Some(Upgrade::Unconfirmed);
+        if was_unconfirmed {
+            with_mounted(&self.device, MountFlags::empty(), |root| {
+                confirm(root, slot)
+            })?;
+            self.upgrade = None;
+        }
+        // At every boot, because a power cut or an error may have prevented the last attempt.
         self.update_loader().map_err(|error| {
             io::Error::other(format!(
                 "it stays installed, but systemd-boot was not updated: {}",
                 os_error(&error)
             ))
         })?;
-        Ok(true)
+        Ok(was_unconfirmed)
     }
 
     /// Installs the running system's systemd-boot if that is signed for Secure Boot, so that an
@@ -236,12 +239,12 @@ impl Systems {
         if !secure_boot::is_signed(&loader) || self.check_secure_boot(&loader).is_err() {
             return Ok(());
         }
+        let read = |root: &Path| fs::read(Location::Loader.file(root));
+        if with_mounted(&self.device, MountFlags::RDONLY, read).is_ok_and(|old| old == loader) {
+            return Ok(());
+        }
         with_mounted(&self.device, MountFlags::empty(), |root| {
-            let boot = Location::Loader.file(root);
-            match fs::read(&boot)? == loader {
-                true => Ok(()),
-                false => replace(&boot, &loader),
-            }
+            replace(&Location::Loader.file(root), &loader)
         })
     }
 
