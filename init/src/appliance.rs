@@ -174,6 +174,10 @@ impl Appliance {
         if self.systems.boots_next(&piece.system) {
             return Ok(Progress::Installed);
         }
+        // An installation would overwrite the running system, and stop the timer of its rollback.
+        if self.systems.upgrade == Some(systems::Upgrade::Unconfirmed) {
+            return Err("the node is still trying another new system; wait until it is ready or has rolled back".into());
+        }
         let trusted = self.trusted_keys(node);
         systems::check_offer(&piece.system, &trusted)?;
         let received = self.peer_upload.receive(data, piece);

@@ -18,6 +18,7 @@ use object::read::{Object, ObjectSection};
 use protocol::systems::SignedSystem;
 use sha2::{Digest, Sha256};
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
@@ -116,9 +117,10 @@ pub fn describe(file: &[u8]) -> Option<SignedSystem> {
 }
 
 /// As [`describe`], but reads only the trailer.
-pub(crate) fn describe_file(file: &Path) -> Option<SignedSystem> {
-    let (trailer, bytes) = read_end::<SIGNED_TRAILER_BYTES>(file)?;
-    Some(SignedTrailer::parse(&trailer)?.describe(bytes))
+pub(crate) fn describe_file(file: &Path) -> io::Result<Option<SignedSystem>> {
+    let (trailer, bytes) = read_end::<SIGNED_TRAILER_BYTES>(file)
+        .ok_or_else(|| io::Error::other("cannot read the end of the file"))?;
+    Ok(SignedTrailer::parse(&trailer).map(|trailer| trailer.describe(bytes)))
 }
 
 /// Whether a bzImage matches the CRC-32 in its last four bytes. Linux 6.12 appends it without the

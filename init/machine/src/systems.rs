@@ -23,6 +23,7 @@ use protocol::systems::{PIECE_BYTES_MAX, Piece, SignedSystem, SigningKey};
 use protocol::text::os_error;
 use rustix::fs::{Advice, fadvise};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+use semver::Version;
 use std::ffi::CStr;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -131,6 +132,8 @@ pub struct Systems {
     signed_running: Option<SignedSystem>,
     /// The slot with the highest version and its system, if that is signed.
     signed_newest: Option<(char, SignedSystem)>,
+    /// Why the partition could not be read at boot. The running system's key is then unknown.
+    read_error: Option<String>,
 }
 
 impl Systems {
@@ -141,11 +144,12 @@ impl Systems {
                 Some(Location::Slot(slot)) => state(root, slot),
                 _ => None,
             };
-            let signed = running.and_then(|running| describe_file(&running.file(root)));
-            Ok((upgrade, signed, signed_newest(root)))
+            let signed = running.map(|running| describe_file(&running.file(root)));
+            Ok((upgrade, signed.transpose()?.flatten(), signed_newest(root)))
         };
-        let (upgrade, signed_running, signed_newest) =
-            with_mounted(&device, MountFlags::RDONLY, read).unwrap_or_default();
+        let found = with_mounted(&device, MountFlags::RDONLY, read);
+        let read_error = found.as_ref().err().map(ToString::to_string);
+        let (upgrade, signed_running, signed_newest) = found.unwrap_or_default();
         Self {
             device,
             running,
@@ -153,6 +157,7 @@ impl Systems {
             has_secure_boot: secure_boot::is_enabled(),
             signed_running,
             signed_newest,
+            read_error,
         }
     }
 
@@ -263,6 +268,11 @@ impl Systems {
     /// # Errors
     /// An error message for the operator. The last confirmed system is unchanged.
     pub fn install(&mut self, new: &[u8], trusted: &[SigningKey]) -> Result<(), String> {
+        if let Some(error) = &self.read_error {
+            return Err(format!(
+                "the running system could not be read at boot, so its signing key is unknown ({error}): run `reboot`, and try again"
+            ));
+        }
         system_file::verify(new)?;
         if !trusted.is_empty() {
             let signer = system_file::describe(new).map(|system| system.signer);
@@ -298,20 +308,24 @@ impl Systems {
 /// An error message for the operator.
 pub fn check_offer(system: &SignedSystem, trusted: &[SigningKey]) -> Result<(), String> {
     const RUNNING: &str = env!("CARGO_PKG_VERSION");
-    let numbers = |version: &str| {
-        let parts = version.split(['.', '-']).take(3);
-        Vec::from_iter(parts.map(|part| part.parse::<u32>().ok()))
-    };
     check_signer(Some(&system.signer), trusted)?;
     if system.bytes > SYSTEM_BYTES_MAX {
         return Err(format!("it is larger than {} MiB", SYSTEM_BYTES_MAX >> 20));
     }
-    if numbers(&system.version) < numbers(RUNNING) {
+    if !is_at_least(&system.version, RUNNING) {
         return Err(format!(
             "its version is earlier than {RUNNING}: to go back, run `install` on each appliance"
         ));
     }
     Ok(())
+}
+
+/// Compares two semantic versions; false if one is invalid.
+fn is_at_least(version: &str, minimum: &str) -> bool {
+    match (Version::parse(version), Version::parse(minimum)) {
+        (Ok(version), Ok(minimum)) => version.cmp_precedence(&minimum).is_ge(),
+        _ => false,
+    }
 }
 
 /// Mounts the EFI partition `device` (a name in /dev) only while `work` runs, so that no process
@@ -358,7 +372,7 @@ pub(crate) fn newest_confirmed(root: &Path) -> Option<Location> {
 
 fn signed_newest(root: &Path) -> Option<(char, SignedSystem)> {
     let slot = entries(root).first()?.slot;
-    Some((slot, describe_file(&Location::Slot(slot).file(root))?))
+    Some((slot, describe_file(&Location::Slot(slot).file(root)).ok()??))
 }
 
 /// Whether the boot loader would start a newer system than the `confirmed` one.

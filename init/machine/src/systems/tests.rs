@@ -140,6 +140,7 @@ fn running(system: &[u8]) -> Systems {
         has_secure_boot: false,
         signed_running: system_file::describe(system),
         signed_newest: None,
+        read_error: None,
     }
 }
 
@@ -196,6 +197,35 @@ fn other_nodes_need_a_trusted_key_and_a_current_version() {
             "{offer:?}"
         );
     }
+}
+
+#[test]
+fn prerelease_is_earlier_and_build_metadata_is_ignored() {
+    for (earlier, later) in [
+        ("0.3.1-rc1", "0.3.1"),
+        ("0.3.1-rc.2", "0.3.1-rc.10"),
+        ("0.3.0", "0.3.1+deb1"),
+    ] {
+        assert!(is_at_least(later, earlier), "{later}");
+        assert!(!is_at_least(earlier, later), "{earlier}");
+    }
+    assert!(is_at_least("0.3.1", "0.3.1+deb1"));
+}
+
+#[test]
+fn unreadable_system_does_not_count_as_unsigned() {
+    let partition = partition();
+    assert_eq!(
+        describe_file(&partition.path().join("a.efi")).unwrap(),
+        None
+    );
+    assert!(describe_file(&partition.path().join("b.efi")).is_err());
+    let mut systems = Systems {
+        read_error: Some("I/O error".into()),
+        ..running(&with_kernel(1))
+    };
+    let error = systems.install(&with_kernel(2), &[]).unwrap_err();
+    assert!(error.contains("its signing key is unknown"), "{error}");
 }
 
 #[test]
