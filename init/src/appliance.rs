@@ -152,9 +152,18 @@ impl Appliance {
             .take(SYSTEM_BYTES_MAX + 1)
             .read_to_end(&mut bytes)?;
         let trusted = self.trusted_keys(node);
-        self.systems
-            .install(&bytes, &trusted)
+        self.write_system(&bytes, &trusted)
             .map_err(io::Error::other)
+    }
+
+    /// Verifies and writes a system. This blocks init's loop, so it pings the watchdog itself.
+    fn write_system(&mut self, file: &[u8], trusted: &[SigningKey]) -> Result<(), String> {
+        let watchdog = &mut self.watchdog;
+        self.systems.install(file, trusted, &mut || {
+            if let Some(watchdog) = watchdog.as_mut() {
+                watchdog.ping(Instant::now());
+            }
+        })
     }
 
     /// The keys whose systems the appliance installs.
@@ -187,8 +196,7 @@ impl Appliance {
                 Err("the file differs from the offer".into())
             }
             Received::All(file) => self
-                .systems
-                .install(&file, &trusted)
+                .write_system(&file, &trusted)
                 .map(|()| Progress::Installed),
         }
     }

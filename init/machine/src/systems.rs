@@ -26,7 +26,7 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use semver::Version;
 use std::ffi::CStr;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -41,6 +41,8 @@ pub(crate) const READ_BACK_DIFFERS: &str =
 
 /// The number of boot attempts after which a new system counts as failed.
 const BOOT_ATTEMPTS: u32 = 2;
+/// The amount that is written or read between two reports of progress.
+const CHUNK_BYTES: usize = 1 << 20;
 const DIRECTORY: &str = "/efi";
 const BOOT: &str = "EFI/BOOT/BOOTX64.EFI";
 const ENTRIES: &str = "loader/entries";
@@ -263,11 +265,17 @@ impl Systems {
     }
 
     /// Verifies the file `new`, and installs it for the next boot. If there are
-    /// [`trusted`](Self::trusted_keys) keys, one of them must have signed it.
+    /// [`trusted`](Self::trusted_keys) keys, one of them must have signed it. A slow disk can take
+    /// minutes, so `on_progress` is called after each chunk.
     ///
     /// # Errors
     /// An error message for the operator. The last confirmed system is unchanged.
-    pub fn install(&mut self, new: &[u8], trusted: &[SigningKey]) -> Result<(), String> {
+    pub fn install(
+        &mut self,
+        new: &[u8],
+        trusted: &[SigningKey],
+        on_progress: &mut dyn FnMut(),
+    ) -> Result<(), String> {
         if let Some(error) = &self.read_error {
             return Err(format!(
                 "the running system could not be read at boot, so its signing key is unknown ({error}): run `reboot`, and try again"
@@ -292,7 +300,7 @@ impl Systems {
             // The installation starts by removing the entry of any unconfirmed system, so that
             // entry is gone even if a later step fails.
             self.upgrade = None;
-            install(root, running, new, &loader).map(|()| signed_newest(root))
+            install(root, running, new, &loader, on_progress).map(|()| signed_newest(root))
         });
         self.signed_newest = installed
             .map_err(|error| format!("cannot write to the EFI partition: {}", os_error(&error)))?;
@@ -397,12 +405,18 @@ fn confirm(root: &Path, running: char) -> io::Result<()> {
     entry.map_or(Ok(()), |entry| fs::rename(entry.file, confirmed))
 }
 
-fn install(root: &Path, running: Location, system: &[u8], loader: &[u8]) -> io::Result<()> {
+fn install(
+    root: &Path,
+    running: Location,
+    system: &[u8],
+    loader: &[u8],
+    on_progress: &mut dyn FnMut(),
+) -> io::Result<()> {
     fs::create_dir_all(root.join(ENTRIES))?;
     let running = match running {
         Location::Slot(slot) => slot,
         Location::Loader => {
-            install_loader(root, loader)?;
+            install_loader(root, loader, on_progress)?;
             'a'
         }
     };
@@ -417,7 +431,7 @@ fn install(root: &Path, running: Location, system: &[u8], loader: &[u8]) -> io::
         false => other,
     };
     let version = entries.first().map_or(0, |newest| newest.version);
-    write_slot(root, slot, system)?;
+    write_slot(root, slot, system, on_progress)?;
     replace(
         &root
             .join(ENTRIES)
@@ -427,13 +441,13 @@ fn install(root: &Path, running: Location, system: &[u8], loader: &[u8]) -> io::
 }
 
 /// Moves a system from systemd-boot's path to slot `a`, unless an earlier call has done so.
-fn install_loader(root: &Path, loader: &[u8]) -> io::Result<()> {
+fn install_loader(root: &Path, loader: &[u8], on_progress: &mut dyn FnMut()) -> io::Result<()> {
     let boot = Location::Loader.file(root);
     if program_of(&boot).is_none() {
         return Ok(());
     }
     clear_slot(root, 'b')?;
-    write_slot(root, 'a', &fs::read(&boot)?)?;
+    write_slot(root, 'a', &fs::read(&boot)?, on_progress)?;
     replace(&root.join(ENTRIES).join("a.conf"), entry('a', 1).as_bytes())?;
     replace(&root.join("loader/loader.conf"), LOADER_CONF.as_bytes())?;
     replace(&boot, loader)?;
@@ -454,10 +468,15 @@ fn clear_slot(root: &Path, slot: char) -> io::Result<()> {
 }
 
 /// Replaces the system in a slot, and leaves the slot without a boot entry.
-fn write_slot(root: &Path, slot: char, system: &[u8]) -> io::Result<()> {
+fn write_slot(
+    root: &Path,
+    slot: char,
+    system: &[u8],
+    on_progress: &mut dyn FnMut(),
+) -> io::Result<()> {
     clear_slot(root, slot)?;
     let file = Location::Slot(slot).file(root);
-    replace(&file, system)?;
+    replace_in_chunks(&file, system, on_progress)?;
     // The kernel cannot unpack a tag after the initramfs of release 0.2, which has no end marker.
     match system_file::has_digest(system) {
         true => tag::renew(&file),
@@ -468,19 +487,37 @@ fn write_slot(root: &Path, slot: char, system: &[u8]) -> io::Result<()> {
 /// Replaces a file atomically, so that a power cut leaves the old or the new one. The data is read
 /// back from the disk and verified before the rename.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace_in_chunks(path, bytes, &mut || {})
+}
+
+fn replace_in_chunks(path: &Path, bytes: &[u8], on_progress: &mut dyn FnMut()) -> io::Result<()> {
     let unfinished = path.with_extension("new");
-    write_verified(&unfinished, bytes)?;
+    write_in_chunks(&unfinished, bytes, on_progress)?;
     fs::rename(unfinished, path)
 }
 
 /// Writes a file to the disk, and reads it back from there.
 pub(crate) fn write_verified(path: &Path, bytes: &[u8]) -> io::Result<File> {
+    write_in_chunks(path, bytes, &mut || {})
+}
+
+fn write_in_chunks(path: &Path, bytes: &[u8], on_progress: &mut dyn FnMut()) -> io::Result<File> {
     let mut file = File::create(path)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
+    for chunk in bytes.chunks(CHUNK_BYTES) {
+        file.write_all(chunk)?;
+        file.sync_all()?;
+        on_progress();
+    }
+    file.sync_all()?; // an empty file has no chunk
     fadvise(&file, 0, None, Advice::DontNeed)?;
-    if fs::read(path)? != bytes {
-        return Err(io::Error::other(READ_BACK_DIFFERS));
+    let mut written = File::open(path)?;
+    for chunk in bytes.chunks(CHUNK_BYTES) {
+        let mut read_back = vec![0; chunk.len()];
+        written.read_exact(&mut read_back)?;
+        if read_back != chunk {
+            return Err(io::Error::other(READ_BACK_DIFFERS));
+        }
+        on_progress();
     }
     Ok(file)
 }

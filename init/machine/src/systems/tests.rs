@@ -21,7 +21,14 @@ fn with_kernel(seed: u8) -> Vec<u8> {
 }
 
 fn install_kernel(root: &Path, running: char, seed: u8) {
-    install(root, Location::Slot(running), &with_kernel(seed), b"loader").unwrap();
+    install(
+        root,
+        Location::Slot(running),
+        &with_kernel(seed),
+        b"loader",
+        &mut || {},
+    )
+    .unwrap();
 }
 
 fn content(root: &Path, slot: char) -> Vec<u8> {
@@ -112,7 +119,14 @@ fn each_system_gets_a_new_tag_except_on_release_0_2() {
     let first = tag().unwrap();
     install_kernel(root, 'a', 2);
     assert_ne!(tag().unwrap(), first);
-    install(root, Location::Slot('a'), &system_of_0_2(b"old"), b"loader").unwrap();
+    install(
+        root,
+        Location::Slot('a'),
+        &system_of_0_2(b"old"),
+        b"loader",
+        &mut || {},
+    )
+    .unwrap();
     assert_eq!(tag(), None);
 }
 
@@ -123,7 +137,14 @@ fn system_at_the_loader_path_moves_to_a_slot() {
     install_kernel(root, 'a', 2);
     fs::write(root.join(BOOT), with_kernel(3)).unwrap();
     for seed in [4, 5] {
-        install(root, Location::Loader, &with_kernel(seed), b"loader").unwrap();
+        install(
+            root,
+            Location::Loader,
+            &with_kernel(seed),
+            b"loader",
+            &mut || {},
+        )
+        .unwrap();
         assert_eq!(fs::read(root.join(BOOT)).unwrap(), b"loader");
         assert_eq!(content(root, 'a'), with_kernel(3));
         assert_eq!(names(root), ["a.conf", "b+2.conf"]);
@@ -166,7 +187,7 @@ fn with_a_trusted_key_only_its_systems_are_installed() {
     ] {
         let mut systems = running(own);
         let trusted = systems.trusted_keys(configured);
-        let error = systems.install(new, &trusted).unwrap_err();
+        let error = systems.install(new, &trusted, &mut || {}).unwrap_err();
         assert!(error.contains(result), "{result}: {error}");
     }
 }
@@ -224,7 +245,9 @@ fn unreadable_system_does_not_count_as_unsigned() {
         read_error: Some("I/O error".into()),
         ..running(&with_kernel(1))
     };
-    let error = systems.install(&with_kernel(2), &[]).unwrap_err();
+    let error = systems
+        .install(&with_kernel(2), &[], &mut || {})
+        .unwrap_err();
     assert!(error.contains("its signing key is unknown"), "{error}");
 }
 
@@ -233,7 +256,7 @@ fn pending_system_takes_the_place_of_the_running_one() {
     let partition = partition();
     let root = partition.path();
     let (old, new) = (signed_system(1), signed_system(2));
-    install(root, Location::Slot('a'), &new, b"loader").unwrap();
+    install(root, Location::Slot('a'), &new, b"loader", &mut || {}).unwrap();
     let mut systems = Systems {
         signed_newest: signed_newest(root),
         ..running(&old)
@@ -246,4 +269,13 @@ fn pending_system_takes_the_place_of_the_running_one() {
         systems.upgrade = Some(state);
         assert!(systems.boots_next(next) && !systems.boots_next(other));
     }
+}
+
+#[test]
+fn progress_is_reported_for_each_chunk_written_and_read() {
+    let partition = partition();
+    let (system, mut reports) = (vec![7; 2 * CHUNK_BYTES + 1], 0);
+    write_slot(partition.path(), 'b', &system, &mut || reports += 1).unwrap();
+    assert_eq!(reports, 6);
+    assert_eq!(content(partition.path(), 'b'), system);
 }
