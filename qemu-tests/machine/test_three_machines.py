@@ -138,6 +138,7 @@ def assert_only_trusted_systems_are_passed_on(first, second, system):
     # Two nodes cannot restart in turn, so the rollout ends here.
     wait_until(lambda: "No node was restarted" in status(first)["rollout"], BOOT_TIMEOUT, "the rollout ends")
     assert "n1 refuses" not in status(first)["rollout"]
+    assert status(first)["rollout"].endswith("next boot of: this node, n1")
 
 
 @pytest.mark.long

@@ -41,7 +41,8 @@ pub(crate) enum State {
     /// The receiver, and the percentage that it has.
     Sending(String, u64),
     Restarting(Outcome),
-    Failed(String),
+    /// The reason, and the other nodes that have the system.
+    Failed(String, Vec<String>),
 }
 
 #[derive(Clone, Default)]
@@ -67,9 +68,14 @@ impl State {
                 Some(format!("sending the system to {node}: {percent} %"))
             }
             Self::Restarting(outcome) => Some(outcome.lines().join(" ")),
-            Self::Failed(why) => Some(format!(
-                "{why}. No node was restarted; run `upgrade` again to continue"
-            )),
+            Self::Failed(why, installed) => {
+                let mut nodes = vec!["this node"];
+                nodes.extend(installed.iter().map(String::as_str));
+                Some(format!(
+                    "{why}. No node was restarted; run `upgrade` again to continue. The system stays installed for the next boot of: {}",
+                    nodes.join(", ")
+                ))
+            }
         }
     }
 }
@@ -125,7 +131,7 @@ pub(crate) async fn start(console: &Console, system: SignedSystem) -> Answer {
             insert(&mut fields, "installed", outcome.installed.clone());
             done([outcome.lines(), vec![message]].concat().join("\n"), fields)
         }
-        State::Failed(_) => Err(CommandError::Failed(text)),
+        State::Failed(..) => Err(CommandError::Failed(text)),
         _ => done(
             format!(
                 "Still {text}. The rolling restart starts when all appliances have the system; `status` shows the progress."
@@ -142,20 +148,35 @@ pub(crate) async fn follow(console: Rc<Console>) {
         let State::Requested(system) = changes.borrow_and_update().clone() else {
             continue;
         };
-        let result = roll_out(&console, &system).await;
-        if let Err(why) = &result {
-            runtime::warn!("the upgrade has stopped: {why}");
-        }
-        console
-            .rollout
-            .send_replace(result.map_or_else(State::Failed, State::Restarting));
+        let mut outcome = Outcome::default();
+        let result = roll_out(&console, &system, &mut outcome).await;
+        console.rollout.send_replace(match result {
+            Ok(()) => State::Restarting(outcome),
+            Err(why) => {
+                runtime::warn!("the upgrade has stopped: {why}");
+                State::Failed(why, outcome.installed)
+            }
+        });
     }
 }
 
-async fn roll_out(console: &Console, system: &SignedSystem) -> Result<Outcome, String> {
+async fn roll_out(
+    console: &Console,
+    system: &SignedSystem,
+    outcome: &mut Outcome,
+) -> Result<(), String> {
     let text = |error: CommandError| error.to_string();
     let members = cluster::known_members(console).await.map_err(text)?;
-    let (mut outcome, mut receivers) = (Outcome::default(), Vec::new());
+    if let Some(offline) = members
+        .iter()
+        .find(|member| member.state == MemberState::Gone)
+    {
+        return Err(format!(
+            "{} is offline, and a rolling restart needs every node: start it, or remove it from the cluster",
+            offline.name
+        ));
+    }
+    let mut receivers = Vec::new();
     // All nodes get the offer first, so that a refusal does not come after a long transfer.
     for member in members.iter().skip(1) {
         let node = member.name.as_str();
@@ -195,12 +216,11 @@ async fn roll_out(console: &Console, system: &SignedSystem) -> Result<Outcome, S
         .change(request::RestartRolling)
         .await
         .map_err(text)?;
-    Ok(outcome)
+    Ok(())
 }
 
 fn reason_to_skip(member: &Member) -> Option<&'static str> {
     match member.state {
-        MemberState::Gone => Some("it is offline, so run `install` there later"),
         MemberState::Alive | MemberState::Suspect
             if release::of_version(&member.version) < release::V0_3 =>
         {
@@ -327,6 +347,12 @@ mod tests {
             let result = transfer_to(answers.chain([Progress::Installed])).await;
             assert_eq!(result, (vec![10, 20, 0, 10, 20], Progress::Installed));
         });
+    }
+
+    #[test]
+    fn failure_names_the_nodes_that_have_the_system() {
+        let text = State::Failed("n3 refuses".into(), vec!["n2".into()]).describe();
+        assert!(text.unwrap().ends_with("next boot of: this node, n2"));
     }
 
     #[test]

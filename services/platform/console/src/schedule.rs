@@ -2,7 +2,7 @@
 
 use crate::console::{Console, Supervisor, optional_with_timeout};
 use crate::report::{Answer, CommandError, done};
-use crate::{cluster, node, rollout, status};
+use crate::{cluster, node, rollout};
 use protocol::inspect::{InspectCall, Machine};
 use protocol::metadata::request;
 use protocol::schedule::ScheduleReport;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// which is when the operator most needs the rest of the output.
 const SCHEDULE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-const NOTHING_TO_UPGRADE: &str = "already running the installed version; install the new release first, on every host (on an appliance: `ssh root@ADDRESS install < BOOTX64.EFI`). Restart the nodes of `up --nodes` manually. See docs/operations/upgrade.md";
+const NOTHING_TO_UPGRADE: &str = "already running the installed version; install the new release first, on every host (on an appliance: `ssh root@ADDRESS install < BOOTX64.EFI`; to send its running system to other appliances, `install` that file again). Restart the nodes of `up --nodes` manually. See docs/operations/upgrade.md";
 
 const NOTHING_SENT: &str = "This appliance has no new, signed system to send, so each node starts the version that is installed on it.";
 
@@ -80,12 +80,12 @@ pub(crate) fn report(schedule: &ScheduleReport) -> (String, Value) {
 /// `upgrade`: a standalone node starts the installed program. In a cluster, a rolling restart rolls
 /// it out to all nodes, after a signed system has reached the other appliances.
 pub(crate) async fn upgrade(console: &Console) -> Answer {
-    let (node, members) = tokio::join!(node::node(console), status::members(console));
-    let node = node?;
+    let node = node::node(console).await?;
     if node.upgrade.is_none() {
         return Err(CommandError::Failed(NOTHING_TO_UPGRADE.into()));
     }
-    if members.len() > 1 {
+    // Without an answer, a member must not restart as if it were standalone.
+    if cluster::known_members(console).await?.len() > 1 {
         return upgrade_cluster(console, node.machine).await;
     }
     let call = InspectCall::Renew;
