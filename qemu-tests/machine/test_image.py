@@ -61,6 +61,17 @@ def test_damaged_kernel_is_refused(image, tmp_path):
     assert result.returncode == 1 and "the checksum of bzImage" in result.stderr, result
 
 
+def test_failed_firmware_download_is_an_error_only_for_a_signed_system(tmp_path, monkeypatch):
+    bash, efi = tmp_path / "bash", tmp_path / "new.efi"
+    bash.write_text('#!/bin/sh\ncase "$1" in */firmware) exit 1;; esac\nexec /bin/bash "$@"\n')
+    bash.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    result = make_image("--efi", efi, "--sign", ssh_key(), with_firmware=True)
+    assert result.returncode == 1 and "--no-firmware" in result.stderr and not efi.exists(), result
+    result = make_image("--efi", efi, with_firmware=True)
+    assert result.returncode == 0 and "no CPU microcode" in result.stdout and efi.exists(), result
+
+
 def test_same_inputs_give_the_same_image(image, tmp_path):
     result = make_image(
         "--node",

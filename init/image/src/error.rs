@@ -15,7 +15,7 @@ pub enum Error {
     Kernel(String),
     /// The packages with the firmware are unavailable.
     #[error(
-        "cannot download Debian's packages firmware-realtek, intel-microcode and amd64-microcode: install them, or use --firmware DIRECTORY"
+        "cannot download Debian's packages firmware-realtek, intel-microcode and amd64-microcode: install them, or use --firmware DIRECTORY or --no-firmware"
     )]
     Firmware,
     /// Signing with `ssh-keygen`.

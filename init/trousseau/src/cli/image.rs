@@ -95,6 +95,10 @@ impl Options {
                 SYSTEM_BYTES_MAX >> 20
             ));
         }
+        // A signed system is passed on to a whole cluster, so it must be complete and installable.
+        if self.sign.is_some() && !warnings.is_empty() {
+            return Err(warnings.join("; "));
+        }
 
         let hash = blake3::hash(&efi).to_hex();
         let mut report = String::new();
@@ -141,7 +145,8 @@ impl Options {
         Ok((report, fields))
     }
 
-    /// An image without firmware boots, so a failed download is only a warning.
+    /// An image without firmware boots, and scripts for earlier releases run offline, so a failed
+    /// download is a warning.
     fn find_firmware(&self, warnings: &mut Vec<String>) -> Result<Firmware, Error> {
         match &self.firmware {
             Some(root) => Firmware::read(root),
