@@ -19,6 +19,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The response to most commands while the disk is locked.
 pub(crate) const LOCKED: &str = "the disk is locked; see `status`";
 const NOT_ENCRYPTED: &str = "this node has no encrypted disk";
+const NOT_PROPOSED: &str = "this is not the last key that `recovery-key replace` has shown since the boot; nothing changed";
 
 /// The encrypted data partition of a running node.
 pub(crate) struct DiskLock {
@@ -184,18 +185,28 @@ impl Init {
             .map_or_else(InspectAnswer::Refused, |()| InspectAnswer::Done)
     }
 
-    pub(crate) fn replace_recovery_key(&mut self) -> InspectAnswer {
-        match self
-            .disk_lock
-            .as_mut()
-            .map(|lock| lock.data.replace_recovery_key())
+    pub(crate) fn propose_recovery_key(&mut self) -> InspectAnswer {
+        let Some(lock) = &mut self.disk_lock else {
+            return InspectAnswer::Refused(NOT_ENCRYPTED.into());
+        };
+        match lock.data.propose_recovery_key() {
+            Ok(key) => InspectAnswer::RecoveryKey(key.to_string()),
+            Err(error) => InspectAnswer::Refused(os_error(&error)),
+        }
+    }
+
+    pub(crate) fn confirm_recovery_key(&mut self, text: &str) -> Result<(), String> {
+        let lock = self.disk_lock.as_mut().ok_or(NOT_ENCRYPTED)?;
+        match lock
+            .data
+            .confirm_recovery_key(&text.parse::<RecoveryKey>()?)
         {
-            Some(Ok(key)) => InspectAnswer::RecoveryKey(key.to_string()),
-            Some(Err(error)) => InspectAnswer::Refused(format!(
-                "cannot write the disk's header, so the old key may be invalid; repeat this command: {}",
+            Ok(true) => Ok(()),
+            Ok(false) => Err(NOT_PROPOSED.into()),
+            Err(error) => Err(format!(
+                "cannot write the disk's header; keep both keys, and repeat this command: {}",
                 os_error(&error)
             )),
-            None => InspectAnswer::Refused(NOT_ENCRYPTED.into()),
         }
     }
 

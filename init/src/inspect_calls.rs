@@ -58,7 +58,10 @@ impl Init {
                 InspectAnswer::Refused(disk_lock::LOCKED.into())
             }
             InspectCall::Unlock(key) => self.answer_unlock(&key),
-            InspectCall::ReplaceRecoveryKey => self.replace_recovery_key(),
+            InspectCall::ReplaceRecoveryKey => self.propose_recovery_key(),
+            InspectCall::ConfirmRecoveryKey(key) => self
+                .confirm_recovery_key(&key)
+                .map_or_else(InspectAnswer::Refused, |()| InspectAnswer::Done),
             InspectCall::Node => InspectAnswer::Node(Box::new(Node {
                 name: identity.name.clone(),
                 zone: identity.zone.clone(),

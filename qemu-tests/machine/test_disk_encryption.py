@@ -60,11 +60,15 @@ def status(machine):
     return json.loads(run(machine, "status", "--json"))
 
 
-def unlock(machine, key):
+def send_key(machine, key, *command):
     with tempfile.TemporaryFile("w+") as file:
         print(key, file=file, flush=True)
         file.seek(0)
-        return machine.ssh(ssh_key(), "unlock", stdin=file)
+        return machine.ssh(ssh_key(), *command, stdin=file)
+
+
+def unlock(machine, key):
+    return send_key(machine, key, "unlock")
 
 
 @pytest.fixture(scope="module")
@@ -84,6 +88,12 @@ def member(plain_image):
                 assert status(machine)["unlock_helpers"] == [first.name, second.name]
                 key = json.loads(run(machine, "recovery-key", "replace", "--json"))["recovery_key"]
                 assert key != shown
+                assert "nothing changed" in send_key(machine, WRONG_KEY, "recovery-key", "confirm").stderr
+                assert send_key(machine, key, "recovery-key", "confirm").returncode == 0
+                # A key that is never confirmed must leave `key` valid.
+                run(machine, "recovery-key", "replace")
+                assert machine.ssh(ssh_key(), "unlock", key, stdin=subprocess.DEVNULL).returncode != 0
+                assert key not in run(machine, "logs", "--lines", "1000")
                 machine.cut_power()
                 disk = spare_copy(machine.disk)
             secrets = [MARKER, SECRET_KEY.encode(), token.encode(), b"secret.example.test"]

@@ -51,6 +51,8 @@ pub struct EncryptedData {
     mounted: Option<Place>,
     /// Set if this boot has created the partition.
     pub new_recovery_key: Option<RecoveryKey>,
+    /// A recovery key that becomes valid when the operator sends it back.
+    proposed_key: Option<RecoveryKey>,
 }
 
 /// The volume key, wrapped for one member.
@@ -120,6 +122,7 @@ impl EncryptedData {
             key: None,
             mounted: None,
             new_recovery_key: None,
+            proposed_key: None,
         }
     }
 
@@ -208,15 +211,23 @@ impl EncryptedData {
         key.map(|key| self.key = Some(key)).is_some()
     }
 
-    /// Generates a recovery key, which replaces the old one.
-    pub fn replace_recovery_key(&mut self) -> io::Result<RecoveryKey> {
+    /// Generates a recovery key. The disk does not change yet, because the key may never reach the
+    /// operator.
+    pub fn propose_recovery_key(&mut self) -> io::Result<&RecoveryKey> {
+        Ok(self.proposed_key.insert(RecoveryKey::generate()?))
+    }
+
+    /// Whether `new` is the key that was proposed last. If so, it replaces the old one.
+    pub fn confirm_recovery_key(&mut self, new: &RecoveryKey) -> io::Result<bool> {
         let key = self.key.as_ref().ok_or(io::ErrorKind::PermissionDenied)?;
-        let new = RecoveryKey::generate()?;
-        // After an error, the next write of the token must not commit a key that nobody has seen.
+        if self.proposed_key.as_ref().map(RecoveryKey::passphrase) != Some(new.passphrase()) {
+            return Ok(false);
+        }
+        // After an error, the next write of the token must not commit the new key.
         let mut header = self.header.clone();
         header.replace_passphrase(&self.file, key, new.passphrase())?;
         (self.header, self.new_recovery_key) = (header, None);
-        Ok(new)
+        Ok(true)
     }
 
     /// Wraps the key for a member; `None` while the key is not known.

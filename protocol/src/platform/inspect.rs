@@ -25,7 +25,7 @@ pub const LIST_MAX: usize = 1_000;
 pub const TEXT_BYTES_MAX: usize = 64 * 1024;
 
 /// The groups of commands whose arguments can contain passwords, and so are never logged.
-pub const SECRET_ARGUMENTS: [&str; 3] = ["server", "config", "unlock"];
+pub const SECRET_ARGUMENTS: [&str; 4] = ["server", "config", "unlock", "recovery-key"];
 
 /// The command `findings`, and the scope that allows only this command.
 pub const FINDINGS: &str = "findings";
@@ -204,8 +204,11 @@ pub enum InspectCall {
     /// To `init`: unlocks the data partition with this recovery key, and starts the whole node →
     /// [`InspectAnswer::Done`].
     Unlock(String),
-    /// To `init`: replaces the recovery key → [`InspectAnswer::RecoveryKey`].
+    /// To `init`: generates a recovery key, which is not valid yet →
+    /// [`InspectAnswer::RecoveryKey`].
     ReplaceRecoveryKey,
+    /// To `init`: makes that key valid in place of the old one → [`InspectAnswer::Done`].
+    ConfirmRecoveryKey(String),
     /// To `init`: lists or changes the further disks → [`InspectAnswer::Disks`].
     Disks(DiskCall),
     /// To `init`: a piece of [`Machine::pending_system`] → [`InspectAnswer::Piece`].

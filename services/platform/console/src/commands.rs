@@ -158,7 +158,7 @@ impl Command {
             Self::Install { step } => install::install(console, step, input).await,
             Self::Server(command) => command.run(console).await,
             Self::Unlock => encryption::unlock(console, input).await,
-            Self::RecoveryKey(command) => command.run(console).await,
+            Self::RecoveryKey(command) => command.run(console, input).await,
             Self::Reboot => node::power(console, Power::Reboot).await,
             Self::Poweroff => node::power(console, Power::Off).await,
         }

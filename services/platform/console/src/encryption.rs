@@ -19,29 +19,51 @@ const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(200);
 /// The commands that begin with `recovery-key`.
 #[derive(Subcommand)]
 pub(crate) enum RecoveryKeyCommand {
-    /// Show a new recovery key, and invalidate the old one.
+    /// Show a new recovery key, which becomes valid when you confirm it.
     #[command(add = admin("recovery-key replace"))]
     Replace,
+    /// Over ssh: make the new recovery key from standard input valid, and invalidate the old one.
+    #[command(add = admin("recovery-key confirm < recovery-key.txt"))]
+    Confirm,
 }
 
 impl RecoveryKeyCommand {
-    pub(crate) async fn run(self, console: &Console) -> Answer {
-        let call = InspectCall::ReplaceRecoveryKey;
-        let InspectAnswer::RecoveryKey(key) = console.call_init(call).await? else {
-            return Err(CommandError::Mismatch("init"));
-        };
-        let message = format!(
-            "{key}\nThis is the new recovery key; the old one no longer works. It is not shown again. Keep it away from the machine."
-        );
-        done(message, json!({"recovery_key": key}))
+    pub(crate) async fn run(self, console: &Console, input: Option<&str>) -> Answer {
+        match self {
+            Self::Replace => replace(console).await,
+            Self::Confirm => confirm(console, input).await,
+        }
     }
+}
+
+async fn replace(console: &Console) -> Answer {
+    let call = InspectCall::ReplaceRecoveryKey;
+    let InspectAnswer::RecoveryKey(key) = console.call_init(call).await? else {
+        return Err(CommandError::Mismatch("init"));
+    };
+    let message = format!(
+        "{key}\nThis new recovery key is not valid yet. Store it away from the machine, then send it back: ssh root@HOST recovery-key confirm < FILE"
+    );
+    done(message, json!({"recovery_key": key}))
+}
+
+async fn confirm(console: &Console, key: Option<&str>) -> Answer {
+    let call = InspectCall::ConfirmRecoveryKey(required_key(key, "recovery-key confirm")?);
+    console.call_init(call).await?;
+    done(
+        "The new recovery key is valid, and the old one no longer works.",
+        json!({"confirmed": true}),
+    )
+}
+
+fn required_key(input: Option<&str>, command: &str) -> Result<String, CommandError> {
+    let usage = format!("send the recovery key on standard input: ssh root@HOST {command} < FILE");
+    input.map(str::to_owned).ok_or(CommandError::Failed(usage))
 }
 
 /// `unlock`.
 pub(crate) async fn unlock(console: &Console, key: Option<&str>) -> Answer {
-    let usage = "send the recovery key on standard input: ssh root@HOST unlock < FILE";
-    let key = key.ok_or_else(|| CommandError::Failed(usage.into()))?;
-    let call = InspectCall::Unlock(key.into());
+    let call = InspectCall::Unlock(required_key(key, "unlock")?);
     console.call_init(call).await?;
     done(
         "Unlocked the disk. The node is starting.",

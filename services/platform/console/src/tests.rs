@@ -113,6 +113,7 @@ fn inspect_role_changes_nothing_and_gets_the_reason() {
             &["reboot"],
             &["unlock"],
             &["recovery-key", "replace"],
+            &["recovery-key", "confirm"],
             &["invite"],
             &["node", "revoke", "attic"],
             &["ban", "add", "192.0.2.1"],

@@ -1,4 +1,5 @@
-//! `config apply -` and `unlock`: reads the client's standard input as the input of the command.
+//! `config apply -`, `unlock` and `recovery-key confirm`: reads the client's standard input as the
+//! input of the command.
 
 use crate::command_line::CommandLine;
 use crate::interactive_session::Input;
@@ -8,6 +9,7 @@ use tokio::sync::mpsc;
 /// Whether the command reads its file from standard input.
 pub(crate) fn is_wanted(line: &CommandLine) -> bool {
     line.words == ["unlock"]
+        || line.words == ["recovery-key", "confirm"]
         || matches!(line.words.as_slice(), [first, second, rest @ ..]
         if first == "config" && second == "apply" && rest.iter().any(|word| word == "-"))
 }

@@ -94,7 +94,10 @@ pub(crate) fn quoted_command(line: &str) -> String {
     let mut words = line.split_whitespace();
     match words.find(|word| SECRET_ARGUMENTS.contains(word)) {
         Some(first) => {
-            let second = words.next().filter(|second| !second.contains('='));
+            // `unlock` has no subcommand, so its next word would be the key.
+            let second = words
+                .next()
+                .filter(|second| first != "unlock" && !second.contains('='));
             quoted(format!("{first} {}", second.unwrap_or_default()).trim_end())
         }
         // The command may be mistyped.
