@@ -24,8 +24,8 @@ const MASK_CONTEXT: &str = "trousseau 2026 unlock mask";
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long a helper waits for members that do not respond to its inquiry.
 const INQUIRY_TIMEOUT: Duration = Duration::from_secs(10);
-/// After its start, a helper waits at least this long for them, because it has no links yet.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long it waits after its start, or if none responds, because it may have no links yet.
+const LINK_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Point = [u8; 32];
 
@@ -226,16 +226,22 @@ impl Unlocking {
         }
         let mut asked = self.unconfirmed(roster, None);
         for (node, (request, since)) in std::mem::take(&mut self.requests) {
-            if let Some(why) = self.refusal(&node, roster) {
+            if let Some(why) = self.refusal(&node, roster, &is_old) {
                 if self.refusals.insert(node, why.clone()).as_ref() != Some(&why) {
                     runtime::warn!("refused to unlock {}: {why}", roster.name_of(&node));
                 }
                 continue;
             }
-            let silent = Vec::from_iter(self.others(roster).filter(|other| {
-                *other != node && !is_old(other) && !self.has_reported_since(other, since)
-            }));
-            if silent.is_empty() || uptime >= STARTUP_TIMEOUT.max(since + INQUIRY_TIMEOUT) {
+            // An old member never reports. Waiting for it gives the roster time to catch up.
+            let witnesses = self.others(roster).filter(|other| *other != node);
+            let (reported, silent): (Vec<_>, Vec<_>) =
+                witnesses.partition(|other| self.has_reported_since(other, since));
+            let timeout = if reported.is_empty() {
+                LINK_TIMEOUT
+            } else {
+                INQUIRY_TIMEOUT
+            };
+            if silent.is_empty() || uptime >= LINK_TIMEOUT.max(since + timeout) {
                 runtime::info!("helping {} to unlock its disk", roster.name_of(&node));
                 let share = self.answer(&node, request);
                 self.outgoing.extend(share.map(|share| (node, share)));
@@ -276,9 +282,18 @@ impl Unlocking {
 
     /// Why `node` gets no share. A report never changes the roster, or any member could revoke all
     /// others.
-    fn refusal(&self, node: &NodeKey, roster: &Roster) -> Option<String> {
+    fn refusal(
+        &self,
+        node: &NodeKey,
+        roster: &Roster,
+        is_old: impl Fn(&NodeKey) -> bool,
+    ) -> Option<String> {
         if helpers_of(node, roster).all(|helper| helper.key != self.own) {
             return Some("it is not a member in another zone".into());
+        }
+        // A locked node has no metadata, so it cannot learn what only an old member knows.
+        if !self.challenges.is_empty() && self.others(roster).any(|other| is_old(&other)) {
+            return Some("this node is locked, and cannot ask members of release 0.2".into());
         }
         let excludes = |other: &NodeKey| {
             let report = self.reports.get(other);

@@ -14,6 +14,8 @@ use protocol::cluster::NODES_MAX;
 struct Cluster {
     nodes: Vec<(Unlocking, Roster)>,
     offline: Option<usize>,
+    /// The member that runs release 0.2.
+    old: Option<NodeKey>,
     now: Instant,
 }
 
@@ -36,6 +38,7 @@ impl Cluster {
         Self {
             nodes: (0..3).map(node).collect(),
             offline: None,
+            old: None,
             now,
         }
     }
@@ -52,7 +55,7 @@ impl Cluster {
             self.now += Duration::from_secs(1);
             for from in 0..self.nodes.len() {
                 let (node, roster) = &mut self.nodes[from];
-                node.tick(roster, |_| false, self.now);
+                node.tick(roster, |member| self.old == Some(*member), self.now);
                 for (to, message) in std::mem::take(&mut node.outgoing) {
                     let to = usize::from(to.0[0]);
                     if self.offline != Some(from) && self.offline != Some(to) {
@@ -92,6 +95,31 @@ fn helper_waits_for_an_offline_member_only_briefly() {
     cluster.run(29);
     assert_eq!(cluster.share(0), None);
     cluster.run(2);
+    assert_eq!(cluster.share(0), Some(share));
+}
+
+#[test]
+fn helper_without_links_waits_from_the_first_request() {
+    let mut cluster = Cluster::new();
+    cluster.offline = Some(2);
+    cluster.run(100);
+    let share = cluster.lock(0, 1);
+    cluster.run(29);
+    assert_eq!(cluster.share(0), None);
+    cluster.run(2);
+    assert_eq!(cluster.share(0), Some(share));
+}
+
+#[test]
+fn locked_helper_refuses_while_a_member_runs_an_old_release() {
+    let mut cluster = Cluster::new();
+    (cluster.offline, cluster.old) = (Some(2), Some(key(2)));
+    let share = cluster.lock(0, 1);
+    cluster.lock(1, 2);
+    cluster.run(60);
+    assert_eq!(cluster.share(0), None);
+    cluster.nodes[1].0.challenges.clear();
+    cluster.run(35);
     assert_eq!(cluster.share(0), Some(share));
 }
 
