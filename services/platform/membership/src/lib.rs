@@ -136,12 +136,8 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
             "the roster in the data directory is damaged; it will be restored from metadata"
         );
     }
-    // The start counter increases even if the clock goes backwards. It is also at least the current
-    // Unix time, so it still increases after an old copy of the file is restored.
-    let seconds = runtime::unix_ms() / 1_000;
-    // A locked node counts in a copy of the file, so the start after it must skip that number.
-    let step = if settings.challenges.is_some() { 1 } else { 2 };
-    let starts = saved.content().starts.saturating_add(step).max(seconds);
+    let (is_locked, seconds) = (settings.challenges.is_some(), runtime::unix_ms() / 1_000);
+    let starts = next_start(saved.content().starts, is_locked, seconds);
     let content = SavedState {
         starts,
         ..saved.content().clone()
@@ -178,6 +174,19 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
         supervisor.failed(error)?;
     }
     served
+}
+
+/// The start counter increases even if the clock goes backwards. It is also at least the Unix time,
+/// so it still increases after an old copy of the file is restored.
+///
+/// A locked node counts in a copy of the file that is discarded. The start after it must be higher,
+/// so it skips one number, and the locked node ignores its clock, which may be ahead.
+fn next_start(saved: u64, is_locked: bool, unix_seconds: u64) -> u64 {
+    if is_locked {
+        saved.saturating_add(1)
+    } else {
+        saved.saturating_add(2).max(unix_seconds)
+    }
 }
 
 /// Reads the 32 bytes from a sealed memory file.

@@ -627,3 +627,12 @@ proptest! {
         service.stop().unwrap();
     }
 }
+
+#[test]
+fn unlocked_start_is_newer_than_a_locked_one_whose_clock_was_ahead() {
+    let locked = crate::next_start(1_000, true, 9_000);
+    assert!(locked > 1_000);
+    for seconds in [0, 2_000] {
+        assert!(crate::next_start(1_000, false, seconds) > locked);
+    }
+}
