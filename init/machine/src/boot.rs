@@ -246,9 +246,9 @@ pub fn open_disk(
         device: boot.disk.efi.clone(),
         place: Place::Efi,
     };
-    let text = node_toml.read().unwrap_or_default();
+    let text = node_toml.read();
     let new_key = || recovery_key(console);
-    let disk::Prepared { note, encrypted } = disk::prepare(&boot.disk, &text, new_key)?;
+    let disk::Prepared { note, encrypted } = disk::prepare(&boot.disk, text, new_key)?;
     if let Some(note) = note {
         console.line(&format!("trousseau: {note}"));
     }

@@ -85,7 +85,7 @@ pub(crate) struct Prepared {
 /// asks for that. Before that, `recovery_key` must show the operator the key that it returns.
 pub(crate) fn prepare(
     boot_disk: &Disk,
-    node_toml: &str,
+    node_toml: std::io::Result<String>,
     recovery_key: impl FnOnce() -> std::io::Result<RecoveryKey>,
 ) -> Result<Prepared, Error> {
     let data = boot_disk.data.as_ref();
@@ -120,14 +120,17 @@ pub(crate) fn prepare(
     let (note, encrypted) = match ext4::content(&first) {
         Content::Trousseau => (None, None),
         Content::Encrypted => (None, Some(EncryptedData::open(&device, &boot_disk.efi)?)),
-        Content::Blank if wants_encryption(node_toml)? => {
-            let key = recovery_key().map_err(disk_error("cannot generate a recovery key"))?;
-            let encrypted = EncryptedData::create(&device, &boot_disk.efi, node_toml, &key)?;
-            (Some(created("encrypted data file system")), Some(encrypted))
-        }
         Content::Blank => {
-            ext4::format(&partition).map_err(disk_error("cannot create the data file system"))?;
-            (Some(created("data file system")), None)
+            let text = text_for_first_boot(node_toml)?;
+            if wants_encryption(&text)? {
+                let key = recovery_key().map_err(disk_error("cannot generate a recovery key"))?;
+                let encrypted = EncryptedData::create(&device, &boot_disk.efi, &text, &key)?;
+                (Some(created("encrypted data file system")), Some(encrypted))
+            } else {
+                ext4::format(&partition)
+                    .map_err(disk_error("cannot create the data file system"))?;
+                (Some(created("data file system")), None)
+            }
         }
         Content::Foreign => return Err(Error::Foreign(data.clone())),
     };
@@ -136,6 +139,14 @@ pub(crate) fn prepare(
         ext4::mount_and_grow(&device, Path::new(DATA), bytes)?;
     }
     Ok(Prepared { note, encrypted })
+}
+
+/// An unreadable file stops the first boot, because it may ask for encryption.
+fn text_for_first_boot(node_toml: std::io::Result<String>) -> Result<String, Error> {
+    match node_toml {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(String::new()),
+        other => other.map_err(|error| Error::Disk("cannot read node.toml".into(), error)),
+    }
 }
 
 /// An invalid file that mentions encryption stops the first boot: a clear partition could not be
@@ -205,10 +216,21 @@ mod tests {
     }
 
     #[test]
+    fn first_boot_accepts_a_missing_file_but_not_an_unreadable_one() {
+        let text = |kind: std::io::ErrorKind| text_for_first_boot(Err(kind.into()));
+        assert_eq!(text(std::io::ErrorKind::NotFound).unwrap(), "");
+        assert!(text(std::io::ErrorKind::Other).is_err());
+    }
+
+    #[test]
     fn disks_without_both_partitions_are_refused() {
         assert_eq!(disks_in(&[("sda", "sda1", "EFI")]), []);
         let found = disks_in(&[("sda", "sda1", EFI_NAME), ("sdb", "sdb1", DATA_NAME)]);
-        let prepared = prepare(found.first().unwrap(), "", RecoveryKey::generate);
+        let prepared = prepare(
+            found.first().unwrap(),
+            Ok(String::new()),
+            RecoveryKey::generate,
+        );
         assert!(matches!(prepared, Err(Error::NoDataPartition(disk)) if disk == "sda"));
     }
 }
