@@ -3,13 +3,13 @@
 use crate::boot::DATA;
 use crate::layout::NODE_TOML;
 use crate::systems::{with_mounted, write_verified};
-use node_config::{FILE_BYTES_MAX, LOCKED_HEADING, NodeConfig, Platform, locked_part};
+use node_config::{FILE_BYTES_MAX, NodeConfig, Platform, locked_part};
 use protocol::text::{count, os_error};
 use rustix::mount::MountFlags;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The number of names for a new file. Each power cut during a write can use up one.
 const NEW_NAMES_MAX: u32 = 100;
@@ -108,29 +108,26 @@ impl NodeToml {
     /// # Errors
     /// A partition cannot be read or written.
     pub fn remove_clear_secrets(&self) -> io::Result<()> {
-        match self.place {
-            Place::Encrypted => self.write_locked_part(&self.read()?),
-            Place::Efi | Place::Locked => Ok(()),
+        if self.place == Place::Efi {
+            return Ok(());
+        }
+        // Also while the disk is locked: its header is written after the complete file.
+        match self.read() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            text => self.write_locked_part(&text?),
         }
     }
 
     fn write_locked_part(&self, text: &str) -> io::Result<()> {
         let part = locked_part(text).ok_or(io::ErrorKind::InvalidData)?;
-        let state = |root: &Path| {
-            Ok((
-                read_in(root).unwrap_or_default(),
-                root.join(FILLER).exists(),
-            ))
-        };
-        let (old, was_interrupted) = with_mounted(&self.device, MountFlags::RDONLY, state)?;
-        if old == part && !was_interrupted {
+        let state = |root: &Path| Ok((read_in(root).unwrap_or_default(), may_have_secrets(root)?));
+        let (old, needs_wipe) = with_mounted(&self.device, MountFlags::RDONLY, state)?;
+        if old == part && !needs_wipe {
             return Ok(());
         }
-        with_mounted(&self.device, MountFlags::empty(), |root| {
-            match was_interrupted || !old.starts_with(LOCKED_HEADING) {
-                true => replace_and_wipe(root, &part),
-                false => replace(root, &part),
-            }
+        with_mounted(&self.device, MountFlags::empty(), |root| match needs_wipe {
+            true => replace_and_wipe(root, &part),
+            false => replace(root, &part),
         })
     }
 
@@ -151,6 +148,25 @@ fn read_in(directory: &Path) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
+/// Whether the partition has more than a [`locked_part`], or its last wipe was interrupted.
+fn may_have_secrets(root: &Path) -> io::Result<bool> {
+    let text = read_in(root).unwrap_or_default();
+    Ok(locked_part(&text) != Some(text) || root.join(FILLER).exists() || !copies(root)?.is_empty())
+}
+
+/// The backup and swap files of editors, such as `node.toml~` and `.node.toml.swp`.
+fn copies(root: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(root)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().to_lowercase();
+        if name != NODE_TOML && name.contains(NODE_TOML) && entry.file_type()?.is_file() {
+            paths.push(entry.path());
+        }
+    }
+    Ok(paths)
+}
+
 /// Overwrites the old file, and then all free space, which may contain versions that an editor has
 /// replaced. The filler exists first, so that the next boot repeats an interrupted call.
 fn replace_and_wipe(root: &Path, text: &str) -> io::Result<()> {
@@ -163,6 +179,7 @@ fn replace_and_wipe(root: &Path, text: &str) -> io::Result<()> {
         io::copy(&mut zeros, &mut old)?;
         old.sync_all()?;
     }
+    copies(root)?.into_iter().try_for_each(fs::remove_file)?;
     // A large write fails if less than a page is free.
     let filled = fill(&mut filler, 1 << 20).and_then(|()| fill(&mut filler, SECTOR_BYTES));
     filler.sync_all()?;
@@ -202,6 +219,24 @@ fn replace(root: &Path, text: &str) -> io::Result<()> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
     use super::*;
+
+    #[test]
+    fn added_secret_or_backup_file_needs_a_wipe() {
+        let part = locked_part("name = 'attic'").unwrap();
+        let edited = format!("{part}[s3]\nsecret_key = 'hunter22'\n");
+        for (name, text, expected) in [
+            ("node.0", &part, false),
+            (NODE_TOML, &edited, true),
+            ("node.toml~", &edited, true),
+            (".NODE.TOML.swp", &edited, true),
+            (FILLER, &part, true),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            fs::write(root.path().join(NODE_TOML), &part).unwrap();
+            fs::write(root.path().join(name), text).unwrap();
+            assert_eq!(may_have_secrets(root.path()).unwrap(), expected, "{name}");
+        }
+    }
 
     #[test]
     fn leftover_of_a_power_cut_is_not_touched() {

@@ -30,7 +30,7 @@ pub use dns::{Dns, DnsProvider};
 pub use document::{Change, Document, HIDDEN};
 pub use https::{AcmeDirectory, Https};
 pub use keys::{Effect, KeyRules};
-pub use locked::{LOCKED_HEADING, locked_part};
+pub use locked::locked_part;
 pub use rate::Rate;
 pub use secret::Secret;
 pub use spin_down::SpinDown;

@@ -17,7 +17,7 @@ const SETTINGS: [&str; 9] = [
 ];
 
 /// The first lines of the result of [`locked_part`].
-pub const LOCKED_HEADING: &str = "\
+const LOCKED_HEADING: &str = "\
 # The data partition is encrypted, and contains the complete node.toml: see `trousseau config`.
 # This file applies only while the disk is locked, and is replaced when it is unlocked.
 ";
