@@ -15,8 +15,8 @@ use protocol::encryption::{Challenge, Share};
 use rustix::mount::{UnmountFlags, mount, unmount};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, Seek, SeekFrom, Write};
+use std::fs::{DirBuilder, File};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -24,13 +24,10 @@ use std::path::{Path, PathBuf};
 const TOKEN: &str = "trousseau-unlock";
 /// The files of the data directory that a locked node needs: its key, its name, the members, its
 /// ssh host key, and the nonce of its port mappings.
-const CLEAR_FILES: [&str; 5] = [
-    "seed",
-    "node",
-    "roster",
-    "ssh/host_key",
-    "portmap.nonce.record",
-];
+const CLEAR_FILES: [&str; 5] = ["seed", "node", "roster", "ssh/host_key", NONCE];
+const NONCE: &str = "portmap.nonce.record";
+/// `portmap` can write anything to its file, and must not be able to fill the header.
+const NONCE_BYTES_MAX: usize = 16 << 10;
 /// The size of the largest of them, the roster.
 const FILE_BYTES_MAX: i32 = 128 << 10;
 /// The context of BLAKE3's key derivation. It must never change.
@@ -247,9 +244,8 @@ impl EncryptedData {
             files: BTreeMap::new(),
         };
         for name in CLEAR_FILES {
-            let bytes = match fs::read(Path::new(DATA).join(name)) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                other => other?,
+            let Some(bytes) = read_clear_file(Path::new(DATA), name)? else {
+                continue;
             };
             let packed = lz4::block::compress(&bytes, None, false)?;
             token
@@ -273,6 +269,23 @@ impl std::fmt::Debug for EncryptedData {
     }
 }
 
+/// `None` if the file is missing, or is an oversized nonce.
+fn read_clear_file(directory: &Path, name: &str) -> io::Result<Option<Vec<u8>>> {
+    let file = match File::open(directory.join(name)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        other => other?,
+    };
+    let (mut bytes, limit) = (Vec::new(), FILE_BYTES_MAX as usize);
+    file.take(limit as u64 + 1).read_to_end(&mut bytes)?;
+    if name == NONCE && bytes.len() > NONCE_BYTES_MAX {
+        Ok(None)
+    } else if bytes.len() > limit {
+        Err(io::ErrorKind::FileTooLarge.into())
+    } else {
+        Ok(Some(bytes))
+    }
+}
+
 /// A one-time pad: each share wraps one key, and the header's digest authenticates the result.
 fn pad(share: &Share) -> [u8; KEY_BYTES] {
     let mut pad = [0; KEY_BYTES];
@@ -292,4 +305,19 @@ fn disk_error(device: &Path) -> impl FnOnce(io::Error) -> Error {
 
 fn cannot_create(error: io::Error) -> Error {
     Error::Disk("cannot create the encrypted file system".into(), error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn oversized_nonce_is_left_out_of_the_header() {
+        let directory = tempfile::tempdir().unwrap();
+        for (bytes, expected) in [(100, Some(100)), (200 << 10, None)] {
+            std::fs::write(directory.path().join(NONCE), vec![1_u8; bytes]).unwrap();
+            let content = read_clear_file(directory.path(), NONCE).unwrap();
+            assert_eq!(content.as_ref().map(Vec::len), expected);
+        }
+    }
 }
