@@ -28,6 +28,8 @@ pub(crate) struct DiskLock {
     /// Set while the disk is locked.
     prompt: Option<KeyPrompt>,
     next_save: Instant,
+    /// Why the last update of the header failed.
+    save_error: Option<String>,
 }
 
 impl DiskLock {
@@ -37,6 +39,7 @@ impl DiskLock {
             data,
             node_key,
             next_save: Instant::now(),
+            save_error: None,
         }
     }
 
@@ -56,11 +59,16 @@ impl DiskLock {
     }
 
     fn save(&mut self, directory: &DataDir) -> io::Result<()> {
+        let stored = self.data.helpers.clone();
         if let Some(roster) = membership::stored_roster(DataDir::roster(directory.as_fd())?) {
             let members = membership::helpers_of(&self.node_key, &roster);
             self.data.helpers = members.filter_map(|member| self.helper(member)).collect();
         }
-        self.data.save()
+        let result = self.data.save();
+        if result.is_err() {
+            self.data.helpers = stored;
+        }
+        result
     }
 
     /// The existing wrapped key for `member`, or a new one.
@@ -109,6 +117,9 @@ impl Init {
             Some(lock) => DiskEncryption::On {
                 is_locked: lock.data.is_locked(),
                 helpers: lock.helper_names(),
+                errors: (lock.save_error.iter().chain(&lock.data.efi_error))
+                    .cloned()
+                    .collect(),
             },
             None if self.config.node.disk.encrypt == Some(true) => DiskEncryption::Ignored,
             None => DiskEncryption::Off,
@@ -151,10 +162,11 @@ impl Init {
         let before = lock.helper_names();
         if let Err(error) = lock.save(&self.config.data) {
             lock.next_save = Instant::now() + RETRY_DELAY;
-            return self
-                .log
-                .error(format!("cannot update the disk's header: {error}"));
+            let message = format!("cannot update the disk's header: {error}");
+            lock.save_error = Some(message.clone());
+            return self.log.error(message);
         }
+        lock.save_error = None;
         lock.next_save = Instant::now() + SAVE_INTERVAL;
         let names = lock.helper_names();
         if names != before {

@@ -48,6 +48,8 @@ pub struct EncryptedData {
     mounted: Option<Place>,
     /// Set if this boot has created the partition.
     pub new_recovery_key: Option<RecoveryKey>,
+    /// Why the EFI partition may still contain secrets.
+    pub efi_error: Option<String>,
     /// A recovery key that becomes valid when the operator sends it back.
     proposed_key: Option<RecoveryKey>,
 }
@@ -119,6 +121,7 @@ impl EncryptedData {
             key: None,
             mounted: None,
             new_recovery_key: None,
+            efi_error: None,
             proposed_key: None,
         }
     }

@@ -128,11 +128,14 @@ fn run_machine(
             Some(encrypted) => encrypted.mount().map_err(|error| error.to_string())?,
             None => machine.node_toml.clone(),
         };
-        if let Err(error) = file.remove_clear_secrets() {
-            let error = protocol::text::os_error(&error);
-            devices.console.line(&format!(
-                "trousseau: cannot remove the secrets from the EFI partition: {error}"
-            ));
+        if let Some(encrypted) = &mut devices.encrypted {
+            encrypted.efi_error = file.remove_clear_secrets().err().map(|error| {
+                let error = protocol::text::os_error(&error);
+                format!("cannot remove the secrets from the EFI partition: {error}")
+            });
+            if let Some(error) = &encrypted.efi_error {
+                devices.console.line(&format!("trousseau: {error}"));
+            }
         }
         match run_node(&file, devices, embedded)? {
             Next::Node(same) if !same.setup.as_ref().is_some_and(Setup::is_abandoned) => {

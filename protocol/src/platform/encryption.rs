@@ -36,6 +36,8 @@ pub enum DiskEncryption {
         is_locked: bool,
         /// The names of the members that can unlock it.
         helpers: Vec<String>,
+        /// The failed writes that weaken the protection, as messages.
+        errors: Vec<String>,
     },
 }
 

@@ -151,11 +151,17 @@ async fn remove(console: &Console, name: &str, standing: NodeStatus) -> Answer {
     let mut fields = json!({"name": name, "key": key.to_string(), "standing": word});
     if standing == NodeStatus::Revoked {
         let names = encryption::await_confirmations(console, key).await;
-        if !names.is_empty() {
-            message += &format!(
-                "\nNot confirmed yet by {}. If {name} has an encrypted disk, such a member can still unlock it while it reaches no other member.",
-                names.join(", ")
-            );
+        match names.as_deref() {
+            None => {
+                message += "\nCannot tell which members know of it, because membership does not respond. Check `trousseau status` later."
+            }
+            Some([]) => {}
+            Some(names) => {
+                message += &format!(
+                    "\nNot confirmed yet by {}. If {name} has an encrypted disk, such a member can still unlock it while it reaches no other member.",
+                    names.join(", ")
+                );
+            }
         }
         insert(&mut fields, "unconfirmed_by", names);
     }

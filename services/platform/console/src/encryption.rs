@@ -71,19 +71,26 @@ pub(crate) async fn unlock(console: &Console, key: Option<&str>) -> Answer {
     )
 }
 
-/// Removes the helpers that cannot help before they are upgraded.
-pub(crate) fn remove_old_helpers(encryption: &mut DiskEncryption, members: &[Member]) {
+/// Removes the helpers that cannot help before they are upgraded, and returns them.
+pub(crate) fn take_old_helpers(encryption: &mut DiskEncryption, members: &[Member]) -> Vec<String> {
     let is_old = |member: &&Member| {
         !member.version.is_empty() && release::of_version(&member.version) < release::V0_3
     };
-    if let DiskEncryption::On { helpers, .. } = encryption {
-        helpers.retain(|name| members.iter().filter(is_old).all(|old| old.name != *name));
-    }
+    let DiskEncryption::On { helpers, .. } = encryption else {
+        return Vec::new();
+    };
+    let names = members.iter().filter(is_old).map(|one| one.name.clone());
+    let old = Vec::from_iter(names.filter(|name| helpers.contains(name)));
+    helpers.retain(|name| !old.contains(name));
+    old
 }
 
 /// The fields of `status`.
 pub(crate) fn fields(encryption: &DiskEncryption) -> Vec<(&'static str, serde_json::Value)> {
-    let DiskEncryption::On { is_locked, helpers } = encryption else {
+    let DiskEncryption::On {
+        is_locked, helpers, ..
+    } = encryption
+    else {
         return vec![("disk_encryption", "off".into())];
     };
     let state = if *is_locked { "locked" } else { "on" };
@@ -103,17 +110,19 @@ pub(crate) async fn unconfirmed(console: &Console, also: Option<NodeKey>) -> Opt
     }
 }
 
-/// Waits briefly until the members know that `key` is revoked. Returns the names of the others.
-pub(crate) async fn await_confirmations(console: &Console, key: NodeKey) -> Vec<String> {
-    let mut members = Vec::new();
+/// Waits briefly until the members know that `key` is revoked. Returns the names of the others;
+/// `None` if membership does not respond.
+pub(crate) async fn await_confirmations(console: &Console, key: NodeKey) -> Option<Vec<String>> {
+    let mut members = None;
     for _ in 0..CONFIRMATION_ATTEMPTS {
         if let Some(current) = unconfirmed(console, Some(key)).await {
-            members = current;
-            if members.iter().all(|one| one.state != MemberState::Alive) {
+            let is_final = current.iter().all(|one| one.state != MemberState::Alive);
+            members = Some(current);
+            if is_final {
                 break;
             }
         }
         tokio::time::sleep(CONFIRMATION_INTERVAL).await;
     }
-    members.into_iter().map(|member| member.name).collect()
+    Some(members?.into_iter().map(|member| member.name).collect())
 }

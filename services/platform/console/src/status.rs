@@ -34,9 +34,12 @@ pub async fn of_node(console: &Console) -> Result<NodeStatus, CommandError> {
     let (node, mut fields) = status?;
     let mut encryption = node.machine.as_ref().map(|one| one.encryption.clone());
     if let Some(encryption) = &mut encryption {
-        encryption::remove_old_helpers(encryption, &members);
+        let old = encryption::take_old_helpers(encryption, &members);
         for (name, value) in encryption::fields(encryption) {
             insert(&mut fields, name, value);
+        }
+        if !old.is_empty() {
+            insert(&mut fields, "unlock_helpers_after_upgrade", old);
         }
     }
     let unconfirmed = Vec::from_iter(unconfirmed.into_iter().flatten().map(|one| one.name));
