@@ -87,7 +87,7 @@ impl Setup {
     }
 
     /// `ssh` is the text with which debug-ssh has reported that it is ready.
-    fn finish(&mut self, name: &str, is_founder: bool, ssh: &str) {
+    fn finish(&mut self, name: &str, is_founder: bool, ssh_ready: &str) {
         self.is_final.set(true);
         let address = self.addresses.first().map(ToString::to_string);
         let ssh = format!("ssh root@{}", address.as_deref().unwrap_or("ADDRESS"));
@@ -111,7 +111,7 @@ impl Setup {
         self.stage = Stage::Done(Outcome {
             name: name.into(),
             addresses: self.addresses.clone(),
-            host_key: host_key(ssh).unwrap_or_default().into(),
+            host_key: host_key(ssh_ready).unwrap_or_default().into(),
             recovery_key: self.recovery_key.clone(),
             next_steps,
         });
