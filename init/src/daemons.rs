@@ -158,7 +158,7 @@ impl Daemons {
         Ok(())
     }
 
-    /// Applies a change of the further disks. The orchestrator restarts the block-store.
+    /// Applies a change of the extra disks. The orchestrator restarts the block-store.
     pub(crate) fn set_disks(
         &mut self,
         config: &Config,

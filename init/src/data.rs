@@ -29,9 +29,9 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// The file with the identity: a line `NAME=VALUE` for each field.
 const IDENTITY: &str = "node";
-/// The first line of [`IDENTITY`] while the node has further disks. Releases 0.1 and 0.2 would
+/// The first line of [`IDENTITY`] while the node has extra disks. Releases 0.1 and 0.2 would
 /// report the blocks on them as lost. They cannot parse this capacity, and so refuse to start.
-const DISKS_MARK: &str = "capacity=this node has further disks, which need release 0.3 or later\n";
+const DISKS_MARK: &str = "capacity=this node has extra disks, which need release 0.3 or later\n";
 /// The roster file, written by membership.
 const ROSTER: &str = "roster";
 

@@ -1,4 +1,4 @@
-//! The node's further disks: answers the `disk` commands, notices when a disk is mounted or
+//! The node's extra disks: answers the `disk` commands, notices when a disk is mounted or
 //! unmounted, and restarts the block-store with the disks that are present.
 //!
 //! [`register`] and [`list`] also work before the node's first start.
@@ -36,7 +36,7 @@ pub struct Disk {
     pub device: Option<u64>,
 }
 
-/// The further disks of a running node.
+/// The extra disks of a running node.
 pub(crate) struct Disks {
     key: NodeKey,
     pub(crate) all: Vec<Disk>,

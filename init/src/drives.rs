@@ -28,7 +28,7 @@ const MOUNT_INTERVAL: Duration = Duration::from_secs(2);
 const APPEAR_TIMEOUT: Duration = Duration::from_secs(10);
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Erases the drive `name`, makes it a further disk of the appliance whose data partition is mounted
+/// Erases the drive `name`, makes it an extra disk of the appliance whose data partition is mounted
 /// at `data`, and leaves it mounted. `fingerprint` is from [`drives::Drive::inspect`]. The node must
 /// not be running, and need not have started before. Takes minutes for a large hard disk.
 ///
@@ -54,7 +54,7 @@ pub(crate) struct Drives {
 }
 
 impl Drives {
-    /// On an appliance, mounts the further disks. `tick` is called while it waits for them.
+    /// On an appliance, mounts the extra disks. `tick` is called while it waits for them.
     pub(crate) fn open(config: &Config, log: &mut Log, mut tick: impl FnMut()) -> Self {
         let (data, started) = (config.data.path(), Instant::now());
         let mut mounter = (config.platform == Platform::Appliance).then(|| Mounter::new(data));
@@ -255,7 +255,7 @@ impl Init {
             ));
         }
         if !is_for_backups && self.disks.all.len() >= DISKS_MAX {
-            return Err(format!("a node can have at most {DISKS_MAX} further disks"));
+            return Err(format!("a node can have at most {DISKS_MAX} extra disks"));
         }
         let drive = name.to_owned();
         let (disk, change) = match (erase, former) {

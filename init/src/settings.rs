@@ -30,9 +30,9 @@ pub struct Facts<'a> {
     pub identity: &'a Identity,
     /// The node's public key.
     pub node_key: NodeKey,
-    /// The total size of the data disk and the further disks.
+    /// The total size of the data disk and the extra disks.
     pub disk_bytes: u64,
-    /// The further disks.
+    /// The extra disks.
     pub disks: &'a [crate::disks::Disk],
     /// The data disk's `MAJOR:MINOR` device number, for cgroups.
     pub disk: Option<&'a str>,

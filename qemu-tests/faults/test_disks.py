@@ -1,4 +1,4 @@
-"""Further disks: adding, draining and removing them, and a disk that dies on a single node and in a
+"""Extra disks: adding, draining and removing them, and a disk that dies on a single node and in a
 cluster."""
 
 import os

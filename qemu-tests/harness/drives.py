@@ -1,4 +1,4 @@
-"""Further drives of an emulated machine."""
+"""Extra drives of an emulated machine."""
 
 import json
 
@@ -14,7 +14,7 @@ def blockdev(path):
     return ["-blockdev", f"driver=raw,node-name={path.name},{file}"]
 
 
-def further_disk(path, bus, *properties):
+def extra_disk(path, bus, *properties):
     """The QEMU devices for a drive on the bus "nvme" or "sata". Its serial number and its id are
     the file's name. Each SATA drive needs its own port, such as `bus=ide.1`."""
     name, device = path.name, {"nvme": "nvme", "sata": "ide-hd"}[bus]

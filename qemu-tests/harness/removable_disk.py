@@ -1,4 +1,4 @@
-"""A further disk for a node, which can die, and be unmounted and mounted while the node runs."""
+"""An extra disk for a node, which can die, and be unmounted and mounted while the node runs."""
 
 import fcntl
 import os

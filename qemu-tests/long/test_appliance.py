@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from drives import disks, drives, further_disk, new_drive
+from drives import disks, drives, extra_disk, new_drive
 from encrypted import HEADER_BYTES, decrypt, extract_data_partition, hosts_of_helpers, volume_key, written_sectors
 from home import wait_until
 from machine import READY, public, ssh_key
@@ -47,20 +47,20 @@ def set_up(machine, token, trusted_key):
         return page.locator("#recovery-key").inner_text()
 
 
-def further_disks(machine):
+def extra_disks(machine):
     return {disk["path"]: disk for disk in disks(machine) if disk.get("path")}
 
 
 def wait_for_all_blocks(machine, host, paths):
     """Waits until these disks together have as many blocks as a node that has all."""
     def counts():
-        found = further_disks(machine)
+        found = extra_disks(machine)
         return [found[path]["blocks"] or 0 for path in paths]
 
     wait_until(
         lambda: sum(counts()) >= len(host.blocks()) > 0,
         TIMEOUT,
-        lambda: f"{len(host.blocks())} blocks are on {paths}: {further_disks(machine)}",
+        lambda: f"{len(host.blocks())} blocks are on {paths}: {extra_disks(machine)}",
     )
     assert all(counts())
 
@@ -94,11 +94,11 @@ def boot_without_a_disk(machine, cluster, kept, removed):
     machine.switch_on()
     machine.wait_until_console("starting the node on nvme0n1")
     wait_until_unlocked(machine)
-    assert further_disks(machine)[removed]["state"] == "missing"
+    assert extra_disks(machine)[removed]["state"] == "missing"
     assert f"Disk {removed} is missing" in machine.command("status")
     wait_for_all_blocks(machine, cluster[0], [kept])
     machine.command("disk", "remove", removed, "--accept-loss")
-    assert list(further_disks(machine)) == [kept]
+    assert list(extra_disks(machine)) == [kept]
 
 
 def upgrade(machine, old_key, new_key):
@@ -164,8 +164,8 @@ def test_from_the_stick_to_the_thief(tmp_path):
     stick = generic_stick(tmp_path, options=["--sign", old_key])
     system, left, right = (new_drive(tmp_path / name) for name in ("system", "left", "right"))
     # The firmware prefers the stick. OVMF deletes the boot entries of disks without a boot index.
-    remaining = [*further_disk(system, "nvme", "bootindex=1"), *further_disk(left, "sata", "bus=ide.0")]
-    devices = [*remaining, *further_disk(right, "sata", "bus=ide.1")]
+    remaining = [*extra_disk(system, "nvme", "bootindex=1"), *extra_disk(left, "sata", "bus=ide.0")]
+    devices = [*remaining, *extra_disk(right, "sata", "bus=ide.1")]
     # The hosts' network namespace has no other route, so it isolates the machine.
     with hosts_of_helpers() as cluster, switched_on(stick, devices, is_isolated=False) as machine:
         token = cluster.invitation()

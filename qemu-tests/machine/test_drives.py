@@ -1,9 +1,9 @@
-"""Further drives of an appliance: contents, formatting, identity, health, and backups to USB."""
+"""Extra drives of an appliance: contents, formatting, identity, health, and backups to USB."""
 
 import re
 import subprocess
 
-from drives import blockdev, disks, drives, further_disk, new_drive
+from drives import blockdev, disks, drives, extra_disk, new_drive
 from home import wait_until
 from machine import Image, Machine, node_toml, public, ssh_key
 from samples import bytes_of
@@ -12,7 +12,7 @@ OBJECTS = {f"large-{number}": bytes_of(2_000_000 + number) for number in range(2
 
 
 def sata(path, port):
-    return further_disk(path, "sata", f"bus=ide.{port}")
+    return extra_disk(path, "sata", f"bus=ide.{port}")
 
 
 def run(machine, *words, status=0):
@@ -80,7 +80,7 @@ def test_drives_are_added_found_again_watched_and_removed(tmp_path):
     image = Image(node_toml(more='[backup]\ntarget = "/disks/backup"', admin=[public(ssh_key())]), directory=tmp_path)
     photos, other, ssd, usb = (new_drive(tmp_path / name) for name in ("photos", "other", "ssd", "usb"))
     subprocess.run(["/sbin/mkfs.ext4", "-q", "-L", "Photos", photos], check=True)
-    nvme = further_disk(ssd, "nvme")
+    nvme = extra_disk(ssd, "nvme")
     with Machine.start(image.path, memory_mb=1024, devices=[*sata(photos, 0), *nvme]) as machine:
         path = add_a_used_drive(machine)
         assert blocks_on(machine, path) > 0

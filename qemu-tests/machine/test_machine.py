@@ -10,6 +10,7 @@ import os
 import re
 import socket
 import struct
+import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -348,10 +349,16 @@ def test_watchdog_resets_a_machine_that_hangs(machine):
 
 
 def in_format_of_0_2(system):
-    """Removes the digest and the initramfs end marker from a system image."""
-    old = bytearray(system[:-96] + system[-48:])
-    length_at = old.index(b".initrd\0", 0, 1024) + 8  # in the section table
-    struct.pack_into("<I", old, length_at, struct.unpack_from("<I", old, length_at)[0] - 4)
+    """Removes the digest from a system image, and compresses its initramfs, which is the last
+    section, with LZ4."""
+    sizes_at = system.index(b".initrd\0", 0, 1024) + 8  # in the section table
+    length, address, _, start = struct.unpack_from("<4I", system, sizes_at)
+    initramfs = system[start : start + length]
+    for command in ["zstd", "-dcf"], ["lz4", "-l", "-9", "-c"]:
+        initramfs = subprocess.run(command, input=initramfs, stdout=subprocess.PIPE, check=True).stdout
+    padded = initramfs + bytes(-len(initramfs) % 512)
+    old = bytearray(system[:start] + padded + system[-48:])
+    struct.pack_into("<3I", old, sizes_at, len(initramfs), address, len(padded))
     return old
 
 

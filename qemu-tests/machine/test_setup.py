@@ -11,7 +11,7 @@ from playwright.sync_api import expect
 
 from cable import CLIENT
 from console import PICTURES, check_view
-from drives import further_disk
+from drives import extra_disk
 from home import Home, free_port, wait_until
 from machine import SCREEN, public, ssh_key
 from unconfigured import SETUP, Laptop, generic_stick, sees, setup_page, switched_on
@@ -63,7 +63,7 @@ def test_browser_installs_a_member_on_the_internal_disk(page, tmp_path):
     mesh = f"127.0.0.1:{free_port()}"
     with (
         Home.start(options=["--name", "lille", "--zone", "lille", "--mesh", mesh]) as member,
-        switched_on(stick, [*SCREEN, *further_disk(disk, "nvme")], tunnels={MEMBER: mesh}) as machine,
+        switched_on(stick, [*SCREEN, *extra_disk(disk, "nvme")], tunnels={MEMBER: mesh}) as machine,
     ):
         url, code, _ = machine.wait_until_console(SETUP).groups()
         link = wait_until(lambda: read_qr_code(machine, pictures / "screen-setup.png"), 60, "the QR code is readable")
@@ -156,7 +156,7 @@ def install(laptop, code, disk_name, *options):
 def test_command_claims_by_file_and_the_stick_may_stay(tmp_path):
     stick, disk, code = generic_stick(tmp_path), used_disk(tmp_path / "nvme"), "correct horse battery"
     put_efi_file(stick, "setup-code.txt.txt", f"{code}\r\n".encode("utf-16"))
-    with Laptop(tmp_path) as laptop, switched_on(stick, [*laptop.devices, *further_disk(disk, "nvme")]) as machine:
+    with Laptop(tmp_path) as laptop, switched_on(stick, [*laptop.devices, *extra_disk(disk, "nvme")]) as machine:
         assert machine.wait_until_console(SETUP)[2] == "setup-code.txt"
         install(laptop, code, "nvme0n1")
         key = machine.ssh(ssh_key(), "first-key").stdout

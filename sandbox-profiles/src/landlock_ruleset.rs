@@ -54,8 +54,8 @@ pub(crate) fn create(
         }
         ruleset = ruleset.add_rule(PathBeneath::new(directory, rights))?;
     }
-    if let Root::Directories(_, further) = root {
-        for directory in *further {
+    if let Root::Directories(_, extra) = root {
+        for directory in *extra {
             ruleset = ruleset.add_rule(PathBeneath::new(directory, files_and_directories()))?;
         }
     }

@@ -71,7 +71,7 @@ const MOUNTS: [(&CStr, &str, MountFlags, Option<&CStr>); 5] = [
         Some(c"mode=0755"),
     ),
     (c"cgroup2", "sys/fs/cgroup", RESTRICTED, None),
-    // Holds only the mount points of further disks.
+    // Holds only the mount points of extra disks.
     (c"tmpfs", "disks", RESTRICTED, Some(c"mode=0755,size=4k")),
 ];
 
@@ -292,9 +292,9 @@ pub fn fail(console: &mut Console, error: &dyn std::fmt::Display) -> ! {
 pub fn end(console: &mut Console, how: End) -> ! {
     screen::show_log();
     rustix::fs::sync();
-    let further = data_disk::mounted(&Mounts::read());
-    let further = further.into_iter().map(|disk| disk.mount_point());
-    for target in further.chain([DATA.into()]) {
+    let extra = data_disk::mounted(&Mounts::read());
+    let extra = extra.into_iter().map(|disk| disk.mount_point());
+    for target in extra.chain([DATA.into()]) {
         if let Err(errno) = unmount_when_idle(&target) {
             let (path, why) = (target.display(), os_error(&errno));
             console.line(&format!("trousseau: cannot unmount {path}: {why}"));

@@ -205,8 +205,8 @@ impl Medium {
     /// the node's data. The node must have stopped.
     pub fn undo(&self, installed: &BootDisk) -> io::Result<()> {
         let disk = &installed.disk;
-        for further in data_disk::mounted(&Mounts::read()) {
-            further.unmount(None).map_err(io::Error::other)?;
+        for extra in data_disk::mounted(&Mounts::read()) {
+            extra.unmount(None).map_err(io::Error::other)?;
         }
         unmount_data()?;
         // This fails if the partition is not encrypted.

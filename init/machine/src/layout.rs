@@ -10,7 +10,7 @@
 pub const EFI_NAME: &str = "trousseau-efi";
 /// GPT partition name of the data partition.
 pub const DATA_NAME: &str = "trousseau-data";
-/// The GPT name of the only partition of a further data disk starts with this.
+/// The GPT name of the only partition of an extra data disk starts with this.
 pub const EXTRA_NAME_PREFIX: &str = "trousseau-disk-";
 /// GPT partition name of the only partition of a disk for backups.
 pub const BACKUP_NAME: &str = "trousseau-backup";

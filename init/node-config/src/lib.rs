@@ -143,7 +143,7 @@ pub struct Clock {
 pub struct Disk {
     /// Whether the data partition is encrypted when it is created.
     pub encrypt: Option<bool>,
-    /// When further hard disks spin down.
+    /// When extra hard disks spin down.
     pub spin_down: Option<SpinDown>,
 }
 

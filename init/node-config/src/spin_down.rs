@@ -1,4 +1,4 @@
-//! `spin_down` in `[disk]`: how long a further hard disk of an appliance spins without work.
+//! `spin_down` in `[disk]`: how long an extra hard disk of an appliance spins without work.
 
 use serde::Deserialize;
 

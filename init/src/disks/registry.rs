@@ -1,4 +1,4 @@
-//! The list of further disks in the data directory, and the identity file on each disk. Errors are
+//! The list of extra disks in the data directory, and the identity file on each disk. Errors are
 //! messages for the operator.
 //!
 //! A disk gets its identity and its directory first, and enters the list last. So an interrupted
@@ -49,7 +49,7 @@ pub fn list(data: &Path) -> Result<Vec<RegisteredDisk>, String> {
     })
 }
 
-/// Whether the node in `data` has further disks.
+/// Whether the node in `data` has extra disks.
 pub(crate) fn is_in_use(data: BorrowedFd<'_>) -> bool {
     statat(data, LIST, AtFlags::empty()).is_ok_and(|file| file.st_size > 0)
 }
@@ -165,7 +165,7 @@ fn check_path(data: &Path, directory: &Path, others: &[RegisteredDisk]) -> Resul
     }
     match others.len() < DISKS_MAX {
         true => Ok(()),
-        false => Err(format!("a node can have at most {DISKS_MAX} further disks")),
+        false => Err(format!("a node can have at most {DISKS_MAX} extra disks")),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Keeps the further disks of an appliance mounted: mounts a wanted disk when it appears, and
+//! Keeps the extra disks of an appliance mounted: mounts a wanted disk when it appears, and
 //! unmounts one that has disappeared or is no longer wanted.
 
 use super::job::{Change, Job, Task};

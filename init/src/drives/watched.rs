@@ -15,7 +15,7 @@ const HUNG_AFTER: Duration = Duration::from_secs(120);
 pub(super) struct Policy {
     pub(super) is_root: bool,
     pub(super) is_appliance: bool,
-    /// The standby timer of further hard disks; `None`: the node sets no timer.
+    /// The standby timer of extra hard disks; `None`: the node sets no timer.
     pub(super) standby_s: Option<u64>,
 }
 

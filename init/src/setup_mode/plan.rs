@@ -14,7 +14,7 @@ const CHANGED: &str = "a chosen disk has changed or is gone; choose again";
 pub(super) struct Installation {
     pub(super) drive: Drive,
     pub(super) fingerprint: String,
-    /// The further disks.
+    /// The extra disks.
     pub(super) data_disks: Vec<Disk>,
     pub(super) node_toml: String,
     /// Set if the disks are to be encrypted.
@@ -66,7 +66,7 @@ fn data_disks<'a>(plan: &Plan, all: impl Iterator<Item = &'a Disk>) -> Result<Ve
         return Err(CHANGED.into());
     }
     if chosen.len() > DISKS_MAX {
-        return Err(format!("a node can have at most {DISKS_MAX} further disks"));
+        return Err(format!("a node can have at most {DISKS_MAX} extra disks"));
     }
     Ok(chosen)
 }

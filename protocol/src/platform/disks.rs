@@ -1,9 +1,9 @@
-//! The further disks of a node: directories on other file systems, for large blocks. `init` owns
+//! The extra disks of a node: directories on other file systems, for large blocks. `init` owns
 //! their list, and the `console` service passes the `disk` commands on to it.
 
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of further disks. Their descriptors travel in one start message.
+/// The maximum number of extra disks. Their descriptors travel in one start message.
 pub const DISKS_MAX: usize = 24;
 
 /// The prefix of a disk's grant name. The path of its [`DiskId::directory`] follows.

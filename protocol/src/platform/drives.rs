@@ -18,7 +18,7 @@ pub enum DriveCall {
     List,
     /// Looks for new drives, and starts to read all that are awake.
     Refresh,
-    /// On an appliance: starts to make a drive a further disk of the node.
+    /// On an appliance: starts to make a drive an extra disk of the node.
     Add {
         /// Its [`Drive::name`].
         name: String,
@@ -52,7 +52,7 @@ pub struct Drive {
     pub serial: String,
     /// Its capacity.
     pub bytes: u64,
-    /// The node's directories that are on it: the data directory, or the path of a further disk.
+    /// The node's directories that are on it: the data directory, or the path of an extra disk.
     pub paths: Vec<String>,
     /// Whether one of them is the data directory.
     pub holds_data_directory: bool,
@@ -79,7 +79,7 @@ pub struct DriveContents {
     pub summary: String,
     /// Identifies this drive with these contents.
     pub fingerprint: String,
-    /// Whether this node has formatted it as a further disk.
+    /// Whether this node has formatted it as an extra disk.
     pub is_former_disk: bool,
 }
 

@@ -209,7 +209,7 @@ pub enum InspectCall {
     ReplaceRecoveryKey,
     /// To `init`: makes that key valid in place of the old one → [`InspectAnswer::Done`].
     ConfirmRecoveryKey(String),
-    /// To `init`: lists or changes the further disks → [`InspectAnswer::Disks`].
+    /// To `init`: lists or changes the extra disks → [`InspectAnswer::Disks`].
     Disks(DiskCall),
     /// To `init`: a piece of [`Machine::pending_system`] → [`InspectAnswer::Piece`].
     ReadSystem {

@@ -417,7 +417,7 @@ pub enum BlockAnswer {
     Missing(Vec<BlockRef>),
     /// See [`BlockCall::Backlog`].
     Backlog(StoreBacklog),
-    /// The data directory, then the further disks that the store was given.
+    /// The data directory, then the extra disks that the store was given.
     Disks(Vec<DiskUsage>),
 }
 

@@ -1,4 +1,4 @@
-//! The further disks of an appliance. Each has one partition, whose GPT name says where it is
+//! The extra disks of an appliance. Each has one partition, whose GPT name says where it is
 //! mounted, so sysfs alone identifies it, whatever the name of its device.
 //!
 //! If the data partition is encrypted, so is each disk for blocks. Its LUKS passphrase is in a file
@@ -31,7 +31,7 @@ pub const DRIVE_BYTES_MIN: u64 = DATA_BYTES_MIN + (8 << 20);
 /// The service that used a disk must release it within this time.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A further disk.
+/// An extra disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DataDisk {
     /// A disk for blocks.
@@ -51,7 +51,7 @@ pub struct Location {
     pub partition: String,
 }
 
-/// The further disks that are connected, including those of other nodes. Reads only sysfs.
+/// The extra disks that are connected, including those of other nodes. Reads only sysfs.
 pub fn connected() -> Vec<Location> {
     let location = |partition: disk::Partition| {
         let disk = match partition.label.strip_prefix(EXTRA_NAME_PREFIX) {
@@ -68,7 +68,7 @@ pub fn connected() -> Vec<Location> {
     partitions.into_iter().filter_map(location).collect()
 }
 
-/// The further disks that are mounted.
+/// The extra disks that are mounted.
 pub fn mounted(mounts: &Mounts) -> Vec<DataDisk> {
     let points = mounts.points_in(Path::new(MOUNT_POINTS));
     Vec::from_iter(points.iter().filter_map(|point| DataDisk::at(point)))

@@ -36,7 +36,7 @@ pub(super) struct Options {
     /// Install on this disk.
     #[arg(long, value_name = "NAME", requires_all = ["code", "name", "admin", "cluster"])]
     disk: Option<String>,
-    /// Store large blocks on this further disk. It is erased, and encrypted like the system disk.
+    /// Store large blocks on this extra disk. It is erased, and encrypted like the system disk.
     #[arg(long = "data-disk", value_name = "NAME", requires = "disk")]
     data_disks: Vec<String>,
     /// Confirm that the disk with this ID may be erased. The list of disks shows the IDs.
@@ -98,7 +98,7 @@ impl Options {
                     .map(|why| format!("The last attempt failed: {why}\n")),
             );
             text.extend(disks.iter().map(describe));
-            text += "\nChoose the system disk with --disk NAME, and further ones with --data-disk NAME.\n";
+            text += "\nChoose the system disk with --disk NAME, and extra ones with --data-disk NAME.\n";
             let fields = json!({"host": state.host, "disks": disks, "last_error": error});
             return Ok((printable(&text), fields));
         };
@@ -106,10 +106,10 @@ impl Options {
         plan.disk = disk.id.clone();
         let mut erased = vec![disk];
         for name in &self.data_disks {
-            let further = find_disk(disks, name)?;
-            if !plan.data_disks.contains(&further.id) {
-                plan.data_disks.push(further.id.clone());
-                erased.push(further);
+            let extra = find_disk(disks, name)?;
+            if !plan.data_disks.contains(&extra.id) {
+                plan.data_disks.push(extra.id.clone());
+                erased.push(extra);
             }
         }
         call(&mut appliance, Action::Check(plan.clone()))?;
@@ -311,11 +311,11 @@ mod tests {
 
     #[test]
     fn each_erased_disk_needs_its_id() {
-        let [system, further] = ["1a", "2b"].map(|id| Disk {
+        let [system, extra] = ["1a", "2b"].map(|id| Disk {
             id: id.into(),
             ..Disk::default()
         });
-        let (erased, ids) = ([&system, &further], ["1a", "2b"].map(String::from));
+        let (erased, ids) = ([&system, &extra], ["1a", "2b"].map(String::from));
         assert_eq!(confirm(&erased, &ids), Ok(()));
         let refusal = confirm(&erased, &["1a".to_owned()]);
         assert!(refusal.is_err_and(|text| text.ends_with("add --erase 2b")));

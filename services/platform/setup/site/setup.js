@@ -108,7 +108,7 @@ function listDisks(current) {
   listDataDisks();
 }
 
-/** @returns {string[]} The names of the ticked further disks. */
+/** @returns {string[]} The names of the ticked extra disks. */
 function tickedDisks() {
   return [...byId('data-disks').querySelectorAll(':checked')].map(box => box.value);
 }
@@ -117,7 +117,7 @@ function tickedDisks() {
 function listDataDisks() {
   const [ticked, system] = [tickedDisks(), byId('disks').querySelector(':checked')?.value];
   const offered = disks.filter(disk => system && disk.name !== system && !disk.data_obstacle);
-  byId('further').hidden = !offered.length;
+  byId('extra').hidden = !offered.length;
   byId('data-disks').replaceChildren(...offered.map(disk => {
     const box = element('input', {type: 'checkbox', value: disk.name, checked: ticked.includes(disk.name)});
     return element('label', {className: 'choice'}, box, describe(disk));
@@ -131,8 +131,8 @@ async function review() {
   listDisks(stage.waiting.disks);
   const disk = disks.find(one => one.name === fields.disk?.value);
   if (!disk) throw new Error('Choose the system disk.');
-  const further = disks.filter(one => tickedDisks().includes(one.name));
-  const erased = [disk, ...further];
+  const extra = disks.filter(one => tickedDisks().includes(one.name));
+  const erased = [disk, ...extra];
   const joins = fields.cluster.value === 'join';
   plan = {
     name: fields.node.value,
@@ -140,14 +140,14 @@ async function review() {
     admin_keys: fields.keys.value,
     invitation: joins ? fields.invitation.value : null,
     disk: disk.id,
-    data_disks: further.map(one => one.id),
+    data_disks: extra.map(one => one.id),
     encrypt: fields.encrypt.checked,
     settings: fields.settings.value.split('\n').filter((/** @type {string} */ line) => line.trim()),
   };
   await call({check: plan});
   byId('confirm').reset();
   byId('summary').textContent = `The node ${plan.name} in zone ${plan.zone} will ${joins ? 'join the' : 'start a new'} ` +
-    `cluster. Its ${further.length ? 'disks' : 'disk'} will ${plan.encrypt ? '' : 'not '}be encrypted.`;
+    `cluster. Its ${extra.length ? 'disks' : 'disk'} will ${plan.encrypt ? '' : 'not '}be encrypted.`;
   byId('erased').replaceChildren(...erased.map(one => element('p', {}, describe(one))));
   byId('consent').textContent = `Erase everything on ${erased.map(one => one.name).join(', ')}. This cannot be undone.`;
   showView('confirm');

@@ -64,9 +64,9 @@ pub struct Plan {
     pub invitation: Option<String>,
     /// The [`Disk::id`] of the system disk.
     pub disk: String,
-    /// The [`Disk::id`] of each further disk, which is erased and then stores large blocks.
+    /// The [`Disk::id`] of each extra disk, which is erased and then stores large blocks.
     pub data_disks: Vec<String>,
-    /// Whether the data partition and the further disks are encrypted.
+    /// Whether the data partition and the extra disks are encrypted.
     pub encrypt: bool,
     /// Further settings of `node.toml`, as `trousseau config set` takes them.
     pub settings: Vec<String>,
@@ -141,7 +141,7 @@ pub struct Disk {
     pub is_boot_disk: bool,
     /// Why it cannot be the system disk.
     pub obstacle: Option<String>,
-    /// Why it cannot be a further disk.
+    /// Why it cannot be an extra disk.
     pub data_obstacle: Option<String>,
 }
 

@@ -14,19 +14,19 @@
 //! - `lives/<incarnation>.<store>`: the start count, and the store's random identity
 //! - `node.<64 hex>`: the label by which init recognises the directory; not used here
 //!
-//! A further disk has `files/`, `writing/`, `damaged/` and `scrubbed`: see [`FurtherDisk`].
+//! An extra disk has `files/`, `writing/`, `damaged/` and `scrubbed`: see [`ExtraDisk`].
 //!
 //! All calls are relative to the directory descriptor, and none follows a symbolic link.
 
 mod block_files;
 mod catalog;
 mod directory;
-mod further_disk;
+mod extra_disk;
 mod names;
 
 pub(crate) use block_files::{DATA_DIRECTORY, DiskNumber, disk_of, number_on};
 pub(crate) use directory::{Directory, is_shortage};
-pub(crate) use further_disk::FurtherDisk;
+pub(crate) use extra_disk::ExtraDisk;
 
 use crate::occupancy::{Occupancy, SpaceUser};
 use names::*;
@@ -71,9 +71,9 @@ pub(crate) struct RunRange {
 #[derive(Debug)]
 pub(crate) struct DataDir {
     pub(crate) root: Directory,
-    /// The further disks that are present. [`DiskNumber`] 1 is the first.
-    pub(crate) disks: Vec<FurtherDisk>,
-    /// Whether the node has further disks, present or missing.
+    /// The extra disks that are present. [`DiskNumber`] 1 is the first.
+    pub(crate) disks: Vec<ExtraDisk>,
+    /// Whether the node has extra disks, present or missing.
     pub(crate) has_disks: bool,
     /// The numbers of the files in `writing/`.
     temporaries: RefCell<BTreeSet<u64>>,

@@ -1,13 +1,13 @@
 //! Chooses the disk for a large block, and adds up the space of all disks.
 //!
-//! Further disks get blocks in proportion to their free space, so they become full together. The
+//! Extra disks get blocks in proportion to their free space, so they become full together. The
 //! data directory gets a large block only if none of them has room.
 
-use crate::data_dir::{DATA_DIRECTORY, DiskNumber, FurtherDisk};
+use crate::data_dir::{DATA_DIRECTORY, DiskNumber, ExtraDisk};
 use crate::shared::{DiskSpace, Shared};
 use protocol::block::{BLOCK_BYTES_MAX, BlockError, DiskUsage};
 
-/// On a node with further disks, large blocks leave 1/N of the data directory's file system to
+/// On a node with extra disks, large blocks leave 1/N of the data directory's file system to
 /// metadata and packs. Otherwise the refill after a disk failure would stop all writes.
 const HEADROOM_DIVISOR: u64 = 10;
 /// The upper limit of that space.
@@ -71,12 +71,12 @@ impl Shared {
             scrubbed_ms: self.scrubbed_ms.get(),
             ..DiskUsage::default()
         };
-        let further = self.data_dir.disks.iter().map(usage_of);
-        Ok(std::iter::once(own).chain(further).collect())
+        let extra = self.data_dir.disks.iter().map(usage_of);
+        Ok(std::iter::once(own).chain(extra).collect())
     }
 }
 
-fn usage_of(disk: &FurtherDisk) -> DiskUsage {
+fn usage_of(disk: &ExtraDisk) -> DiskUsage {
     let space = disk.space();
     let free_bytes = space.map_or(0, |space| space.free_bytes);
     DiskUsage {
@@ -95,7 +95,7 @@ fn usage_of(disk: &FurtherDisk) -> DiskUsage {
     }
 }
 
-fn usable_bytes(disk: &FurtherDisk) -> u64 {
+fn usable_bytes(disk: &ExtraDisk) -> u64 {
     usage_of(disk).usable_bytes
 }
 

@@ -366,7 +366,7 @@ impl<D: Disk> Files<D> {
         if self
             .shared
             .data_dir
-            .find_further(id)
+            .find_extra(id)
             .map_err(on_error)?
             .is_some()
         {
@@ -394,7 +394,7 @@ impl<D: Disk> Files<D> {
     /// Fails if the directory cannot be read. The next start creates a missing directory.
     pub(crate) fn count_partition(&self, partition: u8) -> Result<(), BlockError> {
         let ids = self.list_ids(partition)?;
-        // The further disk has logged the cause.
+        // The extra disk has logged the cause.
         let is_explained = self.shared.data_dir.take_stale(partition);
         if is_explained {
             self.shared.measurement_needed.notify_one();

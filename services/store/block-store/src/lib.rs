@@ -1,7 +1,7 @@
 //! block-store: keeps immutable blocks on the disks of one node, and hands them out as descriptors.
 //!
 //! Given: `door`, `bus`, a root directory, which is its data directory, and a directory `disk:…` on
-//! each further disk. Serves: `protocol::block`, and `protocol::copies` to the block-stores of
+//! each extra disk. Serves: `protocol::block`, and `protocol::copies` to the block-stores of
 //! other nodes. Calls: `protocol::copies` of other nodes.
 //!
 //! - `store`: answers the calls; sweep and scrub
@@ -98,11 +98,11 @@ pub struct Settings {
     pub capacity_bytes: Option<NonZeroU64>,
     /// The rate at which this node's zone may send repairs to other zones; `None`: no fixed limit.
     pub repair_bytes_per_second: Option<NonZeroU64>,
-    /// The node's further disks, including missing ones.
+    /// The node's extra disks, including missing ones.
     pub disks: Vec<DiskSettings>,
 }
 
-/// A further disk.
+/// An extra disk.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DiskSettings {
     /// Its identity.

@@ -60,9 +60,9 @@ pub(crate) struct Shared {
     pub(crate) partitions_to_count: RefCell<BTreeSet<u8>>,
     /// Wakes the recount when a partition is added to `partitions_to_count`.
     pub(crate) count_needed: Notify,
-    /// Wakes the mover, because a block has gone to the data directory instead of a further disk.
+    /// Wakes the mover, because a block has gone to the data directory instead of an extra disk.
     pub(crate) move_needed: Notify,
-    /// Wakes the measurement of the occupancy, because a further disk has lost blocks.
+    /// Wakes the measurement of the occupancy, because an extra disk has lost blocks.
     pub(crate) measurement_needed: Notify,
     /// The number of disk choices so far.
     pub(crate) choices: Cell<u64>,
@@ -182,14 +182,14 @@ impl Shared {
         occupancy.map_or(space, |occupancy| space.capped_by(&occupancy.borrow()))
     }
 
-    /// Like [`Shared::on_error`], for an operation on `disk`. If that is a further disk, only the
+    /// Like [`Shared::on_error`], for an operation on `disk`. If that is an extra disk, only the
     /// disk fails, and the store continues.
     pub(crate) fn on_disk_error(
         &self,
         disk: DiskNumber,
         operation: &str,
     ) -> impl Fn(Errno) -> BlockError + Copy {
-        move |errno| match self.data_dir.further(disk) {
+        move |errno| match self.data_dir.extra(disk) {
             Some(disk) if !is_shortage(errno) => BlockError::Disk(disk.fail(operation, errno)),
             _ => self.io_error(operation, errno),
         }
@@ -202,7 +202,7 @@ impl Shared {
         disk: DiskNumber,
         operation: &str,
     ) -> impl Fn(Errno) -> BlockError {
-        move |errno| match self.data_dir.further(disk) {
+        move |errno| match self.data_dir.extra(disk) {
             Some(disk) => BlockError::Disk(disk.fail(operation, errno)),
             None => self.fatal_error(operation, errno),
         }

@@ -5,7 +5,7 @@ pub(crate) mod scrub;
 mod sweep;
 
 use crate::check;
-use crate::data_dir::{DataDir, FurtherDisk, PackKind};
+use crate::data_dir::{DataDir, ExtraDisk, PackKind};
 use crate::disk::{Disk, DiskFile, SyncMode};
 use crate::epochs::Epochs;
 use crate::files::Files;
@@ -73,18 +73,18 @@ impl<D: Disk + Clone> Store<D> {
         Self::open_with_disks(root, Vec::new(), capacity, disk, peers).await
     }
 
-    /// Like [`Store::open`], with the node's further disks. A missing disk has no directory.
+    /// Like [`Store::open`], with the node's extra disks. A missing disk has no directory.
     pub async fn open_with_disks(
         root: OwnedFd,
-        further: Vec<(DiskSettings, Option<OwnedFd>)>,
+        extra: Vec<(DiskSettings, Option<OwnedFd>)>,
         capacity: Option<NonZeroU64>,
         disk: D,
         peers: Rc<dyn Peers>,
     ) -> Result<Self, Error> {
         let mut data_dir = DataDir::open(root).map_err(Error::Directory)?;
-        data_dir.has_disks = !further.is_empty();
-        let open = |(settings, root): (_, Option<_>)| Some(FurtherDisk::open(&settings, root?));
-        data_dir.disks = further.into_iter().filter_map(open).collect();
+        data_dir.has_disks = !extra.is_empty();
+        let open = |(settings, root): (_, Option<_>)| Some(ExtraDisk::open(&settings, root?));
+        data_dir.disks = extra.into_iter().filter_map(open).collect();
         data_dir.occupancy = capacity.map(|bytes| RefCell::new(Occupancy::new(bytes.get())));
         let epochs = Epochs::begin(&data_dir).map_err(Error::Directory)?;
         let shared = Rc::new(Shared::new(data_dir, epochs));

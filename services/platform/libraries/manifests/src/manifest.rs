@@ -53,7 +53,7 @@ pub struct Manifest {
     /// built-in manifests only.
     #[serde(default)]
     pub host_root: Option<String>,
-    /// It gets a descriptor for its directory on each further disk of the node
+    /// It gets a descriptor for its directory on each extra disk of the node
     /// ([`protocol::disks`]). For built-in manifests only.
     #[serde(default)]
     pub disks: bool,

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 /// A process that is not ready after this time is killed.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
-/// The hang timeout of a process with further disks. Its system calls wait while hard disks spin up.
+/// The hang timeout of a process with extra disks. Its system calls wait while hard disks spin up.
 const DISKS_HANG_TIMEOUT: Duration = Duration::from_secs(120);
 /// A process that reports a failure has this long to exit before it is killed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -17,7 +17,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 /// Room for a burst of log lines while the supervisor is busy; a smaller pipe works as well.
 const LOG_PIPE_BYTES: usize = 64 * 1024;
 
-/// Each further disk raises a service's memory limit by this much, for the list of its blocks.
+/// Each extra disk raises a service's memory limit by this much, for the list of its blocks.
 const DISK_MEMORY_MB: u32 = 384;
 
 /// The resources that all processes of a node share when they start. Opened once.
@@ -185,7 +185,7 @@ fn open_files(limits: &manifests::Limits) -> u64 {
 }
 
 impl<'a> StartOptions<'a> {
-    /// The grants that are further disks.
+    /// The grants that are extra disks.
     fn disks(&self) -> Vec<BorrowedFd<'a>> {
         let grants = self.grants.iter().filter(|_| self.manifest.disks);
         let disks = grants.filter(|(name, _)| name.starts_with(protocol::disks::GRANT_PREFIX));

@@ -1,10 +1,10 @@
 //! The files of large blocks on all disks.
 //!
-//! A block is *present* if the data directory or a further disk that has not failed has its file.
+//! A block is *present* if the data directory or an extra disk that has not failed has its file.
 //! It has several files while it moves, and after a missing disk has returned.
 
 use super::names::*;
-use super::{DataDir, Directory, FurtherDisk, is_file};
+use super::{DataDir, Directory, ExtraDisk, is_file};
 use crate::occupancy::SpaceUser;
 use protocol::block::BlockId;
 use rustix::fs::{OFlags, Stat};
@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use std::collections::BTreeSet;
 use std::os::fd::{AsFd, OwnedFd};
 
-/// A disk of this store: [`DATA_DIRECTORY`], or the position of a further disk plus one.
+/// A disk of this store: [`DATA_DIRECTORY`], or the position of an extra disk plus one.
 pub(crate) type DiskNumber = u8;
 /// See [`DiskNumber`].
 pub(crate) const DATA_DIRECTORY: DiskNumber = 0;
@@ -29,19 +29,19 @@ pub(crate) fn disk_of(number: u64) -> DiskNumber {
 }
 
 impl DataDir {
-    /// The further disks with their numbers.
-    pub(crate) fn numbered_disks(&self) -> impl Iterator<Item = (DiskNumber, &FurtherDisk)> {
+    /// The extra disks with their numbers.
+    pub(crate) fn numbered_disks(&self) -> impl Iterator<Item = (DiskNumber, &ExtraDisk)> {
         (DATA_DIRECTORY + 1..=DiskNumber::MAX).zip(&self.disks)
     }
 
     /// `None` for the data directory.
-    pub(crate) fn further(&self, disk: DiskNumber) -> Option<&FurtherDisk> {
+    pub(crate) fn extra(&self, disk: DiskNumber) -> Option<&ExtraDisk> {
         self.disks.get(usize::from(disk.checked_sub(1)?))
     }
 
     /// The store's directory on `disk`.
     pub(crate) fn directory(&self, disk: DiskNumber) -> &Directory {
-        self.further(disk).map_or(&self.root, |disk| &disk.root)
+        self.extra(disk).map_or(&self.root, |disk| &disk.root)
     }
 
     /// Creates a file that is not a block yet, open for writing only.
@@ -86,7 +86,7 @@ impl DataDir {
 
     /// Renames the temporary file into place on its disk, even if another disk has the block.
     pub(crate) fn publish_copy(&self, number: u64, id: &BlockId) -> Result<(), Errno> {
-        match self.further(disk_of(number)) {
+        match self.extra(disk_of(number)) {
             Some(disk) => disk.publish(number, id),
             None => self
                 .root
@@ -122,8 +122,8 @@ impl DataDir {
             .open_directory(&partition_directory(partition.into()))
     }
 
-    /// The first further disk on which the block is present, and the size of its file.
-    pub(crate) fn find_further(&self, id: &BlockId) -> Result<Option<(DiskNumber, u32)>, Errno> {
+    /// The first extra disk on which the block is present, and the size of its file.
+    pub(crate) fn find_extra(&self, id: &BlockId) -> Result<Option<(DiskNumber, u32)>, Errno> {
         for (number, disk) in self.numbered_disks() {
             if let Some(bytes) = disk.file_bytes(id)?.filter(|_| !disk.has_failed()) {
                 return Ok(Some((number, bytes)));
@@ -134,7 +134,7 @@ impl DataDir {
 
     /// The disk from which [`DataDir::open_block`] reads a block that is present.
     pub(crate) fn disk_with(&self, id: &BlockId) -> Result<Option<DiskNumber>, Errno> {
-        match self.find_further(id)? {
+        match self.find_extra(id)? {
             Some((disk, _)) => Ok(Some(disk)),
             None => Ok(self.stat_block(id)?.map(|_| DATA_DIRECTORY)),
         }
@@ -142,7 +142,7 @@ impl DataDir {
 
     /// Size of a block's file with its footer; `None` if the block is not present.
     pub(crate) fn block_file_bytes(&self, id: &BlockId) -> Result<Option<u64>, Errno> {
-        match self.find_further(id)? {
+        match self.find_extra(id)? {
             Some((_, bytes)) => Ok(Some(bytes.into())),
             None => self.file_bytes_on(DATA_DIRECTORY, id),
         }
@@ -154,7 +154,7 @@ impl DataDir {
         disk: DiskNumber,
         id: &BlockId,
     ) -> Result<Option<u64>, Errno> {
-        if let Some(disk) = self.further(disk) {
+        if let Some(disk) = self.extra(disk) {
             return Ok(disk.file_bytes(id)?.map(u64::from));
         }
         let stat = self.stat_block(id)?.filter(is_file);
@@ -184,7 +184,7 @@ impl DataDir {
 
     /// Opens the block's file on `disk`, read-only.
     pub(crate) fn open_block_on(&self, disk: DiskNumber, id: &BlockId) -> Result<OwnedFd, Errno> {
-        match self.further(disk) {
+        match self.extra(disk) {
             Some(disk) => disk.open_block(id),
             None => self.root.open_file(&block_name(id), OFlags::RDONLY),
         }
@@ -193,18 +193,18 @@ impl DataDir {
     /// Removes a block's files. Returns whether it was present.
     pub(crate) fn remove_block(&self, id: &BlockId) -> Result<bool, Errno> {
         let bytes = self.block_usage(id);
-        let was_further = self.find_further(id)?.is_some();
+        let was_extra = self.find_extra(id)?.is_some();
         for disk in &self.disks {
             disk.remove_block(id)?;
         }
         let existed = self.remove_own(id)?;
         self.count_file(id, -bytes);
-        Ok(existed || was_further)
+        Ok(existed || was_extra)
     }
 
     /// Removes the file on `disk` of a block that is present on another disk.
     pub(crate) fn remove_copy(&self, disk: DiskNumber, id: &BlockId) -> Result<(), Errno> {
-        match self.further(disk) {
+        match self.extra(disk) {
             Some(disk) => disk.remove_block(id),
             None => self.remove_own(id).map(drop),
         }
@@ -260,7 +260,7 @@ impl DataDir {
         Ok(was_present && self.disk_with(id)?.is_none())
     }
 
-    /// Tests the further disks that have a block, because it could not be read.
+    /// Tests the extra disks that have a block, because it could not be read.
     pub(crate) fn test_disks_of(&self, id: &BlockId) {
         for disk in &self.disks {
             if matches!(disk.file_bytes(id), Ok(Some(_))) {
@@ -287,7 +287,7 @@ impl DataDir {
 
     /// The ids in `partition` that have files on `disk`. Ignores names that are not ids.
     pub(crate) fn blocks_on(&self, disk: DiskNumber, partition: u8) -> Result<Vec<BlockId>, Errno> {
-        if let Some(disk) = self.further(disk) {
+        if let Some(disk) = self.extra(disk) {
             return disk.blocks(partition);
         }
         let mut ids = Vec::new();
@@ -298,7 +298,7 @@ impl DataDir {
         Ok(ids)
     }
 
-    /// The partitions that need a recount, because a further disk has lost blocks.
+    /// The partitions that need a recount, because an extra disk has lost blocks.
     pub(crate) fn stale_partitions(&self) -> BTreeSet<u8> {
         let disks = self.disks.iter();
         disks.flat_map(|disk| disk.stale.borrow().clone()).collect()

@@ -1,4 +1,4 @@
-//! The list of the blocks on one further disk, in memory. Lookups, sweeps and audits read it instead
+//! The list of the blocks on one extra disk, in memory. Lookups, sweeps and audits read it instead
 //! of the disk, so that the disk can spin down. It takes 36 bytes per block.
 
 use protocol::block::BlockId;

@@ -29,7 +29,7 @@ pub(super) fn block_name(id: &BlockId) -> String {
     format!("{FILES}/{first}/{rest}")
 }
 
-/// The name of a block's file on a further disk ends with the file's size.
+/// The name of a block's file on an extra disk ends with the file's size.
 pub(super) fn sized_block_name(id: &BlockId, file_bytes: u32) -> String {
     format!("{}.{file_bytes:08x}", block_name(id))
 }

@@ -54,7 +54,7 @@ impl LeaseSupport {
     pub(crate) fn warn_once(&self, data_dir: &DataDir, disk: DiskNumber, errno: Errno) {
         if !self.has_warned.replace(true) {
             let name = file_system(data_dir, disk);
-            let place = match data_dir.further(disk) {
+            let place = match data_dir.extra(disk) {
                 Some(disk) => format!("disk {}", disk.id),
                 None => "the data directory".into(),
             };

@@ -1,5 +1,5 @@
 //! Moves large blocks between the disks of this node: off a draining disk, and from the data
-//! directory to the further disks. Also removes the second file of a block that is on two disks.
+//! directory to the extra disks. Also removes the second file of a block that is on two disks.
 //!
 //! A move copies the block, syncs the copy, reads it back, and only then removes the source. It
 //! keeps no state: after a crash the block has one or two files, and the next pass continues.
@@ -7,7 +7,7 @@
 
 use super::Files;
 use crate::check::{Checks, Unthrottled};
-use crate::data_dir::{DATA_DIRECTORY, DiskNumber, FurtherDisk};
+use crate::data_dir::{DATA_DIRECTORY, DiskNumber, ExtraDisk};
 use crate::disk::Disk;
 use futures_util::stream::{StreamExt, iter};
 use protocol::block::{BlockError, BlockId};
@@ -20,7 +20,7 @@ const MOVES_MAX: usize = 4;
 const PASS_INTERVAL: Duration = Duration::from_secs(60);
 
 impl<D: Disk> Files<D> {
-    /// Runs until the store exits. Returns at once if there is no further disk.
+    /// Runs until the store exits. Returns at once if there is no extra disk.
     pub(crate) async fn run_mover(&self) {
         // Only a start can reveal blocks that are on two active disks.
         let mut finds_duplicates = true;
@@ -38,10 +38,10 @@ impl<D: Disk> Files<D> {
     pub(crate) async fn move_blocks(&self, finds_duplicates: bool) -> bool {
         let data_dir = &self.shared.data_dir;
         let checks = Checks::new(MOVES_MAX);
-        let further = data_dir.numbered_disks();
-        let further = further
-            .filter(|(_, disk)| disk.is_draining || (finds_duplicates && !disk.has_failed()));
-        let sources = Vec::from_iter(further.map(|(number, _)| number));
+        let extra = data_dir.numbered_disks();
+        let extra =
+            extra.filter(|(_, disk)| disk.is_draining || (finds_duplicates && !disk.has_failed()));
+        let sources = Vec::from_iter(extra.map(|(number, _)| number));
         let mut is_complete = true;
         for source in sources.into_iter().chain([DATA_DIRECTORY]) {
             is_complete &= self.move_blocks_of(source, &checks).await;
@@ -79,7 +79,7 @@ impl<D: Disk> Files<D> {
         // Only unreadable blocks are left, so this drain cannot end.
         if has_unreadable
             && !has_other_errors
-            && let Some(disk) = data_dir.further(source).filter(|disk| disk.is_draining)
+            && let Some(disk) = data_dir.extra(source).filter(|disk| disk.is_draining)
         {
             disk.fail("reading a block", Errno::IO);
         }
@@ -94,7 +94,7 @@ impl<D: Disk> Files<D> {
         checks: &Checks,
     ) -> Result<(), BlockError> {
         let data_dir = &self.shared.data_dir;
-        let must_leave = data_dir.further(source).is_none_or(|disk| disk.is_draining);
+        let must_leave = data_dir.extra(source).is_none_or(|disk| disk.is_draining);
         let target = match self.other_disk_with(source, id)? {
             Some(target) => target,
             None if must_leave => self.copy(source, id).await?,
@@ -145,13 +145,11 @@ impl<D: Disk> Files<D> {
         id: &BlockId,
     ) -> Result<Option<DiskNumber>, BlockError> {
         let data_dir = &self.shared.data_dir;
-        let further = data_dir.numbered_disks();
-        let further = further.filter(|(number, disk)| *number != source && !disk.is_draining);
-        let is_draining = data_dir
-            .further(source)
-            .is_some_and(|disk| disk.is_draining);
+        let extra = data_dir.numbered_disks();
+        let extra = extra.filter(|(number, disk)| *number != source && !disk.is_draining);
+        let is_draining = data_dir.extra(source).is_some_and(|disk| disk.is_draining);
         let own = is_draining.then_some(DATA_DIRECTORY);
-        for disk in further.map(|(number, _)| number).chain(own) {
+        for disk in extra.map(|(number, _)| number).chain(own) {
             if self.is_present_on(disk, id)? {
                 return Ok(Some(disk));
             }
@@ -163,7 +161,7 @@ impl<D: Disk> Files<D> {
         let data_dir = &self.shared.data_dir;
         let bytes = data_dir.file_bytes_on(disk, id);
         let bytes = bytes.map_err(self.shared.on_error("opening a block's file"))?;
-        Ok(bytes.is_some() && !data_dir.further(disk).is_some_and(FurtherDisk::has_failed))
+        Ok(bytes.is_some() && !data_dir.extra(disk).is_some_and(ExtraDisk::has_failed))
     }
 
     /// Copies the block from `source` to another disk, and returns that disk.

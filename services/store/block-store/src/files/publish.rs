@@ -2,7 +2,7 @@
 //! form the next group.
 
 use crate::check::Unthrottled;
-use crate::data_dir::{DATA_DIRECTORY, DiskNumber, FurtherDisk, disk_of};
+use crate::data_dir::{DATA_DIRECTORY, DiskNumber, ExtraDisk, disk_of};
 use crate::disk::{Disk, DiskFile, SyncMode};
 use crate::files::Files;
 use crate::shared::cancelled;
@@ -94,7 +94,7 @@ impl<D: Disk> Files<D> {
                         self.shared.tallies.count_file(id, -1);
                     }
                 }
-                // The file is quarantined, or its further disk has failed or has lost it.
+                // The file is quarantined, or its extra disk has failed or has lost it.
                 (Err(BlockError::Damaged), _) | (Ok(_) | Err(BlockError::NoSuchBlock), None) => {}
                 (Err(error), _) => return Err(error),
             }
@@ -130,7 +130,7 @@ impl<D: Disk> Files<D> {
         let synced = self.disk.adopt(directory).sync(SyncMode::All).await;
         synced.map_err(shared.on_sync_error(disk, "fsync of a directory"))?;
         // After another operation has failed, a successful sync proves nothing.
-        let failure = shared.data_dir.further(disk).and_then(FurtherDisk::failure);
+        let failure = shared.data_dir.extra(disk).and_then(ExtraDisk::failure);
         failure.map_or(Ok(()), |reason| Err(BlockError::Disk(reason)))
     }
 

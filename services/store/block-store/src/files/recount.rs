@@ -1,5 +1,5 @@
 //! Detects block files that were added or removed externally. Periodically lists each directory and
-//! recounts those that have changed. Further disks are not listed, so that they can sleep; their
+//! recounts those that have changed. Extra disks are not listed, so that they can sleep; their
 //! partitions are recounted when a read or a failure reveals a loss.
 
 use crate::data_dir::DATA_DIRECTORY;

@@ -1,11 +1,11 @@
-//! The scrub of further disks. At the pace of the data directory's scrub, a large hard disk would
+//! The scrub of extra disks. At the pace of the data directory's scrub, a large hard disk would
 //! never spin down. So each is read every 30 days at a higher rate, one disk at a time, and a
 //! restart continues where the scrub was.
 
 use super::Store;
 use super::scrub::{BYTES_PER_SECOND_AFTER_DAMAGE, scrub_blocks};
 use crate::check::{Checks, Throttle};
-use crate::data_dir::{DiskNumber, FurtherDisk};
+use crate::data_dir::{DiskNumber, ExtraDisk};
 use crate::disk::{Disk, DiskFile};
 use protocol::block::BlockError;
 use rustix::fs::OFlags;
@@ -45,7 +45,7 @@ impl<D: Disk> Store<D> {
         }
     }
 
-    /// Runs until the store exits. Returns at once if there is no further disk.
+    /// Runs until the store exits. Returns at once if there is no extra disk.
     pub(super) async fn run_disk_scrubs(&self) {
         while !self.shared.data_dir.disks.is_empty() {
             tokio::time::sleep(CHECK_INTERVAL).await;
@@ -69,7 +69,7 @@ impl<D: Disk> Store<D> {
         }
     }
 
-    async fn scrub_disk(&self, number: DiskNumber, disk: &FurtherDisk) -> Result<(), BlockError> {
+    async fn scrub_disk(&self, number: DiskNumber, disk: &ExtraDisk) -> Result<(), BlockError> {
         let checks = Checks::new(1);
         for partition in disk.scrub_position.get()..=u8::MAX {
             if disk.has_failed() {
@@ -89,7 +89,7 @@ impl<D: Disk> Store<D> {
     }
 
     /// Not synced, and errors are ignored: they only make a scrub repeat.
-    async fn save_progress(&self, disk: &FurtherDisk) {
+    async fn save_progress(&self, disk: &ExtraDisk) {
         let mut bytes = disk.scrubbed_ms.get().to_le_bytes().to_vec();
         bytes.push(disk.scrub_position.get());
         if let Ok(file) = disk.open_scrub_progress(OFlags::WRONLY | OFlags::CREATE) {

@@ -8,7 +8,7 @@
 //! scrubbed at a higher rate, so that the other damage is repaired while other nodes still have the
 //! blocks.
 //!
-//! Further disks have their own schedule: see [`super::disk_scrub`].
+//! Extra disks have their own schedule: see [`super::disk_scrub`].
 
 use crate::check::{CHUNK_BYTES, Checks, Throttle};
 use crate::data_dir::{DATA_DIRECTORY, DiskNumber};
@@ -169,7 +169,7 @@ pub(crate) async fn scrub_all<D: Disk>(
         let partition = start.wrapping_add(step);
         let mut ids = store.files.list_ids(partition)?;
         let data_dir = &store.shared.data_dir;
-        ids.retain(|id| !matches!(data_dir.find_further(id), Ok(Some(_))));
+        ids.retain(|id| !matches!(data_dir.find_extra(id), Ok(Some(_))));
         blocks += scrub_blocks(store, DATA_DIRECTORY, ids, &checks, throttle).await?;
         throttle.between_batches().await;
     }

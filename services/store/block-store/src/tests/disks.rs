@@ -1,4 +1,4 @@
-//! A store with further disks.
+//! A store with extra disks.
 
 use super::*;
 use crate::DiskSettings;
@@ -14,7 +14,7 @@ enum Role {
 }
 use Role::{Active, Draining, Missing};
 
-/// A data directory and two further disks.
+/// A data directory and two extra disks.
 struct Machine {
     data: TempDir,
     disks: [TempDir; 2],
@@ -32,7 +32,7 @@ impl Machine {
 
     async fn start(&self, roles: &[Role]) -> (Node, Client<Blocks>) {
         let open = |directory: &TempDir| OwnedFd::from(File::open(directory.path()).unwrap());
-        let further = (1..).zip(roles).zip(&self.disks).map(|((id, role), disk)| {
+        let extra = (1..).zip(roles).zip(&self.disks).map(|((id, role), disk)| {
             let settings = DiskSettings {
                 id: DiskId(id),
                 is_draining: *role == Draining,
@@ -41,7 +41,7 @@ impl Machine {
             (settings, (*role != Missing).then(|| open(disk)))
         });
         let (root, io) = (open(&self.data), self.io.clone());
-        let store = Store::open_with_disks(root, further.collect(), None, io, Rc::new(NoPeers));
+        let store = Store::open_with_disks(root, extra.collect(), None, io, Rc::new(NoPeers));
         let node = Node::serve(store.await.unwrap());
         for partition in 0..=u8::MAX {
             node.store.files.count_partition(partition).unwrap();
@@ -58,7 +58,7 @@ impl Machine {
         blocks
     }
 
-    /// Makes reads of one block file on this further disk fail. Returns its path.
+    /// Makes reads of one block file on this extra disk fail. Returns its path.
     fn make_unreadable(&self, disk: usize) -> PathBuf {
         let path = files_below(&self.disks[disk].path().join("files")).remove(0);
         let inode = rustix::fs::stat(&path).unwrap().st_ino;
@@ -128,7 +128,7 @@ fn large_blocks_are_spread_and_small_ones_stay() {
 }
 
 #[test]
-fn sweep_and_lookups_do_not_access_a_further_disk() {
+fn sweep_and_lookups_do_not_access_a_extra_disk() {
     run(async {
         let machine = Machine::new();
         let blocks = machine.fill(&[Active], 3).await;

@@ -1,4 +1,4 @@
-//! `disk`: lists, adds, drains and removes this node's further disks. Init owns their list, and the
+//! `disk`: lists, adds, drains and removes this node's extra disks. Init owns their list, and the
 //! block-store moves the blocks.
 
 pub(crate) mod state;
@@ -38,7 +38,7 @@ pub(crate) enum Command {
     /// List the disks of this node: state, size, free space, blocks and health.
     #[command(add = inspect("disk list"))]
     List,
-    /// Use a further disk for large blocks.
+    /// Use an extra disk for large blocks.
     ///
     /// Large blocks move there from the data directory. Only the node's owner can add a directory,
     /// on its host. See docs/operations/disks.md. An appliance formats a drive instead: see
@@ -125,7 +125,7 @@ pub(crate) async fn report_added(console: &Console, id: DiskId) -> Answer {
         return Err(CommandError::Failed(error));
     }
     let mut message = format!(
-        "Added disk {path} ({size}). New large blocks go to the further disks, and those in the data directory move there."
+        "Added disk {path} ({size}). New large blocks go to the extra disks, and those in the data directory move there."
     );
     if let Ok(node) = console::status::of_node(console).await
         && node.members.len() > 1
@@ -290,7 +290,7 @@ async fn wait_for(
 ) -> Result<Disk, CommandError> {
     poll(async || {
         let disks = Disks::read(console).await.ok()?;
-        let disk = disks.further.into_iter().find(|disk| disk.entry.id == id);
+        let disk = disks.extra.into_iter().find(|disk| disk.entry.id == id);
         disk.filter(|disk| disk.entry.problem.is_some() || condition(disk))
     })
     .await

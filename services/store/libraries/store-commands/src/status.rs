@@ -151,7 +151,7 @@ async fn collect(console: &Console) -> Result<(OwnStatus, Membership, Assessment
     {
         node.add(name, value);
     }
-    if !disks.further.is_empty() {
+    if !disks.extra.is_empty() {
         node.add("disks", disks.rows().into());
     }
     let relay_zone = paths.only_relay.as_ref().map(|relay| relay.zone.as_str());

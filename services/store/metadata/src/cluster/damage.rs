@@ -91,7 +91,7 @@ impl DamageSearch {
         tokio::join!(self.run_searches(), self.run_checks(), self.watch_disks());
     }
 
-    /// Starts a check for missing blocks when one of the node's further disks stops working.
+    /// Starts a check for missing blocks when one of the node's extra disks stops working.
     async fn watch_disks(&self) {
         let mut working = Vec::new();
         loop {

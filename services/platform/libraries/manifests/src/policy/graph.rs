@@ -27,7 +27,7 @@ impl Policy {
     /// - `elsewhere:<service>`: a service on another node. All nodes have the same policy, so its
     ///   own steps have the same names as here.
     /// - `directory:<root>`, `listener:<name>`, `file:<name>`: granted descriptors.
-    /// - `host-directory:<setting>`: the directory of a `host_root`, or the further `disks`.
+    /// - `host-directory:<setting>`: the directory of a `host_root`, or the extra `disks`.
     /// - `outside:<kind>`: the addresses of that kind that the operator has configured.
     /// - `network`: any socket (the bus). `spawn`: any process (the orchestrator).
     /// - [`STRANGER`]: a node outside of the cluster.
@@ -55,7 +55,7 @@ impl Policy {
             steps.push((format!("directory:{root}"), how));
         }
         if manifest.disks {
-            let how = format!("{from} has a directory on each further disk");
+            let how = format!("{from} has a directory on each extra disk");
             steps.push(("host-directory:disks".into(), how));
         }
         if let Some(name) = &manifest.host_root {

@@ -16,7 +16,7 @@ use std::path::Path;
 /// `status` warns when less than 1/N of the data directory's file system is free.
 const FREE_DIVISOR: u64 = 20;
 
-/// The state of a further disk.
+/// The state of an extra disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum State {
     Active,
@@ -41,7 +41,7 @@ impl State {
     }
 }
 
-/// A further disk.
+/// An extra disk.
 #[derive(Clone)]
 pub(crate) struct Disk {
     pub(crate) entry: RegisteredDisk,
@@ -56,7 +56,7 @@ pub(crate) struct Disk {
 pub(crate) struct Disks {
     /// The data directory; `None` if the block-store does not respond.
     own: Option<DiskUsage>,
-    pub(crate) further: Vec<Disk>,
+    pub(crate) extra: Vec<Disk>,
 }
 
 /// Sends a call to init, and returns the list of disks afterwards.
@@ -205,7 +205,7 @@ impl Disks {
         ))
     }
 
-    /// Like [`Disks::read`], for `status` and metrics: empty on a node without further disks.
+    /// Like [`Disks::read`], for `status` and metrics: empty on a node without extra disks.
     pub(crate) async fn of_status(console: &Console) -> Self {
         let entries = call_init(console, DiskCall::List).await.unwrap_or_default();
         if entries.is_empty() {
@@ -229,7 +229,7 @@ impl Disks {
         };
         Self {
             own: usage(None),
-            further: entries.into_iter().map(disk).collect(),
+            extra: entries.into_iter().map(disk).collect(),
         }
     }
 
@@ -238,9 +238,9 @@ impl Disks {
         let is_named = |disk: &&Disk| {
             disk.entry.id.to_string() == name || Path::new(&disk.entry.path) == Path::new(name)
         };
-        self.further.iter().find(is_named).ok_or_else(|| {
+        self.extra.iter().find(is_named).ok_or_else(|| {
             CommandError::Failed(format!(
-                "no further disk has the path or id {name:?}; `trousseau disk list` shows them"
+                "no extra disk has the path or id {name:?}; `trousseau disk list` shows them"
             ))
         })
     }
@@ -248,7 +248,7 @@ impl Disks {
     /// The bytes that must move if `id` drains too, and the room for them on the other disks.
     pub(crate) fn space_for_drain(&self, id: DiskId) -> (u64, u64) {
         let (leaving, staying): (Vec<&Disk>, _) = self
-            .further
+            .extra
             .iter()
             .partition(|disk| disk.entry.id == id || disk.entry.is_draining);
         let staying = staying.iter().filter_map(|disk| disk.usage.as_ref());
@@ -272,29 +272,26 @@ impl Disks {
             "scrubbed_ms": own.map(|own| own.scrubbed_ms).filter(|at| *at > 0),
         });
         std::iter::once(own)
-            .chain(self.further.iter().map(Disk::to_json))
+            .chain(self.extra.iter().map(Disk::to_json))
             .collect()
     }
 
     pub(crate) fn findings(&self) -> Vec<Finding> {
-        let usages = self.further.iter().filter_map(|disk| disk.usage.as_ref());
+        let usages = self.extra.iter().filter_map(|disk| disk.usage.as_ref());
         let has_room = usages.chain(&self.own).any(|usage| usage.usable_bytes > 0);
-        let further = self
-            .further
-            .iter()
-            .filter_map(|disk| disk.finding(has_room));
-        further.chain(self.data_directory_finding()).collect()
+        let extra = self.extra.iter().filter_map(|disk| disk.finding(has_room));
+        extra.chain(self.data_directory_finding()).collect()
     }
 
     /// The node's free space is that of all disks, so it does not show a full data directory.
     fn data_directory_finding(&self) -> Option<Finding> {
-        let own = self.own.as_ref().filter(|_| !self.further.is_empty())?;
+        let own = self.own.as_ref().filter(|_| !self.extra.is_empty())?;
         let is_full = own.free_bytes < BLOCK_BYTES_MAX;
         let [free, all] = [own.free_bytes, own.capacity_bytes].map(format_bytes);
         (is_full || own.free_bytes < own.capacity_bytes / FREE_DIVISOR).then(|| Finding {
             level: if is_full { Level::Degraded } else { Level::Note },
             subject: "room of the data directory".into(),
-            message: format!("The disk of the data directory has {free} free of {all}. Metadata and small objects cannot use the further disks."),
+            message: format!("The disk of the data directory has {free} free of {all}. Metadata and small objects cannot use the extra disks."),
             remedy: "Free space on that disk, or move the data directory to a larger one.".into(),
         })
     }
@@ -313,26 +310,23 @@ impl Disks {
 
     /// The rows of `metrics`.
     pub(crate) fn metrics(&self) -> Vec<Value> {
-        let failed = self.further.iter().filter_map(Disk::problem).count();
+        let failed = self.extra.iter().filter_map(Disk::problem).count();
         let mut rows = vec![metric("disks_failed", "block-store", failed as u64)];
         rows.extend(
             self.own
                 .as_ref()
                 .map(|own| metric("data_directory_free_bytes", "block-store", own.free_bytes)),
         );
-        for disk in &self.further {
+        for disk in &self.extra {
             let usage = disk.usage.as_ref();
             let values = [
-                ("further_disk_failed", Some(disk.problem().is_some().into())),
+                ("extra_disk_failed", Some(disk.problem().is_some().into())),
                 (
-                    "further_disk_capacity_bytes",
+                    "extra_disk_capacity_bytes",
                     usage.map(|usage| usage.capacity_bytes),
                 ),
-                (
-                    "further_disk_free_bytes",
-                    usage.map(|usage| usage.free_bytes),
-                ),
-                ("further_disk_blocks", disk.blocks()),
+                ("extra_disk_free_bytes", usage.map(|usage| usage.free_bytes)),
+                ("extra_disk_blocks", disk.blocks()),
             ];
             let row =
                 |(name, value): (_, Option<u64>)| Some(metric(name, &disk.entry.path, value?));
@@ -359,10 +353,10 @@ mod tests {
         for (usages, level, problems) in
             [(vec![], Level::Unknown, 0), (running, Level::Degraded, 1)]
         {
-            let further = Disks::join(vec![entry.clone()], usages).further;
-            let finding = further.iter().find_map(|disk| disk.finding(true));
+            let extra = Disks::join(vec![entry.clone()], usages).extra;
+            let finding = extra.iter().find_map(|disk| disk.finding(true));
             assert_eq!(finding.map(|finding| finding.level), Some(level));
-            assert_eq!(further.iter().filter_map(Disk::problem).count(), problems);
+            assert_eq!(extra.iter().filter_map(Disk::problem).count(), problems);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A further disk: a directory with large blocks only.
+//! An extra disk: a directory with large blocks only.
 //!
 //! - `files/<2 hex>/<62 hex>.<8 hex>`: a block. The suffix is the size of the file, so a listing is
 //!   enough to fill the [`Catalog`].
@@ -29,9 +29,9 @@ const BLOCKS_MAX: u64 = 8 << 20;
 /// The file in `writing/` that tests whether the disk accepts writes.
 const PROBE: &str = "probe";
 
-/// An open further disk.
+/// An open extra disk.
 #[derive(Debug)]
-pub(crate) struct FurtherDisk {
+pub(crate) struct ExtraDisk {
     pub(crate) id: DiskId,
     pub(crate) is_draining: bool,
     pub(super) root: Directory,
@@ -49,7 +49,7 @@ pub(crate) struct FurtherDisk {
     pub(crate) scrub_position: Cell<u8>,
 }
 
-impl FurtherDisk {
+impl ExtraDisk {
     /// Prepares the directory. An error fails the disk, but not the store.
     pub(crate) fn open(settings: &DiskSettings, root: OwnedFd) -> Self {
         let disk = Self {
