@@ -152,7 +152,7 @@ class Machine(Store):
         firmware starts only files that are signed with the test key of Debian's OVMF.
 
         A machine that `is_isolated` reaches nothing through QEMU's network, except for `tunnels`:
-        TCP addresses in that network, each with the address on the host that it leads to."""
+        TCP addresses in that network, each with the address on the host that it forwards to."""
         self.network = ",restrict=on" * is_isolated + "".join(
             f",guestfwd=tcp:{inside}-cmd:socat - TCP:{outside}" for inside, outside in dict(tunnels).items()
         )

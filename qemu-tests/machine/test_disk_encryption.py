@@ -4,6 +4,7 @@ nothing. The unit tests of `membership` cover the helpers' protocol."""
 import json
 import re
 import shutil
+import subprocess
 import tempfile
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass

@@ -49,15 +49,16 @@ def blocks_on(machine, path):
 
 def replace_the_drive(machine, path):
     erase_and_add(machine, "nvme0n1")
-    run(machine, "disk", "drain", "sdb")
+    name = drives(machine)["photos"]["name"]  # The kernel probes SATA disks in no fixed order.
+    run(machine, "disk", "drain", name)
     wait_until(lambda: blocks_on(machine, path) == 0, 120, "the drain")
-    run(machine, "disk", "remove", "sdb")
+    run(machine, "disk", "remove", name)
     removed = drives(machine)["photos"]
     assert removed["paths"] == [] and removed["contents"].startswith("Trousseau data")
 
 
 def report_a_failing_drive(machine):
-    machine._monitor("qom-set", path="ssd", property="smart_critical_warning", value=4)
+    machine._monitor("qom-set", path="/machine/peripheral/ssd", property="smart_critical_warning", value=4)
     assert drives(machine)["ssd"]["health"] == "failing"
     assert re.search(r"nvme0n1 .* is failing.*\n  -> Run `trousseau disk drain /disks/", run(machine, "status"))
     metrics = run(machine, "metrics", "--prometheus")

@@ -156,17 +156,13 @@ PAGES = {
         files=provide_site,
     ),
     "docs/install.md": Page(
-        before={
-            "systemctl enable": INSTALLED_NODE,
-            "aws s3 mb": """
-                echo "s3 = {access_key = '$AWS_ACCESS_KEY_ID', secret_key = '$AWS_SECRET_ACCESS_KEY'}" >node.toml
-                trousseau up --config node.toml --data appliance --s3 192.168.1.20:3900
-            """,
-        },
+        before={"systemctl enable": INSTALLED_NODE},
         replace={"target/x86_64-unknown-linux-gnu/release/": ".bin/"},
         skip={
             "cargo build": "has built the program under test",
             "cargo install": "repeats the build; test_packages.py runs it with CARGO_INSTALL=1",
+            "trousseau setup": APPLIANCE,
+            "mcopy": APPLIANCE,
             "apt install": APT,
             "trousseau-VERSION": "test_packages.py builds and installs the archive",
             "systemctl": SYSTEMD,
