@@ -130,7 +130,8 @@ fn efi_partition(
     })
 }
 
-fn write_sparse(file: &File, from: u64, bytes: &[u8]) -> std::io::Result<()> {
+/// Writes `bytes` at the offset `from`, except for pages of zeros.
+pub fn write_sparse(file: &File, from: u64, bytes: &[u8]) -> std::io::Result<()> {
     let mut at = from;
     for piece in bytes.chunks(HOLE_BYTES) {
         if piece.iter().any(|byte| *byte != 0) {

@@ -19,7 +19,7 @@ mod program;
 mod signing;
 mod tools;
 
-pub use disk::{SIZE_BYTES_DEFAULT, SIZE_BYTES_MAX, SIZE_BYTES_MIN, write_disk};
+pub use disk::{SIZE_BYTES_DEFAULT, SIZE_BYTES_MAX, SIZE_BYTES_MIN, write_disk, write_sparse};
 pub use efi::unified_image;
 pub use error::Error;
 pub use firmware::Firmware;

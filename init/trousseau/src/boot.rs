@@ -18,6 +18,7 @@ use node_config::Platform;
 use protocol::inspect::Power;
 use rustix::net::RecvFlags;
 use std::fs::File;
+use std::io::Read;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::rc::Rc;
@@ -25,10 +26,21 @@ use std::task::Poll;
 
 /// Runs the first stage, which the kernel starts. It executes the second stage.
 pub(crate) fn first_stage() -> ! {
-    let error = boot::first_stage(|file| {
-        sandbox_profiles::program(init::PROGRAM, file.as_fd()).map_err(|error| error.to_string())
-    });
+    let error = boot::first_stage(|file| seal_sparse(file).map_err(|error| error.to_string()));
     boot::fail(&mut Console::open(), &error)
+}
+
+/// Copies the program into sealed memory. Its erased unwind tables become holes, which saves a
+/// tenth of that memory.
+fn seal_sparse(mut program: &File) -> std::io::Result<OwnedFd> {
+    let memory = File::from(sandbox_profiles::empty_program(init::PROGRAM)?);
+    let (mut buffer, mut offset) = (vec![0; 1 << 20], 0);
+    while let length @ 1.. = program.read(&mut buffer)? {
+        image::write_sparse(&memory, offset, buffer.get(..length).unwrap_or_default())?;
+        offset += length as u64;
+    }
+    memory.set_len(offset)?;
+    Ok(sandbox_profiles::seal_program(memory.into())?)
 }
 
 /// Runs the second stage: boots the machine, and runs the node until an operator stops or restarts

@@ -74,6 +74,7 @@ fn serve(directory: &str) {
     let settings = block_store::Settings {
         repair_bytes_per_second: None,
         capacity_bytes: None,
+        disks: Vec::new(),
     };
     block_store::run(Given::over(Channel::from(start)).unwrap(), settings).unwrap();
 }
