@@ -65,7 +65,8 @@ mod tests {
             key: NodeKey([3; 32]),
             mesh: "127.0.0.1:4100".parse().unwrap(),
             others: Vec::new(),
-        };
+        }
+        .to_text();
         let public =
             "network.addresses = ['192.0.2.7/24']\nhttps.open_ports = true\nclock.servers = []\n";
         let text = format!(
