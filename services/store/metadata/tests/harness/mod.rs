@@ -441,6 +441,7 @@ impl FakeBlocks {
                 behind: 0,
                 settled: 0,
             })),
+            BlockCall::Disks => Ok(BlockAnswer::Disks(Vec::new())),
             BlockCall::Unreadable => Ok(BlockAnswer::Unreadable(Vec::new())),
             BlockCall::Missing { .. } => Ok(BlockAnswer::Missing(Vec::new())),
             other => panic!("unexpected call from metadata: {other:?}"),
