@@ -228,8 +228,8 @@ async fn describe_loss(console: &Console) -> String {
         .as_ref()
         .map_or(1, |layout| layout.placed.copies);
     let mut text = String::from(match copies {
-        0 | 1 => "They have no other copy, so the objects that contain them are lost.",
-        _ => "The other nodes send them again; a block is lost only if no other node has it.",
+        0 | 1 => "Its blocks have no other copy, so the objects that contain them are lost.",
+        _ => "The other nodes send its blocks again; a block is lost only if no other node has it.",
     });
     let named = Vec::from_iter(safety.damage.named.iter().map(ToString::to_string));
     if !named.is_empty() {

@@ -17,6 +17,7 @@ use protocol::inventory::Received;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+pub(crate) use damage::UNREADABLE_BLOCKS;
 pub(crate) use nodes::missing_bytes;
 
 pub(crate) mod advice;

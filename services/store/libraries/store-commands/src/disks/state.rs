@@ -2,7 +2,7 @@
 //! and metrics.
 
 use crate::disk::query;
-use crate::safety::{Assessment, Finding, Level};
+use crate::safety::{Assessment, Finding, Level, UNREADABLE_BLOCKS};
 use console::Console;
 use console::metrics::metric;
 use console::report::{CommandError, format_bytes};
@@ -240,7 +240,7 @@ impl Disks {
         };
         self.extra.iter().find(is_named).ok_or_else(|| {
             CommandError::Failed(format!(
-                "no extra disk has the path or id {name:?}; `trousseau disk list` shows them"
+                "no extra disk has the absolute path or id {name:?}; `trousseau disk list` shows them"
             ))
         })
     }
@@ -298,6 +298,16 @@ impl Disks {
 
     /// Adds the findings to an assessment.
     pub(crate) fn amend(&self, mut assessment: Assessment) -> Assessment {
+        let absent = self.extra.iter().find(|disk| disk.problem().is_some());
+        let mut findings = assessment.findings.iter_mut();
+        if let Some(disk) = absent
+            && let Some(unreadable) = findings.find(|one| one.subject == UNREADABLE_BLOCKS)
+        {
+            unreadable.remedy = format!(
+                "Do not delete them yet: their blocks may be on disk {}. Bring that disk back, or remove it if it is dead.",
+                disk.entry.path
+            );
+        }
         for finding in self.findings() {
             assessment.level = assessment.level.max(finding.level);
             assessment.findings.push(finding);
@@ -357,6 +367,17 @@ mod tests {
             let finding = extra.iter().find_map(|disk| disk.finding(true));
             assert_eq!(finding.map(|finding| finding.level), Some(level));
             assert_eq!(extra.iter().filter_map(Disk::problem).count(), problems);
+
+            let mut assessment = Assessment::default();
+            assessment.findings.push(Finding {
+                level: Level::Unavailable,
+                subject: UNREADABLE_BLOCKS.into(),
+                message: String::new(),
+                remedy: "Delete them.".into(),
+            });
+            let findings = Disks { own: None, extra }.amend(assessment).findings;
+            let keeps_objects = |one: &&Finding| one.remedy.starts_with("Do not delete");
+            assert_eq!(findings.iter().filter(keeps_objects).count(), problems);
         }
     }
 }

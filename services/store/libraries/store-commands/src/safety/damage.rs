@@ -3,6 +3,8 @@
 use super::{Assessor, Level};
 use protocol::damage::{Damage, DamagedObject};
 
+/// The subject of the finding.
+pub(crate) const UNREADABLE_BLOCKS: &str = "unreadable blocks";
 /// Longer names are shortened so that messages fit in an alert. `--json` shows them in full.
 const NAME_CHARS_MAX: usize = 200;
 
@@ -48,7 +50,7 @@ impl Assessor<'_> {
             (true, Some(_)) => Level::Degraded,
             _ => Level::Unavailable,
         };
-        self.add_alert(level, "unreadable blocks", message, remedy);
+        self.add_alert(level, UNREADABLE_BLOCKS, message, remedy);
     }
 }
 
