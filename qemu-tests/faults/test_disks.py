@@ -141,6 +141,6 @@ def test_cluster_refills_a_dead_disk(disks, trigger):
         if trigger == "reads":
             assert_readable(home, bodies)
         wait_until(lambda: second.blocks() == set(other.blocks()), 2 * TIMEOUT, "the other disk has all blocks")
-        assert "other nodes send them again" in refusal(home, "remove", first.path)
+        assert "other nodes send its blocks again" in refusal(home, "remove", first.path)
         home.run_json("disk", "remove", first.path, "--accept-loss")
         assert_readable(home, bodies)
