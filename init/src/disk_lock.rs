@@ -120,6 +120,7 @@ impl Init {
                 errors: (lock.save_error.iter().chain(&lock.data.efi_error))
                     .cloned()
                     .collect(),
+                tpm: Default::default(),
             },
             None if self.config.node.disk.encrypt == Some(true) => DiskEncryption::Ignored,
             None => DiskEncryption::Off,

@@ -138,6 +138,7 @@ impl Init {
             InspectCall::ReceivePiece { sender, piece } => {
                 InspectAnswer::Progress(self.receive_piece(&sender, &piece))
             }
+            InspectCall::WithdrawSystem { digest } => or_refused(self.withdraw_system(&digest)),
             InspectCall::SyncApplications => {
                 let started = server_command::start(server_command::SYNC, Vec::new(), config);
                 or_refused(started.map(|()| InspectAnswer::Done))
@@ -186,6 +187,15 @@ impl Init {
                 .warn(format!("refused the system from {sender}: {why}")),
         }
         progress.unwrap_or_else(Progress::Refused)
+    }
+
+    fn withdraw_system(&mut self, digest: &[u8; 32]) -> io::Result<InspectAnswer> {
+        let appliance = self.appliance.as_mut();
+        let appliance = appliance.ok_or(io::Error::other(APPLIANCE_ONLY))?;
+        if appliance.systems.withdraw(digest)? {
+            self.log.warn("the new system is withdrawn");
+        }
+        Ok(InspectAnswer::Done)
     }
 
     /// Answers the calls about uploads and servers.

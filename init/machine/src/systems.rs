@@ -213,6 +213,27 @@ impl Systems {
         })
     }
 
+    /// Removes the [pending](Self::pending) system if it has this digest, and returns whether it
+    /// has.
+    ///
+    /// # Errors
+    /// The EFI partition cannot be written.
+    pub fn withdraw(&mut self, digest: &[u8; 32]) -> io::Result<bool> {
+        let Some(slot) = self.slot_of_pending(digest) else {
+            return Ok(false);
+        };
+        with_mounted(&self.device, MountFlags::empty(), |root| {
+            clear_slot(root, slot)
+        })?;
+        (self.upgrade, self.signed_newest) = (None, None);
+        Ok(true)
+    }
+
+    fn slot_of_pending(&self, digest: &[u8; 32]) -> Option<char> {
+        self.pending().filter(|system| system.digest == *digest)?;
+        self.signed_newest.as_ref().map(|(slot, _)| *slot)
+    }
+
     /// Records that the node is ready, which confirms a new system. Returns whether the running
     /// system was unconfirmed.
     ///

@@ -38,7 +38,26 @@ pub enum DiskEncryption {
         helpers: Vec<String>,
         /// The failed writes that weaken the protection, as messages.
         errors: Vec<String>,
+        /// Whether the TPM can unlock it.
+        tpm: TpmUnlock,
     },
+}
+
+/// Whether the machine's TPM can unlock the data partition.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TpmUnlock {
+    /// `node.toml` does not ask for it.
+    #[default]
+    Off,
+    /// It can.
+    Sealed {
+        /// Without Secure Boot, it does so for any system that boots on this machine.
+        has_secure_boot: bool,
+    },
+    /// It must not, because the cluster has other members, and a TPM ignores their revocations.
+    NotAlone,
+    /// It cannot: the reason.
+    Failed(String),
 }
 
 impl DiskEncryption {

@@ -228,6 +228,12 @@ pub enum InspectCall {
     },
     /// To `init`: reads or adds physical disks → [`InspectAnswer::Drives`].
     Drives(DriveCall),
+    /// To `init`: removes [`Machine::pending_system`] if it is this one, so that the next boot
+    /// starts the running system → [`InspectAnswer::Done`]. Harmless to repeat.
+    WithdrawSystem {
+        /// [`SignedSystem::digest`].
+        digest: [u8; 32],
+    },
 }
 
 /// A program that has been installed in place of the running one.

@@ -306,8 +306,8 @@ pub enum BlockCall {
         /// At most [`LIST_MAX`].
         blocks: Vec<BlockRef>,
     },
-    /// From metadata: which of these blocks are not on this disk → [`BlockAnswer::Missing`]. Reads
-    /// no contents. No side effect.
+    /// From metadata and from a restore: which of these blocks are neither on this node nor on a
+    /// reachable replica → [`BlockAnswer::Missing`]. Reads no contents. No side effect.
     Missing {
         /// At most [`LIST_MAX`].
         blocks: Vec<BlockRef>,
@@ -335,6 +335,7 @@ impl BlockCall {
             | Self::Abandon { .. }
             | Self::Store { .. }
             | Self::Unpin { .. } => &[OBJECT_BLOCKS],
+            Self::Missing { .. } => &[OBJECT_BLOCKS, UPKEEP],
             Self::Usage | Self::Inodes | Self::Disks => &[UPKEEP, ROOM],
             Self::Confirm { .. }
             | Self::CondemnNext { .. }
@@ -350,7 +351,6 @@ impl BlockCall {
             | Self::AnswerInquiry { .. }
             | Self::Unreadable
             | Self::ForgetDamage { .. }
-            | Self::Missing { .. }
             | Self::Backlog
             | Self::UpgradedPeers { .. } => &[UPKEEP],
         }

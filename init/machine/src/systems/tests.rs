@@ -272,6 +272,24 @@ fn pending_system_takes_the_place_of_the_running_one() {
 }
 
 #[test]
+fn only_the_named_pending_system_is_withdrawn() {
+    let partition = partition();
+    let (root, new) = (partition.path(), signed_system(2));
+    install(root, Location::Slot('a'), &new, b"loader", &mut || {}).unwrap();
+    let digest = system_file::describe(&new).unwrap().digest;
+    let mut systems = Systems {
+        signed_newest: signed_newest(root),
+        upgrade: Some(Upgrade::Unconfirmed),
+        ..running(&signed_system(1))
+    };
+    assert_eq!(systems.slot_of_pending(&digest), None);
+    systems.upgrade = Some(Upgrade::Pending);
+    assert_eq!(systems.slot_of_pending(&[0; 32]), None);
+    clear_slot(root, systems.slot_of_pending(&digest).unwrap()).unwrap();
+    assert_eq!(start(root), ('a', None));
+}
+
+#[test]
 fn progress_is_reported_for_each_chunk_written_and_read() {
     let partition = partition();
     let (system, mut reports) = (vec![7; 2 * CHUNK_BYTES + 1], 0);
