@@ -29,8 +29,8 @@ PUBLIC = {"portmap", "names", "reach"}
 """These would use the network of the host on which the tests run, so they have their own test."""
 HELPERS = {"volume", "volume-mount"}
 """These run only for a replicated application, so they have their own test."""
-TRANSIENT = {"backup-writer"}
-"""It runs only during a scheduled backup, so it has its own test."""
+TRANSIENT = {"backup-writer", "accounts"}
+"""These run only during a scheduled backup or a login, so they have their own tests."""
 RUNNING = set(MANIFESTS) - PUBLIC - HELPERS - TRANSIENT
 SERVICES = sorted(name for name in RUNNING if MANIFESTS[name]["rank"] >= 4)
 FILTERED = sorted(RUNNING - {"init"})

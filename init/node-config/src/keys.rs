@@ -84,6 +84,10 @@ impl KeyRules {
             ("backup", "endpoint" | "region" | "access_key") => NODE_RESTART,
             ("backup", "interval" | "time" | "keep") => LIVE,
 
+            ("oidc", "client_secret") => LIVE.secret(),
+            ("oidc", "issuer" | "client_id" | "name" | "other_hosts") => LIVE,
+            ("oidc", "create_users" | "user_claim" | "quota") => LIVE,
+
             _ => NODE_RESTART.secret().owner_only(),
         }
     }

@@ -15,6 +15,7 @@ mod document;
 mod https;
 mod keys;
 mod locked;
+mod oidc;
 mod rate;
 mod secret;
 mod spin_down;
@@ -31,6 +32,7 @@ pub use document::{Change, Document, HIDDEN};
 pub use https::{AcmeDirectory, Https};
 pub use keys::{Effect, KeyRules};
 pub use locked::locked_part;
+pub use oidc::Oidc;
 pub use rate::Rate;
 pub use secret::Secret;
 pub use spin_down::SpinDown;
@@ -115,6 +117,8 @@ pub struct NodeConfig {
     pub ssh: Ssh,
     /// Scheduled backups; `None`: the node makes none.
     pub backup: Option<Backup>,
+    /// The OpenID Connect provider; `None`: users log in with passwords and passkeys only.
+    pub oidc: Option<Oidc>,
 }
 
 /// Network settings. Without a static address, the node uses DHCP. IPv6 is always autoconfigured.
@@ -285,6 +289,7 @@ impl NodeConfig {
             https: self.https.overridden_by(overrides.https),
             dns: overrides.dns.or(self.dns),
             backup: overrides.backup.or(self.backup),
+            oidc: overrides.oidc.or(self.oidc),
             console: Console {
                 listen: overrides.console.listen.or(self.console.listen),
             },
@@ -417,16 +422,20 @@ impl NodeConfig {
             .or_else(|| self.https.validation_error())
             .or_else(|| self.dns.as_ref()?.validation_error(&self.https))
             .or_else(|| self.backup.as_ref()?.validation_error())
+            .or_else(|| self.oidc.as_ref()?.validation_error())
             .or_else(|| self.shared_address())
             .or_else(|| self.cluster.validation_error())
     }
 
-    /// Whether the node has to query DNS servers: for a webhook, for public https, or for backups.
+    /// Whether the node has to query DNS servers: for a webhook, for public https, for backups, or
+    /// for logins.
     pub fn uses_host_names(&self) -> bool {
         let store = self.backup.as_ref().and_then(Backup::destination);
+        let provider = self.oidc.iter().flat_map(|oidc| oidc.destinations());
+        let mut servers = provider.chain(store);
         self.webhooks.have_host_names()
             || self.https.is_public()
-            || matches!(store, Some(manifests::Destination::Host { .. }))
+            || servers.any(|server| matches!(server, manifests::Destination::Host { .. }))
     }
 
     /// A warning for each section that has no effect on a host. A file that was written for an

@@ -68,6 +68,7 @@ const ROLES: &[Role] = &[
     role!("backup", backup::MANIFEST, backup::run),
     role!("backup-writer", backup_writer::MANIFEST, backup_writer::run, settings::backup_writer),
     role!("importer", importer::MANIFEST, importer::run),
+    role!("accounts", accounts::MANIFEST, accounts::run, settings::accounts),
     role!("volume", volume::MANIFEST, volume::run),
     role!("volume-mount", volume_mount::MANIFEST, volume_mount::run),
     role!("relay", relay::MANIFEST, relay::run),

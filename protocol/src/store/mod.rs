@@ -1,5 +1,6 @@
 //! The conversations of the store.
 
+pub mod accounts;
 pub mod backlog;
 pub mod backup_access;
 pub mod backup_writer;

@@ -286,6 +286,21 @@ pub(super) fn backup_writer(facts: &Facts<'_>) -> backup_writer::Settings {
     }
 }
 
+pub(super) fn accounts(facts: &Facts<'_>) -> accounts::Settings {
+    let provider = |oidc: &node_config::Oidc| accounts::ProviderSettings {
+        issuer: oidc.issuer.clone(),
+        client_id: oidc.client_id.clone(),
+        client_secret: oidc.client_secret.as_ref().map(|one| one.expose().into()),
+        user_claim: oidc.user_claim().into(),
+        creates_users: oidc.create_users,
+        quota_bytes: oidc.quota.map(|quota| quota.0),
+    };
+    accounts::Settings {
+        provider: facts.node.oidc.as_ref().map(provider),
+        has_netfilter: is_appliance(facts),
+    }
+}
+
 fn backup_schedule(backup: &node_config::Backup) -> store_commands::BackupSchedule {
     store_commands::BackupSchedule {
         target: backup.address(),
@@ -438,6 +453,10 @@ pub(super) fn destinations(facts: &Facts<'_>) -> Destinations {
     }
     if let Some(server) = node.backup.as_ref().and_then(|backup| backup.destination()) {
         all.add(Outside::BackupStore, backup_writer::STORE, server);
+    }
+    for server in node.oidc.iter().flat_map(|oidc| oidc.destinations()) {
+        let name = server.to_string().to_ascii_lowercase();
+        all.add(Outside::IdentityProvider, &name, server);
     }
     let s3 = listeners::local(s3_address(node));
     all.add(Outside::S3, OWN_S3, Destination::Address(s3));

@@ -28,6 +28,11 @@ access_key = "backups"
 secret_key = "secret-of-backups"
 passphrase = "passphrase-of-backups"
 
+[oidc]
+issuer = "https://id.a.org"
+client_id = "store"
+client_secret = "secret-of-logins"
+
 [webhooks]
 hook = "https://b.org/secret-of-hook"
 mail = "smtps://u:p@10.0.0.25/me@a.org"
@@ -69,6 +74,7 @@ fn each_secret_goes_to_one_service() {
             ("secretOfDns0", "names"),
             ("secret-of-backups", "backup-writer"),
             ("passphrase-of-backups", "backup-writer"),
+            ("secret-of-logins", "accounts"),
             ("[1,2,3,4,5,6]", "certificates"),
         ] {
             let has_secret =

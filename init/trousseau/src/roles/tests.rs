@@ -24,7 +24,7 @@ fn each_role_has_the_name_in_its_manifest() {
 #[test]
 fn built_in_manifests_are_consistent() {
     let policy = built_in();
-    assert_eq!(policy.services().len(), 19);
+    assert_eq!(policy.services().len(), 20);
     assert!(policy.allows("s3-frontend", "metadata", "objects"));
     assert!(!policy.allows("metadata", "s3-frontend", "objects"));
     assert!(!policy.allows("s3-frontend", "metadata", "blocks"));
@@ -83,6 +83,7 @@ fn each_client_gets_only_its_own_store_scopes() {
         ("backup", &["backup"], &["object-blocks"]),
         ("backup-writer", &["backup"], &["object-blocks"]),
         ("importer", &["import"], &["object-blocks"]),
+        ("accounts", &["accounts"], &[]),
     ] {
         assert_eq!(
             conversations_of(client, "metadata"),
@@ -113,6 +114,9 @@ fn each_client_gets_only_its_own_store_scopes() {
         ("pages", "console:signed", true),
         ("pages", "console:operator", false),
         ("pages", "metadata", false),
+        ("s3-frontend", "metadata:accounts", false),
+        ("accounts", "metadata:objects", false),
+        ("accounts", "metadata:keys", false),
         ("https", "metadata:vault", false),
         ("https", "metadata:objects", false),
         ("https", "outside:authority", false),
@@ -145,6 +149,7 @@ fn only_one_service_may_dial_each_kind_of_destination() {
         ("dns-provider", "names"),
         ("public-web", "reach"),
         ("backup-store", "backup-writer"),
+        ("identity-provider", "accounts"),
     ];
     for (manifest, (kind, client)) in policy
         .all()

@@ -72,6 +72,9 @@ pub(super) fn value(name: &str, facts: &Facts<'_>) -> Option<String> {
         }
         "backup-directory" => join_spaced(backup.and_then(Backup::directory)),
 
+        "logins" => flag(node.console.address().is_some() || node.oidc.is_some()),
+        "identity-provider" => destinations(Outside::IdentityProvider),
+
         "old-stores" => join_spaced(
             facts
                 .policy

@@ -24,6 +24,8 @@ pub enum Outside {
     DnsProvider,
     /// The S3 store that receives scheduled backups: `endpoint` in `[backup]` of node.toml.
     BackupStore,
+    /// The servers of the OpenID Connect provider: `[oidc]` in node.toml.
+    IdentityProvider,
     /// The [`WEB_PORTS`] on any public address.
     PublicWeb,
     /// The same ports on any host name that resolves to a public address outside the members' home
@@ -87,12 +89,13 @@ impl Destination {
 
 impl Outside {
     /// The kinds whose addresses the operator configures.
-    pub const CONFIGURED: [Self; 6] = [
+    pub const CONFIGURED: [Self; 7] = [
         Self::Webhook,
         Self::Nameserver,
         Self::Authority,
         Self::DnsProvider,
         Self::BackupStore,
+        Self::IdentityProvider,
         Self::S3,
     ];
 
@@ -105,6 +108,7 @@ impl Outside {
             Self::Router => "router",
             Self::DnsProvider => "dns-provider",
             Self::BackupStore => "backup-store",
+            Self::IdentityProvider => "identity-provider",
             Self::PublicWeb => "public-web",
             Self::Internet => "internet",
             Self::S3 => "s3",
@@ -121,6 +125,7 @@ impl Outside {
             Self::Router => "router",
             Self::DnsProvider => "dns_provider",
             Self::BackupStore => "backup-store",
+            Self::IdentityProvider => "identity-provider",
             Self::PublicWeb => "https",
             // Every node has this setting. A host name that cannot be resolved fails when it is
             // dialled.
