@@ -179,6 +179,7 @@ impl Init {
         let saved = source.file.read()?;
         let plan = Plan::of_edit(source, &saved, edit, is_owner)?;
         plan.check_listeners(&self.config.node, self.config.platform)?;
+        self.check_tpm_setting(&plan.node)?;
         if plan.restarts_node && self.appliance.is_none() && upgrade(&self.config, None).is_some() {
             return Err(UPGRADE_PENDING.into());
         }
@@ -209,7 +210,7 @@ impl Init {
         if plan.text != saved {
             source.file.check_writable()?;
         }
-        let report = ConfigReport {
+        let mut report = ConfigReport {
             confirm_within_ms: confirm_within.map(as_ms),
             ..self.describe(&plan)
         };
@@ -238,7 +239,11 @@ impl Init {
         if let Some(time) = confirm_within.filter(|_| !plan.restarts_node) {
             self.announce_trial(time);
         }
+        let tpm = self.config.node.disk.tpm;
         self.apply(plan, trial);
+        if self.config.node.disk.tpm != tpm {
+            report.notes.extend(self.apply_tpm_setting());
+        }
         Ok(report)
     }
 

@@ -1,11 +1,14 @@
 //! Init's part of disk encryption. While the disk is locked, it waits for a helper's share or for
-//! the recovery key. Afterwards it keeps the helpers in the disk's header equal to the roster.
+//! the recovery key. Afterwards it keeps the helpers in the disk's header equal to the roster, and
+//! the key sealed to the TPM while the node is alone.
 
 use crate::{DataDir, Init, appliance_facts};
 use machine::crypt::RecoveryKey;
+use machine::tpm::{self, Tpm};
 use machine::{EncryptedData, Helper, KeyPrompt};
-use protocol::cluster::{NodeEntry, NodeKey};
-use protocol::encryption::{Challenge, DiskEncryption, Share};
+use node_config::NodeConfig;
+use protocol::cluster::{NodeEntry, NodeKey, Roster};
+use protocol::encryption::{Challenge, DiskEncryption, Share, TpmUnlock};
 use protocol::inspect::{InspectAnswer, InspectCall};
 use protocol::text::os_error;
 use std::io;
@@ -30,6 +33,10 @@ pub(crate) struct DiskLock {
     next_save: Instant,
     /// Why the last update of the header failed.
     save_error: Option<String>,
+    /// Whether the node is the only member; `None` until it has a roster.
+    is_alone: Option<bool>,
+    /// Why the key is not sealed. It is not tried again, because the TPM blocks init's loop.
+    seal_error: Option<tpm::Error>,
 }
 
 impl DiskLock {
@@ -40,6 +47,8 @@ impl DiskLock {
             node_key,
             next_save: Instant::now(),
             save_error: None,
+            is_alone: None,
+            seal_error: None,
         }
     }
 
@@ -58,17 +67,30 @@ impl DiskLock {
         Vec::from_iter(self.data.helpers.iter().map(|helper| helper.name.clone()))
     }
 
-    fn save(&mut self, directory: &DataDir) -> io::Result<()> {
+    fn save(&mut self, directory: &DataDir, wants_tpm: bool) -> io::Result<()> {
         let stored = self.data.helpers.clone();
         if let Some(roster) = membership::stored_roster(DataDir::roster(directory.as_fd())?) {
             let members = membership::helpers_of(&self.node_key, &roster);
             self.data.helpers = members.filter_map(|member| self.helper(member)).collect();
+            self.is_alone = Some(is_alone(&self.node_key, &roster));
         }
+        self.update_seal(wants_tpm);
         let result = self.data.save();
         if result.is_err() {
             self.data.helpers = stored;
         }
         result
+    }
+
+    /// A node without a roster may be about to join a cluster, so it seals nothing.
+    fn update_seal(&mut self, wants_tpm: bool) {
+        if !wants_tpm || self.is_alone == Some(false) {
+            self.data.remove_sealed_key();
+            self.seal_error = None;
+        } else if self.is_alone == Some(true) && !self.data.is_sealed() && self.seal_error.is_none()
+        {
+            self.seal_error = self.data.seal_key().err();
+        }
     }
 
     /// The existing wrapped key for `member`, or a new one.
@@ -82,6 +104,20 @@ impl DiskLock {
             self.data.wrap_key(&member.name, challenge, &share)
         })
     }
+}
+
+/// Whether `own` is the only member. A revoked node is not, although it has no helpers either.
+fn is_alone(own: &NodeKey, roster: &Roster) -> bool {
+    roster.members().map(|member| &member.key).eq([own])
+}
+
+/// Checks that the TPM may unlock the disk. An error is a message for the operator.
+pub(crate) fn check_tpm(tpm: &Tpm, is_alone: bool) -> Result<(), String> {
+    if !is_alone {
+        return Err("the TPM unlocks only a node without other members, because it would still do so after `node revoke`".into());
+    }
+    tpm.check()
+        .map_err(|why| format!("cannot use the TPM: {why}"))
 }
 
 /// Whether a locked node answers this call. Everything else needs the real data directory.
@@ -107,9 +143,49 @@ impl Init {
     }
 
     /// Whether the disk is locked, and should unlock without a person.
-    pub(crate) fn waits_for_helpers(&self) -> bool {
-        let challenges = self.disk_lock.as_ref().and_then(DiskLock::challenges);
-        challenges.is_some_and(|challenges| !challenges.is_empty())
+    pub(crate) fn should_have_unlocked(&self) -> bool {
+        let data = self.disk_lock.as_ref().map(|lock| &lock.data);
+        let locked = data.filter(|data| data.is_locked());
+        locked.is_some_and(|data| !data.helpers.is_empty() || data.tpm_refusal.is_some())
+    }
+
+    fn wants_tpm(&self) -> bool {
+        self.config.node.disk.tpm == Some(true)
+    }
+
+    fn tpm_unlock(&self) -> TpmUnlock {
+        let Some(lock) = &self.disk_lock else {
+            return TpmUnlock::Off;
+        };
+        let refusal = (lock.data.tpm_refusal.as_ref()).filter(|_| lock.data.is_locked());
+        if let Some(why) = refusal.or(lock.seal_error.as_ref()) {
+            TpmUnlock::Failed(why.to_string())
+        } else if lock.data.is_sealed() {
+            let has_secure_boot =
+                (self.appliance.as_ref()).is_some_and(|one| one.systems.has_secure_boot);
+            TpmUnlock::Sealed { has_secure_boot }
+        } else if self.wants_tpm() && lock.is_alone == Some(false) {
+            TpmUnlock::NotAlone
+        } else {
+            TpmUnlock::Off
+        }
+    }
+
+    /// Refuses a change that switches the TPM on in vain.
+    pub(crate) fn check_tpm_setting(&self, new: &NodeConfig) -> Result<(), String> {
+        if self.appliance.is_none() || self.wants_tpm() || new.disk.tpm != Some(true) {
+            return Ok(());
+        }
+        let lock = self.disk_lock.as_ref().ok_or(NOT_ENCRYPTED)?;
+        check_tpm(&lock.data.tpm, lock.is_alone == Some(true))
+    }
+
+    /// Seals or removes the key at once. Returns a message if that has failed.
+    pub(crate) fn apply_tpm_setting(&mut self) -> Option<String> {
+        self.save_disk_lock();
+        let lock = self.disk_lock.as_ref()?;
+        let seal_error = lock.seal_error.as_ref().map(cannot_seal);
+        seal_error.or_else(|| lock.save_error.clone())
     }
 
     pub(crate) fn disk_encryption(&self) -> DiskEncryption {
@@ -120,7 +196,7 @@ impl Init {
                 errors: (lock.save_error.iter().chain(&lock.data.efi_error))
                     .cloned()
                     .collect(),
-                tpm: Default::default(),
+                tpm: self.tpm_unlock(),
             },
             None if self.config.node.disk.encrypt == Some(true) => DiskEncryption::Ignored,
             None => DiskEncryption::Off,
@@ -153,6 +229,7 @@ impl Init {
 
     /// Updates the header now, if the disk is unlocked.
     pub(crate) fn save_disk_lock(&mut self) {
+        let (wants_tpm, tpm_before) = (self.wants_tpm(), self.tpm_unlock());
         let Some(lock) = self
             .disk_lock
             .as_mut()
@@ -161,7 +238,7 @@ impl Init {
             return;
         };
         let before = lock.helper_names();
-        if let Err(error) = lock.save(&self.config.data) {
+        if let Err(error) = lock.save(&self.config.data, wants_tpm) {
             lock.next_save = Instant::now() + RETRY_DELAY;
             let message = format!("cannot update the disk's header: {error}");
             lock.save_error = Some(message.clone());
@@ -175,6 +252,12 @@ impl Init {
                 "members that can unlock the disk: {}",
                 or_none(&names)
             ));
+        }
+        match self.tpm_unlock() {
+            same if same == tpm_before => {}
+            TpmUnlock::Sealed { .. } => self.log.info("the disk's key is sealed to the TPM"),
+            TpmUnlock::Failed(why) => self.log.error(cannot_seal(&why)),
+            TpmUnlock::Off | TpmUnlock::NotAlone => self.log.info("the TPM cannot unlock the disk"),
         }
     }
 
@@ -242,6 +325,9 @@ impl Init {
             "To unlock it yourself, type the recovery key (it is not shown) and press Enter."
                 .into(),
         ];
+        if let TpmUnlock::Failed(why) = self.tpm_unlock() {
+            lines.insert(0, format!("The TPM has not unlocked the disk: {why}. If you did not cause this, someone may have tampered with the machine."));
+        }
         if !self.config.node.ssh.admin.is_empty() {
             let addresses = appliance_facts::addresses();
             let host = addresses.first().map_or("HOST".into(), ToString::to_string);
@@ -262,9 +348,47 @@ impl Init {
     }
 }
 
+fn cannot_seal(why: &impl std::fmt::Display) -> String {
+    format!("cannot seal the disk's key to the TPM: {why}")
+}
+
 fn or_none(names: &[String]) -> String {
     match names {
         [] => "none".into(),
         names => names.join(", "),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::cluster::{ClusterId, GossipKey, NodeStatus};
+
+    #[test]
+    fn only_the_single_member_of_a_cluster_is_alone() {
+        use NodeStatus::{Left, Member};
+        let entry = |(number, standing): (u8, NodeStatus)| NodeEntry {
+            key: NodeKey([number; 32]),
+            gossip_key: GossipKey([number; 32]),
+            name: format!("n{number}"),
+            zone: "home".into(),
+            capacity_bytes: 1,
+            mesh: String::new(),
+            gossip: String::new(),
+            standing,
+        };
+        for (states, expected) in [
+            ([Member, Left], true),
+            ([Member, Member], false),
+            ([Left, Member], false),
+            ([Left, Left], false),
+        ] {
+            let roster = Roster {
+                cluster: ClusterId([1; 16]),
+                version: 1,
+                nodes: (1..).zip(states).map(entry).collect(),
+            };
+            assert_eq!(is_alone(&NodeKey([1; 32]), &roster), expected);
+        }
     }
 }

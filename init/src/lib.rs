@@ -400,8 +400,8 @@ impl Init {
     fn serve_devices(&mut self) {
         let healthy = self.daemons.all_ready();
         let needs_screen = self.disk_lock.as_ref().is_some_and(DiskLock::needs_screen);
-        // A new system may be the reason why no helper responds. Waiting for a person has no limit.
-        let is_starting = !self.ready || self.waits_for_helpers();
+        // A new system may be the reason why the disk stays locked. Waiting for a person has no limit.
+        let is_starting = !self.ready || self.should_have_unlocked();
         let Some(appliance) = &mut self.appliance else {
             return;
         };
@@ -474,6 +474,7 @@ impl Init {
             return self.announce_locked();
         }
         self.resume_trial();
+        self.save_disk_lock();
         self.announce_recovery_key();
         if let Some(appliance) = &mut self.appliance {
             let log = &mut self.log;

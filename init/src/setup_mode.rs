@@ -21,6 +21,7 @@ use guesses::Guesses;
 use inventory::Inventory;
 use machine::boot::BootDisk;
 use machine::install::{CODE_FILE, Medium};
+use machine::tpm::Tpm;
 use plan::Installation;
 use protocol::Channel;
 use protocol::channel::ReceiveBuffer;
@@ -50,6 +51,7 @@ type KeyCheck = fn(&str) -> Result<(), String>;
 /// The state of setup, from the boot until the owner has seen the result.
 pub struct Setup {
     medium: Arc<Medium>,
+    tpm: Tpm,
     check_key: KeyCheck,
     /// The temporary host name.
     host: String,
@@ -88,6 +90,7 @@ impl Setup {
     /// text of the owner's file. `warn` gets a message if that text is invalid.
     pub fn new(
         medium: Medium,
+        tpm: Tpm,
         chosen_code: Option<Result<String, String>>,
         check_key: KeyCheck,
         warn: impl FnOnce(&str),
@@ -100,6 +103,7 @@ impl Setup {
         let host = format!("trousseau-{}", hex::encode(random::<3>()?));
         Ok(Self {
             medium: Arc::new(medium),
+            tpm,
             check_key,
             is_code_from_file: chosen.is_some(),
             code: chosen.unwrap_or(Code::generate(random()?)),
@@ -264,7 +268,8 @@ impl Setup {
     }
 
     fn check(&mut self, plan: &Plan) -> Result<Installation, String> {
-        Installation::of(plan, self.check_key, self.inventory.disks(&self.medium))
+        let disks = self.inventory.disks(&self.medium);
+        Installation::of(plan, self.check_key, &self.tpm, disks)
     }
 
     /// Returns to the form, once the node has stopped and the installation is undone.

@@ -40,6 +40,10 @@ impl VolumeKey {
         random().map(Self::from)
     }
 
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        self.0.as_slice()
+    }
+
     /// The key XORed with a one-time pad. Applying the pad again gives the key.
     pub fn xor(&self, pad: &[u8; KEY_BYTES]) -> [u8; KEY_BYTES] {
         let mut bytes = *self.0;

@@ -9,6 +9,7 @@ use crate::error::Error;
 use crate::ext4;
 use crate::layout::DATA_NAME;
 use crate::node_toml::{NodeToml, Place};
+use crate::tpm::{self, SealedKey, Tpm};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use protocol::encryption::{Challenge, Share};
@@ -44,6 +45,13 @@ pub struct EncryptedData {
     stored: Option<Token>,
     /// The members that can unlock the partition.
     pub helpers: Vec<Helper>,
+    /// The TPM that can seal the key.
+    pub tpm: Tpm,
+    sealed_key: Option<SealedKey>,
+    /// Whether `sealed_key` was unsealed or sealed in this boot.
+    is_seal_current: bool,
+    /// Why the TPM has refused to unlock the partition.
+    pub tpm_refusal: Option<tpm::Error>,
     key: Option<VolumeKey>,
     mounted: Option<Place>,
     /// Set if this boot has created the partition.
@@ -69,6 +77,8 @@ struct Token {
     helpers: Vec<Helper>,
     /// By name, in LZ4 and Base64.
     files: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tpm: Option<SealedKey>,
 }
 
 impl EncryptedData {
@@ -117,6 +127,10 @@ impl EncryptedData {
             file,
             header,
             helpers: token.helpers.clone(),
+            tpm: Tpm::default(),
+            sealed_key: token.tpm.clone(),
+            is_seal_current: false,
+            tpm_refusal: None,
             stored: Some(token),
             key: None,
             mounted: None,
@@ -207,6 +221,38 @@ impl EncryptedData {
         Ok(self.accept(key))
     }
 
+    /// The same for the TPM, if the header has a sealed key. This works only before
+    /// [`Tpm::finish_boot`].
+    pub fn try_tpm(&mut self) -> bool {
+        match self.sealed_key.as_ref().map(SealedKey::unseal) {
+            Some(Ok(key)) if self.header.accepts(&key) => {
+                (self.key, self.is_seal_current) = (Some(key), true);
+            }
+            Some(result) => self.tpm_refusal = Some(result.err().unwrap_or(tpm::Error::Invalid)),
+            None => {}
+        }
+        self.is_seal_current
+    }
+
+    /// Whether the TPM releases the key in a boot like this one.
+    pub fn is_sealed(&self) -> bool {
+        self.is_seal_current
+    }
+
+    /// Seals the key to the TPM, for the next [`EncryptedData::save`]. After an error, an earlier
+    /// sealed key stays, because its TPM may work again.
+    pub fn seal_key(&mut self) -> Result<(), tpm::Error> {
+        let key = self.key.as_ref().ok_or(tpm::Error::Invalid)?;
+        self.sealed_key = Some(self.tpm.seal(key)?);
+        self.is_seal_current = true;
+        Ok(())
+    }
+
+    /// Makes the next [`EncryptedData::save`] overwrite the sealed key.
+    pub fn remove_sealed_key(&mut self) {
+        (self.sealed_key, self.is_seal_current) = (None, false);
+    }
+
     fn accept(&mut self, key: Option<VolumeKey>) -> bool {
         key.map(|key| self.key = Some(key)).is_some()
     }
@@ -239,12 +285,13 @@ impl EncryptedData {
         })
     }
 
-    /// Writes the helpers and the files for the next locked boot to the header, if they have
-    /// changed. This overwrites the wrapped keys of former helpers.
+    /// Writes the helpers, the sealed key and the files for the next locked boot to the header, if
+    /// they have changed. This overwrites the wrapped keys of former helpers.
     pub fn save(&mut self) -> io::Result<()> {
         let mut token = Token {
             helpers: self.helpers.clone(),
             files: BTreeMap::new(),
+            tpm: self.sealed_key.clone(),
         };
         for name in CLEAR_FILES {
             let Some(bytes) = read_clear_file(Path::new(DATA), name)? else {

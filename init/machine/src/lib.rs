@@ -28,6 +28,7 @@ pub mod system_file;
 pub mod systems;
 pub mod table;
 pub mod tag;
+pub mod tpm;
 mod watchdog;
 
 pub use boot::{End, Machine, since_boot};

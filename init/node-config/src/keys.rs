@@ -72,6 +72,7 @@ impl KeyRules {
             ("upgrade", "keys") => LIVE,
             ("cluster", "repair_rate") | ("clock", "servers") | ("disk", "spin_down") => LIVE,
 
+            ("disk", "tpm") => LIVE,
             ("disk", "encrypt") => first_start("to change it, install the appliance again"),
 
             ("ssh", "listen") => NODE_RESTART.locks_out(),

@@ -147,6 +147,8 @@ pub struct Clock {
 pub struct Disk {
     /// Whether the data partition is encrypted when it is created.
     pub encrypt: Option<bool>,
+    /// Whether the TPM unlocks it while the node is the only member of its cluster.
+    pub tpm: Option<bool>,
     /// When extra hard disks spin down.
     pub spin_down: Option<SpinDown>,
 }
@@ -268,6 +270,7 @@ impl NodeConfig {
             },
             disk: Disk {
                 encrypt: overrides.disk.encrypt.or(self.disk.encrypt),
+                tpm: overrides.disk.tpm.or(self.disk.tpm),
                 spin_down: overrides.disk.spin_down.or(self.disk.spin_down),
             },
             upgrade: Upgrade {
@@ -415,6 +418,10 @@ impl NodeConfig {
                 "{name}: a mail address receives only alerts: add --alert {name}, or {name:?} to `alerts`"
             );
             return Some(("webhooks", "", message));
+        }
+        if self.disk.tpm == Some(true) && self.disk.encrypt != Some(true) {
+            let message = "`tpm` in [disk] needs `encrypt = true`".into();
+            return Some(("disk", "tpm", message));
         }
         (self.network.validation_error())
             .or_else(|| self.s3.validation_error())

@@ -3,6 +3,7 @@
 use super::KeyCheck;
 use machine::crypt::RecoveryKey;
 use machine::drives::Drive;
+use machine::tpm::Tpm;
 use node_config::{Document, NodeConfig};
 use protocol::disks::DISKS_MAX;
 use protocol::text::os_error;
@@ -26,6 +27,7 @@ impl Installation {
     pub(super) fn of(
         plan: &Plan,
         check_key: KeyCheck,
+        tpm: &Tpm,
         disks: Vec<(Disk, Drive)>,
     ) -> Result<Self, String> {
         let node_toml = node_toml(plan)?;
@@ -33,6 +35,9 @@ impl Installation {
         for key in &node.ssh.admin {
             check_key(key.as_str())
                 .map_err(|why| format!("cannot use an ssh public key: {why}"))?;
+        }
+        if node.disk.tpm == Some(true) {
+            crate::disk_lock::check_tpm(tpm, node.cluster.join.is_none())?;
         }
         let recovery_key = (node.disk.encrypt == Some(true)).then(RecoveryKey::generate);
         let recovery_key = recovery_key.transpose().map_err(|error| os_error(&error))?;
@@ -103,6 +108,9 @@ fn node_toml(plan: &Plan) -> Result<String, String> {
     if plan.encrypt {
         document.assign("disk.encrypt=true")?;
     }
+    if plan.tpm {
+        document.assign("disk.tpm=true")?;
+    }
     for assignment in &plan.settings {
         document.assign(assignment)?;
     }
@@ -144,6 +152,21 @@ mod tests {
         assert_eq!(keys, [&format!("{KEY} a, \"b\" # [c]"), KEY]);
         assert!(node.cluster.mesh().is_some());
         assert_eq!(node.clock.servers, Some(Vec::new()));
+    }
+
+    #[test]
+    fn tpm_is_checked_before_a_disk_is_erased() {
+        let refusal = |encrypt| {
+            let plan = Plan {
+                encrypt,
+                tpm: true,
+                ..plan()
+            };
+            let checked = Installation::of(&plan, |_| Ok(()), &Tpm::default(), Vec::new());
+            checked.err().unwrap()
+        };
+        assert!(refusal(true).contains("has no TPM 2.0"));
+        assert!(refusal(false).contains("needs `encrypt = true`"));
     }
 
     #[test]

@@ -13,6 +13,7 @@ use machine::boot::{self, BootDisk, DATA};
 use machine::crypt::RecoveryKey;
 use machine::install::{CODE_FILE, Start};
 use machine::systems::Upgrade;
+use machine::tpm::Tpm;
 use machine::{Buttons, Console, End, Machine, NodeToml, Watchdog};
 use node_config::Platform;
 use protocol::inspect::Power;
@@ -70,9 +71,13 @@ fn run(boot_disk: BootDisk) -> Result<Power, String> {
             let machine = boot::open_disk(&mut console, &disk, |console| {
                 RecoveryKey::generate().inspect(|key| console.line(&key.announcement()))
             });
-            let machine = machine.map_err(|error| error.to_string())?;
+            let mut machine = machine.map_err(|error| error.to_string())?;
+            if machine.encrypted.as_mut().is_some_and(|one| one.try_tpm()) {
+                console.line("trousseau: the TPM has unlocked the disk");
+            }
+            let tpm = Tpm::finish_boot();
             let controls = open_controls(&mut console);
-            return match run_machine(machine, controls, None, &embedded)? {
+            return match run_machine(machine, &tpm, controls, None, &embedded)? {
                 Next::Power(power) => Ok(power),
                 Next::Node(_) => Ok(Power::Reboot),
             };
@@ -80,7 +85,8 @@ fn run(boot_disk: BootDisk) -> Result<Power, String> {
     };
     let code = medium.code_file.clone();
     let code = code.map(|bytes| text_file::decode(bytes, CODE_FILE));
-    let mut setup = Setup::new(medium, code, debug_ssh::check_key, |warning| {
+    let tpm = Tpm::finish_boot();
+    let mut setup = Setup::new(medium, tpm.clone(), code, debug_ssh::check_key, |warning| {
         console.line(warning)
     })?;
     let (mut buttons, mut watchdog) = open_controls(&mut console);
@@ -90,7 +96,7 @@ fn run(boot_disk: BootDisk) -> Result<Power, String> {
             Claim::Stopped(power) => return Ok(power),
         };
         let undo = setup.undo_on_error();
-        let next = run_machine(machine, (buttons, watchdog), Some(setup), &embedded);
+        let next = run_machine(machine, &tpm, (buttons, watchdog), Some(setup), &embedded);
         if next.is_err()
             && let Err(why) = undo()
         {
@@ -120,11 +126,15 @@ fn open_controls(console: &mut Console) -> (Buttons, Option<Watchdog>) {
 /// Runs the node, and restarts it on request. Returns [`Next::Node`] only if `setup` has abandoned
 /// the node.
 fn run_machine(
-    machine: Machine,
+    mut machine: Machine,
+    tpm: &Tpm,
     (buttons, watchdog): (Buttons, Option<Watchdog>),
     setup: Option<Setup>,
     embedded: &[(Service, Rc<OwnedFd>)],
 ) -> Result<Next, String> {
+    if let Some(encrypted) = &mut machine.encrypted {
+        encrypted.tpm = tpm.clone();
+    }
     let mut devices = Devices {
         console: Console::open(),
         buttons,

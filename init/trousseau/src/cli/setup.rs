@@ -63,6 +63,9 @@ pub(super) struct Options {
     /// Do not encrypt the disk.
     #[arg(long, requires = "disk", conflicts_with = "encrypt")]
     no_encrypt: bool,
+    /// Encrypt the disk, and let the machine's TPM unlock it. A thief of the whole machine has the TPM, too.
+    #[arg(long, requires = "disk", conflicts_with_all = ["no_encrypt", "join"])]
+    tpm: bool,
     /// Set another key of node.toml, as `config set` does.
     #[arg(long = "set", value_name = "KEY=VALUE", requires = "disk")]
     settings: Vec<String>,
@@ -132,7 +135,8 @@ impl Options {
             zone: self.zone.clone().unwrap_or_else(|| "home".into()),
             admin_keys,
             invitation: self.join.as_deref().map(secret).transpose()?,
-            encrypt: self.encrypt || (self.join.is_some() && !self.no_encrypt),
+            encrypt: self.encrypt || self.tpm || (self.join.is_some() && !self.no_encrypt),
+            tpm: self.tpm,
             settings: self.settings.clone(),
             ..Plan::default()
         })

@@ -5,7 +5,7 @@ use crate::report::{Answer, CommandError, done};
 use clap::Subcommand;
 use command_syntax::admin;
 use protocol::cluster::NodeKey;
-use protocol::encryption::DiskEncryption;
+use protocol::encryption::{DiskEncryption, TpmUnlock};
 use protocol::inspect::{InspectAnswer, InspectCall};
 use protocol::membership::{Member, MemberState, MembershipAnswer, MembershipCall};
 use protocol::release;
@@ -88,16 +88,29 @@ pub(crate) fn take_old_helpers(encryption: &mut DiskEncryption, members: &[Membe
 /// The fields of `status`.
 pub(crate) fn fields(encryption: &DiskEncryption) -> Vec<(&'static str, serde_json::Value)> {
     let DiskEncryption::On {
-        is_locked, helpers, ..
+        is_locked,
+        helpers,
+        tpm,
+        ..
     } = encryption
     else {
         return vec![("disk_encryption", "off".into())];
     };
     let state = if *is_locked { "locked" } else { "on" };
-    vec![
+    let method = match tpm {
+        TpmUnlock::Sealed { .. } => "tpm",
+        _ if helpers.is_empty() => "recovery key",
+        _ => "helpers",
+    };
+    let mut fields = vec![
         ("disk_encryption", state.into()),
+        ("unlock_method", method.into()),
         ("unlock_helpers", helpers.clone().into()),
-    ]
+    ];
+    if let TpmUnlock::Failed(why) = tpm {
+        fields.push(("tpm_error", why.as_str().into()));
+    }
+    fields
 }
 
 /// See [`MembershipCall::Unconfirmed`]; `None` if membership does not respond.

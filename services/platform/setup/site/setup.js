@@ -5,7 +5,7 @@
  * @typedef {{id: string, name: string, description: string, contents: string, is_empty: boolean,
  *   is_boot_disk: boolean, obstacle: ?string, data_obstacle: ?string}} Disk
  * @typedef {{name: string, zone: string, admin_keys: string, invitation: ?string, disk: string,
- *   data_disks: string[], encrypt: boolean, settings: string[]}} Plan
+ *   data_disks: string[], encrypt: boolean, tpm: boolean, settings: string[]}} Plan
  * @typedef {{name: string, addresses: string[], host_key: string, recovery_key: ?string,
  *   next_steps: string[]}} Outcome
  * @typedef {{waiting?: {disks: Disk[], error: ?string}, working?: {step: string},
@@ -142,12 +142,14 @@ async function review() {
     disk: disk.id,
     data_disks: extra.map(one => one.id),
     encrypt: fields.encrypt.checked,
+    tpm: !byId('tpm').hidden && fields.tpm.checked,
     settings: fields.settings.value.split('\n').filter((/** @type {string} */ line) => line.trim()),
   };
   await call({check: plan});
   byId('confirm').reset();
   byId('summary').textContent = `The node ${plan.name} in zone ${plan.zone} will ${joins ? 'join the' : 'start a new'} ` +
-    `cluster. Its ${extra.length ? 'disks' : 'disk'} will ${plan.encrypt ? '' : 'not '}be encrypted.`;
+    `cluster. Its ${extra.length ? 'disks' : 'disk'} will ${plan.encrypt ? '' : 'not '}be encrypted` +
+    `${plan.tpm ? ', and unlocked by the TPM' : ''}.`;
   byId('erased').replaceChildren(...erased.map(one => element('p', {}, describe(one))));
   byId('consent').textContent = `Erase everything on ${erased.map(one => one.name).join(', ')}. This cannot be undone.`;
   showView('confirm');
@@ -192,6 +194,9 @@ byId('disks').addEventListener('change', listDataDisks);
 for (const radio of fields.cluster) {
   radio.addEventListener('change', () => { fields.encrypt.checked = radio.value === 'join'; });
 }
+byId('plan').addEventListener('change', () => {
+  byId('tpm').hidden = !fields.encrypt.checked || fields.cluster.value === 'join';
+});
 fields.file.addEventListener('change', async () => {
   const text = await fields.file.files[0]?.slice(0, KEY_FILE_BYTES_MAX).text() ?? '';
   const isPrivate = text.includes('PRIVATE KEY');

@@ -68,6 +68,8 @@ pub struct Plan {
     pub data_disks: Vec<String>,
     /// Whether the data partition and the extra disks are encrypted.
     pub encrypt: bool,
+    /// Whether the TPM unlocks them while the node is alone.
+    pub tpm: bool,
     /// Further settings of `node.toml`, as `trousseau config set` takes them.
     pub settings: Vec<String>,
 }

@@ -1,0 +1,151 @@
+//! Seals a volume key to the machine's TPM 2.0, for the Secure Boot state in PCR 7.
+//!
+//! The firmware measures into that register whether Secure Boot is on, its keys, and the
+//! certificates that have verified this boot. So the value survives an upgrade that is signed with
+//! the same certificate. Every boot extends the register before it starts a service, and nothing
+//! can unseal the key from then on.
+
+mod commands;
+#[cfg(test)]
+mod tests;
+
+use crate::crypt::{KEY_BYTES, VolumeKey};
+use commands::{Connection, Digest};
+use protocol::text::os_error;
+use serde::{Deserialize, Serialize};
+use std::fs::File;
+use std::io::{self, Read, Write};
+
+/// The kernel's resource manager. It exists only for a TPM 2.0.
+const DEVICE: &str = "/dev/tpmrm0";
+/// Any value invalidates the policy.
+const END_OF_BOOT: Digest = *b"trousseau: the boot has finished";
+
+/// Why the TPM does not seal or unseal a key.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// There is no device.
+    #[error("this machine has no TPM 2.0, or it is disabled in the firmware's setup")]
+    Missing,
+    /// The register has no SHA-256 value, or still has its initial one.
+    #[error("the firmware does not measure the boot; enable the TPM's SHA-256 bank in its setup")]
+    NotMeasured,
+    /// The register differs from the policy.
+    #[error("the Secure Boot settings, their keys or the system's certificate have changed")]
+    Changed,
+    /// The TPM cannot decrypt the sealed key.
+    #[error("the key was sealed by another TPM, or this one was cleared")]
+    OtherTpm,
+    /// Its storage hierarchy has a password, or is disabled.
+    #[error("another system has taken ownership of the TPM; clear it in the firmware's setup")]
+    Owned,
+    /// Any other response code.
+    #[error("the TPM reports the error {0:#x}")]
+    Code(u32),
+    /// A response or a sealed key is malformed.
+    #[error("the TPM's response or the sealed key is invalid")]
+    Invalid,
+    /// Reading or writing the device.
+    #[error("cannot reach the TPM: {0}")]
+    Device(String),
+}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::NotFound => Self::Missing,
+            _ => Self::Device(os_error(&error)),
+        }
+    }
+}
+
+/// A volume key that only one TPM can decrypt: its `TPM2B_PRIVATE` and `TPM2B_PUBLIC`, in hex.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct SealedKey {
+    private: String,
+    public: String,
+}
+
+/// The TPM after the boot, when it can still seal a key for the next one.
+#[derive(Debug, Clone)]
+pub struct Tpm {
+    /// The register's value before it was extended.
+    measurement: Result<Digest, Error>,
+}
+
+impl Default for Tpm {
+    fn default() -> Self {
+        let measurement = Err(Error::Missing);
+        Self { measurement }
+    }
+}
+
+impl Tpm {
+    /// Extends the register. Each boot must call this once, also without an encrypted disk: a thief
+    /// could boot the signed system with a disk and a configuration of their own.
+    pub fn finish_boot() -> Self {
+        let measurement = open().and_then(|mut tpm| finish_boot(&mut tpm));
+        Self { measurement }
+    }
+
+    /// Checks that the machine has a TPM that measures the boot.
+    ///
+    /// # Errors
+    /// The reason why it has not.
+    pub fn check(&self) -> Result<(), Error> {
+        self.measurement.clone().map(drop)
+    }
+
+    /// Seals `key` for each boot that is measured like this one. A chip can take a few seconds.
+    pub(crate) fn seal(&self, key: &VolumeKey) -> Result<SealedKey, Error> {
+        let measurement = self.measurement.clone()?;
+        seal(&mut open()?, &measurement, key)
+    }
+}
+
+impl SealedKey {
+    /// Works only before [`Tpm::finish_boot`].
+    pub(crate) fn unseal(&self) -> Result<VolumeKey, Error> {
+        unseal(&mut open()?, self)
+    }
+}
+
+fn open() -> Result<Connection<File>, Error> {
+    let device = File::options().read(true).write(true).open(DEVICE)?;
+    Ok(Connection::new(device))
+}
+
+fn finish_boot(tpm: &mut Connection<impl Read + Write>) -> Result<Digest, Error> {
+    let measurement = tpm.read_pcr();
+    tpm.extend_pcr(&END_OF_BOOT)?;
+    let measurement = measurement?.filter(|value| *value != Digest::default());
+    measurement.ok_or(Error::NotMeasured)
+}
+
+fn seal(
+    tpm: &mut Connection<impl Read + Write>,
+    measurement: &Digest,
+    key: &VolumeKey,
+) -> Result<SealedKey, Error> {
+    let (private, public) = tpm.with_handles(|tpm| {
+        let parent = tpm.create_primary()?;
+        tpm.create(parent, measurement, key.as_bytes())
+    })?;
+    Ok(SealedKey {
+        private: hex::encode(private),
+        public: hex::encode(public),
+    })
+}
+
+fn unseal(tpm: &mut Connection<impl Read + Write>, key: &SealedKey) -> Result<VolumeKey, Error> {
+    let decode = |text: &str| hex::decode(text).map_err(|_| Error::Invalid);
+    let (private, public) = (decode(&key.private)?, decode(&key.public)?);
+    let secret = tpm.with_handles(|tpm| {
+        let parent = tpm.create_primary()?;
+        let object = tpm.load(parent, &private, &public)?;
+        let session = tpm.start_pcr_session()?;
+        tpm.unseal(object, session)
+    })?;
+    let bytes = <[u8; KEY_BYTES]>::try_from(secret.as_slice());
+    bytes.map(VolumeKey::from).map_err(|_| Error::Invalid)
+}
