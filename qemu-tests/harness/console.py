@@ -4,18 +4,28 @@ import base64
 import hmac
 import json
 import os
+import re
 import secrets
+import shutil
 import urllib.error
 import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
 
-from playwright.sync_api import expect
+from playwright.sync_api import Browser, BrowserContext, Route, expect, sync_playwright
 
 from clients import JAVASCRIPT
-from home import free_port
+from home import REPOSITORY, free_port
 
 PICTURES = os.environ.get("PICTURES")
 """A directory for screenshots of each view that a test checks."""
+LIVE_SITE = os.environ.get("LIVE_SITE")
+"""If set, Chromium gets the console's files from the source tree, so a change needs no build."""
+SITE = REPOSITORY / "services/web/pages/site"
+expect.set_options(timeout=60_000)
 
 
 def console_options():
@@ -56,12 +66,57 @@ def command(home, key, *args):
     return send(home, *sign(home, key, *args))
 
 
+@contextmanager
+def launch_chromium(*args: str) -> Iterator[Browser]:
+    with sync_playwright() as playwright:
+        yield playwright.chromium.launch(executable_path=shutil.which("chromium"), args=args)
+
+
+@contextmanager
+def browser_profile(chromium: Browser, **options: Any) -> Iterator[BrowserContext]:
+    """A browser with empty storage. Fails the test if a script throws an error, if the page
+    violates its Content-Security-Policy, or if injected text runs as a script."""
+    errors: list[str | None] = []
+    defaults: dict[str, Any] = {"locale": "en-GB", "ignore_https_errors": True, "reduced_motion": "reduce"}
+    with chromium.new_context(**defaults | options) as context:
+        context.set_default_timeout(60_000)
+        context.on("weberror", lambda event: errors.append(event.error.stack))
+        context.on("console", lambda line: errors.append(line.text) if "Content Security Policy" in line.text else None)
+        context.on("dialog", lambda dialog: errors.append(dialog.message))
+        context.on("dialog", lambda dialog: dialog.dismiss())
+        if LIVE_SITE:
+            context.route(re.compile(r"^https?://[^/]+/([\w/-]+\.(js|css|svg))?(#.*)?$"), serve_from_source)
+        yield context
+    assert errors == []
+
+
+def serve_from_source(route: Route) -> None:
+    path = SITE / urlsplit(route.request.url).path[1:]
+    if path.is_file():
+        return route.fulfill(path=path)
+    if path != SITE:
+        return route.fallback()
+    # The node's page has the headers, and the addresses in its first tag.
+    response = route.fetch()
+    tag = re.search("<html .*data-s3.*>", response.text())
+    if not tag:
+        return route.fulfill(response=response)
+    page = re.sub("<html .*>", tag[0], (SITE / "index.html").read_text())
+    return route.fulfill(response=response, body=page)
+
+
 class ConsoleUser:
     """Drives the browser like a user. Finds elements by ARIA role and name, as a screen reader
     does."""
 
-    def __init__(self, page, key):
+    def __init__(self, page, key=None):
+        """Logs in with `key`, if there is one."""
         self.page, self.main, self.dialog = page, page.get_by_role("main"), page.get_by_role("dialog")
+        if key:
+            self.log_in(key)
+
+    def log_in(self, key):
+        page = self.page
         page.get_by_label("Access key").fill(key["access_key"])
         page.keyboard.press("Tab")
         page.keyboard.insert_text(key["secret_key"])
@@ -69,22 +124,41 @@ class ConsoleUser:
 
     def settle(self):
         self.page.evaluate("new Promise(done => setTimeout(done, 30))")
-        expect(self.main).to_have_attribute("aria-busy", "false")
+        expect(self.page.locator("[aria-busy=true]")).to_have_count(0)
 
     def go(self, *links):
         for name in links:
             self.page.get_by_role("link", name=name, exact=True).first.click()
             self.settle()
 
+    def click(self, name, row=None):
+        """Clicks a button of the page or of a row. Opens the menu if the button is in it."""
+        scope = self.main.get_by_role("row").filter(has_text=row) if row else self.main
+        button = scope.get_by_role("button", name=name, exact=True)
+        menu = scope.get_by_role("button", name=re.compile("^Actions for " if row else "^More actions"))
+        expect(button.or_(menu).first).to_be_visible()
+        if not button.count():
+            menu.click()
+        button.first.click()
+
+    def fill(self, **fields):
+        """Fills in the dialog. `True` checks a checkbox or a radio button."""
+        for label, value in fields.items():
+            control = self.dialog.get_by_label(label)
+            if isinstance(value, bool):
+                control.set_checked(value)
+            elif control.evaluate("control => control.localName") == "select":
+                control.select_option(label=value)
+            else:
+                control.fill(value)
+
     def do(self, action, row=None, read=(), **fields):
         """Clicks a button, fills in its dialog and confirms. Returns the result fields named in
         `read`. Stores the command that the dialog displayed in `self.command`."""
-        scope = self.main.get_by_role("row").filter(has_text=row) if row else self.main
-        scope.get_by_role("button", name=action, exact=True).click()
-        for label, value in fields.items():
-            self.dialog.get_by_label(label).fill(value)
-        self.command = self.dialog.locator("form > code").inner_text()
-        self.dialog.get_by_role("button", name=action).click()
+        self.click(action, row)
+        self.fill(**fields)
+        self.command = self.dialog.locator("form .command code").inner_text()
+        self.dialog.locator("[type=submit]").click()
         values = [self.dialog.get_by_label(label).input_value() for label in read]
         if read:
             self.page.keyboard.press("Escape")
@@ -111,7 +185,8 @@ def check_view(page, name):
         page.set_viewport_size({"width": width, "height": 800})
         page.emulate_media(color_scheme=scheme)
         if PICTURES:
-            page.screenshot(path=Path(PICTURES) / f"{name}-{width}-{scheme}.png", full_page=True)
+            is_whole = not page.locator("dialog, .data-table[aria-busy] tr:nth-child(20)").count()
+            page.screenshot(path=Path(PICTURES) / f"{name}-{width}-{scheme}.png", full_page=is_whole)
         assert page.evaluate("document.documentElement.scrollWidth") <= width
         violations = page.evaluate("axe.run({iframes: false, preload: false})")["violations"]
         assert [(rule["id"], rule["nodes"][0]["html"]) for rule in violations] == []

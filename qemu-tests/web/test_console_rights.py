@@ -1,14 +1,15 @@
 """The web console returns nothing without a signature, and gives each key only what it is
 authorized for."""
 
+import gzip
 import re
+import urllib.request
 
 import pytest
 
-from console import command, console_options, fetch, scrape, send, sign
+from console import SITE, command, console_options, fetch, scrape, send, sign
 from home import REPOSITORY, Home
 
-SITE = REPOSITORY / "services/web/pages/site"
 REFERENCE = (REPOSITORY / "docs/reference/command-line.md").read_text()  # generated from the definitions
 HIDDEN = ["findings", "signed", "help"]
 COMMANDS = [name.split() for name in re.findall(r"^### `(.+)`", REFERENCE, re.MULTILINE) + HIDDEN]
@@ -31,6 +32,15 @@ def test_unsigned_requests_get_only_static_files(home):
     for body in (b"\xff", b" " * 40_000):
         assert fetch(home, "/command", body, x_signature="00")[0] == 400
     assert not any(home.run_json("caps", "--can", "pages", to)["can"] for to in ("metadata", "block-store", "network"))
+
+
+def test_files_are_compressed_and_revalidated(home):
+    request = urllib.request.Request(home.ready["console"] + "/app.js", headers={"accept-encoding": "br, gzip"})
+    with urllib.request.urlopen(request) as response:
+        assert gzip.decompress(response.read()) == (SITE / "app.js").read_bytes()
+    assert response.headers["cache-control"] == "no-cache"
+    assert fetch(home, "/app.js", if_none_match=response.headers["etag"]) == (304, "")
+    assert fetch(home, "/ui.js", if_none_match=response.headers["etag"])[0] == 200
 
 
 def test_incomplete_commands_and_help_do_not_crash_the_service(home):

@@ -1,6 +1,7 @@
+// @ts-nocheck
 // Requests to S3, signed with Signature Version 4.
 
-import {t} from "./elements.js";
+import {t} from "./ui/translation.js";
 import {hex, hmac, hmacKey, session, sha256} from "./session.js";
 
 export const endpoint = document.documentElement.dataset.s3;

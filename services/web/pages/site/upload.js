@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Uploads. A large file is uploaded in parts; a repeated upload skips the parts that are already stored.
 
 import {all, base64, s3, text} from "./s3.js";

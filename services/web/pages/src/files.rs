@@ -1,34 +1,19 @@
 //! The files of the web console, and their security headers.
 
-use crate::{TEXT, with_body};
-use http::header::HOST;
+use crate::{site, with_body};
+use http::header::{CACHE_CONTROL, HOST};
 use http::uri::Authority;
 use http::{HeaderMap, StatusCode};
 use object_http::response::{self, Response};
 use std::net::SocketAddr;
 
-macro_rules! files {
-    ($($path:literal)*) => { &[$(($path, include_str!(concat!("../site", $path))),)*] };
-}
-
 const PAGE: &str = include_str!("../site/index.html");
-const FILES: &[(&str, &str)] = files!(
-    "/style.css" "/app.js" "/elements.js" "/french.js" "/s3.js" "/session.js" "/upload.js"
-    "/views/buckets.js" "/views/cluster.js" "/views/files.js" "/views/keys.js" "/views/logs.js"
-    "/views/object.js" "/views/processes.js" "/views/settings.js" "/views/status.js"
-);
 
 /// The file at `path`. `s3` is the [`origin`] of S3.
-pub(crate) fn file(path: &str, s3: &str) -> Response {
-    let kind = if path.ends_with(".css") {
-        "text/css"
-    } else {
-        "text/javascript"
-    };
-    match FILES.iter().find(|(name, _)| *name == path) {
-        Some((_, text)) => with_body(StatusCode::OK, kind, *text),
-        None if path == "/" => with_body(StatusCode::OK, "text/html", PAGE.replace("{S3}", s3)),
-        None => with_body(StatusCode::NOT_FOUND, TEXT, "no such page\n"),
+pub(crate) fn file(path: &str, headers: &HeaderMap, s3: &str) -> Response {
+    match path {
+        "/" => with_body(StatusCode::OK, "text/html", PAGE.replace("{S3}", s3)),
+        _ => site::respond(path, headers),
     }
 }
 
@@ -56,13 +41,15 @@ pub(crate) fn origin(scheme: &str, listener: SocketAddr, headers: &HeaderMap) ->
 pub(crate) fn set_security_headers(response: &mut Response, s3: &str) {
     let policy = format!(
         "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self' {s3}; \
-         img-src data: {s3}; media-src {s3}; frame-src {s3}; base-uri 'none'; form-action 'none'; \
+         img-src 'self' data: {s3}; media-src {s3}; frame-src {s3}; base-uri 'none'; form-action 'none'; \
          frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
     );
     response::set(response, "content-security-policy", &policy);
     response::set(response, "cross-origin-opener-policy", "same-origin");
     response::set(response, "x-content-type-options", "nosniff");
-    response::set(response, "cache-control", "no-store");
+    if !response.headers().contains_key(CACHE_CONTROL) {
+        response::set(response, "cache-control", "no-store");
+    }
 }
 
 #[cfg(test)]

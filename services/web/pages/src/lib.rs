@@ -4,13 +4,14 @@
 //! Calls: the `console` service, with commands that a client has signed. Stores no keys, sessions
 //! or objects. The browser sends its S3 requests directly to the frontend.
 //!
-//! Modules: [`files`] serves the folder `site`, whose entry point is `site/app.js`; [`commands`]
-//! handles `/command` and `/metrics`.
+//! Modules: [`files`] and [`site`] serve the folder `site`, whose entry point is `site/app.js`;
+//! [`commands`] handles `/command` and `/metrics`.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod commands;
 mod files;
+mod site;
 
 use http::{Method, Request, StatusCode};
 use hyper::body::{Bytes, Incoming};
@@ -87,7 +88,7 @@ impl Handler for Pages {
         let result = match (&head.method, head.uri.path()) {
             (&Method::POST, "/command") => client.command(&head.headers, body).await,
             (&Method::GET, "/metrics") => client.metrics(&head.headers, request_id).await,
-            (&Method::GET | &Method::HEAD, path) => Ok(files::file(path, &s3)),
+            (&Method::GET | &Method::HEAD, path) => Ok(files::file(path, &head.headers, &s3)),
             _ => Ok(with_body(StatusCode::METHOD_NOT_ALLOWED, TEXT, "use GET\n")),
         };
         let mut response =

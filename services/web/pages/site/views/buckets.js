@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The buckets that the key can access. Operators see all buckets, sorted by size.
 
 import {action, field, fill, h, link, number, row, size, t, table} from "../elements.js";
@@ -27,7 +28,7 @@ export default async function () {
   const fields = () => field(t("Name"), "name", {pattern: "[a-z0-9.\\-]{3,63}", title: "a-z 0-9 . -"});
   return [
     h("h1", {}, t("Buckets")),
-    h("section", {},
+    h("section", {class: "card"},
       row(creation && action(t("New bucket"), {fields, ...creation}),
         h("input", {type: "search", placeholder: t("Search"), "aria-label": t("Search"), oninput: event => show(event.target.value)})),
       list),

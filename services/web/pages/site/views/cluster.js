@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The nodes of the cluster, and its layout: applied, in progress, and staged.
 
 import {action, button, copyField, dropdown, errorMessage, field, h, nodeMessage, refresh, row, section, size, t, table} from "../elements.js";

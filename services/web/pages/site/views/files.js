@@ -1,3 +1,4 @@
+// @ts-nocheck
 // One folder of a bucket: its files or its deleted files, and uploads.
 
 import {action, announce, date, errorMessage, field, fill, h, link, refresh, size, t, table, tabs, viewUrl} from "../elements.js";
@@ -27,7 +28,7 @@ export default async function (parameters) {
   return [
     heading(bucket, prefix, deleted ? "deleted" : "files"),
     !deleted && may(bucket, "write") && uploads(bucket, prefix),
-    may(bucket, "read") && h("section", {}, await listing(parameters).catch(errorMessage)),
+    may(bucket, "read") && h("section", {class: "card"}, await listing(parameters).catch(errorMessage)),
   ];
 }
 

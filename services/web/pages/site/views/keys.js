@@ -1,3 +1,4 @@
+// @ts-nocheck
 // All access keys, with their permissions and roles.
 
 import {action, dropdown, field, h, newKey, row, t, table} from "../elements.js";
@@ -7,7 +8,7 @@ export default async function () {
   const cells = key => [key.name, h("small", {}, key.access_key), key.root ? "root" : key.role, key.may, actions(key)];
   return [
     h("h1", {}, t("Keys")),
-    h("section", {},
+    h("section", {class: "card"},
       action(t("New key"), {
         fields: () => [
           field(t("Name"), "name"), dropdown(t("Can create buckets"), "creates", [["", t("no")], ["--create-buckets", t("yes")]]),

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The logs of this node, newest line first, with live updates.
 
 import {date, h, link, live, number, size, t, table, tabs, viewUrl} from "../elements.js";
@@ -26,7 +27,7 @@ export default async function ({log = "changes", id}) {
   return [
     h("h1", {}, t("Logs")),
     tabs(t("Logs"), logs.map(([name, label]) => [label, viewUrl("logs", {log: name}), name === log])),
-    h("section", {}, h("small", {}, h("code", {}, `trousseau logs ${options.join(" ")}`)),
+    h("section", {class: "card"}, h("small", {}, h("code", {}, `trousseau logs ${options.join(" ")}`)),
       await live(2, async () => show(await command("logs", ...options)))),
   ];
 }

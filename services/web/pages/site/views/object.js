@@ -1,3 +1,4 @@
+// @ts-nocheck
 // One object: its preview, links to it, its versions, and who can read it.
 
 import {action, copyField, date, dropdown, errorMessage, h, nodeMessage, row, section, size, t, table} from "../elements.js";
@@ -10,7 +11,7 @@ const HOUR_S = 3600, TEXT_BYTES_MAX = 1 << 20;
 export default async function ({bucket, key}) {
   return [
     heading(bucket, key),
-    h("section", {}, await current(bucket, `${bucket}/${key}`).catch(errorMessage)),
+    h("section", {class: "card"}, await current(bucket, `${bucket}/${key}`).catch(errorMessage)),
     mayManage(bucket) && section(t("Who can read this?"), await readers(`${bucket}/${key}`).catch(errorMessage)),
     section(t("Versions"), await versions(bucket, key).catch(errorMessage)),
   ];

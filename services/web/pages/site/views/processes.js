@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The capability graph: each process, its descriptors, and everything that it can reach.
 
 import {errorMessage, field, fill, form, h, live, nodeMessage, section, t, table} from "../elements.js";

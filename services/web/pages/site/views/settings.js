@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The settings of a bucket, and the keys that may use it.
 
 import {action, dropdown, errorMessage, field, h, newKey, number, row, section, size, t, table, viewUrl} from "../elements.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Problems and their remedies, the zones with their nodes, and this node's metrics history.
 
 import {h, live, nodeMessage, number, section, size, t, tabs, viewUrl} from "../elements.js";

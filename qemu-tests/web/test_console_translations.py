@@ -1,0 +1,24 @@
+"""Each string of the web console has a French translation, in the file that its module loads."""
+
+import re
+
+from console import SITE
+
+TRANSLATOR = re.compile(r'^const t = await translator\("(.+)"', re.MULTILINE)
+
+
+def strings_of(name):
+    return dict(re.findall(r'"([^"\n]+)":\s+"([^"\n]+)"', (SITE / "fr" / f"{name}.js").read_text()))
+
+
+def test_every_string_has_a_french_translation():
+    missing, count = [], 0
+    for file in SITE.rglob("*.js"):
+        source = file.read_text()
+        names = ["legacy"] if "elements.js" in source else TRANSLATOR.findall(source)
+        french = {text: value for name in ["common", *names] for text, value in strings_of(name).items()}
+        for text in re.findall(r'\bt\("([^"]+)"', source):
+            count += 1
+            if text not in french or french[text].count("{}") != text.count("{}"):
+                missing.append(f"{file.relative_to(SITE)}: {text}")
+    assert missing == [] and count > 100

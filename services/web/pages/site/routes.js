@@ -1,0 +1,37 @@
+// The views of the console. Each is a module `views/VIEW.js`, whose default export gets the parameters
+// of the URL and returns the content of the page.
+
+import {isAdmin, session} from "./session.js";
+import {t} from "./ui/translation.js";
+
+/**
+ * @typedef {object} Route
+ * @property {string} view
+ * @property {string} [label] The entry in the sidebar, if the view has one.
+ * @property {import("./ui/icons.js").IconName} [icon]
+ * @property {string} [group] The heading above the entry.
+ * @property {string} [parent] The view whose entry is highlighted for this view.
+ */
+
+/** The views that the user may open. The first one is the default. @returns {Route[]} */
+export function routes() {
+  if (!session.me) return [{view: "login"}];
+  const isOperator = Boolean(session.me.role);
+  const storage = t("Storage"), access = t("Access"), system = t("System");
+  /** @type {(Route | false)[]} */
+  const all = [
+    isOperator && {view: "status", label: t("Status"), icon: "gauge"},
+
+    {view: "buckets", label: t("Buckets"), icon: "bucket", group: storage},
+    {view: "files", parent: "buckets"},
+    {view: "object", parent: "buckets"},
+    {view: "settings", parent: "buckets"},
+
+    isAdmin() && {view: "keys", label: t("Keys"), icon: "key", group: access},
+
+    isOperator && {view: "cluster", label: t("Cluster"), icon: "cluster", group: system},
+    isOperator && {view: "processes", label: t("Processes"), icon: "process", group: system},
+    isOperator && {view: "logs", label: t("Logs"), icon: "list", group: system},
+  ];
+  return all.filter(route => route !== false);
+}

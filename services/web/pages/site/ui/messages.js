@@ -1,0 +1,63 @@
+// Messages to the user: notices, errors, toasts, and content that loads later.
+
+import {fill, h} from "./dom.js";
+import {icon} from "./icons.js";
+
+/** @import {Child, Children} from "./dom.js" */
+/** @typedef {"good" | "warn" | "bad" | "info" | "neutral"} Tone */
+
+const TOAST_MS = 5000;
+export const TONE_ICONS = /** @type {const} */ ({good: "success", warn: "warning", bad: "error", info: "info", neutral: "info"});
+
+/** Renders a message from the node, in which commands are enclosed in backticks. @param {string} text */
+export const nodeMessage = text =>
+  h("span", {lang: "en"}, text.split("`").map((part, index) => index % 2 ? h("code", {}, part) : part));
+
+/** A coloured box with a message, and optionally the buttons that act on it. @param {Tone} tone @param {Child} content @param {Children} actions */
+export const notice = (tone, content, ...actions) => h("div", {class: `notice tone-${tone}`},
+  icon(TONE_ICONS[tone]), h("div", {class: "notice-text"}, content), actions.some(Boolean) && h("div", {class: "row"}, actions));
+
+/** @param {unknown} error */
+export const messageOf = error => error instanceof Error ? error.message : String(error);
+
+/** @param {unknown} error */
+export const errorMessage = error => h("div", {role: "alert"}, notice("bad", nodeMessage(messageOf(error))));
+
+/** Shows a short confirmation, which screen readers announce. @param {string} text @param {Tone} [tone] */
+export function toast(text, tone = "good") {
+  const element = h("p", {class: `toast tone-${tone}`}, icon(TONE_ICONS[tone]), text);
+  document.querySelector("#toasts")?.replaceChildren(element);
+  setTimeout(() => element.remove(), tone === "bad" ? 3 * TOAST_MS : TOAST_MS);
+}
+
+/** Shows a placeholder until slow content arrives, so that the rest of the page does not wait. @param {Promise<Child>} content */
+export function deferred(content) {
+  const box = h("div", {class: "stack", "aria-busy": true}, h("div", {class: "skeleton"}));
+  content.catch(errorMessage).then(result => {
+    fill(box, result);
+    box.removeAttribute("aria-busy");
+  });
+  return box;
+}
+
+/**
+ * Renders the result of `load`, and reloads it periodically while it is on the page and not in use.
+ * @param {number} seconds @param {() => Promise<Child>} load
+ */
+export async function live(seconds, load) {
+  const box = h("div", {class: "stack"}, await load());
+  const isInUse = () => {
+    const selection = getSelection();
+    return box.contains(document.activeElement) || (selection?.isCollapsed === false && box.contains(selection.anchorNode));
+  };
+  const poll = async () => {
+    if (!box.isConnected) return;
+    if (!document.hidden && !isInUse()) {
+      const content = await load().catch(errorMessage);
+      if (!isInUse()) fill(box, content);
+    }
+    setTimeout(poll, seconds * 1000);
+  };
+  setTimeout(poll, seconds * 1000);
+  return box;
+}
