@@ -425,7 +425,7 @@ fn is_supported(name: &str, value: &str) -> bool {
     match name {
         "x-amz-date"
         | "x-amz-content-sha256"
-        | "x-amz-security-token" // refused by sigv4 with InvalidToken
+        | "x-amz-security-token" // checked with the signature
         | "x-amz-decoded-content-length"
         | "x-amz-trailer"
         | "x-amz-sdk-checksum-algorithm"

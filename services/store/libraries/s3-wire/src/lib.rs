@@ -29,5 +29,6 @@ pub mod routing;
 pub mod settings;
 pub mod sigv2;
 pub mod sigv4;
+pub mod sts;
 pub mod tags;
 pub mod xml;

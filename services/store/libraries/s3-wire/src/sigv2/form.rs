@@ -5,6 +5,7 @@
 use super::is_signed;
 use crate::error::{ErrorCode, S3Error};
 use crate::sigv4::ACCESS_KEY_BYTES_MAX;
+use crate::sts::SessionToken;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
@@ -15,6 +16,7 @@ pub const FIELDS: [&str; 2] = ["awsaccesskeyid", "signature"];
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FormSignature<'a> {
     access_key: &'a str,
+    token: Option<Box<SessionToken>>,
     signature: Vec<u8>,
     /// The base64 text as received, because that is the signed text.
     policy: &'a str,
@@ -26,7 +28,7 @@ impl<'a> FormSignature<'a> {
     ///
     /// # Errors
     /// `InvalidArgument` for a missing field; `InvalidAccessKeyId` for a key that is too long;
-    /// `InvalidToken` for a session token; `SignatureDoesNotMatch` for invalid base64.
+    /// `InvalidToken` for a wrong session token; `SignatureDoesNotMatch` for invalid base64.
     pub fn parse(field: impl Fn(&str) -> Option<&'a str>) -> Result<Option<Self>, S3Error> {
         if FIELDS.iter().all(|name| field(name).is_none()) {
             return Ok(None);
@@ -40,12 +42,11 @@ impl<'a> FormSignature<'a> {
         if access_key.len() > ACCESS_KEY_BYTES_MAX {
             return Err(ErrorCode::InvalidAccessKeyId.into());
         }
-        if field("x-amz-security-token").is_some_and(|token| !token.is_empty()) {
-            return Err(ErrorCode::InvalidToken.into());
-        }
+        let token = SessionToken::of_request(field("x-amz-security-token"), access_key)?;
         let signature = BASE64.decode(signature);
         Ok(Some(Self {
             access_key,
+            token,
             signature: signature.map_err(|_| ErrorCode::SignatureDoesNotMatch)?,
             policy,
         }))
@@ -54,6 +55,11 @@ impl<'a> FormSignature<'a> {
     /// The access key in the form.
     pub fn access_key(&self) -> &str {
         self.access_key
+    }
+
+    /// The session token of temporary credentials.
+    pub fn session_token(&self) -> Option<&SessionToken> {
+        self.token.as_deref()
     }
 
     /// Verifies the signature in constant time. The policy contains the expiration, which is

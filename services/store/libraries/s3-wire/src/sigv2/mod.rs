@@ -17,6 +17,7 @@ use crate::error::{ErrorCode, S3Error};
 use crate::headers::{RequestView, is_moved_by_v2, optional};
 use crate::query::Query;
 use crate::sigv4::{ACCESS_KEY_BYTES_MAX, check_skew, header_date};
+use crate::sts::SessionToken;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use hmac::{Hmac, Mac};
@@ -95,6 +96,7 @@ enum Validity {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignatureV2 {
     access_key: String,
+    token: Option<Box<SessionToken>>,
     signature: Vec<u8>,
     /// The `Expires` or `Date` line of the string to sign.
     date: String,
@@ -115,8 +117,8 @@ impl SignatureV2 {
     ///
     /// # Errors
     /// `AccessDenied` for a missing or malformed `Expires` and for an unsigned parameter, with its
-    /// name; `InvalidAccessKeyId` for a key that is too long; `InvalidToken` for a session token;
-    /// `SignatureDoesNotMatch` for invalid base64.
+    /// name; `InvalidAccessKeyId` for a key that is too long; `InvalidToken` for a wrong session
+    /// token; `SignatureDoesNotMatch` for invalid base64.
     pub fn parse(query: &Query<'_>) -> Result<Self, S3Error> {
         let access_key = query.get("AWSAccessKeyId").unwrap_or_default();
         if access_key.len() > ACCESS_KEY_BYTES_MAX {
@@ -140,9 +142,6 @@ impl SignatureV2 {
             if is_moved_by_v2(name) {
                 let name = name.to_ascii_lowercase();
                 let value = value.unwrap_or_default().trim().to_owned();
-                if name == "x-amz-security-token" && !value.is_empty() {
-                    return Err(ErrorCode::InvalidToken.into());
-                }
                 if moved_headers.insert(name, value).is_none() {
                     continue;
                 }
@@ -151,8 +150,10 @@ impl SignatureV2 {
             }
             others.push((name, value));
         }
+        let token = moved_headers.get("x-amz-security-token");
         Ok(Self {
             access_key: access_key.to_owned(),
+            token: SessionToken::of_request(token.map(String::as_str), access_key)?,
             signature,
             date: expires.to_owned(),
             validity: Validity::Until(expires_at_s),
@@ -165,7 +166,7 @@ impl SignatureV2 {
     ///
     /// # Errors
     /// `InvalidArgument` for a malformed value; `AccessDenied` without a date and for an unsigned
-    /// parameter; `InvalidToken` for a session token.
+    /// parameter; `InvalidToken` for a wrong session token.
     pub(crate) fn from_header(credentials: &str, view: &RequestView<'_>) -> Result<Self, S3Error> {
         let parts = credentials.trim().rsplit_once(':');
         let parts = parts.filter(|(key, _)| (1..=ACCESS_KEY_BYTES_MAX).contains(&key.len()));
@@ -174,9 +175,8 @@ impl SignatureV2 {
             let message = "AWS authorization header is invalid. Expected AwsAccessKeyId:signature";
             S3Error::argument(message, "Authorization", credentials)
         })?;
-        if optional(view.headers, "x-amz-security-token")?.is_some() {
-            return Err(ErrorCode::InvalidToken.into());
-        }
+        let token = optional(view.headers, "x-amz-security-token")?;
+        let token = SessionToken::of_request(token, access_key)?;
         let (_, signed_at_s) = header_date(view)?;
         // `x-amz-date` is signed with the other headers, and replaces `Date`.
         let date = match optional(view.headers, "x-amz-date")? {
@@ -189,6 +189,7 @@ impl SignatureV2 {
             .filter(|(name, _)| !LISTING_PARAMETERS.contains(name));
         Ok(Self {
             access_key: access_key.to_owned(),
+            token,
             signature,
             date: date.unwrap_or_default().to_owned(),
             validity: Validity::Around(signed_at_s),
@@ -200,6 +201,11 @@ impl SignatureV2 {
     /// The access key in the request.
     pub fn access_key(&self) -> &str {
         &self.access_key
+    }
+
+    /// The session token of temporary credentials.
+    pub fn session_token(&self) -> Option<&SessionToken> {
+        self.token.as_deref()
     }
 
     /// Verifies the signature. `view` must be the request that was parsed, `host_bucket` is the

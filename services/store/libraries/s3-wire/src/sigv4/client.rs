@@ -1,7 +1,7 @@
 //! Signing as a client, for tests and benchmarks.
 
 use super::canonical::{self, PathForm, Signable};
-use super::{ALGORITHM, ChunkContext, PayloadHash, Scope, SigningKey, scope_text, string_to_sign};
+use super::{ALGORITHM, ChunkContext, PayloadHash, S3, Scope, SigningKey, scope_text, string_to_sign};
 use crate::dates::amz_date;
 use crate::error::S3Error;
 use crate::headers::{Headers, RequestView};
@@ -97,6 +97,7 @@ pub fn sign_with_key(
     let scope = Scope {
         date: Cow::Borrowed(timestamp.get(..8).unwrap_or_default()),
         region: Cow::Borrowed(credentials.region),
+        service: S3,
     };
     let signature = key.sign(string_to_sign(&timestamp, &scope, &canonical).as_bytes());
     let scope = scope_text(&scope);
@@ -131,6 +132,7 @@ pub fn presign(
     let scope = Scope {
         date: Cow::Borrowed(timestamp.get(..8).unwrap_or_default()),
         region: Cow::Borrowed(credentials.region),
+        service: S3,
     };
     let signed_headers = header_list(view.headers);
     let credential = format!("{}/{}", credentials.access_key, scope_text(&scope));

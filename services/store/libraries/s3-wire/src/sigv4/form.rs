@@ -3,9 +3,10 @@
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/API/sigv4-UsingHTTPPOST.html>
 
 use super::parse::{check_day, parse_credential, parse_signature};
-use super::{ALGORITHM, Scope, SigningKey};
+use super::{ALGORITHM, S3, Scope, SigningKey};
 use crate::dates::parse_amz_date;
 use crate::error::{ErrorCode, S3Error};
+use crate::sts::SessionToken;
 use std::borrow::Cow;
 use subtle::ConstantTimeEq;
 
@@ -13,6 +14,7 @@ use subtle::ConstantTimeEq;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FormSignature<'a> {
     access_key: Cow<'a, str>,
+    token: Option<Box<SessionToken>>,
     scope: Scope<'a>,
     signature: [u8; 32],
     /// The base64 text as received, because that is the signed text.
@@ -24,7 +26,7 @@ impl<'a> FormSignature<'a> {
     /// signed.
     ///
     /// # Errors
-    /// `InvalidArgument` for a missing or malformed field; `InvalidToken` for a session token.
+    /// `InvalidArgument` for a missing or malformed field; `InvalidToken` for a wrong session token.
     pub fn parse(field: impl Fn(&str) -> Option<&'a str>) -> Result<Option<Self>, S3Error> {
         let names = [
             "x-amz-algorithm",
@@ -49,19 +51,18 @@ impl<'a> FormSignature<'a> {
         }
         let (text, timestamp) = (required(credential)?, required(date)?);
         let invalid = |why: String| S3Error::argument(why, credential, text);
-        let (access_key, scope) = parse_credential(Cow::Borrowed(text)).map_err(invalid)?;
+        let (access_key, scope) = parse_credential(Cow::Borrowed(text), S3).map_err(invalid)?;
         if parse_amz_date(timestamp).is_none() {
             let message = "X-Amz-Date must be formatted via ISO8601 Long format";
             return Err(S3Error::argument(message, date, timestamp));
         }
         check_day(timestamp, &scope).map_err(invalid)?;
-        if field("x-amz-security-token").is_some_and(|token| !token.is_empty()) {
-            return Err(ErrorCode::InvalidToken.into());
-        }
+        let token = SessionToken::of_request(field("x-amz-security-token"), &access_key)?;
         let signature =
             parse_signature(required(signature)?).ok_or(ErrorCode::SignatureDoesNotMatch)?;
         Ok(Some(Self {
             access_key,
+            token,
             scope,
             signature,
             policy,
@@ -71,6 +72,11 @@ impl<'a> FormSignature<'a> {
     /// The access key in the form.
     pub fn access_key(&self) -> &str {
         &self.access_key
+    }
+
+    /// The session token of temporary credentials.
+    pub fn session_token(&self) -> Option<&SessionToken> {
+        self.token.as_deref()
     }
 
     /// The region of the signature; [`Self::verify`] checks it.

@@ -18,12 +18,13 @@ mod tests;
 pub use chunks::ChunkContext;
 pub use form::FormSignature;
 pub(crate) use parse::header_date;
-pub use parse::parse_authorization;
+pub use parse::{parse_authorization, parse_sts_signature};
 
 use crate::dates;
 use crate::error::{ErrorCode, S3Error};
 use crate::headers::RequestView;
 use crate::sigv2::SignatureV2;
+use crate::sts::SessionToken;
 use canonical::PathForm;
 use hmac::{Hmac, Mac};
 use sha2::{Digest, Sha256};
@@ -42,6 +43,9 @@ pub const ACCESS_KEY_BYTES_MAX: usize = 128;
 
 /// The algorithm's name at the start of the header and of the string to sign.
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
+/// The services in a credential scope.
+const S3: &str = "s3";
+const STS: &str = "sts";
 
 /// How the request protects its body: the value of `x-amz-content-sha256`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,6 +114,7 @@ impl<'a> Authorization<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedRequest<'a> {
     access_key: Cow<'a, str>,
+    token: Option<Box<SessionToken>>,
     scope: Scope<'a>,
     /// In lower case, joined by `;`.
     signed_headers: Cow<'a, str>,
@@ -124,18 +129,30 @@ pub struct SignedRequest<'a> {
     expires_s: Option<u64>,
 }
 
-/// The credential scope without the access key. The service (`s3`) and the terminator
+/// The credential scope without the access key. The service and the terminator
 /// (`aws4_request`) are already checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Scope<'a> {
     date: Cow<'a, str>,
     region: Cow<'a, str>,
+    service: &'static str,
 }
 
 impl SignedRequest<'_> {
     /// The access key in the request.
     pub fn access_key(&self) -> &str {
         &self.access_key
+    }
+
+    /// The session token of temporary credentials.
+    pub fn session_token(&self) -> Option<&SessionToken> {
+        self.token.as_deref()
+    }
+
+    /// Derives the signing key for the scope that the request names.
+    pub fn signing_key(&self, secret_key: &str) -> SigningKey {
+        let scope = &self.scope;
+        SigningKey::derive_for(secret_key, &scope.date, &scope.region, scope.service)
     }
 
     /// The date for deriving the signing key, `YYYYMMDD`.
@@ -166,24 +183,28 @@ pub struct SigningKey {
 impl SigningKey {
     /// Derives the key for `date` (`YYYYMMDD`) in `region`.
     pub fn derive(secret_key: &str, date: &str, region: &str) -> SigningKey {
+        SigningKey::derive_for(secret_key, date, region, S3)
+    }
+
+    fn derive_for(secret_key: &str, date: &str, region: &str, service: &str) -> SigningKey {
         let mut secret = Vec::with_capacity(4 + secret_key.len());
         secret.extend_from_slice(b"AWS4");
         secret.extend_from_slice(secret_key.as_bytes());
         let mut key = SigningKey::new(&secret);
-        for step in [date, region, "s3", "aws4_request"] {
+        for step in [date, region, service, "aws4_request"] {
             key = SigningKey::new(&key.sign(step.as_bytes()));
         }
         key
     }
 
-    fn new(key: &[u8]) -> SigningKey {
+    pub(crate) fn new(key: &[u8]) -> SigningKey {
         #[allow(clippy::expect_used, reason = "HMAC takes keys of every length")]
         let mac = Hmac::new_from_slice(key).expect("HMAC takes keys of every length");
         SigningKey { mac }
     }
 
     /// HMAC-SHA-256 of `text` under this key.
-    fn sign(&self, text: &[u8]) -> [u8; 32] {
+    pub(crate) fn sign(&self, text: &[u8]) -> [u8; 32] {
         let mut mac = self.mac.clone();
         mac.update(text);
         mac.finalize().into_bytes().into()
@@ -355,7 +376,7 @@ fn check_coverage(request: &SignedRequest<'_>, view: &RequestView<'_>) -> Result
 
 /// `20130524/us-east-1/s3/aws4_request`.
 fn scope_text(scope: &Scope<'_>) -> String {
-    format!("{}/{}/s3/aws4_request", scope.date, scope.region)
+    format!("{}/{}/{}/aws4_request", scope.date, scope.region, scope.service)
 }
 
 /// The string to sign, whose HMAC is the signature.
@@ -369,10 +390,12 @@ fn string_to_sign(timestamp: &str, scope: &Scope<'_>, canonical: &[u8]) -> Strin
         &scope.date,
         "/",
         &scope.region,
+        "/",
+        scope.service,
     ] {
         text.push_str(part);
     }
-    text.push_str("/s3/aws4_request\n");
+    text.push_str("/aws4_request\n");
     push_hex(&mut text, &Sha256::digest(canonical).into());
     text
 }

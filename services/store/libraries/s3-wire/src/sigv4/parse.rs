@@ -1,7 +1,7 @@
 //! Parses the signature of a request from the `Authorization` header or the query.
 
 use super::{
-    ACCESS_KEY_BYTES_MAX, ALGORITHM, Authorization, EXPIRES_S_MAX, PayloadHash, SIGNED_HEADERS_MAX,
+    ACCESS_KEY_BYTES_MAX, ALGORITHM, Authorization, EXPIRES_S_MAX, PayloadHash, S3, SIGNED_HEADERS_MAX, STS,
     Scope, SignedRequest,
 };
 use crate::dates::{self, parse_amz_date, parse_http_date};
@@ -9,7 +9,35 @@ use crate::error::{ErrorCode, S3Error};
 use crate::headers::{RequestView, optional};
 use crate::query::Query;
 use crate::sigv2::SignatureV2;
+use crate::sts::SessionToken;
+use sha2::{Digest, Sha256};
 use std::borrow::Cow;
+
+/// The API that a request is signed for.
+#[derive(Clone, Copy)]
+enum Api<'a> {
+    /// The request declares the hash of its body.
+    S3,
+    /// The signature always covers the body.
+    Sts { body: &'a [u8] },
+}
+
+impl Api<'_> {
+    fn service(self) -> &'static str {
+        match self {
+            Self::S3 => S3,
+            Self::Sts { .. } => STS,
+        }
+    }
+
+    /// The payload hash in the canonical request, unless the request declares it.
+    fn payload_text(self) -> Option<String> {
+        match self {
+            Self::S3 => None,
+            Self::Sts { body } => Some(hex::encode(Sha256::digest(body))),
+        }
+    }
+}
 
 /// Determines the authentication of a request.
 ///
@@ -18,7 +46,7 @@ use std::borrow::Cow;
 /// reason, `AccessDenied` without a date, `InvalidArgument` for two mechanisms at once or a
 /// malformed `x-amz-content-sha256`, `InvalidRequest` for
 /// a missing `x-amz-content-sha256`, `NotImplemented` for Version 4A, `InvalidToken` for a session
-/// token (temporary credentials do not exist here), `InvalidURI` for a query that cannot be
+/// token that is malformed or belongs to another key, `InvalidURI` for a query that cannot be
 /// decoded.
 pub fn parse_authorization<'a>(view: &RequestView<'a>) -> Result<Authorization<'a>, S3Error> {
     let header = optional(view.headers, "authorization")?;
@@ -46,9 +74,9 @@ pub fn parse_authorization<'a>(view: &RequestView<'a>) -> Result<Authorization<'
                 signature: SignatureV2::from_header(credentials, view)?,
                 payload: unsigned_payload(view)?,
             }),
-            None => from_header(header, view).map(Authorization::Header),
+            None => from_header(header, view, Api::S3).map(Authorization::Header),
         },
-        None if presigned => from_query(&query, view).map(Authorization::Presigned),
+        None if presigned => from_query(&query, view, Api::S3).map(Authorization::Presigned),
         None if version_2 => Ok(Authorization::V2 {
             signature: SignatureV2::parse(&query)?,
             payload: unsigned_payload(view)?,
@@ -56,6 +84,22 @@ pub fn parse_authorization<'a>(view: &RequestView<'a>) -> Result<Authorization<'
         None => Ok(Authorization::Anonymous {
             payload: unsigned_payload(view)?,
         }),
+    }
+}
+
+/// Parses the signature of a call of STS with this body; `None` if it is not signed.
+///
+/// # Errors
+/// As [`parse_authorization`].
+pub fn parse_sts_signature<'a>(
+    view: &RequestView<'a>,
+    body: &[u8],
+) -> Result<Option<SignedRequest<'a>>, S3Error> {
+    let (query, api) = (Query::parse(view.query)?, Api::Sts { body });
+    match optional(view.headers, "authorization")? {
+        Some(header) => from_header(header, view, api).map(Some),
+        None if query.has("X-Amz-Signature") => from_query(&query, view, api).map(Some),
+        None => Ok(None),
     }
 }
 
@@ -71,7 +115,7 @@ fn unsigned_payload(view: &RequestView<'_>) -> Result<PayloadHash, S3Error> {
 }
 
 /// `Authorization: AWS4-HMAC-SHA256 Credential=…, SignedHeaders=…, Signature=…`
-fn from_header<'a>(header: &'a str, view: &RequestView<'a>) -> Result<SignedRequest<'a>, S3Error> {
+fn from_header<'a>(header: &'a str, view: &RequestView<'a>, api: Api<'_>) -> Result<SignedRequest<'a>, S3Error> {
     let malformed = |reason: &str| {
         let message = format!("The authorization header is malformed; {reason}");
         S3Error::with(ErrorCode::AuthorizationHeaderMalformed, message)
@@ -115,7 +159,7 @@ fn from_header<'a>(header: &'a str, view: &RequestView<'a>) -> Result<SignedRequ
     let signed_headers = signed_headers.ok_or_else(|| malformed("missing SignedHeaders"))?;
     let signature = signature.ok_or_else(|| malformed("missing Signature"))?;
     let (access_key, scope) =
-        parse_credential(Cow::Borrowed(credential)).map_err(|r| malformed(&r))?;
+        parse_credential(Cow::Borrowed(credential), api.service()).map_err(|r| malformed(&r))?;
     check_signed_headers(signed_headers).map_err(malformed)?;
     let signature = parse_signature(signature).ok_or_else(|| {
         // AWS compares strings, so it treats a malformed signature as a wrong one.
@@ -123,22 +167,25 @@ fn from_header<'a>(header: &'a str, view: &RequestView<'a>) -> Result<SignedRequ
     })?;
     let (timestamp, signed_at_s) = header_date(view)?;
     check_day(&timestamp, &scope).map_err(|reason| malformed(&reason))?;
-    if optional(view.headers, "x-amz-security-token")?.is_some() {
-        return Err(ErrorCode::InvalidToken.into());
-    }
-    let payload_text = content_sha256(view)?.ok_or_else(|| {
-        let message = "Missing required header for this request: x-amz-content-sha256";
-        S3Error::with(ErrorCode::InvalidRequest, message)
-    })?;
+    let token = optional(view.headers, "x-amz-security-token")?;
+    let token = SessionToken::of_request(token, &access_key)?;
+    let payload_text = match api.payload_text() {
+        Some(text) => Cow::Owned(text),
+        None => Cow::Borrowed(content_sha256(view)?.ok_or_else(|| {
+            let message = "Missing required header for this request: x-amz-content-sha256";
+            S3Error::with(ErrorCode::InvalidRequest, message)
+        })?),
+    };
     Ok(SignedRequest {
         access_key,
+        token,
         scope,
         signed_headers: Cow::Borrowed(signed_headers),
         signature,
         timestamp,
         signed_at_s,
-        payload: payload(payload_text)?,
-        payload_text: Cow::Borrowed(payload_text),
+        payload: payload(&payload_text)?,
+        payload_text,
         expires_s: None,
     })
 }
@@ -162,7 +209,7 @@ pub(crate) fn header_date<'a>(view: &RequestView<'a>) -> Result<(Cow<'a, str>, u
 }
 
 /// `?X-Amz-Algorithm=…&X-Amz-Credential=…&X-Amz-Date=…&X-Amz-Expires=…` and so on.
-fn from_query<'a>(query: &Query<'a>, view: &RequestView<'a>) -> Result<SignedRequest<'a>, S3Error> {
+fn from_query<'a>(query: &Query<'a>, view: &RequestView<'a>, api: Api<'_>) -> Result<SignedRequest<'a>, S3Error> {
     let malformed =
         |message: &str| S3Error::with(ErrorCode::AuthorizationQueryParametersError, message);
     let field = |name: &str| {
@@ -189,7 +236,7 @@ fn from_query<'a>(query: &Query<'a>, view: &RequestView<'a>) -> Result<SignedReq
         }
     }
     let (access_key, scope) =
-        parse_credential(Cow::Owned(credential.to_owned())).map_err(|reason| {
+        parse_credential(Cow::Owned(credential.to_owned()), api.service()).map_err(|reason| {
             malformed(&format!(
                 "Error parsing the X-Amz-Credential parameter; {reason}"
             ))
@@ -200,24 +247,22 @@ fn from_query<'a>(query: &Query<'a>, view: &RequestView<'a>) -> Result<SignedReq
     })?;
     check_day(timestamp, &scope).map_err(|reason| malformed(&reason))?;
     let expires_s = parse_expires(expires).map_err(malformed)?;
-    if query
-        .get("X-Amz-Security-Token")
-        .is_some_and(|token| !token.is_empty())
-        || optional(view.headers, "x-amz-security-token")?.is_some()
-    {
-        return Err(ErrorCode::InvalidToken.into());
-    }
+    let in_header = optional(view.headers, "x-amz-security-token")?;
+    let token = in_header.or_else(|| query.get("X-Amz-Security-Token"));
+    let token = SessionToken::of_request(token, &access_key)?;
     let signature = parse_signature(signature).ok_or_else(|| {
         S3Error::new(ErrorCode::SignatureDoesNotMatch).and("SignatureProvided", signature)
     })?;
     // The body is usually unknown when a URL is presigned. Otherwise its hash is in the query or in
     // a signed header.
-    let payload_text = match query.get("X-Amz-Content-Sha256") {
-        Some(text) => Cow::Owned(text.to_owned()),
+    let declared = query.get("X-Amz-Content-Sha256").map(str::to_owned);
+    let payload_text = match api.payload_text().or(declared) {
+        Some(text) => Cow::Owned(text),
         None => Cow::Borrowed(content_sha256(view)?.unwrap_or("UNSIGNED-PAYLOAD")),
     };
     Ok(SignedRequest {
         access_key,
+        token,
         scope,
         signed_headers: Cow::Owned(signed_headers.to_owned()),
         signature,
@@ -231,9 +276,10 @@ fn from_query<'a>(query: &Query<'a>, view: &RequestView<'a>) -> Result<SignedReq
 
 /// Splits `AKID/20130524/us-east-1/s3/aws4_request` from the right. Errors contain the reason with
 /// AWS's message.
-pub(super) fn parse_credential(
-    credential: Cow<'_, str>,
-) -> Result<(Cow<'_, str>, Scope<'_>), String> {
+pub(super) fn parse_credential<'a>(
+    credential: Cow<'a, str>,
+    own_service: &'static str,
+) -> Result<(Cow<'a, str>, Scope<'a>), String> {
     let expected = || {
         "the Credential is mal-formed; expecting \
          \"<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request\"."
@@ -249,7 +295,9 @@ pub(super) fn parse_credential(
     };
     let key_fits = (1..=ACCESS_KEY_BYTES_MAX).contains(&access_key.len());
     let date_fits = date.len() == 8 && date.bytes().all(|byte| byte.is_ascii_digit());
-    if !key_fits || region.is_empty() || region.len() > 64 {
+    // MinIO's clients sign calls of STS without a region.
+    let lacks_region = region.is_empty() && own_service == S3;
+    if !key_fits || lacks_region || region.len() > 64 {
         return Err(expected());
     }
     if !date_fits {
@@ -258,9 +306,9 @@ pub(super) fn parse_credential(
              \"yyyyMMdd\"."
         ));
     }
-    if service != "s3" {
+    if service != own_service {
         return Err(format!(
-            "incorrect service \"{service}\". This endpoint belongs to \"s3\"."
+            "incorrect service \"{service}\". This endpoint belongs to \"{own_service}\"."
         ));
     }
     if end != "aws4_request" {
@@ -279,7 +327,7 @@ pub(super) fn parse_credential(
     let access_key = cut(0, date_start - 1).ok_or_else(expected)?;
     let date = cut(date_start, region_start - 1).ok_or_else(expected)?;
     let region = cut(region_start, region_end).ok_or_else(expected)?;
-    Ok((access_key, Scope { date, region }))
+    Ok((access_key, Scope { date, region, service: own_service }))
 }
 
 /// The signing key is derived for the date of the scope, so this date must be the request's date.

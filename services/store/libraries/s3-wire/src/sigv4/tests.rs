@@ -548,6 +548,7 @@ fn a_path_may_be_signed_as_it_is_sent() {
         "GET\n{path}\n\nhost:h\nx-amz-content-sha256:UNSIGNED-PAYLOAD\nx-amz-date:20130524T000000Z\n\n{list}\nUNSIGNED-PAYLOAD"
     );
     let scope = Scope {
+        service: S3,
         date: "20130524".into(),
         region: "us-east-1".into(),
     };

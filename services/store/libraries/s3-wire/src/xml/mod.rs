@@ -70,8 +70,13 @@ impl Document {
 
     /// Like `new`, with a capacity of `bytes`.
     pub fn with_capacity(root: &'static str, bytes: usize) -> Document {
+        Document::in_namespace(root, NAMESPACE, bytes)
+    }
+
+    /// Starts a document in the namespace of another API, with a capacity of `bytes`.
+    pub fn in_namespace(root: &'static str, namespace: &'static str, bytes: usize) -> Document {
         let mut document = Document::begin(bytes);
-        for part in ["<", root, " xmlns=\"", NAMESPACE, "\">"] {
+        for part in ["<", root, " xmlns=\"", namespace, "\">"] {
             document.out.push_str(part);
         }
         document.open.push(root);
