@@ -14,6 +14,7 @@ pub mod access;
 pub mod access_lists;
 pub mod activity;
 pub mod admission;
+pub mod authentication;
 pub mod blocks;
 pub mod body;
 pub mod budget;

@@ -4,7 +4,8 @@
 
 use super::put_bytes::put_bytes;
 use object_http::access::RequiredRight;
-use object_http::admission::{Authentication, admit};
+use object_http::admission::admit;
+use object_http::authentication::Authentication;
 use object_http::credentials::Logging;
 use object_http::parsed_request::ParsedRequest;
 use object_http::worker::Worker;
