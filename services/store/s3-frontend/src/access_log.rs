@@ -20,6 +20,7 @@ use s3_wire::error::ErrorCode;
 use s3_wire::headers::ACCOUNT_ID;
 use s3_wire::routing::Operation;
 use s3_wire::settings::LogSource;
+use s3_wire::sts::Identity;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -176,7 +177,7 @@ pub(crate) async fn add(
     let head = &parsed.head;
     let header = |name| head.headers.get(name).map(|value| value.as_bytes());
     let version = response.headers().get("x-amz-version-id");
-    let requester = parsed.caller.borrow().as_ref().map(|name| user_arn(name));
+    let requester = parsed.caller.borrow().as_ref().map(Identity::arn);
     let is_upload = head.headers.contains_key(CONTENT_LENGTH);
     let request_line = format!("{} {} {:?}", head.method, head.uri, head.version);
     let error = response.extensions().get::<ErrorCode>();
@@ -231,11 +232,6 @@ pub(crate) async fn add(
         let line = line.finish(bytes, elapsed_ms(started_at));
         s3.access_log.add(destination, &(line + &deleted), None);
     });
-}
-
-/// The ARN by which policies refer to an access key.
-fn user_arn(name: &str) -> String {
-    format!("arn:aws:iam:::user/{name}")
 }
 
 fn elapsed_ms(started_at: Instant) -> u64 {

@@ -1,7 +1,7 @@
 //! s3-frontend: serves the S3 API and turns each request into calls to metadata and block-store.
 //!
-//! Given: `s3` (a listening socket), `door` (`https` hands connections over), `bus` (restricted to
-//! two services). Serves: HTTP. Calls: metadata, block-store. It stores nothing and may restart at
+//! Given: `s3` (a listening socket), `door` (`https` hands connections over), `bus` (restricted).
+//! Serves: HTTP. Calls: metadata, block-store, importer, accounts. It stores nothing and may restart at
 //! any moment: every use of a cache entry is verified. It knows no path and no address, opens no
 //! file by name, and never reads the bytes of large unencrypted objects that it sends.
 //!
@@ -20,6 +20,7 @@ mod operations;
 mod parameters;
 mod request;
 mod site_archives;
+mod sts;
 
 use ipnet::IpNet;
 pub use object_http::Error;

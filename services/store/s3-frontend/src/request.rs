@@ -9,6 +9,7 @@ use crate::health::Probe;
 use crate::operations;
 use crate::parameters::Parameters;
 use crate::site_archives::Deployer;
+use crate::sts;
 use http::header::{CONNECTION, EXPECT, HeaderValue};
 use http::request::Parts;
 use http::{Method, Request as HttpRequest};
@@ -32,6 +33,7 @@ use s3_wire::names::Resource;
 use s3_wire::query::Query;
 use s3_wire::routing::Operation;
 use s3_wire::sigv4::{Authorization, Verified, parse_authorization};
+use s3_wire::sts::Identity;
 use std::rc::Rc;
 use std::time::Instant;
 use stored_sites::Addresses;
@@ -183,6 +185,9 @@ async fn respond(
         .and_then(|address| console_origin::headers(&head, address));
     let is_preflight = head.method == Method::OPTIONS;
     let (mut response, record) = match ParsedRequest::new(&worker, head, peer) {
+        Ok(parsed) if sts::is_request(&parsed) => {
+            Box::pin(sts::respond(&parsed, &mut body, request_id)).await
+        }
         Ok(parsed) => {
             // Probes come every few seconds, so they are neither counted nor logged.
             if let Some(probe) = Probe::of(&parsed).filter(|_| body.has_ended()) {
@@ -245,12 +250,12 @@ fn is_copy(parsed: &ParsedRequest) -> bool {
     )
 }
 
-fn record(parsed: &ParsedRequest) -> RequestRecord {
+pub(crate) fn record(parsed: &ParsedRequest) -> RequestRecord {
     let has_body = matches!(parsed.head.method, Method::PUT | Method::POST);
     RequestRecord {
         operation: parsed.operation().map_or(traffic::INVALID, Operation::name),
         client: parsed.client.address,
-        caller: parsed.caller.take(),
+        caller: parsed.caller.take().map(Identity::into_label),
         resource: parsed.resource.clone(),
         settings: parsed.settings.get(),
         body_bytes: if has_body {

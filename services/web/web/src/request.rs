@@ -350,6 +350,7 @@ impl<'a> WebRequest<'a> {
             is_visit: true,
             settings: self.settings.clone(),
             caller: Rc::default(),
+            session_policies: std::cell::OnceCell::new(),
             worker: self.worker.clone(),
         })
     }

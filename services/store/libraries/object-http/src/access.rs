@@ -7,6 +7,9 @@
 //! deny the root key and the owners the right to read, replace and delete that policy, so nobody
 //! can lock a bucket permanently. An anonymous caller gets only what the bucket grants. Modelled
 //! on: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/how-s3-evaluates-access-control.html>
+//!
+//! Temporary credentials may do what their parent may do, provided that each of their session
+//! policies allows it, too.
 
 use crate::credentials::Authorized;
 use crate::parsed_request::{ParsedRequest, PolicyValues};
@@ -174,36 +177,53 @@ pub fn check(
     let bucket_policy = authorized.bucket_policy.as_deref().filter(|_| must_exist);
     let key_policy = authorized.key_policy.as_deref();
     let allowed_by_rights = has_right(authorized, required) || allowed_by_acl;
-    let allowed = if bucket_policy.is_none() && key_policy.is_none() {
-        allowed_by_rights
-    } else {
-        let policies = PolicyCheck {
-            authorized,
-            parsed,
-            tags,
-            target,
-            // Policies contain the bucket's own name, even if the request uses an alias.
-            bucket_name: authorized
-                .bucket
-                .as_ref()
-                .map_or(bucket_name.unwrap_or_default(), |bucket| &bucket.name),
-            bucket_policy,
-            key_policy,
-            allowed_by_rights,
-            allowed_by_acl,
-        };
-        policies.allows(required)
+    let session_policies = session_policies(authorized, parsed);
+    let policies = PolicyCheck {
+        authorized,
+        parsed,
+        tags,
+        target,
+        // Policies contain the bucket's own name, even if the request uses an alias.
+        bucket_name: authorized
+            .bucket
+            .as_ref()
+            .map_or(bucket_name.unwrap_or_default(), |bucket| &bucket.name),
+        bucket_policy,
+        key_policy,
+        allowed_by_rights,
+        allowed_by_acl,
     };
+    let allowed_for_key = match (bucket_policy, key_policy) {
+        (None, None) => allowed_by_rights,
+        _ => policies.allows(required),
+    };
+    let allowed = allowed_for_key
+        && session_policies
+            .iter()
+            .all(|policy| policies.session_allows(policy, required));
     if allowed {
         return Ok(());
     }
     // Some clients try to create the bucket before each upload and continue if they already own it.
     // Return that error even though this key may not create buckets.
-    if required == RequiredRight::CreateBuckets && has_right(authorized, RequiredRight::Any) {
+    let reaches_bucket = |policy: &Rc<Policy>| policy.may_allow_in(policies.bucket_name);
+    if required == RequiredRight::CreateBuckets
+        && has_right(authorized, RequiredRight::Any)
+        && session_policies.iter().all(reaches_bucket)
+    {
         return Err(S3Error::new(ErrorCode::BucketAlreadyOwnedByYou)
             .and("BucketName", bucket_name.unwrap_or_default()));
     }
     Err(ErrorCode::AccessDenied.into())
+}
+
+/// The session policies that limit a check. None apply when a request asks what anonymous callers
+/// may do.
+fn session_policies<'a>(authorized: &Authorized, parsed: &'a ParsedRequest) -> &'a [Rc<Policy>] {
+    match (parsed.session_policies.get(), &authorized.key) {
+        (Some(policies), Some(_)) => policies,
+        _ => &[],
+    }
 }
 
 /// Whether the key's rights suffice, ignoring policies.
@@ -233,6 +253,17 @@ pub(crate) fn excludes_public(
         || authorized.kinds.has(SettingKind::SitePassword) && !parsed.is_visit
 }
 
+/// The result of checking the actions of a target.
+enum Actions {
+    /// Whether all of them are allowed.
+    Checked(bool),
+    /// The object keys, tags or retention in the body are checked once it has been read. Deploys
+    /// are checked as uploads of their objects.
+    InBody,
+    /// Policies have no action for the operation.
+    Unknown,
+}
+
 /// One access decision that involves a policy.
 struct PolicyCheck<'a> {
     authorized: &'a Authorized,
@@ -248,20 +279,51 @@ struct PolicyCheck<'a> {
 }
 
 impl PolicyCheck<'_> {
+    /// Whether the key's rights, the key's policy and the bucket allow the target.
     fn allows(&self, required: RequiredRight) -> bool {
-        match self.target {
-            Target::Retention(_) => {
-                self.allows_action("s3:PutObjectRetention", self.parsed.resource.key.as_deref())
+        let allows_action = |bucket: &str, action: &str, key: Option<&str>| {
+            self.allows_action_in(bucket, action, key)
+        };
+        match self.check_actions(required, &allows_action) {
+            Actions::Checked(allowed) => allowed,
+            // Until the body has been read, any access key or bucket policy is enough.
+            Actions::InBody => {
+                self.allowed_by_rights
+                    || self.authorized.key.is_some()
+                    || self.bucket_policy.is_some()
             }
-            Target::Object { action, key, .. } => self.allows_action(action, key.as_deref()),
+            Actions::Unknown => self.allowed_by_rights,
+        }
+    }
+
+    /// Whether a session policy allows the target.
+    fn session_allows(&self, policy: &Policy, required: RequiredRight) -> bool {
+        let allows_action = |bucket: &str, action: &str, key: Option<&str>| {
+            self.evaluate(policy, self.principal(), action, (bucket, key)) == Verdict::Allow
+        };
+        match self.check_actions(required, &allows_action) {
+            Actions::Checked(allowed) => allowed,
+            Actions::InBody => true,
+            // The request fails later, because its operation is not implemented.
+            Actions::Unknown => required == RequiredRight::Identity,
+        }
+    }
+
+    /// Calls `allows` with the bucket, action and key of each action of the target.
+    fn check_actions(
+        &self,
+        required: RequiredRight,
+        allows: &dyn Fn(&str, &str, Option<&str>) -> bool,
+    ) -> Actions {
+        let (bucket, own_key) = (self.bucket_name, self.parsed.resource.key.as_deref());
+        Actions::Checked(match self.target {
+            Target::Retention(_) => allows(bucket, "s3:PutObjectRetention", own_key),
+            Target::Object { action, key, .. } => allows(bucket, action, key.as_deref()),
             Target::Tagging { key, version, .. } => {
                 let action = policy::action(Operation::PutObjectTagging, version.is_some());
-                self.allows_action(action.unwrap_or_default(), Some(key))
+                allows(bucket, action.unwrap_or_default(), Some(key))
             }
             Target::Request => match self.parsed.operation() {
-                // The object keys, tags or retention in the body are checked once it has been read.
-                // Until then, any access key or bucket policy is enough. Deploys are checked as
-                // uploads of their objects.
                 Some(
                     Operation::DeleteObjects
                     | Operation::PutObjectTagging
@@ -269,52 +331,57 @@ impl PolicyCheck<'_> {
                     | Operation::GetBucketSite
                     | Operation::PutBucketSite
                     | Operation::PutBucketSiteState,
-                ) => {
-                    self.allowed_by_rights
-                        || self.authorized.key.is_some()
-                        || self.bucket_policy.is_some()
-                }
+                ) => return Actions::InBody,
                 Some(operation) => match self.parsed.actions(operation, self.authorized) {
-                    actions if actions.is_empty() => self.allowed_by_rights,
+                    actions if actions.is_empty() => return Actions::Unknown,
                     actions => actions.into_iter().all(|action| match required {
-                        RequiredRight::Identity => self.allows_action_in("", action, None),
-                        _ => self.allows_action(action, self.parsed.resource.key.as_deref()),
+                        RequiredRight::Identity => allows("", action, None),
+                        _ => allows(bucket, action, own_key),
                     }),
                 },
-                None => self.allowed_by_rights,
+                None => return Actions::Unknown,
             },
-        }
+        })
     }
 
-    fn allows_action(&self, action: &str, key: Option<&str>) -> bool {
-        self.allows_action_in(self.bucket_name, action, key)
+    /// Policies see temporary credentials as their parent.
+    fn principal(&self) -> Option<Principal<'_>> {
+        self.authorized.key.as_ref().map(|key| Principal {
+            access_key: &key.access_key,
+            name: &key.name,
+        })
+    }
+
+    fn evaluate(
+        &self,
+        policy: &Policy,
+        principal: Option<Principal<'_>>,
+        action: &str,
+        resource: (&str, Option<&str>),
+    ) -> Verdict {
+        policy.evaluate(&AccessRequest {
+            principal,
+            action,
+            resource,
+            context: &PolicyValues {
+                parsed: self.parsed,
+                tags: self.tags,
+                body_tags: match self.target {
+                    Target::Tagging { tags, .. } => Some(tags),
+                    _ => None,
+                },
+                body_retention: match self.target {
+                    Target::Retention(retention) => *retention,
+                    _ => None,
+                },
+                principal,
+            },
+        })
     }
 
     fn allows_action_in(&self, bucket: &str, action: &str, key: Option<&str>) -> bool {
-        let principal = self.authorized.key.as_ref().map(|key| Principal {
-            access_key: &key.access_key,
-            name: &key.name,
-        });
-        let evaluate = |policy: &Policy, principal| {
-            policy.evaluate(&AccessRequest {
-                principal,
-                action,
-                resource: (bucket, key),
-                context: &PolicyValues {
-                    parsed: self.parsed,
-                    tags: self.tags,
-                    body_tags: match self.target {
-                        Target::Tagging { tags, .. } => Some(tags),
-                        _ => None,
-                    },
-                    body_retention: match self.target {
-                        Target::Retention(retention) => *retention,
-                        _ => None,
-                    },
-                    principal,
-                },
-            })
-        };
+        let principal = self.principal();
+        let evaluate = |policy: &Policy, principal| self.evaluate(policy, principal, action, (bucket, key));
         let key_verdict = self.key_policy.map(|policy| evaluate(policy, principal));
         let bucket_verdict_for = |principal| {
             self.bucket_policy
@@ -365,7 +432,8 @@ pub fn object_needing_tags(
     parsed: &ParsedRequest,
 ) -> Option<(BucketId, String, Option<VersionId>)> {
     let policies = [&authorized.bucket_policy, &authorized.key_policy];
-    let mut policies = policies.into_iter().flatten();
+    let session_policies = session_policies(authorized, parsed);
+    let mut policies = policies.into_iter().flatten().chain(session_policies);
     if !policies.any(|policy| policy.needs_object_tags()) {
         return None;
     }

@@ -40,7 +40,8 @@ struct CheckedRight {
 pub struct Admission {
     worker: Rc<Worker>,
     parsed: Rc<ParsedRequest>,
-    /// The key that verified the signature; `None` for an anonymous caller.
+    /// The key that verified the signature, or the parent of temporary credentials; `None` for an
+    /// anonymous caller.
     key: Option<Rc<AccessKey>>,
     authorized: Rc<Authorized>,
     /// A newer reply from metadata, fetched during the request.
@@ -97,7 +98,7 @@ pub async fn admit(
             let authorized = fetched.map_err(|error| match error {
                 MetadataError::NoSuchAccessKey => S3Error::new(ErrorCode::InvalidAccessKeyId).and(
                     "AWSAccessKeyId",
-                    authentication.access_key().unwrap_or_default(),
+                    authentication.signer().unwrap_or_default(),
                 ),
                 other => Failure::from(other).into(),
             })?;
@@ -138,7 +139,6 @@ async fn evaluate(
     // Set first: access logging needs the bucket's settings even for refused requests.
     parsed.settings.set(authorized.kinds);
     let verified = authentication.verify(authorized, parsed)?;
-    *parsed.caller.borrow_mut() = authorized.key.as_ref().map(|key| key.name.clone());
     let bucket_name = parsed.resource.bucket.as_deref();
     let bucket_name = bucket_name.filter(|_| required != RequiredRight::Identity);
     if let Some(name) = bucket_name {
@@ -265,6 +265,12 @@ impl Admission {
     /// The caller's access key; empty for an anonymous caller.
     pub fn access_key(&self) -> &str {
         self.caller().unwrap_or_default()
+    }
+
+    /// Whether the caller has signed with temporary credentials. [`Self::access_key`] is then their
+    /// parent, which may have more rights and outlives them.
+    pub fn is_temporary(&self) -> bool {
+        self.parsed.is_temporary()
     }
 
     /// See [`Authorized::owner_id`].

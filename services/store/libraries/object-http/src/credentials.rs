@@ -13,6 +13,7 @@ use protocol::bucket_settings::{Lifecycle, SettingKind, SettingKinds};
 use protocol::metadata::request::{Authorize, GetBucketSetting};
 use protocol::metadata::{AccessKey, Bucket, MetadataError, Rights, reply};
 use s3_wire::acl::BucketAcl;
+use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::headers::ACCOUNT_ID;
 use s3_wire::policy::{Policy, PolicyOwner};
 use s3_wire::settings::{
@@ -21,6 +22,7 @@ use s3_wire::settings::{
 use s3_wire::sigv4::SigningKey;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -196,6 +198,8 @@ pub struct Credentials {
     newest: Arc<AtomicU64>,
     known: RefCell<HashMap<CacheKey, Rc<Authorized>>>,
     policies: Policies,
+    /// Separate from `policies`, because clients choose these texts.
+    session_policies: Policies,
 }
 
 impl Credentials {
@@ -206,6 +210,7 @@ impl Credentials {
             newest,
             known: RefCell::default(),
             policies: Policies::default(),
+            session_policies: Policies::default(),
         }
     }
 
@@ -281,6 +286,19 @@ impl Credentials {
             rights: reply.rights,
             signing: RefCell::default(),
         }
+    }
+
+    /// Parses the policies of a verified session token.
+    ///
+    /// # Errors
+    /// `InvalidToken`: the holder of a parent's secret can create a token without STS.
+    pub(crate) fn session_policies(&self, texts: &[String]) -> Result<Vec<Rc<Policy>>, S3Error> {
+        let parse = |text: &String| {
+            let parse = || Policy::parse(text.as_bytes(), PolicyOwner::Key);
+            let policy = self.session_policies.get_or_parse(text, parse);
+            policy.map_err(|_| S3Error::from(ErrorCode::InvalidToken))
+        };
+        texts.iter().map(parse).collect()
     }
 
     /// The last revision that this thread has seen.
@@ -363,14 +381,26 @@ impl Policies {
     /// Parses a policy. The bucket's name in `owner` does not affect the result: it was checked
     /// when the policy was stored.
     fn parsed(&self, text: &str, owner: PolicyOwner<'_>) -> Rc<Policy> {
+        let parse = || {
+            Ok(Policy::parse(text.as_bytes(), owner).unwrap_or_else(|error| {
+                runtime::error!("cannot parse a stored policy; denying all access: {error}");
+                Policy::deny_all()
+            }))
+        };
+        let Ok(policy) = self.get_or_parse::<Infallible>(text, parse);
+        policy
+    }
+
+    fn get_or_parse<E>(
+        &self,
+        text: &str,
+        parse: impl FnOnce() -> Result<Policy, E>,
+    ) -> Result<Rc<Policy>, E> {
         let mut known = self.known.borrow_mut();
         if let Some(policy) = known.get(text) {
-            return policy.clone();
+            return Ok(policy.clone());
         }
-        let policy = Policy::parse(text.as_bytes(), owner).unwrap_or_else(|error| {
-            runtime::error!("cannot parse a stored policy; denying all access: {error}");
-            Policy::deny_all()
-        });
+        let policy = parse()?;
         if self.bytes.get() + text.len() > POLICIES_BYTES_MAX {
             known.clear();
             self.bytes.set(0);
@@ -378,6 +408,6 @@ impl Policies {
         self.bytes.set(self.bytes.get() + text.len());
         let policy = Rc::new(policy);
         known.insert(text.to_owned(), policy.clone());
-        policy
+        Ok(policy)
     }
 }

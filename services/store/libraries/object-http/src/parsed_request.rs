@@ -18,14 +18,15 @@ use s3_wire::encryption;
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::headers::{RequestView, single, unsupported, with_parameters, without_unset};
 use s3_wire::names::{Resource, split_host, split_path};
-use s3_wire::policy::{CALLER_KEYS, Context, Principal, action};
+use s3_wire::policy::{CALLER_KEYS, Context, Policy, Principal, action};
 use s3_wire::query::{Query, encode_into};
 use s3_wire::routing::{Operation, route};
 use s3_wire::sigv2::SignatureV2;
+use s3_wire::sts::Identity;
 use s3_wire::tags::Tag;
 use s3_wire::xml::Retention;
 use std::borrow::Cow;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 
 /// A parsed request.
@@ -50,8 +51,10 @@ pub struct ParsedRequest {
     pub is_visit: bool,
     /// The settings configured on the bucket, once metadata has replied.
     pub settings: Rc<Cell<SettingKinds>>,
-    /// The name of the caller's key, as soon as its signature is verified.
-    pub caller: Rc<RefCell<Option<String>>>,
+    /// The caller, as soon as its signature is verified.
+    pub caller: Rc<RefCell<Option<Identity>>>,
+    /// Set once temporary credentials are verified. They limit every access check of the request.
+    pub session_policies: OnceCell<Vec<Rc<Policy>>>,
     /// The thread that serves the request.
     pub worker: Rc<Worker>,
 }
@@ -86,6 +89,7 @@ impl ParsedRequest {
             is_visit: false,
             settings: Rc::default(),
             caller: Rc::default(),
+            session_policies: OnceCell::new(),
             worker: worker.clone(),
         })
     }
@@ -98,6 +102,11 @@ impl ParsedRequest {
             query: self.query(),
             headers: self.sent_headers.as_ref().unwrap_or(&self.head.headers),
         }
+    }
+
+    /// Whether the request is signed with verified temporary credentials.
+    pub(crate) fn is_temporary(&self) -> bool {
+        self.session_policies.get().is_some()
     }
 
     /// The operation, if the request has one.

@@ -68,6 +68,24 @@ impl Frames {
         Ok(None)
     }
 
+    /// Reads a whole body that has no encoding and no digests.
+    ///
+    /// # Errors
+    /// `MaxMessageLengthExceeded`, and the errors of [`Frames::next`].
+    pub(crate) async fn collect(&mut self, bytes_max: usize) -> Result<Vec<u8>, S3Error> {
+        let mut all = Vec::new();
+        loop {
+            let announced = self.bytes.saturating_add(self.bytes_left().unwrap_or(0));
+            if announced > bytes_max as u64 {
+                return Err(ErrorCode::MaxMessageLengthExceeded.into());
+            }
+            match self.next().await? {
+                Some(data) => all.extend_from_slice(&data),
+                None => return Ok(all),
+            }
+        }
+    }
+
     /// Drains a short remaining body after an error. Returns whether the connection can be reused.
     pub(crate) async fn drain(&mut self) -> bool {
         if self.bytes_left().is_none_or(|left| left > DRAIN_BYTES_MAX) {

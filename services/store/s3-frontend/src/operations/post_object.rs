@@ -36,6 +36,7 @@ use s3_wire::sigv2;
 use s3_wire::sigv4::PayloadHash;
 use s3_wire::tags::{OBJECT_TAGS_MAX, Tag};
 use s3_wire::xml::{Document, Tagging};
+use std::cell::OnceCell;
 use std::rc::Rc;
 
 /// Upload headers that may be sent as form fields.
@@ -49,10 +50,11 @@ const HEADER_FIELDS: [&str; 7] = [
     "expires",
 ];
 /// Fields that contain the signature.
-const SIGNATURE_FIELDS: [&str; 4] = [
+const SIGNATURE_FIELDS: [&str; 5] = [
     "x-amz-algorithm",
     "x-amz-credential",
     "x-amz-date",
+    "x-amz-security-token",
     "x-amz-signature",
 ];
 
@@ -168,6 +170,7 @@ async fn admit(parsed: &Rc<ParsedRequest>, head: &FormHead) -> Result<AdmittedFo
         is_visit: false,
         settings: parsed.settings.clone(),
         caller: parsed.caller.clone(),
+        session_policies: OnceCell::new(),
         worker: parsed.worker.clone(),
     });
     let authentication = match (&signature, &v2_signature) {

@@ -17,12 +17,11 @@ use crate::error::S3Error;
 use crate::headers::RequestView;
 use crate::policy::{Policy, PolicyOwner};
 use crate::query::Query;
+use protocol::accounts::ID_TOKEN_BYTES_MAX;
 use std::collections::BTreeMap;
 
 /// The maximum size of a request's body: a policy and a web identity token, percent-encoded.
 pub const BODY_BYTES_MAX: usize = 96 * 1024;
-/// The maximum length of a web identity token (AWS).
-pub const WEB_IDENTITY_TOKEN_BYTES_MAX: usize = 20_000;
 /// The shortest lifetime that a client may request (AWS).
 const DURATION_S_MIN: u64 = 900;
 /// The lifetime if the client requests none (AWS).
@@ -131,6 +130,11 @@ impl Call {
 }
 
 impl SessionRequest {
+    /// The requested lifetime in seconds.
+    pub fn duration_s(&self) -> u32 {
+        u32::try_from(self.duration_s).unwrap_or(u32::MAX)
+    }
+
     /// The new session. It ends no later than its origin, and keeps the origin's policies.
     ///
     /// # Errors
@@ -225,9 +229,9 @@ impl Parameters {
         let token = self.take("WebIdentityToken").unwrap_or_default();
         // SDKs send the content of a file, with its final line feed.
         let token = token.trim();
-        if token.is_empty() || token.len() > WEB_IDENTITY_TOKEN_BYTES_MAX {
+        if token.is_empty() || token.len() > ID_TOKEN_BYTES_MAX {
             return Err(invalid(format!(
-                "WebIdentityToken must have 1 to {WEB_IDENTITY_TOKEN_BYTES_MAX} bytes."
+                "WebIdentityToken must have 1 to {ID_TOKEN_BYTES_MAX} bytes."
             )));
         }
         Ok(token.to_owned())

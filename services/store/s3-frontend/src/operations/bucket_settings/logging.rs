@@ -45,6 +45,11 @@ async fn check(request: &Request<'_>, logging: &BucketLogging) -> Result<(), S3E
     if admission.access_key().is_empty() {
         return Err(ErrorCode::AccessDenied.into());
     }
+    if admission.is_temporary() {
+        let message = "Temporary credentials cannot turn on logging, because the log is written \
+                       with the rights of the access key that turned it on. Use a permanent key.";
+        return Err(S3Error::with(ErrorCode::AccessDenied, message));
+    }
     let source = LogSource {
         owner: ACCOUNT_ID,
         region: &request.worker.region,
