@@ -169,6 +169,7 @@ impl Job {
                     region: bucket.region,
                     access_key: bucket.access_key,
                     secret_key: bucket.secret_key,
+                    session_token: None,
                 };
                 let dial = dial_store(bus.clone());
                 let bucket = Bucket::dialled(&bucket.path, account, dial, &self.authorities)?;

@@ -151,7 +151,10 @@ impl Caller {
         let fetched = parsed.worker.authorize(Some(access_key), None).await;
         let authorized = fetched.map_err(Failure::from)?;
         Ok(Self {
-            key: authorized.key.clone().ok_or(ErrorCode::InvalidAccessKeyId)?,
+            key: authorized
+                .key
+                .clone()
+                .ok_or(ErrorCode::InvalidAccessKeyId)?,
             session: None,
         })
     }

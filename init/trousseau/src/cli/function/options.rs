@@ -42,7 +42,7 @@ pub(in crate::cli) struct Location {
     #[arg(long)]
     pub(super) bucket: Option<String>,
     /// Use this S3 endpoint instead of the local node, with the key in AWS_ACCESS_KEY_ID and
-    /// AWS_SECRET_ACCESS_KEY.
+    /// AWS_SECRET_ACCESS_KEY, and AWS_SESSION_TOKEN if it is temporary.
     #[arg(long, value_name = "URL")]
     pub(super) endpoint: Option<String>,
 }

@@ -20,7 +20,7 @@ pub(in crate::cli) struct Target {
     #[arg(long, value_name = "NAME", value_parser = site_name)]
     site: String,
     /// Use this S3 endpoint instead of the local node, with the key in AWS_ACCESS_KEY_ID and
-    /// AWS_SECRET_ACCESS_KEY.
+    /// AWS_SECRET_ACCESS_KEY, and AWS_SESSION_TOKEN if it is temporary.
     #[arg(long, value_name = "URL")]
     endpoint: Option<String>,
 }

@@ -130,6 +130,11 @@ async fn import(
         };
         Store::new(account, options)
     };
+    if arguments.mode == Mode::ReadThrough && account.session_token.is_some() {
+        let why = "--read-through stores the key of the old store, so it needs a permanent one; \
+                   AWS_SESSION_TOKEN is set";
+        return Err(Failure(why.into()));
+    }
     let mut first = connect(account, USER_AGENT, FIRST_TIMEOUT)?;
     let listed = plan::list_buckets(&mut first, arguments.buckets.is_empty()).await?;
     let old = Rc::new(connect(
@@ -215,6 +220,7 @@ async fn root_account(node: &Node, host: &dyn Host) -> Result<Account> {
         region,
         access_key: key.access_key,
         secret_key: key.secret_key,
+        session_token: None,
     })
 }
 

@@ -84,6 +84,7 @@ impl Record {
             region: self.region.clone(),
             access_key: self.access_key.clone(),
             secret_key: self.secret_key.clone(),
+            session_token: None,
         }
     }
 

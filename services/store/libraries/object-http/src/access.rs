@@ -381,7 +381,8 @@ impl PolicyCheck<'_> {
 
     fn allows_action_in(&self, bucket: &str, action: &str, key: Option<&str>) -> bool {
         let principal = self.principal();
-        let evaluate = |policy: &Policy, principal| self.evaluate(policy, principal, action, (bucket, key));
+        let evaluate =
+            |policy: &Policy, principal| self.evaluate(policy, principal, action, (bucket, key));
         let key_verdict = self.key_policy.map(|policy| evaluate(policy, principal));
         let bucket_verdict_for = |principal| {
             self.bucket_policy

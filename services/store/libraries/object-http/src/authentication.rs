@@ -61,7 +61,11 @@ impl Authentication<'_> {
 
     /// Verifies the signature and returns the checks that the body needs. Records the caller and
     /// its session policies in `parsed`.
-    pub(crate) fn verify(&self, authorized: &Authorized, parsed: &ParsedRequest) -> Result<Verified, S3Error> {
+    pub(crate) fn verify(
+        &self,
+        authorized: &Authorized,
+        parsed: &ParsedRequest,
+    ) -> Result<Verified, S3Error> {
         let (token, worker) = (self.session_token(), &parsed.worker);
         let session_secret = match token {
             None => None,
@@ -151,7 +155,10 @@ pub async fn verify_sts_call(
     let (worker, authentication) = (&parsed.worker, Authentication::Signed(signed));
     let fetched = worker.authorize(authentication.access_key(), None).await;
     let authorized = fetched.map_err(Failure::from)?;
-    let key = authorized.key.clone().ok_or(ErrorCode::InvalidAccessKeyId)?;
+    let key = authorized
+        .key
+        .clone()
+        .ok_or(ErrorCode::InvalidAccessKeyId)?;
     let (token, now_s) = (signed.session_token(), worker.now_s());
     let signing_key = match token {
         Some(token) => signed.signing_key(&token.verify(&key.secret_key, now_s)?),

@@ -382,10 +382,12 @@ impl Policies {
     /// when the policy was stored.
     fn parsed(&self, text: &str, owner: PolicyOwner<'_>) -> Rc<Policy> {
         let parse = || {
-            Ok(Policy::parse(text.as_bytes(), owner).unwrap_or_else(|error| {
-                runtime::error!("cannot parse a stored policy; denying all access: {error}");
-                Policy::deny_all()
-            }))
+            Ok(
+                Policy::parse(text.as_bytes(), owner).unwrap_or_else(|error| {
+                    runtime::error!("cannot parse a stored policy; denying all access: {error}");
+                    Policy::deny_all()
+                }),
+            )
         };
         let Ok(policy) = self.get_or_parse::<Infallible>(text, parse);
         policy

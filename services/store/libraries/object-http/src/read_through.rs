@@ -213,7 +213,9 @@ fn is_from_import(request: &ParsedRequest) -> bool {
 /// When `trousseau import` compares objects, it must get the local copy. Only a root key may
 /// request that.
 pub(crate) fn is_comparison(request: &ParsedRequest, authorized: &Authorized) -> bool {
-    is_from_import(request) && !request.is_temporary() && authorized.key.as_ref().is_some_and(|key| key.root)
+    is_from_import(request)
+        && !request.is_temporary()
+        && authorized.key.as_ref().is_some_and(|key| key.root)
 }
 
 /// Runs before a call to metadata. Returns the reply if the old store determines it. Otherwise

@@ -1,7 +1,10 @@
 //! A store's endpoint and credentials, from the standard environment variables.
 
 use crate::{Failure, Result};
-use http::Uri;
+use http::{HeaderValue, Uri};
+
+/// The header with the session token. It must be signed.
+pub(crate) const SESSION_TOKEN: &str = "x-amz-security-token";
 
 /// An S3 endpoint and an access key for it.
 #[derive(Clone, PartialEq, Eq)]
@@ -14,6 +17,8 @@ pub struct Account {
     pub access_key: String,
     /// Its secret.
     pub secret_key: String,
+    /// The session token of temporary credentials.
+    pub session_token: Option<String>,
 }
 
 impl Account {
@@ -41,8 +46,16 @@ impl Account {
             endpoint: endpoint.into(),
             access_key: required_setting("AWS_ACCESS_KEY_ID")?,
             secret_key: required_setting("AWS_SECRET_ACCESS_KEY")?,
+            session_token: setting("AWS_SESSION_TOKEN"),
             region,
         })
+    }
+
+    /// The value of the header [`SESSION_TOKEN`], if the credentials are temporary.
+    pub(crate) fn session_token_header(&self) -> Result<Option<HeaderValue>> {
+        let value = self.session_token.as_deref().map(HeaderValue::from_str);
+        let invalid = |_| Failure("AWS_SESSION_TOKEN contains an invalid character".into());
+        value.transpose().map_err(invalid)
     }
 
     /// The value of the `Host` header.

@@ -1,5 +1,6 @@
 //! A blocking S3 client, configured by the standard environment variables: `AWS_ENDPOINT_URL`,
-//! `AWS_REGION`, `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_CA_BUNDLE`.
+//! `AWS_REGION`, `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_SESSION_TOKEN`,
+//! `AWS_CA_BUNDLE`.
 #![forbid(unsafe_code)]
 
 mod account;
@@ -60,6 +61,7 @@ pub struct Bucket {
     region: String,
     access_key: String,
     secret_key: String,
+    session_token: Option<HeaderValue>,
     bucket: String,
     /// The key prefix: empty, or with a trailing slash.
     prefix: String,
@@ -111,6 +113,7 @@ impl Bucket {
         };
         let account = account()?;
         let host = HeaderValue::from_str(account.host()).map_err(with_context(account.host()))?;
+        let session_token = account.session_token_header()?;
         let endpoint = account.endpoint;
         Ok(Self {
             agent: agent(&endpoint)?,
@@ -120,6 +123,7 @@ impl Bucket {
             host,
             access_key: account.access_key,
             secret_key: account.secret_key,
+            session_token,
             region: account.region,
             bucket: bucket.into(),
             prefix,
@@ -258,6 +262,9 @@ impl Bucket {
         body: &[u8],
     ) -> Result<Response<Vec<u8>>> {
         headers.insert("host", self.host.clone());
+        if let Some(token) = &self.session_token {
+            headers.insert(account::SESSION_TOKEN, token.clone());
+        }
         let mut path = format!("/{}", self.bucket);
         if let Some(name) = name {
             path.push('/');

@@ -223,6 +223,9 @@ impl Store {
         for (name, value) in &request.headers {
             insert(&mut headers, name, value)?;
         }
+        if let Some(token) = self.account.session_token_header()? {
+            headers.insert(crate::account::SESSION_TOKEN, token);
+        }
         let credentials = Credentials {
             access_key: &self.account.access_key,
             secret_key: &self.account.secret_key,

@@ -1,7 +1,9 @@
 //! Signing as a client, for tests and benchmarks.
 
 use super::canonical::{self, PathForm, Signable};
-use super::{ALGORITHM, ChunkContext, PayloadHash, S3, Scope, SigningKey, scope_text, string_to_sign};
+use super::{
+    ALGORITHM, ChunkContext, PayloadHash, S3, Scope, SigningKey, scope_text, string_to_sign,
+};
 use crate::dates::amz_date;
 use crate::error::S3Error;
 use crate::headers::{Headers, RequestView};

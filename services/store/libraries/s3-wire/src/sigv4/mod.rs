@@ -376,7 +376,10 @@ fn check_coverage(request: &SignedRequest<'_>, view: &RequestView<'_>) -> Result
 
 /// `20130524/us-east-1/s3/aws4_request`.
 fn scope_text(scope: &Scope<'_>) -> String {
-    format!("{}/{}/{}/aws4_request", scope.date, scope.region, scope.service)
+    format!(
+        "{}/{}/{}/aws4_request",
+        scope.date, scope.region, scope.service
+    )
 }
 
 /// The string to sign, whose HMAC is the signature.

@@ -1,8 +1,8 @@
 //! Parses the signature of a request from the `Authorization` header or the query.
 
 use super::{
-    ACCESS_KEY_BYTES_MAX, ALGORITHM, Authorization, EXPIRES_S_MAX, PayloadHash, S3, SIGNED_HEADERS_MAX, STS,
-    Scope, SignedRequest,
+    ACCESS_KEY_BYTES_MAX, ALGORITHM, Authorization, EXPIRES_S_MAX, PayloadHash, S3,
+    SIGNED_HEADERS_MAX, STS, Scope, SignedRequest,
 };
 use crate::dates::{self, parse_amz_date, parse_http_date};
 use crate::error::{ErrorCode, S3Error};
@@ -115,7 +115,11 @@ fn unsigned_payload(view: &RequestView<'_>) -> Result<PayloadHash, S3Error> {
 }
 
 /// `Authorization: AWS4-HMAC-SHA256 Credential=…, SignedHeaders=…, Signature=…`
-fn from_header<'a>(header: &'a str, view: &RequestView<'a>, api: Api<'_>) -> Result<SignedRequest<'a>, S3Error> {
+fn from_header<'a>(
+    header: &'a str,
+    view: &RequestView<'a>,
+    api: Api<'_>,
+) -> Result<SignedRequest<'a>, S3Error> {
     let malformed = |reason: &str| {
         let message = format!("The authorization header is malformed; {reason}");
         S3Error::with(ErrorCode::AuthorizationHeaderMalformed, message)
@@ -209,7 +213,11 @@ pub(crate) fn header_date<'a>(view: &RequestView<'a>) -> Result<(Cow<'a, str>, u
 }
 
 /// `?X-Amz-Algorithm=…&X-Amz-Credential=…&X-Amz-Date=…&X-Amz-Expires=…` and so on.
-fn from_query<'a>(query: &Query<'a>, view: &RequestView<'a>, api: Api<'_>) -> Result<SignedRequest<'a>, S3Error> {
+fn from_query<'a>(
+    query: &Query<'a>,
+    view: &RequestView<'a>,
+    api: Api<'_>,
+) -> Result<SignedRequest<'a>, S3Error> {
     let malformed =
         |message: &str| S3Error::with(ErrorCode::AuthorizationQueryParametersError, message);
     let field = |name: &str| {
@@ -235,8 +243,8 @@ fn from_query<'a>(query: &Query<'a>, view: &RequestView<'a>, api: Api<'_>) -> Re
             return Err(malformed(message));
         }
     }
-    let (access_key, scope) =
-        parse_credential(Cow::Owned(credential.to_owned()), api.service()).map_err(|reason| {
+    let (access_key, scope) = parse_credential(Cow::Owned(credential.to_owned()), api.service())
+        .map_err(|reason| {
             malformed(&format!(
                 "Error parsing the X-Amz-Credential parameter; {reason}"
             ))
@@ -327,7 +335,14 @@ pub(super) fn parse_credential<'a>(
     let access_key = cut(0, date_start - 1).ok_or_else(expected)?;
     let date = cut(date_start, region_start - 1).ok_or_else(expected)?;
     let region = cut(region_start, region_end).ok_or_else(expected)?;
-    Ok((access_key, Scope { date, region, service: own_service }))
+    Ok((
+        access_key,
+        Scope {
+            date,
+            region,
+            service: own_service,
+        },
+    ))
 }
 
 /// The signing key is derived for the date of the scope, so this date must be the request's date.

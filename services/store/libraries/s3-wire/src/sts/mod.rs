@@ -36,7 +36,12 @@ const DEFAULT_SESSION_NAME: &str = "session";
 /// The only version of the API.
 const VERSION: &str = "2011-06-15";
 /// SDKs send an empty list as a parameter without a value.
-const LISTS: [&str; 4] = ["PolicyArns", "ProvidedContexts", "Tags", "TransitiveTagKeys"];
+const LISTS: [&str; 4] = [
+    "PolicyArns",
+    "ProvidedContexts",
+    "Tags",
+    "TransitiveTagKeys",
+];
 
 /// A parsed call.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -241,7 +246,9 @@ impl Parameters {
     fn finish(self) -> Result<(), StsError> {
         let mut left = self.0.into_iter();
         match left.find(|(name, value)| !(value.is_empty() && LISTS.contains(&name.as_str()))) {
-            Some((name, _)) => Err(S3Error::not_implemented("Parameter", format!("{name:.64}")).into()),
+            Some((name, _)) => {
+                Err(S3Error::not_implemented("Parameter", format!("{name:.64}")).into())
+            }
             None => Ok(()),
         }
     }
@@ -253,7 +260,9 @@ fn pack_policy(document: &str) -> Result<String, StsError> {
     Policy::parse_new(document.as_bytes(), PolicyOwner::Key)
         .map_err(|error| malformed(error.message))?;
     let value = serde_json::from_str::<serde_json::Value>(document);
-    Ok(value.map_err(|error| malformed(error.to_string()))?.to_string())
+    Ok(value
+        .map_err(|error| malformed(error.to_string()))?
+        .to_string())
 }
 
 fn invalid(message: impl Into<String>) -> StsError {

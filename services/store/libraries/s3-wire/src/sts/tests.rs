@@ -26,7 +26,9 @@ fn assume_role(parameters: &str) -> Result<SessionRequest, &'static str> {
 }
 
 fn grant(parameters: &str, origin: Origin<'_>) -> Result<Session, StsError> {
-    assume_role(parameters).unwrap().grant(origin, [7; 9], NOW_S)
+    assume_role(parameters)
+        .unwrap()
+        .grant(origin, [7; 9], NOW_S)
 }
 
 fn with_policy() -> String {

@@ -110,7 +110,10 @@ impl SessionToken {
             access_key: lines.next().filter(is_key)?.to_owned(),
             parent: lines.next().filter(is_key)?.to_owned(),
             expires_s: lines.next()?.parse().ok()?,
-            name: lines.next().filter(|name| is_session_name(name))?.to_owned(),
+            name: lines
+                .next()
+                .filter(|name| is_session_name(name))?
+                .to_owned(),
             policies: lines.map(str::to_owned).collect(),
         };
         Some(Self {
