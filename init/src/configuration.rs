@@ -7,6 +7,7 @@
 mod plan;
 mod source;
 mod trial;
+mod web_limits;
 
 pub use source::{ConfigFile, ConfigSource};
 
@@ -14,7 +15,7 @@ use crate::inspect_calls::UPGRADE_PENDING;
 use crate::{Init, upgrade};
 use node_config::{Document, NodeConfig, Platform};
 use plan::Plan;
-use protocol::config::{ConfigCall, ConfigReport, Edit, Restarts};
+use protocol::config::{ConfigCall, ConfigReport, Edit, Permission, Restarts};
 use protocol::inspect::{Inspect, InspectCall};
 use protocol::text::os_error;
 use std::time::{Duration, Instant};
@@ -27,6 +28,9 @@ const ROLLBACK_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// The maximum number of changes in a report.
 const CHANGES_MAX: usize = 100;
 
+/// The settings in JSON must fit in one message, together with the largest file.
+const SETTINGS_BYTES_MAX: usize = 48 * 1024;
+
 const OWNER_ONLY: &str =
     "this node has no ssh, so only `trousseau config` on its host can use its configuration";
 const IN_LOCAL_CLUSTER: &str =
@@ -35,6 +39,16 @@ const ROLLED_BACK: &str = "The last change was rolled back; `trousseau logs init
 const TRIAL_PENDING: &str =
     "another change is not confirmed yet; run `config confirm` or `config rollback` first";
 const STILL_APPLYING: &str = "the change is still being applied; try again in a few seconds";
+
+/// Where a command comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sender<'a> {
+    /// The owner of the host.
+    Owner,
+    Ssh,
+    /// The web console, with the permissions of `console.allow`.
+    Web(&'a [Permission]),
+}
 
 /// The name of the empty file with which the node's owner approves exactly this call. Only the
 /// owner can create a file in the data directory; a compromised `console` service cannot.
@@ -56,19 +70,29 @@ impl Init {
         if !is_owner && self.config.ssh().is_none() {
             return Err(OWNER_ONLY.into());
         }
+        self.run_config(call, if is_owner { Sender::Owner } else { Sender::Ssh })
+    }
+
+    /// Answers a `config` command of the web console.
+    pub(crate) fn configure_from_web(&mut self, call: ConfigCall) -> Result<ConfigReport, String> {
+        let allowed = self.config.node.console.allow.clone();
+        self.run_config(call, Sender::Web(&allowed))
+    }
+
+    fn run_config(&mut self, call: ConfigCall, sender: Sender<'_>) -> Result<ConfigReport, String> {
         let file = self.source()?.file.name();
         let report = match call {
             _ if self.stopping.is_some() => {
                 return Err("the node is stopping or restarting; try again".into());
             }
-            ConfigCall::Show => self.show()?,
+            ConfigCall::Show => self.show(sender)?,
             ConfigCall::Change {
                 edit,
                 is_dry_run,
                 confirm_within_ms,
             } => {
                 let confirm_within = confirm_within_ms.map(Duration::from_millis);
-                self.change(&edit, is_owner, is_dry_run, confirm_within)?
+                self.change(&edit, sender, is_dry_run, confirm_within)?
             }
             ConfigCall::Confirm => {
                 self.require_trial()?;
@@ -139,7 +163,7 @@ impl Init {
         }
     }
 
-    fn show(&self) -> Result<ConfigReport, String> {
+    fn show(&self, sender: Sender<'_>) -> Result<ConfigReport, String> {
         let source = self.source()?;
         let (saved, mut notes) = (source.file.read()?, source.override_notes());
         let left = |trial: &Trial| trial.deadline.saturating_duration_since(Instant::now());
@@ -157,8 +181,17 @@ impl Init {
         };
         let document = Document::parse(text).map_err(|error| source.describe(&error))?;
         let unconfirmed = self.trial().filter(|trial| trial.confirm_within.is_some());
+        let document = document.without_secrets();
         Ok(ConfigReport {
-            text: document.without_secrets().to_string(),
+            text: match sender {
+                Sender::Web(allowed) if !Permission::Host.is_in(allowed) => {
+                    document.without_comments()
+                }
+                _ => document.to_string(),
+            },
+            settings: Some(serde_json::to_string(&document.settings()).unwrap_or_default())
+                .filter(|json| json.len() <= SETTINGS_BYTES_MAX)
+                .unwrap_or_default(),
             confirm_within_ms: unconfirmed.map(left).map(as_ms),
             notes,
             ..ConfigReport::default()
@@ -168,7 +201,7 @@ impl Init {
     fn change(
         &mut self,
         edit: &Edit,
-        is_owner: bool,
+        sender: Sender<'_>,
         is_dry_run: bool,
         confirm_within: Option<Duration>,
     ) -> Result<ConfigReport, String> {
@@ -177,14 +210,14 @@ impl Init {
         }
         let source = self.source()?;
         let saved = source.file.read()?;
-        let plan = Plan::of_edit(source, &saved, edit, is_owner)?;
+        let plan = Plan::of_edit(source, &saved, edit, sender)?;
         plan.check_listeners(&self.config.node, self.config.platform)?;
         self.check_tpm_setting(&plan.node)?;
         if plan.restarts_node && self.appliance.is_none() && upgrade(&self.config, None).is_some() {
             return Err(UPGRADE_PENDING.into());
         }
         // The owner has a shell on the host, and so cannot be locked out.
-        let needs_confirmation = plan.can_lock_out && !is_owner;
+        let needs_confirmation = plan.can_lock_out && sender != Sender::Owner;
         let confirm_within = confirm_within
             .or(needs_confirmation.then_some(CONFIRM_TIMEOUT))
             .filter(|_| !plan.changes.is_empty());
@@ -330,7 +363,7 @@ impl Init {
         let (mut node, running) = (node.clone(), &self.config.node);
         if self.config.platform == Platform::Host {
             node.web.listen = running.web.listen;
-            node.console = running.console.clone();
+            node.console.listen = running.console.listen;
             node.cluster.mesh = running.cluster.mesh;
             node.cluster.gossip = running.cluster.gossip;
         }

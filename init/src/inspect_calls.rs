@@ -2,6 +2,7 @@
 
 use crate::{Init, appliance_facts, disk_lock, server_command, trust, upgrade};
 use protocol::channel::ReceiveBuffer;
+use protocol::config::Permission;
 use protocol::inspect::{InspectAnswer, InspectCall, Node, Power};
 use protocol::systems::{Piece, Progress};
 use protocol::text::os_error;
@@ -24,7 +25,7 @@ pub(crate) const UPGRADE_PENDING: &str =
 const APPLIANCE_ONLY: &str = "this command is only available on an appliance; on a host, install the package and run `trousseau upgrade`, or use `server install` for a server";
 
 /// The response to `server` on a host without ssh.
-const NEEDS_SSH: &str = "this node has no ssh; run the command without the word `server`";
+const NEEDS_SSH: &str = "this node has no ssh; run the command without the word `server`, or for the web console run on the host: `trousseau config set console.allow+=applications`";
 
 impl Init {
     /// Answers the calls on init's own door.
@@ -155,6 +156,14 @@ impl Init {
                 Ok(report) => InspectAnswer::Config(report),
                 Err(why) => InspectAnswer::Refused(why),
             },
+            InspectCall::WebConfig(call) => self
+                .configure_from_web(call)
+                .map_or_else(InspectAnswer::Refused, InspectAnswer::Config),
+            InspectCall::ListServers => or_refused(server_command::start_listing(config)),
+            InspectCall::ServerList => or_refused(
+                server_command::report(server_command::LIST, config.data.path())
+                    .map(InspectAnswer::Job),
+            ),
             InspectCall::Disks(call) => match self.answer_disks(call) {
                 Ok(disks) => InspectAnswer::Disks(disks),
                 Err(why) => InspectAnswer::Refused(why),
@@ -201,7 +210,14 @@ impl Init {
     /// Answers the calls about uploads and servers.
     fn administer(&mut self, call: InspectCall) -> io::Result<InspectAnswer> {
         let (config, data) = (&self.config, self.config.data.path());
-        if self.appliance.is_none() && config.ssh().is_none() {
+        let needed = match &call {
+            InspectCall::ServerCommand(words) if words.first().is_some_and(|one| one == "run") => {
+                Permission::Host
+            }
+            _ => Permission::Applications,
+        };
+        let is_allowed = needed.is_in(&config.node.console.allow);
+        if self.appliance.is_none() && config.ssh().is_none() && !is_allowed {
             return Err(io::Error::other(NEEDS_SSH));
         }
         match call {
@@ -224,7 +240,10 @@ impl Init {
             InspectCall::ServerCommand(words) => {
                 server_command::start(server_command::COMMAND, words, config)?
             }
-            _ => return server_command::result(server_command::COMMAND, data),
+            _ => {
+                let report = server_command::report(server_command::COMMAND, data);
+                return report.map(InspectAnswer::Job);
+            }
         }
         Ok(InspectAnswer::Done)
     }

@@ -115,4 +115,4 @@ def test_administrator_cannot_access_host_files(node, tmp_path):
 
 def test_node_without_ssh_refuses_server_commands():
     with Home.start() as home:
-        assert "has no ssh" in home.trousseau("server", "apps").stderr
+        assert "has no ssh" in home.trousseau("server", "uninstall", "wiki").stderr

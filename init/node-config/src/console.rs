@@ -1,6 +1,7 @@
 //! `[console]`: the web console, and `/metrics`.
 
-use crate::NodeConfig;
+use crate::{NodeConfig, PublicUrl, Violation};
+use protocol::config::Permission;
 use serde::Deserialize;
 use std::net::SocketAddr;
 
@@ -10,6 +11,10 @@ use std::net::SocketAddr;
 pub struct Console {
     /// The listen address.
     pub listen: Option<ConsoleAddress>,
+    /// The URL under which a proxy publishes it.
+    pub url: Option<PublicUrl>,
+    /// What its administrators may do besides managing the store.
+    pub allow: Vec<Permission>,
 }
 
 /// An address, or `none`.
@@ -36,6 +41,7 @@ impl Console {
     pub fn at(address: Option<SocketAddr>) -> Self {
         Self {
             listen: Some(ConsoleAddress(address)),
+            ..Self::default()
         }
     }
 
@@ -56,5 +62,24 @@ impl NodeConfig {
     /// The address of the console if it uses plain HTTP.
     pub fn console_without_tls(&self) -> Option<SocketAddr> {
         self.console.address().xor(self.console_with_tls())
+    }
+
+    /// Refuses a console URL at which users' objects are served, because their scripts could use
+    /// the logins that browsers store for that origin.
+    pub(crate) fn shared_console_origin(&self) -> Option<Violation> {
+        let url = self.console.url.as_ref()?;
+        let (host, port) = url.host_and_port()?;
+        let is_in = |domain: &String| {
+            let domain = domain.to_ascii_lowercase();
+            host == domain || host.ends_with(&format!(".{domain}"))
+        };
+        let is_own_https = self
+            .https
+            .listen
+            .is_some_and(|at| [443, at.port()].contains(&port))
+            && self.https.domains.iter().any(is_in);
+        let message = "url: S3 or web sites are served at this URL; the console needs its own host name or port";
+        (is_own_https || self.s3.url.as_ref() == Some(url))
+            .then(|| ("console", "url", message.into()))
     }
 }

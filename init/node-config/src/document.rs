@@ -128,6 +128,12 @@ impl Document {
         copy
     }
 
+    /// The text without its comments, which can contain old secrets.
+    pub fn without_comments(&self) -> String {
+        let table: toml::Table = toml::from_str(&self.toml.to_string()).unwrap_or_default();
+        toml::to_string(&table).unwrap_or_default()
+    }
+
     /// Replaces each [`HIDDEN`] by the value that the setting has in `old`.
     ///
     /// # Errors
@@ -157,7 +163,8 @@ impl Document {
         all.filter(|change| change.old != change.new).collect()
     }
 
-    fn settings(&self) -> BTreeMap<String, toml::Value> {
+    /// The value of each setting, by name.
+    pub fn settings(&self) -> BTreeMap<String, toml::Value> {
         let table: toml::Table = toml::from_str(&self.toml.to_string()).unwrap_or_default();
         let mut all = BTreeMap::new();
         for (name, value) in table {
@@ -259,6 +266,16 @@ impl Change {
     /// The rules of its key.
     pub fn rules(&self) -> KeyRules {
         KeyRules::of(&self.name)
+    }
+
+    /// Whether the old document does not have the setting.
+    pub fn is_addition(&self) -> bool {
+        self.old.is_none()
+    }
+
+    /// The new value, if it is a string.
+    pub fn new_text(&self) -> Option<&str> {
+        self.new.as_ref()?.as_str()
     }
 
     /// Whether the new document does not have the setting.

@@ -1,5 +1,7 @@
 //! What `trousseau config` must know about each key of `node.toml`, besides its type.
 
+use protocol::config::Permission;
+
 /// When a changed value takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
@@ -9,6 +11,39 @@ pub enum Effect {
     NodeRestart,
     /// Never, after the first start. The text says what to do instead.
     FirstStart(&'static str),
+}
+
+/// Whether an administrator may change a key in the web console.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WebAccess {
+    /// Yes: the key concerns only the store and its sites.
+    Always,
+    /// Only if `console.allow` has this permission.
+    With(Permission),
+    /// No.
+    Never,
+}
+
+impl WebAccess {
+    /// The access to `KEY` or `SECTION.KEY`. An unknown key needs the highest permission.
+    pub fn of(name: &str) -> Self {
+        match name.split_once('.').unwrap_or(("", name)) {
+            ("console", "allow") | ("", "console") => Self::Never,
+            ("", "alerts")
+            | ("s3", "hosts" | "region" | "other_regions" | "object_ownership")
+            | ("s3" | "web" | "console", "url")
+            | ("web" | "https", "domains")
+            | ("https", "acme_email")
+            | ("backup", "interval" | "time")
+            | ("cluster", "repair_rate" | "capacity")
+            | ("disk", "spin_down") => Self::Always,
+            ("", "nameservers" | "authorities")
+            | ("webhooks" | "backup" | "dns", _)
+            | ("https", "acme" | "acme_eab_key_id" | "acme_eab_hmac_key" | "public_addresses")
+            | ("clock", "servers") => Self::With(Permission::Destinations),
+            _ => Self::With(Permission::Host),
+        }
+    }
 }
 
 /// The properties of a key.
@@ -53,6 +88,7 @@ impl KeyRules {
             ("s3" | "web" | "https" | "console", "listen") => NODE_RESTART,
             ("s3", "region" | "other_regions" | "hosts" | "object_ownership") => LIVE,
             ("web" | "https", "domains") => LIVE,
+            ("s3" | "web" | "console", "url") | ("console", "allow") => LIVE,
 
             ("https", "http" | "http3" | "open_ports") => NODE_RESTART,
             ("https", "acme" | "acme_email" | "acme_eab_key_id" | "public_addresses") => LIVE,

@@ -16,6 +16,7 @@ mod https;
 mod keys;
 mod locked;
 mod oidc;
+mod public_url;
 mod rate;
 mod secret;
 mod spin_down;
@@ -30,9 +31,10 @@ pub use console::{Console, ConsoleAddress};
 pub use dns::{Dns, DnsProvider};
 pub use document::{Change, Document, HIDDEN};
 pub use https::{AcmeDirectory, Https};
-pub use keys::{Effect, KeyRules};
+pub use keys::{Effect, KeyRules, WebAccess};
 pub use locked::locked_part;
 pub use oidc::Oidc;
+pub use public_url::{PublicUrl, SiteUrl};
 pub use rate::Rate;
 pub use secret::Secret;
 pub use spin_down::SpinDown;
@@ -159,6 +161,8 @@ pub struct Disk {
 pub struct S3 {
     /// The listen address.
     pub listen: Option<SocketAddr>,
+    /// The URL under which a proxy publishes S3.
+    pub url: Option<PublicUrl>,
     /// The S3 region.
     pub region: Option<String>,
     /// Further regions that clients may sign for; `*` stands for all.
@@ -179,6 +183,8 @@ pub struct S3 {
 pub struct Web {
     /// The address of the listener; `None`: no web sites.
     pub listen: Option<SocketAddr>,
+    /// The URLs under which a proxy publishes the web sites.
+    pub url: Option<SiteUrl>,
     /// Host names for web sites (`BUCKET.HOST`).
     pub domains: Vec<String>,
 }
@@ -278,6 +284,7 @@ impl NodeConfig {
             },
             s3: S3 {
                 listen: overrides.s3.listen.or(self.s3.listen),
+                url: overrides.s3.url.or(self.s3.url),
                 region: overrides.s3.region.or(self.s3.region),
                 other_regions: overrides.s3.other_regions.or(self.s3.other_regions),
                 hosts: overrides.s3.hosts.or(self.s3.hosts),
@@ -287,6 +294,7 @@ impl NodeConfig {
             },
             web: Web {
                 listen: overrides.web.listen.or(self.web.listen),
+                url: overrides.web.url.or(self.web.url),
                 domains: list(overrides.web.domains, self.web.domains),
             },
             https: self.https.overridden_by(overrides.https),
@@ -295,6 +303,8 @@ impl NodeConfig {
             oidc: overrides.oidc.or(self.oidc),
             console: Console {
                 listen: overrides.console.listen.or(self.console.listen),
+                url: overrides.console.url.or(self.console.url),
+                allow: list(overrides.console.allow, self.console.allow),
             },
             webhooks: self.webhooks.overridden_by(overrides.webhooks),
             cluster: self.cluster.overridden_by(overrides.cluster),
@@ -431,6 +441,7 @@ impl NodeConfig {
             .or_else(|| self.backup.as_ref()?.validation_error())
             .or_else(|| self.oidc.as_ref()?.validation_error())
             .or_else(|| self.shared_address())
+            .or_else(|| self.shared_console_origin())
             .or_else(|| self.cluster.validation_error())
     }
 

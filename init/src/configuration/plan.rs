@@ -1,6 +1,6 @@
 //! Validates a change of the configuration, and finds out what it needs. Changes nothing.
 
-use super::ConfigSource;
+use super::{ConfigSource, Sender, web_limits};
 use node_config::{Change, Document, Effect, NodeConfig, Platform};
 use protocol::config::Edit;
 use std::io::ErrorKind;
@@ -41,18 +41,23 @@ impl Plan {
         })
     }
 
-    /// The plan for a command. `saved` is the text of the file, and `is_owner` says whether the
-    /// command comes from the owner of the host.
+    /// The plan for a command. `saved` is the text of the file.
     pub(super) fn of_edit(
         source: &ConfigSource,
         saved: &str,
         edit: &Edit,
-        is_owner: bool,
+        sender: Sender<'_>,
     ) -> Result<Self, String> {
         let old = Document::parse(saved).map_err(|error| source.describe(&error));
+        if let Sender::Web(allowed) = sender {
+            web_limits::check_edit(edit, allowed)?;
+        }
         let Some(new) = edited(&old, edit)? else {
             return Self::of_text(source, saved.into());
         };
+        if let Sender::Web(allowed) = sender {
+            web_limits::check_changes(&old.clone()?.changes_to(&new), allowed, source.platform)?;
+        }
         let text = new.to_string();
         source.resolve(&text).map_err(|error| match edit {
             Edit::Replace(_) => error.in_file("the new file".as_ref()),
@@ -63,9 +68,12 @@ impl Plan {
         let edits = old.unwrap_or_default().changes_to(&new);
         for change in &edits {
             let (name, rules) = (&change.name, change.rules());
-            if rules.is_owner_only && source.platform == Platform::Host && !is_owner {
+            let is_bucket = name == "backup.target"
+                && change.new_text().is_some_and(|to| to.starts_with("s3://"));
+            let is_owner_only = rules.is_owner_only && !is_bucket;
+            if is_owner_only && source.platform == Platform::Host && sender != Sender::Owner {
                 return Err(format!(
-                    "{name} gives the node access to its host, so it cannot be changed over ssh; run the command on the host"
+                    "{name} gives the node access to its host, so it cannot be changed over ssh or in the web console; run the command on the host"
                 ));
             }
             if is_repair || change.is_removal() {

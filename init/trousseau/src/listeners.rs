@@ -53,7 +53,7 @@ pub(crate) fn open(node: &NodeConfig, mut kept: Vec<OwnedFd>) -> Listeners {
 /// otherwise hold their addresses, where clients would wait forever.
 pub(crate) fn close_unused(open: &mut Listeners, mut next: NodeConfig, data: &Path) {
     if next.console.listen.is_none() && has_default_s3_port(&next) {
-        next.console = Console::at(Some(DEFAULT_CONSOLE));
+        next.console.listen = Console::at(Some(DEFAULT_CONSOLE)).listen;
     }
     next.web.listen = next.web.listen.or_else(|| chosen_web(data));
     let wanted = addresses(&next).map(|(name, at)| Some(Endpoint::of_listener(name, at)));
@@ -103,7 +103,7 @@ pub(crate) fn add_default_console(node: &mut NodeConfig, kept: &mut Vec<OwnedFd>
         return;
     }
     if reserve(DEFAULT_CONSOLE, kept, "console") {
-        node.console = Console::at(Some(DEFAULT_CONSOLE));
+        node.console.listen = Console::at(Some(DEFAULT_CONSOLE)).listen;
     }
 }
 

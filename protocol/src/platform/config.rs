@@ -23,6 +23,51 @@ pub enum ConfigCall {
     RollBack,
 }
 
+/// What administrators may do in the web console besides managing the store: `console.allow`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Permission {
+    /// Install applications, and run commands in them.
+    Applications,
+    /// Choose the outside servers that the node connects to.
+    Destinations,
+    /// Everything that an administrator may do over ssh.
+    Host,
+}
+
+impl Permission {
+    /// All permissions.
+    pub const ALL: [Self; 3] = [Self::Applications, Self::Destinations, Self::Host];
+
+    /// The name in `node.toml`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Applications => "applications",
+            Self::Destinations => "destinations",
+            Self::Host => "host",
+        }
+    }
+
+    /// Whether the list `allowed` includes this permission.
+    pub fn is_in(self, allowed: &[Self]) -> bool {
+        allowed.contains(&self) || allowed.contains(&Self::Host)
+    }
+
+    /// Checks that `allowed` includes this permission, which `subject` needs.
+    ///
+    /// # Errors
+    /// A message that says how to grant it.
+    pub fn require(self, allowed: &[Self], subject: &str) -> Result<(), String> {
+        let name = self.as_str();
+        match self.is_in(allowed) {
+            true => Ok(()),
+            false => Err(format!(
+                "{subject} is locked in the web console. To unlock it, run this on the node's host or over ssh: `trousseau config set console.allow+={name}`."
+            )),
+        }
+    }
+}
+
 /// A change of `node.toml`. It can contain secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Edit {
@@ -43,6 +88,8 @@ pub struct ConfigReport {
     pub file: String,
     /// For [`ConfigCall::Show`]: the configuration.
     pub text: String,
+    /// For [`ConfigCall::Show`]: a JSON object with the value of each key in the file.
+    pub settings: String,
     /// One line for each setting that changes.
     pub changes: Vec<String>,
     /// The effect on the node's processes.

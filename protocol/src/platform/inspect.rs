@@ -180,8 +180,8 @@ pub enum InspectCall {
     /// To `init`: starts a command that manages a guest →
     /// [`InspectAnswer::Done`].
     ServerCommand(Vec<String>),
-    /// The outcome of that command → [`InspectAnswer::Logs`] or [`InspectAnswer::Refused`] with its
-    /// output, or [`InspectAnswer::Done`] while it runs.
+    /// The outcome of that command → [`InspectAnswer::Job`], or [`InspectAnswer::Refused`] with its
+    /// output if it has failed.
     ServerResult,
     /// To `init`: reads the installed servers and the operator's services again, and sends the new
     /// policy to the daemons → [`InspectAnswer::Done`]. Repeating it is harmless.
@@ -189,7 +189,8 @@ pub enum InspectCall {
     /// To `init`: starts the process that installs and removes the cluster's replicated
     /// applications on this node → [`InspectAnswer::Done`]. That process verifies their signatures.
     SyncApplications,
-    /// The outcome of that process, as for [`InspectCall::ServerResult`].
+    /// The outcome of that process → [`InspectAnswer::Logs`] or [`InspectAnswer::Refused`] with its
+    /// output, or [`InspectAnswer::Done`] while it runs.
     SyncResult,
     /// To `init`: accepts applications that these nodes have signed → [`InspectAnswer::Done`].
     /// Harmless to repeat.
@@ -234,6 +235,24 @@ pub enum InspectCall {
         /// [`SignedSystem::digest`].
         digest: [u8; 32],
     },
+    /// To `init`: like [`InspectCall::Config`], within the limits of the web console.
+    WebConfig(ConfigCall),
+    /// To `init`: starts the process that lists the installed servers, unless it is running →
+    /// [`InspectAnswer::Done`].
+    ListServers,
+    /// The outcome of that process, as for [`InspectCall::ServerResult`].
+    ServerList,
+}
+
+/// The state of a process that init runs for the `console` service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobReport {
+    /// Whether it still runs. Otherwise it has succeeded.
+    pub is_running: bool,
+    /// The end of its output.
+    pub output: Vec<String>,
+    /// Its result in JSON; empty if it has none.
+    pub result: String,
 }
 
 /// A program that has been installed in place of the running one.
@@ -283,6 +302,8 @@ pub enum InspectAnswer {
     Progress(Progress),
     /// See [`Drives`].
     Drives(Drives),
+    /// See [`JobReport`].
+    Job(JobReport),
 }
 
 /// The state of the node.

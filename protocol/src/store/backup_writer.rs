@@ -1,4 +1,5 @@
-//! The conversation in which `console` asks `backup-writer` for a scheduled backup.
+//! The conversation in which `console` asks `backup-writer` for a scheduled backup, or about the
+//! backups in its target.
 
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
@@ -13,12 +14,42 @@ pub const MESSAGE_BYTES_MAX: usize = 1_000;
 pub enum BackupWriter {}
 
 impl Conversation for BackupWriter {
-    type Call = WriteBackup;
-    /// The error says why no backup was created.
-    type Answer = Result<WrittenBackup, String>;
+    type Call = BackupCall;
+    /// The error says why the call has failed.
+    type Answer = Result<BackupAnswer, String>;
     const NAME: &'static str = "write-backup";
     const NUMBER: u8 = 57;
     const VERSION: u8 = 1;
+}
+
+/// A call to `backup-writer`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupCall {
+    /// → [`BackupAnswer::Written`].
+    Write(WriteBackup),
+    /// The backups in the target → [`BackupAnswer::Listed`].
+    List,
+    /// Restores the missing objects of one bucket, without access keys →
+    /// [`BackupAnswer::Restored`]. Harmless to repeat.
+    Restore {
+        /// The bucket's name in the backup.
+        bucket: String,
+        /// A prefix of the backup's name; `None`: the newest.
+        backup: Option<String>,
+        /// The bucket to restore into; `None`: the same name.
+        destination: Option<String>,
+    },
+}
+
+/// The answer to a [`BackupCall`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupAnswer {
+    /// See [`WrittenBackup`].
+    Written(WrittenBackup),
+    /// The newest backups that fit in a message, oldest first, in the JSON form of `backup list`.
+    Listed(String),
+    /// The first lines of the report.
+    Restored(Vec<String>),
 }
 
 /// Backs up the whole store to the target in `[backup]`.

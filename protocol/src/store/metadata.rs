@@ -143,6 +143,13 @@ pub struct Call {
     pub operation: Operation,
 }
 
+impl Call {
+    /// In place of a revision, for operators' calls: a node that has no registry lease answers from
+    /// its last copy of the registry, and fails at once if the call needs a leader. A node with a
+    /// lease answers [`MetadataError::Stale`]. Never forwarded.
+    pub const LAST_COPY: u64 = u64::MAX;
+}
+
 impl From<Operation> for Call {
     /// A call that relies on no cached keys, rights or buckets.
     fn from(operation: Operation) -> Self {

@@ -1,8 +1,8 @@
 //! Commands that an access key has signed. `pages` passes them on and the `console` service
 //! verifies them, so `pages` needs no privileges of its own.
 //!
-//! Without arguments, `signed` returns a challenge. `signed SIGNATURE ADDRESS` takes a
-//! [`SignedCommand`] in JSON as its input. The signature is the hex-encoded HMAC-SHA256 of this
+//! Without arguments, `signed` returns a challenge. `signed SIGNATURE ADDRESS [CONSOLE S3]` takes a
+//! [`SignedCommand`] in JSON as its input. CONSOLE and S3 are the origins that the client uses. The signature is the hex-encoded HMAC-SHA256 of this
 //! input, keyed with [`KEY_PREFIX`] followed by the secret key. The answer is a [`SignedAnswer`] in
 //! JSON.
 
@@ -24,6 +24,9 @@ pub struct SignedCommand {
     pub nonce: String,
     /// The arguments, as typed after `trousseau`.
     pub words: Vec<String>,
+    /// The content of the file that the command names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub input: Option<String>,
 }
 
 /// The answer to a signed command.

@@ -1,4 +1,5 @@
-//! The commands that begin with `server`, which init runs for an administrator connected over ssh.
+//! The commands that begin with `server`, which init runs for an administrator who uses ssh or
+//! the web console.
 //! Init stores their output, and derives their status from its last line.
 //!
 //! They run with the rights of the node's owner, which the administrator does not have, so they
@@ -9,7 +10,7 @@ use crate::extra_services;
 use crate::installer::{is_image_name, unpack};
 use crate::output::{Error, Output};
 use clap::FromArgMatches;
-use init::server_command::{ROLE, SUCCEEDED, UPLOAD};
+use init::server_command::{RESULT_FILE, ROLE, SUCCEEDED, UPLOAD};
 use manifests::{Grant, Manifest};
 use protocol::text::os_error;
 use rustix::process::{Resource, Rlimit, setrlimit};
@@ -34,9 +35,18 @@ pub(crate) fn is_active() -> bool {
 
 pub(crate) fn run(mut arguments: impl Iterator<Item = String>) -> ExitCode {
     let data = PathBuf::from(arguments.next().unwrap_or_default());
-    let result = run_command(&data, arguments.collect());
-    remove_unused_projects(&data);
-    result.map_or_else(Error::show, |(text, _)| {
+    let arguments: Vec<String> = arguments.collect();
+    // `apps` runs beside other commands, whose projects are not in the catalog yet.
+    let is_listing = arguments == ["apps"];
+    let result = run_command(&data, arguments);
+    if !is_listing {
+        remove_unused_projects(&data);
+    }
+    result.map_or_else(Error::show, |(text, facts)| {
+        if let Some(file) = std::env::var_os(RESULT_FILE) {
+            // The command has succeeded, even if the disk has no room for this.
+            let _ = fs::write(file, facts.to_string());
+        }
         eprintln!("{text}{SUCCEEDED}");
         ExitCode::SUCCESS
     })
@@ -120,7 +130,7 @@ fn check_sources(data: &Path, sources: &[String]) -> Result<(), String> {
     };
     match sources.iter().find(|source| !is_allowed(source)) {
         Some(source) => Err(format!(
-            "{source:?}: over ssh, a server comes from `server upload`, or from an image with its tag, as in nginx:latest"
+            "{source:?}: over ssh and in the web console, a server comes from `server upload`, or from an image with its tag, as in nginx:latest"
         )),
         None => Ok(()),
     }

@@ -279,6 +279,11 @@ replies!(
         More(bool),
         /// The origins of the requested keys, in order.
         Origins(Vec<crate::import::Origin>),
+        /// The last change of a bucket's objects.
+        LastChange {
+            /// Milliseconds since 1970; `None` if it is unknown.
+            at_ms: Option<u64>,
+        },
     }
 );
 

@@ -489,5 +489,11 @@ requests!(
             /// recorded for any key that begins with it.
             are_prefixes: bool,
         },
+        /// When the objects of a bucket last changed. Read. Since release 0.3.
+        #[reply(reply::LastChange)]
+        GetLastChange {
+            /// The bucket.
+            bucket: BucketId,
+        },
     }
 );

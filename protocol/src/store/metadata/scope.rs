@@ -91,6 +91,7 @@ impl Operation {
             Self::GetUsage { .. } => &[BUCKETS, BACKUP],
             Self::Snapshots { .. } => &[BUCKETS, BACKUP, VOLUME],
             Self::RevertBucket { .. } | Self::GetUploadUsage { .. } => &[BUCKETS],
+            Self::GetLastChange { .. } => &[BUCKETS],
             Self::ListPolicies { .. } => &[KEYS],
             Self::Clocks | Self::AcceptClock { .. } => &[CLUSTER],
             Self::VaultEntry { name } if name.starts_with(VAULT_PREFIX) => &[KEYS, BACKUP],

@@ -1,6 +1,6 @@
 //! The platform's commands: their definitions, and the function that runs each.
 
-use crate::console::Console;
+use crate::console::{Console, Entrance};
 use crate::report::{Answer, done};
 use crate::{
     bans, can, cluster, config, encryption, install, logs, metrics, node, reconnect, schedule,
@@ -92,7 +92,7 @@ pub(crate) enum Command {
         #[command(subcommand)]
         step: Option<install::Step>,
     },
-    /// Manage installed servers and services over ssh.
+    /// Manage installed servers and services over ssh, or in the web console.
     #[command(subcommand)]
     Server(install::ServerCommand),
     /// Over ssh, on an appliance: unlock the disk with the recovery key from standard input.
@@ -128,7 +128,12 @@ pub(crate) struct RestartTarget {
 
 impl Command {
     /// `input`: the content of the file sent with the command.
-    pub(crate) async fn run(self, console: &Console, input: Option<&str>) -> Answer {
+    pub(crate) async fn run(
+        self,
+        console: &Console,
+        entrance: Entrance,
+        input: Option<&str>,
+    ) -> Answer {
         match self {
             Self::Status => Ok(status::of_node(console).await?.report()),
             Self::Members => cluster::members(console).await,
@@ -153,10 +158,10 @@ impl Command {
                 None => schedule::restart(console).await,
             },
             Self::Reload => node::reload(console).await,
-            Self::Config(command) => command.run(console, input).await,
+            Self::Config(command) => command.run(console, entrance, input).await,
             Self::Upgrade => schedule::upgrade(console).await,
             Self::Install { step } => install::install(console, step, input).await,
-            Self::Server(command) => command.run(console).await,
+            Self::Server(command) => command.run(console, input).await,
             Self::Unlock => encryption::unlock(console, input).await,
             Self::RecoveryKey(command) => command.run(console, input).await,
             Self::Reboot => node::power(console, Power::Reboot).await,

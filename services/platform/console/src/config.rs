@@ -1,7 +1,7 @@
 //! `config`: shows and changes `node.toml`. Init validates and applies each change; this module
 //! has the syntax and the output.
 
-use crate::console::Console;
+use crate::console::{Console, Entrance};
 use crate::node;
 use crate::report::{Answer, CommandError, Report, format_duration};
 use clap::{Args, Subcommand};
@@ -138,13 +138,20 @@ impl Command {
         })
     }
 
-    pub(crate) async fn run(self, console: &Console, input: Option<&str>) -> Answer {
+    pub(crate) async fn run(
+        self,
+        console: &Console,
+        entrance: Entrance,
+        input: Option<&str>,
+    ) -> Answer {
         let call = self.to_call(input).map_err(CommandError::Usage)?;
         let is_dry_run = matches!(call, ConfigCall::Change { is_dry_run, .. } if is_dry_run);
         let before = node::supervised(console).await.unwrap_or_default();
-        let InspectAnswer::Config(mut report) =
-            console.call_init(InspectCall::Config(call)).await?
-        else {
+        let call = match entrance {
+            Entrance::Terminal => InspectCall::Config(call),
+            Entrance::WebConsole => InspectCall::WebConfig(call),
+        };
+        let InspectAnswer::Config(mut report) = console.call_init(call).await? else {
             return Err(CommandError::Mismatch("init"));
         };
         let file = &report.file;
@@ -208,6 +215,7 @@ fn show(report: ConfigReport) -> Report {
         .collect();
     let facts = json!({
         "file": report.file, "text": report.text, "notes": report.notes,
+        "settings": serde_json::from_str::<Value>(&report.settings).ok(),
         "confirm_within_ms": report.confirm_within_ms,
     });
     Report::Page(vec![Report::Lines(lines)], facts)

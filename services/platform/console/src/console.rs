@@ -15,7 +15,7 @@ use protocol::inspect::{
     WORD_BYTES_MAX, WORDS_MAX,
 };
 use protocol::membership::{self, Membership};
-use protocol::metadata::{Call, Metadata, Request, scope};
+use protocol::metadata::{Call, Metadata, MetadataError, Request, request, scope};
 use runtime::{AbuseReports, Bus, CallError, Link};
 use std::cell::RefCell;
 use std::os::fd::OwnedFd;
@@ -65,6 +65,19 @@ pub struct Grants {
     pub(crate) addresses: Destinations,
 }
 
+tokio::task_local! {
+    /// Set while metadata is read from this node's last copy of the registry.
+    static USES_LAST_COPY: ();
+}
+
+/// The way by which a command has arrived.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Entrance {
+    /// The control socket, or ssh.
+    Terminal,
+    WebConsole,
+}
+
 /// The context in which commands run: links to other services, and the current policy.
 pub struct Console {
     pub(crate) bus: Bus,
@@ -81,6 +94,7 @@ pub struct Console {
     /// Each command holds a read lock until its response is sent.
     pub(crate) in_flight: RwLock<()>,
     pub(crate) rollout: Rollout,
+    pub(crate) upload: crate::upload::Hashes,
     application: Application,
 }
 
@@ -105,6 +119,7 @@ impl Console {
             abuse: AbuseReports::default(),
             in_flight: RwLock::default(),
             rollout: Rollout::default(),
+            upload: Default::default(),
             application,
         }
     }
@@ -116,12 +131,24 @@ impl Console {
 
     /// Runs a command for `caller`. Returns its exit status and its text.
     pub(crate) async fn run(&self, caller: &str, command: &OperatorCommand) -> (u8, String) {
-        let answer = self.answer(Caller::Operator(caller), command).await;
+        let answer = self
+            .execute(Caller::Operator(caller), Entrance::Terminal, command)
+            .await;
         CommandError::render(answer, command.json)
     }
 
-    /// Runs a command, and adds it to the audit log if it can change something.
+    /// Runs a command of the web console, which the application has authorized.
     pub async fn answer(&self, caller: Caller<'_>, command: &OperatorCommand) -> Answer {
+        self.execute(caller, Entrance::WebConsole, command).await
+    }
+
+    /// Runs a command, and adds it to the audit log if it can change something.
+    async fn execute(
+        &self,
+        caller: Caller<'_>,
+        entrance: Entrance,
+        command: &OperatorCommand,
+    ) -> Answer {
         let mut words = command.words.iter();
         if command.words.len() > WORDS_MAX || words.any(|word| word.len() > WORD_BYTES_MAX) {
             let error =
@@ -163,7 +190,7 @@ impl Console {
         let answer = match (self.application.run)(self, &matches, command).await {
             Some(answer) => answer,
             None => match Command::from_arg_matches(&matches) {
-                Ok(command) => command.run(self, input).await,
+                Ok(command) => command.run(self, entrance, input).await,
                 Err(error) => Err(CommandError::Usage(error.to_string())),
             },
         };
@@ -201,9 +228,34 @@ impl Console {
 
     /// Reads from metadata. Retried if the response is lost.
     pub async fn read<R: Request>(&self, request: R) -> Result<R::Reply, CommandError> {
-        let call = Call::from(request);
+        let mut call = Call::from(request);
+        if USES_LAST_COPY.try_with(|()| ()).is_ok() {
+            call.revision = Call::LAST_COPY;
+            let answer = response("metadata", self.metadata(&call)?.repeat(&call).await)?;
+            if !matches!(answer.result, Err(MetadataError::Stale)) {
+                return Ok(answer.result.and_then(R::unpack)?);
+            }
+            call.revision = 0; // The quorum is back.
+        }
         let answer = response("metadata", self.metadata(&call)?.repeat(&call).await)?;
         Ok(answer.result.and_then(R::unpack)?)
+    }
+
+    /// Whether this node has no lease on the registry, and so cannot know whether its copy is
+    /// current.
+    pub async fn lacks_registry_lease(&self) -> bool {
+        let mut call = Call::from(request::BackupTimes);
+        call.revision = Call::LAST_COPY;
+        let Ok(link) = self.metadata(&call) else {
+            return false;
+        };
+        let answer = link.repeat(&call).await;
+        answer.is_ok_and(|(answer, _)| answer.result.is_ok())
+    }
+
+    /// Runs `work` with [`Call::LAST_COPY`] in each [`Console::read`].
+    pub async fn with_last_copy<T>(work: impl Future<Output = T>) -> T {
+        USES_LAST_COPY.scope((), work).await
     }
 
     /// Changes metadata. Never retried: if the response is lost, the change may have happened, and

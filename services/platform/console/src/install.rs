@@ -1,19 +1,20 @@
-//! `install` and `server`: install guests, or a new system on an appliance. debug-ssh sends files
-//! in base64 chunks, because commands are its only way to reach init.
+//! `install` and `server`: install guests, or a new system on an appliance. debug-ssh and browsers
+//! send files in base64 chunks, because commands are their only way to reach init.
 
 use crate::console::{Console, Supervisor};
 use crate::node;
 use crate::report::{Answer, CommandError, Report, done};
+use crate::upload::{self, FileHash};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::{Args, Subcommand};
 use command_syntax::{admin, admin_unaudited};
-use protocol::inspect::{InspectAnswer, InspectCall, Machine};
-use serde_json::json;
+use protocol::inspect::{InspectAnswer, InspectCall, JobReport, Machine};
+use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long `server apps` and `server exec` wait for their result.
+/// How long `server apps`, `server exec` and a dry run wait for their result.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -27,19 +28,19 @@ pub(crate) enum Step {
     Piece { offset: u64 },
     #[command(hide = true)]
     Complete {
-        #[arg(value_parser = hash)]
-        hash: [u8; 32],
+        #[arg(value_parser = FileHash::parse)]
+        hash: FileHash,
     },
 }
 
 pub(crate) async fn install(console: &Console, step: Option<Step>, input: Option<&str>) -> Answer {
     match (step, input.map(|text| BASE64_STANDARD.decode(text))) {
         (Some(Step::Piece { offset }), Some(Ok(bytes))) => {
-            let call = InspectCall::ReceiveSystem { offset, bytes };
-            console.call_once(Supervisor::Init, call).await?;
+            upload::send_piece(console, offset, bytes).await?;
             Ok(Report::Lines(Vec::new()))
         }
         (Some(Step::Complete { hash }), None) => {
+            let hash = hash.for_init(console)?;
             let call = InspectCall::InstallSystem { hash };
             console.call_once(Supervisor::Init, call).await?;
             installed(node::node(console).await?.machine)
@@ -68,11 +69,6 @@ fn installed(machine: Option<Machine>) -> Answer {
     )
 }
 
-fn hash(word: &str) -> Result<[u8; 32], &'static str> {
-    let bytes = BASE64_STANDARD.decode(word).unwrap_or_default();
-    bytes.try_into().or(Err("expected 32 bytes in base64"))
-}
-
 #[derive(Subcommand)]
 pub(crate) enum ServerCommand {
     /// Over ssh: receive the file for `server install` or `server run` from standard input.
@@ -81,8 +77,8 @@ pub(crate) enum ServerCommand {
     #[command(add = admin("server upload < wiki.tar"))]
     Upload {
         /// The file's hash, which debug-ssh sends after the last piece.
-        #[arg(hide = true, value_parser = hash)]
-        hash: Option<[u8; 32]>,
+        #[arg(hide = true, value_parser = FileHash::parse)]
+        hash: Option<FileHash>,
     },
     /// Over ssh: start `install` with the uploaded file, or with an image in a registry.
     #[command(add = admin("server install --name wiki --site wiki --yes\nserver install postgres:16 --yes"))]
@@ -136,29 +132,30 @@ impl Arguments {
 }
 
 impl ServerCommand {
-    pub(crate) async fn run(self, console: &Console) -> Answer {
+    /// `input`: a Compose file for `server install`.
+    pub(crate) async fn run(self, console: &Console, input: Option<&str>) -> Answer {
         let (name, arguments) = match self {
             Self::Upload { hash: None } => {
                 let usage = "usage, from another computer: ssh root@ADDRESS server upload < FILE";
                 return Err(CommandError::Usage(usage.into()));
             }
             Self::Upload { hash: Some(hash) } => {
+                keep_upload(console, hash).await?;
                 let message = "Uploaded. `server install --name NAME ... --yes` installs the file.";
-                return send(console, InspectCall::KeepUpload { hash }, message).await;
+                return done(message, json!({"running": false}));
             }
-            Self::Result => {
-                return send(
-                    console,
-                    InspectCall::ServerResult,
-                    "The command is still running.",
-                )
-                .await;
+            Self::Result => return Ok(describe(job(console, InspectCall::ServerResult).await?)),
+            Self::Apps => {
+                console.call_init(InspectCall::ListServers).await?;
+                return wait_for(console, InspectCall::ServerList).await;
             }
-            Self::Install(arguments) => ("install", arguments),
-            Self::Apps => return run_and_wait(console, vec!["apps".into()]).await,
-            Self::Exec(arguments) => {
-                return run_and_wait(console, arguments.with_command("exec")).await;
+            Self::Install(arguments) => {
+                if let Some(text) = input {
+                    upload_compose_file(console, &arguments, text).await?;
+                }
+                ("install", arguments)
             }
+            Self::Exec(arguments) => ("exec", arguments),
             Self::Update(arguments) => ("update", arguments),
             Self::Withdraw(arguments) => ("withdraw", arguments),
             Self::Uninstall(arguments) => ("uninstall", arguments),
@@ -169,34 +166,80 @@ impl ServerCommand {
             Self::Stop(arguments) => ("stop", arguments),
         };
         let args = arguments.with_command(name);
-        let message = "Started. `server result` shows the result.";
-        send(console, InspectCall::ServerCommand(args), message).await
+        let is_quick = name == "exec" || args.iter().any(|word| word == "--dry-run");
+        console.call_init(InspectCall::ServerCommand(args)).await?;
+        match is_quick {
+            true => wait_for(console, InspectCall::ServerResult).await,
+            false => done(
+                "Started. `server result` shows the result.",
+                json!({"running": true}),
+            ),
+        }
     }
 }
 
-/// Starts a command that usually finishes quickly, and waits for its result.
-async fn run_and_wait(console: &Console, args: Vec<String>) -> Answer {
-    console
-        .call_once(Supervisor::Init, InspectCall::ServerCommand(args))
-        .await?;
-    let until = Instant::now() + RESULT_TIMEOUT;
-    while Instant::now() < until
-        && let Ok(InspectAnswer::Done) = console
-            .call_once(Supervisor::Init, InspectCall::ServerResult)
-            .await
+async fn upload_compose_file(
+    console: &Console,
+    arguments: &Arguments,
+    text: &str,
+) -> Result<(), CommandError> {
+    if !arguments
+        .argument
+        .iter()
+        .take(1)
+        .all(|word| word.starts_with('-'))
     {
+        let usage = "give either a Compose file or the name of an image";
+        return Err(CommandError::Usage(usage.into()));
+    }
+    if text.trim().is_empty() {
+        return Err(CommandError::Usage("the Compose file is empty".into()));
+    }
+    // The running command may still read the previous upload.
+    let previous = job(console, InspectCall::ServerResult).await;
+    if previous.is_ok_and(|job| job.is_running) {
+        let why = "another command is still running; see `server result`";
+        return Err(CommandError::Failed(why.into()));
+    }
+    upload::send_piece(console, 0, text.into()).await?;
+    let hash = FileHash::Blake3(blake3::hash(text.as_bytes()).into());
+    keep_upload(console, hash).await
+}
+
+async fn keep_upload(console: &Console, hash: FileHash) -> Result<(), CommandError> {
+    let hash = hash.for_init(console)?;
+    console.call_init(InspectCall::KeepUpload { hash }).await?;
+    Ok(())
+}
+
+async fn job(console: &Console, call: InspectCall) -> Result<JobReport, CommandError> {
+    match console.call_init(call).await? {
+        InspectAnswer::Job(report) => Ok(report),
+        _ => Err(CommandError::Mismatch("init")),
+    }
+}
+
+/// Waits for a command that usually finishes quickly. `call` asks for its state.
+async fn wait_for(console: &Console, call: InspectCall) -> Answer {
+    let until = Instant::now() + RESULT_TIMEOUT;
+    loop {
+        let report = job(console, call.clone()).await?;
+        if !report.is_running || Instant::now() >= until {
+            return Ok(describe(report));
+        }
         sleep(POLL_INTERVAL).await;
     }
-    let message = "The command is still running. `server result` shows its result.";
-    send(console, InspectCall::ServerResult, message).await
 }
 
-async fn send(console: &Console, call: InspectCall, message: &str) -> Answer {
-    let is_running = !matches!(call, InspectCall::KeepUpload { .. });
-    Ok(match console.call_once(Supervisor::Init, call).await? {
-        InspectAnswer::Logs(lines) => {
-            Report::Done(lines.join("\n"), json!({"running": false, "output": lines}))
-        }
-        _ => Report::Done(message.into(), json!({"running": is_running})),
-    })
+fn describe(report: JobReport) -> Report {
+    let text = match report.is_running {
+        true => "The command is still running. `server result` shows its result.".into(),
+        false => report.output.join(
+            "
+",
+        ),
+    };
+    let result = serde_json::from_str::<Value>(&report.result).ok();
+    let facts = json!({"running": report.is_running, "output": report.output, "result": result});
+    Report::Done(text, facts)
 }

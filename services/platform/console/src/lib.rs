@@ -38,6 +38,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 mod trace;
+mod upload;
 
 pub use audit::Caller;
 pub use can::{CapsOptions, can};

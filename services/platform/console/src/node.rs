@@ -391,3 +391,9 @@ fn given(service: &Service) -> Vec<String> {
     let grants = service.grants.iter();
     Vec::from_iter(grants.map(|(name, kind)| format!("{name}:{kind}")))
 }
+
+/// Whether a service has a process now.
+pub async fn is_running(console: &Console, name: &str) -> bool {
+    let services = supervised(console).await.unwrap_or_default();
+    services.iter().any(|one| one.name == name && one.pid != 0)
+}

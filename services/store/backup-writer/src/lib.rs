@@ -1,4 +1,5 @@
-//! backup-writer: writes one backup to the target in `[backup]`, and exits.
+//! backup-writer: writes one backup to the target in `[backup]`, lists its backups or restores a
+//! bucket from it, and exits.
 //!
 //! Given: `door`, `bus`, and as its root the target, if that is a directory. Serves:
 //! [`BackupWriter`]. Calls: metadata, the block-store, and the target, if that is an S3 store. The
@@ -11,7 +12,7 @@
 use backup_repository::{ScheduledBackup, ScheduledTarget};
 use manifests::{HostDirectory, Outside};
 use protocol::backup_writer::{
-    BackupWriter, MESSAGE_BYTES_MAX, TargetLocation, WriteBackup, WrittenBackup,
+    BackupAnswer, BackupCall, BackupWriter, MESSAGE_BYTES_MAX, TargetLocation, WrittenBackup,
 };
 use protocol::block::scope::OBJECT_BLOCKS;
 use protocol::bus::Accept;
@@ -39,7 +40,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The service's part of the node configuration.
 #[derive(Serialize, Deserialize)]
 pub struct Settings {
-    /// The name of the target, as in [`WriteBackup::target`].
+    /// The name of the target, as in [`protocol::backup_writer::WriteBackup::target`].
     pub target: String,
     /// `None` if the target is a directory.
     pub bucket: Option<BucketSettings>,
@@ -116,18 +117,19 @@ impl Serve<BackupWriter> for Writer {
     async fn answer(
         &self,
         (): &(),
-        call: WriteBackup,
+        call: BackupCall,
         _: Vec<OwnedFd>,
-    ) -> (Result<WrittenBackup, String>, Vec<OwnedFd>) {
+    ) -> (Result<BackupAnswer, String>, Vec<OwnedFd>) {
         let Some(job) = self.job.take() else {
             // This process is about to exit. The client repeats its call to the next one.
             return std::future::pending().await;
         };
         let answer = match job.run(&self.bus, call).await {
-            Ok(written) => Ok(WrittenBackup {
+            Ok(BackupAnswer::Written(written)) => Ok(BackupAnswer::Written(WrittenBackup {
                 problem: written.problem.map(shorten),
                 ..written
-            }),
+            })),
+            Ok(other) => Ok(other),
             Err(Failure(reason)) => Err(shorten(reason)),
         };
         (answer, Vec::new())
@@ -157,9 +159,9 @@ fn spawn_thread() -> SyncSender<Task> {
 
 impl Job {
     /// Runs the backup in a thread, because it blocks, and this one must send heartbeats.
-    async fn run(self, bus: &Bus, call: WriteBackup) -> Result<WrittenBackup, Failure> {
+    async fn run(self, bus: &Bus, call: BackupCall) -> Result<BackupAnswer, Failure> {
         let settings = self.settings;
-        if call.target != settings.target {
+        if matches!(&call, BackupCall::Write(write) if write.target != settings.target) {
             return Err(Failure("the target in [backup] has changed".into()));
         }
         let target = match (settings.bucket, self.directory) {
@@ -203,7 +205,7 @@ impl Job {
             ],
         };
         let (sender, result) = oneshot::channel();
-        let task = move || drop(sender.send(backup.run(&call)));
+        let task = move || drop(sender.send(backup.run(call)));
         let _ = self.thread.send(Box::new(task));
         result.await.map_err(with_context("the backup's thread"))?
     }

@@ -254,6 +254,7 @@ impl Parts {
             health,
             rollback,
             exclusions: Exclusions::default(),
+            last_changes: Default::default(),
         });
         Ok((Self { store, service }, requests))
     }

@@ -69,6 +69,7 @@ impl Client<'_> {
             challenge: String::new(),
             nonce: request_id.into(),
             words: vec!["metrics".into(), "--prometheus".into()],
+            input: None,
         };
         let mac = Hmac::<Sha256>::new_from_slice(format!("{KEY_PREFIX}{secret}").as_bytes());
         let mac = mac.map_err(|error| error.to_string())?;

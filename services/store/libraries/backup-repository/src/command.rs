@@ -11,6 +11,7 @@ use crate::{Failure, Result, backup, catalog, maintenance, restore, with_context
 use protocol::Channel;
 use protocol::text::count;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -146,19 +147,42 @@ fn clean_up(
 pub fn restore_from(arguments: &Arguments, data: &Path, connect: Connect) -> Result<Report> {
     let socket = connect(data).map_err(Failure)?;
     let mut repository = open_for_reading(arguments)?;
-    let (name, absent, result) = Node::run(socket, async |node| {
-        let start = match &arguments.backup {
-            None => restore::interrupted_backup(node, &repository, arguments).await?,
-            chosen => chosen.clone(),
-        };
-        let (name, backup) = catalog::find(&repository, start.as_deref(), &arguments.buckets)?;
-        let absent = match arguments.buckets.is_empty() {
-            true => catalog::absent_buckets(&repository, &backup)?,
-            false => Default::default(),
-        };
-        let result = restore::restore(node, &mut repository, &name, &backup, arguments).await?;
-        Ok((name, absent, result))
+    let outcome = Node::run(socket, async |node| {
+        restore_into(node, &mut repository, arguments).await
     })?;
+    Ok(restore_report(repository, arguments, outcome))
+}
+
+/// The name of the backup, the buckets that it lacks with the backup that has each, and the result.
+type RestoreOutcome = (
+    String,
+    BTreeMap<String, Option<String>>,
+    restore::RestoreResult,
+);
+
+pub(crate) async fn restore_into(
+    node: &Node,
+    repository: &mut Repository,
+    arguments: &Arguments,
+) -> Result<RestoreOutcome> {
+    let start = match &arguments.backup {
+        None => restore::interrupted_backup(node, repository, arguments).await?,
+        chosen => chosen.clone(),
+    };
+    let (name, backup) = catalog::find(repository, start.as_deref(), &arguments.buckets)?;
+    let absent = match arguments.buckets.is_empty() {
+        true => catalog::absent_buckets(repository, &backup)?,
+        false => Default::default(),
+    };
+    let result = restore::restore(node, repository, &name, &backup, arguments).await?;
+    Ok((name, absent, result))
+}
+
+pub(crate) fn restore_report(
+    mut repository: Repository,
+    arguments: &Arguments,
+    (name, absent, result): RestoreOutcome,
+) -> Report {
     if !arguments.is_dry_run {
         repository.mark_damaged_packs();
     }
@@ -195,7 +219,7 @@ pub fn restore_from(arguments: &Arguments, data: &Path, connect: Connect) -> Res
     if result.lost.is_empty() && !damage.is_empty() {
         lines.push("No object in this backup is affected by the damage.".into());
     }
-    Ok(Report {
+    Report {
         lines,
         is_success: result.lost.is_empty() && damage.is_empty(),
         facts: json!({
@@ -203,15 +227,18 @@ pub fn restore_from(arguments: &Arguments, data: &Path, connect: Connect) -> Res
             "dry_run": arguments.is_dry_run, "changes": result.changes, "withheld": result.withheld,
             "notes": result.notes, "absent_buckets": absent, "damage": damage, "lost": result.lost,
         }),
-    })
+    }
 }
 
 /// Runs `backup list`.
 pub fn list(arguments: &Arguments) -> Result<Report> {
-    let repository = open_for_reading(arguments)?;
+    list_backups(&open_for_reading(arguments)?)
+}
+
+pub(crate) fn list_backups(repository: &Repository) -> Result<Report> {
     let (mut lines, mut entries) = (Vec::new(), Vec::new());
     for name in repository.backups() {
-        let Some(backup) = catalog::read(&repository, &name)? else {
+        let Some(backup) = catalog::read(repository, &name)? else {
             lines.push(format!("{name}  damaged"));
             continue;
         };

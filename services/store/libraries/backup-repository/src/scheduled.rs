@@ -7,14 +7,22 @@ use crate::repository::Repository;
 use crate::snapshots::Interruption;
 use crate::storage::Storage;
 use crate::targets::bucket_address;
-use crate::{Failure, Result, backup, command, process};
+use crate::{Arguments, Failure, Result, backup, command, process};
 use protocol::Channel;
-use protocol::backup_writer::{TargetLocation, WriteBackup, WrittenBackup};
+use protocol::backup_writer::{
+    BackupAnswer, BackupCall, TargetLocation, WriteBackup, WrittenBackup,
+};
 use s3_client::Bucket;
+use serde_json::Value;
 use std::time::Duration;
 
 /// The interval between progress messages, which go to the node's log.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10 * 60);
+/// The limits of answers, which must fit in one message.
+const LIST_BYTES_MAX: usize = 100_000;
+const LISTED_BUCKETS_MAX: usize = 1_000;
+const REPORT_LINES_MAX: usize = 40;
+const REPORT_LINE_CHARS_MAX: usize = 300;
 const ACCEPT: &str = "run `trousseau backup now --new`";
 
 /// Where a scheduled backup goes.
@@ -25,7 +33,7 @@ pub enum ScheduledTarget {
     Root(TargetLocation),
 }
 
-/// One backup of the whole store.
+/// One use of the configured target.
 pub struct ScheduledBackup {
     /// The configured target.
     pub target: ScheduledTarget,
@@ -40,12 +48,79 @@ pub struct ScheduledBackup {
 }
 
 impl ScheduledBackup {
-    /// Makes the backup, and blocks until it has ended. Only one may run on a node at a time.
+    /// Carries out a call, and blocks until it has ended. Only one may run on a node at a time.
     ///
     /// # Errors
-    /// No backup was created.
-    pub fn run(self, call: &WriteBackup) -> Result<WrittenBackup> {
+    /// No backup was created, the target cannot be read, or a restore is incomplete.
+    pub fn run(self, call: BackupCall) -> Result<BackupAnswer> {
         process::set_service_tag(&self.node_key);
+        match call {
+            BackupCall::Write(call) => self.write(&call).map(BackupAnswer::Written),
+            BackupCall::List => self.list().map(BackupAnswer::Listed),
+            BackupCall::Restore {
+                bucket,
+                backup,
+                destination,
+            } => {
+                let arguments = Arguments {
+                    buckets: vec![bucket],
+                    backup,
+                    name: destination,
+                    ..Arguments::default()
+                };
+                self.restore(&arguments).map(BackupAnswer::Restored)
+            }
+        }
+    }
+
+    fn open_for_reading(&self) -> Result<Repository> {
+        let storage = match &self.target {
+            ScheduledTarget::Bucket(bucket) => Storage::probed(bucket)?,
+            ScheduledTarget::Root(_) => Storage::Directory("/".into()),
+        };
+        if !Files::exist(&storage)? {
+            return Err(Failure("the target has no backups".into()));
+        }
+        Repository::for_reading(storage, self.passphrase.as_deref())
+    }
+
+    fn list(&self) -> Result<String> {
+        let Value::Array(mut all) = command::list_backups(&self.open_for_reading()?)?.facts else {
+            return Ok("[]".into());
+        };
+        for backup in &mut all {
+            if let Some(Value::Array(buckets)) = backup.get_mut("buckets") {
+                buckets.truncate(LISTED_BUCKETS_MAX);
+            }
+        }
+        let mut bytes = 0;
+        let newest = all.iter().rev().take_while(|backup| {
+            bytes += backup.to_string().len() + 1;
+            bytes < LIST_BYTES_MAX
+        });
+        let older = all.len() - newest.count();
+        Ok(Value::from(all.split_off(older)).to_string())
+    }
+
+    fn restore(self, arguments: &Arguments) -> Result<Vec<String>> {
+        let mut repository = self.open_for_reading()?;
+        let outcome = Node::run_over(self.connections, async |node| {
+            command::restore_into(node, &mut repository, arguments).await
+        })?;
+        let report = command::restore_report(repository, arguments, outcome);
+        let lines = report.lines.iter().take(REPORT_LINES_MAX);
+        let lines = lines.map(|line| line.chars().take(REPORT_LINE_CHARS_MAX).collect());
+        let lines: Vec<String> = lines.collect();
+        match report.is_success {
+            true => Ok(lines),
+            false => Err(Failure(format!(
+                "the restore is incomplete. {}",
+                lines.join("\n")
+            ))),
+        }
+    }
+
+    fn write(self, call: &WriteBackup) -> Result<WrittenBackup> {
         let (storage, address, location) = match &self.target {
             ScheduledTarget::Bucket(bucket) => (
                 Storage::probed(bucket)?,

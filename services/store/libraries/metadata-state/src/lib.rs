@@ -21,6 +21,7 @@ mod error;
 mod expiry;
 mod importing;
 mod kms;
+mod last_change;
 mod layout;
 mod lifecycle;
 mod listing;

@@ -26,6 +26,7 @@ pub fn is_scanning_read(operation: &Operation) -> bool {
             | Operation::ListObjectParts { .. }
             | Operation::ListVault { .. }
             | Operation::GetUploadUsage { .. }
+            | Operation::GetLastChange { .. }
             | Operation::SnapshotVersions { .. }
             | Operation::SnapshotParts { .. }
     )
@@ -72,6 +73,7 @@ pub fn read<R: Rows>(rows: &R, operation: &Operation) -> Result<Option<Outcome>,
             let (uploads, bytes) = upload_quota::scan(rows, *bucket)?;
             Ok(Reply::UploadUsage { uploads, bytes })
         }
+        Operation::GetLastChange { bucket } => super::last_change::newest_object(rows, *bucket)?,
         Operation::GetVersioning { bucket } => locks::get_versioning(rows, *bucket)?,
         Operation::GetNotification { bucket } => notifications::get(rows, *bucket)?,
         Operation::ListVersions {

@@ -126,7 +126,7 @@ impl Command {
     }
 }
 
-fn check_name(name: &str) -> Result<(), CommandError> {
+pub(crate) fn check_name(name: &str) -> Result<(), CommandError> {
     s3_wire::names::validate_bucket_name(name)
         .map_err(|error| CommandError::Failed(error.to_string()))
 }

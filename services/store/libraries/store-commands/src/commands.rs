@@ -73,6 +73,9 @@ pub(crate) enum Command {
     /// Control the scheduled backups.
     #[command(subcommand)]
     Backup(BackupCommand),
+    /// List the scheduled backups, and restore a bucket from one.
+    #[command(subcommand)]
+    Backups(crate::scheduled_backups::target::Command),
     /// Manage the KMS keys for encryption at rest.
     #[command(subcommand)]
     Kms(kms::Command),
@@ -195,6 +198,7 @@ impl Command {
             } => explain::explain(console, &bucket, &key).await,
             Self::Snapshot(command) => command.run(console).await,
             Self::Backup(command) => command.run().await,
+            Self::Backups(command) => command.run(console).await,
             Self::Kms(command) => command.run(console).await,
             Self::Publish { bucket } => publish::publish(console, &bucket).await,
             Self::Reach { host } => reach::reach(console, host.as_deref()).await,

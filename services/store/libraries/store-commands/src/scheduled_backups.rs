@@ -4,6 +4,8 @@
 //! same bucket take turns, and the node that sends the alerts knows the failures of all others.
 
 mod record;
+pub(crate) mod target;
+mod writer;
 
 pub use record::{BackupSchedule, BackupTiming};
 
@@ -13,10 +15,9 @@ use clap::Subcommand;
 use command_syntax::admin;
 use console::report::{Answer, CommandError, done};
 use console::{Console, optional_with_timeout};
-use protocol::backup_writer::{BackupWriter, SERVICE, WriteBackup, WrittenBackup};
+use protocol::backup_writer::{BackupAnswer, BackupCall, SERVICE, WriteBackup, WrittenBackup};
 use protocol::membership::{Member, MemberState};
 use protocol::metadata::request::DeleteVaultEntry;
-use protocol::wire::Conversation;
 use record::{Peer, Record};
 use serde_json::{Value, json};
 use std::cell::RefCell;
@@ -34,6 +35,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// How long `backup now` waits for the result.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(20);
+
+const NOT_CONFIGURED: &str = "this node has no [backup] section in its node.toml";
 
 thread_local! {
     static STATE: RefCell<State> = RefCell::default();
@@ -79,7 +82,7 @@ impl BackupCommand {
             .with_borrow_mut(|state| {
                 let is_running = state.own.as_ref().is_some_and(|own| own.is_running);
                 if state.schedule.is_none() {
-                    return Err("this node has no [backup] section in its node.toml");
+                    return Err(NOT_CONFIGURED);
                 }
                 if is_running || state.request.is_some() {
                     return Err("a backup is already running; `trousseau status` shows its result");
@@ -113,6 +116,11 @@ pub(crate) fn configure(schedule: Option<BackupSchedule>) {
             state.wake.notify_one();
         }
     });
+}
+
+/// Whether this node has `[backup]`.
+pub(crate) fn is_configured() -> bool {
+    STATE.with_borrow(|state| state.schedule.is_some())
 }
 
 /// Runs the backups until the process exits.
@@ -193,10 +201,11 @@ async fn step(
 async fn write(console: &Console, call: &WriteBackup) -> Result<WrittenBackup, String> {
     let target = &call.target;
     runtime::info!("starting a backup to {target}");
-    // After a crash, a repeated call could create another backup at once.
-    let result = console.call_without_retry::<BackupWriter>(SERVICE, BackupWriter::NAME, call);
-    let no_answer = |_| format!("{SERVICE} has crashed or does not start; see `trousseau logs`");
-    let result = result.await.map_err(no_answer).flatten();
+    let result = match writer::call(console, BackupCall::Write(call.clone())).await {
+        Ok(BackupAnswer::Written(written)) => Ok(written),
+        Ok(_) => Err(CommandError::Mismatch(SERVICE).to_string()),
+        Err(reason) => Err(reason),
+    };
     let result = result.map_err(|reason| format!("cannot back up to {target}: {reason}"));
     match &result {
         Ok(written) => {

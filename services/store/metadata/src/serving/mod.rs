@@ -7,12 +7,16 @@
 //! - `buckets.rs`: how buckets are created and deleted, and repaired after a crash
 //! - `events.rs`: the events for the notifier
 //! - `keyring.rs`: the master keys for encrypted objects
+//! - `last_changes.rs`: when each bucket was last written
+//! - `last_copy.rs`: operators' reads without a quorum
 //! - `snapshots.rs`: how a bucket is reverted to a snapshot
 //! - `upload_entries.rs`: upload listings while some nodes run an older release
 
 pub(crate) mod buckets;
 pub(crate) mod events;
 pub(crate) mod keyring;
+pub(crate) mod last_changes;
+mod last_copy;
 pub(crate) mod peer_service;
 pub(crate) mod registry_lease;
 pub(crate) mod routing;

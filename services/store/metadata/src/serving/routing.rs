@@ -349,6 +349,7 @@ fn needs_release_0_2(operation: &Operation) -> bool {
 fn needs_release_0_3(operation: &Operation) -> bool {
     match operation {
         Operation::GetUploadUsage { .. }
+        | Operation::GetLastChange { .. }
         | Operation::GetOrigins { .. }
         | Operation::Applications
         | Operation::MoveApplication { .. }

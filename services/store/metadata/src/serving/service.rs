@@ -17,6 +17,7 @@ use crate::proposer::{Failure, Proposer};
 use crate::serving::buckets::Buckets;
 use crate::serving::events;
 use crate::serving::keyring::Keyring;
+use crate::serving::last_changes::LastChanges;
 use crate::serving::registry_lease::RegistryLease;
 use crate::serving::snapshots;
 use crate::serving::volumes::VolumeSession;
@@ -50,6 +51,7 @@ pub(crate) struct Service {
     pub(crate) health: HealthMonitor,
     pub(crate) rollback: Rc<RollbackDetector>,
     pub(crate) exclusions: Exclusions,
+    pub(crate) last_changes: LastChanges,
 }
 
 impl Serve<Metadata> for Service {
@@ -77,6 +79,10 @@ impl Serve<Metadata> for Service {
         if let Some(volume) = volume {
             let outcome = Box::pin(volume.answer(self, call.operation)).await;
             return (self.answer_with(outcome), Vec::new());
+        }
+        if is_operator && call.revision == Call::LAST_COPY {
+            let answer = Box::pin(self.answer_from_last_copy(scope, call.operation)).await;
+            return (answer, Vec::new());
         }
         (self.answer_in(scope, call).await, Vec::new())
     }
@@ -175,7 +181,15 @@ impl Service {
             Box::pin(self.check_restore(bucket, &version.key)).await?;
         }
         match change.bucket() {
-            Some(bucket) => self.write(bucket, change, revision, guard).await,
+            Some(bucket) => {
+                let changes_objects = LastChanges::counts(&change);
+                let reply = self.write(bucket, change, revision, guard).await?;
+                if changes_objects {
+                    let term = self.proposer.shard(bucket).term();
+                    self.last_changes.record(bucket, term, runtime::unix_ms());
+                }
+                Ok(reply)
+            }
             None => Box::pin(self.register(change, revision)).await,
         }
     }
@@ -291,6 +305,13 @@ impl Service {
         if !self.proposer.is_alone() {
             // Checked again, because confirming leadership took time.
             self.admit(revision)?;
+        }
+        if let Operation::GetLastChange { bucket } = *operation
+            && let Some(at_ms) = self
+                .last_changes
+                .get(bucket, self.proposer.shard(bucket).term())
+        {
+            return Ok(Reply::LastChange { at_ms: Some(at_ms) });
         }
         let answer = match metadata_state::is_scanning_read(operation) {
             true => {
@@ -439,6 +460,7 @@ pub(crate) fn read_target(operation: &Operation) -> Option<ReadTarget> {
         | Operation::GetNotification { bucket }
         | Operation::GetUsage { bucket }
         | Operation::GetUploadUsage { bucket }
+        | Operation::GetLastChange { bucket }
         | Operation::GetOrigins { bucket, .. }
         | Operation::ListVersions { bucket, .. }
         | Operation::ListObjectParts { bucket, .. }

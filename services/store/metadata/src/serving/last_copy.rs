@@ -1,0 +1,35 @@
+//! Operators' reads on a node that cannot reach a majority: see [`Call::LAST_COPY`].
+
+use crate::error::{refused, unavailable};
+use crate::proposer::Failure;
+use crate::serving::service::{ReadTarget, Service, read_target};
+use protocol::metadata::{Answer, Call, MetadataError, Operation, Reply};
+
+const NO_QUORUM: &str = "this node cannot reach a majority of its cluster";
+
+impl Service {
+    pub(super) async fn answer_from_last_copy(&self, scope: &str, operation: Operation) -> Answer {
+        if self.registry_lease.is_held() {
+            return self.answer_with(Err(MetadataError::Stale));
+        }
+        match (read_target(&operation), &operation) {
+            // A listing includes the usage, which only the leaders of the buckets' shards have.
+            (_, Operation::ListBuckets { .. }) => self.answer_with(Err(unavailable(NO_QUORUM))),
+            (Some(ReadTarget::Registry), _) => {
+                let result = self.read_last_copy(operation).await;
+                self.answer_with(result.map_err(MetadataError::from))
+            }
+            _ if self.group(&operation).is_some() => self.answer_with(Err(unavailable(NO_QUORUM))),
+            _ => self.answer_in(scope, Call::from(operation)).await,
+        }
+    }
+
+    async fn read_last_copy(&self, operation: Operation) -> Result<Reply, Failure> {
+        metadata_state::check(&operation)?;
+        let rows = self.proposer.registry().rows();
+        let read = rows.spawn_read(move |rows| metadata_raft::read(rows, &operation));
+        let mut reply = read.await?.ok_or_else(|| refused("not a read"))??;
+        self.keyring.reveal(&mut reply)?;
+        Ok(reply)
+    }
+}
