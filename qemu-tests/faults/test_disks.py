@@ -1,8 +1,10 @@
 """Extra disks: adding, draining and removing them, and a disk that dies on a single node and in a
 cluster."""
 
+import json
 import os
 from contextlib import closing
+from io import BytesIO
 
 import pytest
 
@@ -144,3 +146,38 @@ def test_cluster_refills_a_dead_disk(disks, trigger):
         assert "other nodes send its blocks again" in refusal(home, "remove", first.path)
         home.run_json("disk", "remove", first.path, "--accept-loss")
         assert_readable(home, bodies)
+
+
+def test_restore_repairs_the_objects_of_a_lost_disk(disks, tmp_path):
+    disk, _ = disks
+    with Home.start() as home:
+        home.run_json("disk", "add", disk.path)
+        bodies = fill(home, "lost", 2) | {"small": b"intact", "parts": bytes_of(9 << 20)}
+        home.put("small", bodies["small"])
+        home.s3.upload_fileobj(BytesIO(bodies["parts"]), "home", "parts")
+        fill(home, "changed", 1)
+        home.run_json("backup", "--to", tmp_path / "backups")
+        restore = ["restore", "--from", tmp_path / "backups", "--json"]
+        copy = [*restore, "--bucket", "home", "--as", "copy"]
+        assert home.trousseau(*copy).returncode == 0
+        home.put("changed/0", bytes_of(100_000, "other"))
+        home.put("new", bytes_of(100_000, "new"))
+        disk.unmount()
+        wait_for_state(home, disk, "missing")
+        home.run_json("disk", "remove", disk.path, "--accept-loss")
+
+        def counts(*command, status):
+            result = home.trousseau(*command)
+            assert result.returncode == status, result
+            facts = json.loads(result.stdout)
+            return facts["repaired"], facts["kept"], [loss["key"] for loss in facts["lost"]]
+
+        assert counts(*restore, "--dry-run", status=1) == (3, 1, ["changed/0"]) and not home.blocks()
+        assert counts(*restore, status=1) == (3, 1, ["changed/0"])
+        assert_readable(home, bodies)
+        home.s3.delete_object(Bucket="home", Key="changed/0")
+        assert counts(*restore, status=0) == (0, 4, [])
+        assert "1 unreadable object version that this backup does not contain" in home.trousseau(*restore).stdout
+        # The blocks of a restored bucket have other names than those in the backup.
+        assert counts(*copy, status=0) == (4, 1, [])
+        assert home.s3.get_object(Bucket="copy", Key="parts")["Body"].read() == bodies["parts"]

@@ -264,7 +264,7 @@ fn add_chunk(repository: &mut Repository, chunk: &[Record]) -> Result<Id> {
 }
 
 /// The parts of an object, page by page.
-async fn parts(
+pub(crate) async fn parts(
     node: &Node,
     bucket: &Bucket,
     snapshot: &Snapshot,

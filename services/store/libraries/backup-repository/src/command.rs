@@ -198,6 +198,14 @@ pub(crate) fn restore_report(
     };
     let versions = count(result.versions, VERSION);
     let mut summary = format!("{action} {versions} from backup {name} to {buckets}.");
+    if result.repaired > 0 {
+        let label = if arguments.is_dry_run {
+            "To repair"
+        } else {
+            "Repaired"
+        };
+        summary += &format!(" {label}: {}.", result.repaired);
+    }
     if result.kept > 0 {
         summary += &format!(" Already present: {}.", result.kept);
     }
@@ -224,7 +232,7 @@ pub(crate) fn restore_report(
         is_success: result.lost.is_empty() && damage.is_empty(),
         facts: json!({
             "backup": name, "buckets": result.buckets, "versions": result.versions, "kept": result.kept,
-            "dry_run": arguments.is_dry_run, "changes": result.changes, "withheld": result.withheld,
+            "repaired": result.repaired, "dry_run": arguments.is_dry_run, "changes": result.changes, "withheld": result.withheld,
             "notes": result.notes, "absent_buckets": absent, "damage": damage, "lost": result.lost,
         }),
     }

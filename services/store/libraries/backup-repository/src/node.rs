@@ -15,6 +15,7 @@ use protocol::metadata::{
 use protocol::{Channel, wire};
 use runtime::{AsyncChannel, Client};
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::time::Duration;
@@ -280,6 +281,30 @@ impl Node {
         }
         self.read_failures.update(|count| count + 1);
         Ok(Err(format!("block {:?}: {reason}", block.id)))
+    }
+
+    /// Those of `blocks` that no reachable node has. Reads no contents.
+    pub(crate) async fn missing_blocks(&self, blocks: &[BlockRef]) -> Result<BTreeSet<BlockRef>> {
+        let mut missing = BTreeSet::new();
+        for blocks in blocks.chunks(LIST_MAX) {
+            let blocks = blocks.to_vec();
+            let (reply, _) = self.call_blocks(BlockCall::Missing { blocks }).await?;
+            match reply.map_err(with_context("block-store"))? {
+                BlockAnswer::Missing(blocks) => missing.extend(blocks),
+                _ => return Err(unexpected()),
+            }
+        }
+        Ok(missing)
+    }
+
+    /// Whether the block-store can open a block now.
+    pub(crate) async fn is_readable(&self, block: &BlockRef) -> Result<bool> {
+        let call = BlockCall::Open {
+            block: *block,
+            next: None,
+            recheck: false,
+        };
+        Ok(self.call_blocks(call).await?.0.is_ok())
     }
 
     /// Stores a block, and pins it against garbage collection until [`Node::unpin`].

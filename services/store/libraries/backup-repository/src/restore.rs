@@ -9,6 +9,7 @@ mod buckets;
 mod keys;
 mod objects;
 mod progress;
+mod repair;
 
 use crate::arguments::Arguments;
 use crate::node::Node;
@@ -28,6 +29,8 @@ pub(crate) struct RestoreResult {
     pub(crate) versions: u64,
     /// The number of versions that already existed on the node.
     pub(crate) kept: u64,
+    /// The number of versions that existed, and got their lost blocks back.
+    pub(crate) repaired: u64,
     /// One line for each change. Only a dry run lists the versions.
     pub(crate) changes: Vec<String>,
     /// The changes that need `--with-keys`.

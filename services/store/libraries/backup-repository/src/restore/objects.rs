@@ -1,5 +1,6 @@
 //! Restores the versions that are missing from a bucket.
 
+use super::repair::{LostBlocks, find_lost};
 use super::{Destination, Restore};
 use crate::node::Node;
 use crate::records::{Loss, VersionCopy};
@@ -19,7 +20,7 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 
 /// The number of versions that are restored at the same time. Their writes share fsyncs.
-const CONCURRENCY: usize = 16;
+pub(super) const CONCURRENCY: usize = 16;
 
 /// The outcome for one version.
 enum Outcome {
@@ -38,8 +39,14 @@ enum WriteError {
 
 type WriteResult = std::result::Result<(), WriteError>;
 
-/// Maps each key in a bucket to the `order` values of its versions.
-type Inventory = HashMap<String, Vec<u64>>;
+/// The versions in a bucket.
+#[derive(Default)]
+struct Inventory {
+    /// The `order` values of the versions of each key.
+    orders: HashMap<String, Vec<u64>>,
+    /// The unreadable versions, by key and `order`.
+    damaged: HashMap<(String, u64), LostBlocks>,
+}
 
 impl Restore<'_> {
     pub(super) async fn objects(
@@ -48,8 +55,8 @@ impl Restore<'_> {
         destination: &Destination<'_>,
     ) -> Result<()> {
         let Destination { copy, bucket, .. } = destination;
-        let (inventory, is_versioned) = match destination.is_new {
-            true => (Inventory::new(), copy.versioning != Versioning::Off),
+        let (mut inventory, is_versioned) = match destination.is_new {
+            true => (Inventory::default(), copy.versioning != Versioning::Off),
             false => (
                 inventory(self.node, bucket).await?,
                 is_versioned(self.node, bucket).await?,
@@ -65,17 +72,22 @@ impl Restore<'_> {
                     .push(Loss::missing_chunk(&bucket.name, last_key.as_deref()));
                 continue;
             };
-            let mut missing = Vec::new();
+            let (mut missing, mut damaged) = (Vec::new(), Vec::new());
             for copy in versions {
                 let StoredVersion {
                     key, order, object, ..
                 } = &copy.version;
                 let is_newest = last_key.replace(key.clone()).as_ref() != Some(key);
-                let known = inventory.get(key);
+                let known = inventory.orders.get(key);
+                let mut orders = known.into_iter().flatten();
+                let existing = orders.find(|known| !is_versioned || *known == order);
                 if !(is_versioned || is_newest && object.is_some()) {
                     superseded += 1;
-                } else if known.is_some_and(|known| !is_versioned || known.contains(order)) {
-                    self.result.kept += 1;
+                } else if let Some(existing) = existing {
+                    match inventory.damaged.remove(&(key.clone(), *existing)) {
+                        Some(lost) => damaged.push((copy, lost)),
+                        None => self.result.kept += 1,
+                    }
                 } else if object.is_none() && known.is_some() && is_source {
                     removed_markers += 1;
                 } else {
@@ -83,8 +95,15 @@ impl Restore<'_> {
                 }
             }
             self.versions(repository, bucket, missing).await?;
+            self.repair(repository, bucket, &damaged).await?;
         }
         let (name, notes) = (&bucket.name, &mut self.result.notes);
+        if !inventory.damaged.is_empty() {
+            let versions = count(inventory.damaged.len(), "unreadable object version");
+            notes.push(format!(
+                "Bucket {name} has {versions} that this backup does not contain; see `trousseau status`."
+            ));
+        }
         if removed_markers > 0 {
             let markers = count(removed_markers, "delete marker");
             notes.push(format!(
@@ -279,21 +298,23 @@ async fn inventory(node: &Node, bucket: &Bucket) -> Result<Inventory> {
         name: format!("restore-{}", runtime::unix_ms()),
         until_ms: Some(runtime::unix_ms() + 60 * 60 * 1_000),
     };
-    let (bucket, snapshot) = (bucket.id, node.get(take).await?.number);
-    let (mut inventory, mut after) = (Inventory::new(), None);
+    let snapshot = node.get(take).await?;
+    let (mut inventory, mut after) = (Inventory::default(), None);
     loop {
-        let (versions, next) = node.versions(bucket, snapshot, after).await?;
-        for version in versions {
-            inventory
-                .entry(version.key)
-                .or_default()
-                .push(version.order);
+        let (versions, next) = node.versions(bucket.id, snapshot.number, after).await?;
+        let lost = find_lost(node, bucket, &snapshot, &versions).await?;
+        for (StoredVersion { key, order, .. }, lost) in versions.into_iter().zip(lost) {
+            if !lost.is_empty() {
+                inventory.damaged.insert((key.clone(), order), lost);
+            }
+            inventory.orders.entry(key).or_default().push(order);
         }
         after = next;
         if after.is_none() {
             break;
         }
     }
+    let (bucket, snapshot) = (bucket.id, snapshot.number);
     node.get(DropSnapshot { bucket, snapshot }).await?;
     Ok(inventory)
 }
