@@ -3,6 +3,7 @@ cluster."""
 
 import json
 import os
+import re
 from contextlib import closing
 from io import BytesIO
 
@@ -162,8 +163,13 @@ def test_restore_repairs_the_objects_of_a_lost_disk(disks, tmp_path):
         assert home.trousseau(*copy).returncode == 0
         home.put("changed/0", bytes_of(100_000, "other"))
         home.put("new", bytes_of(100_000, "new"))
+        home.s3.create_bucket(Bucket="single")
+        home.s3.put_object(Bucket="single", Key="only", Body=bytes_of(100_000))
         disk.unmount()
         wait_for_state(home, disk, "missing")
+        for _ in range(2):  # the second time, the store knows of the loss
+            unsaved = home.trousseau("backup", "--to", tmp_path / "other", "--bucket", "single")
+            assert unsaved.returncode == 1 and re.search(r"block \w{64}: it is missing", unsaved.stdout), unsaved
         home.run_json("disk", "remove", disk.path, "--accept-loss")
 
         def counts(*command, status):
