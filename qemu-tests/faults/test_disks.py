@@ -4,6 +4,7 @@ cluster."""
 import json
 import os
 import re
+import shutil
 from contextlib import closing
 from io import BytesIO
 
@@ -187,3 +188,17 @@ def test_restore_repairs_the_objects_of_a_lost_disk(disks, tmp_path):
         # The blocks of a restored bucket have other names than those in the backup.
         assert counts(*copy, status=0) == (4, 1, [])
         assert home.s3.get_object(Bucket="copy", Key="parts")["Body"].read() == bodies["parts"]
+
+
+def test_disk_is_named_by_any_path_to_it(tmp_path, monkeypatch):
+    (tmp_path / "drain").mkdir()
+    (tmp_path / "link").symlink_to("drain")
+    with Home.start() as home:
+        monkeypatch.chdir(tmp_path)
+        path = home.run_json("disk", "add", "drain", "--force")["path"]
+        for name in ("drain", "./drain/", "link", f"{path}/"):
+            assert home.run_json("disk", "drain", name, "--cancel")["path"] == path
+        assert "no extra disk" in refusal(home, "drain", ".")
+        shutil.rmtree(path)
+        wait_until(lambda: home.run_json("disk", "list")[1]["state"] == "missing", TIMEOUT, "the disk is missing")
+        assert home.run_json("disk", "remove", "drain/", "--accept-loss")["path"] == path

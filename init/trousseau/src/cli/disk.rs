@@ -1,5 +1,5 @@
-//! `trousseau disk add` on the node's host: resolves the directory, and proves to init that the
-//! command comes from the owner of the data directory.
+//! The `disk` commands on the node's host. They resolve directories, and `disk add` proves to init
+//! that it comes from the owner of the data directory.
 
 use super::SharedOptions;
 use crate::control;
@@ -8,6 +8,7 @@ use clap::ArgMatches;
 use protocol::disks::DiskCall;
 use protocol::text::os_error;
 use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// The arguments of `disk add`; `None` for any other command.
@@ -35,4 +36,38 @@ pub(super) fn add(shared: &SharedOptions, directory: &str, force: bool) -> Resul
     let status = control::run(&shared.data, &args, shared.json);
     let _ = fs::remove_file(approval);
     Ok(status?)
+}
+
+/// The arguments of `disk drain` or `disk remove` with the disk's id in place of its path, because
+/// the node knows neither this working directory nor its links. `None` if nothing is replaced.
+pub(super) fn with_disk_id(
+    matches: &ArgMatches,
+    data: &Path,
+    args: &[String],
+) -> Option<Vec<String>> {
+    let ("drain" | "remove", command) = matches.subcommand_matches("disk")?.subcommand()? else {
+        return None;
+    };
+    let name: &String = command.get_one("disk")?;
+    let disks = init::disks::list(data).ok()?;
+    // An exact name needs no access to the disk, which may hang.
+    if disks
+        .iter()
+        .any(|disk| disk.id.to_string() == *name || disk.path == *name)
+    {
+        return None;
+    }
+    let path = resolve(Path::new(name))?;
+    let disk = disks.iter().find(|disk| Path::new(&disk.path) == path)?;
+    let mut args = args.to_vec();
+    *args.iter_mut().rfind(|arg| arg.as_str() == name)? = disk.id.to_string();
+    Some(args)
+}
+
+/// The canonical path. The mount point of a dead disk may be unreadable or gone.
+fn resolve(path: &Path) -> Option<PathBuf> {
+    path.canonicalize().ok().or_else(|| {
+        let path = std::path::absolute(path).ok()?;
+        Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?))
+    })
 }

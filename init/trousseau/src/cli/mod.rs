@@ -237,6 +237,9 @@ fn dispatch(
         if let Some((directory, force)) = disk::add_options(&parsed.matches) {
             return disk::add(shared, directory, force);
         }
+        if let Some(args) = disk::with_disk_id(&parsed.matches, data, cli_args) {
+            return Ok(control::run(data, &args, json)?);
+        }
         if let Some(options) = key_import::options(&parsed.matches) {
             return key_import::run(&options, shared, cli_args);
         }
