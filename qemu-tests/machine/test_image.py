@@ -9,8 +9,8 @@ import subprocess
 
 import pytest
 
-from home import REPOSITORY, program, wait_until
-from machine import Image, make_image, node_toml, ssh_key
+from home import REPOSITORY, Home, program, wait_until
+from machine import Image, make_image, node_toml, public, ssh_key
 from systems import fingerprint, system_of
 
 SLOT_BYTES = 28 << 20
@@ -47,6 +47,21 @@ def test_configuration_is_checked_without_a_kernel(tmp_path):
     configuration.write_text('name = "attic"\nnam = "x"\n')
     result = make_image("--check", "--node", configuration)
     assert result.returncode == 1 and f"{configuration}:2: " in result.stderr
+
+
+def test_check_warns_of_a_missing_key_and_of_a_clear_member(tmp_path):
+    with Home.start(mesh=True) as home:
+        join = f'cluster.join = "{home.invitation(60)}"\n'
+    admin = f'ssh.admin = ["{public(ssh_key())}"]\n'
+    for text, expected in [
+        (admin, ""),
+        (admin.replace("admin", "inspect", 1), "nobody can administer"),
+        (admin + join, "will not be encrypted"),
+        (admin + join + "disk.encrypt = false", ""),
+    ]:
+        (tmp_path / "node.toml").write_text(text)
+        result = make_image("--check", "--node", tmp_path / "node.toml")
+        assert result.returncode == 0 and expected in result.stderr and bool(expected) == bool(result.stderr), text
 
 
 def test_damaged_kernel_is_refused(image, tmp_path):

@@ -1,7 +1,7 @@
 //! `trousseau image`: writes a disk image or an EFI file, with this program as the init of the
 //! machine.
 
-use crate::output::Output;
+use crate::output::{Output, warn};
 use crate::{extra_services, text_file};
 use ::image::{Error, Extra, Firmware, Kernel, Keys, SIZE_BYTES_DEFAULT};
 use clap::ArgGroup;
@@ -59,6 +59,11 @@ impl Options {
         let text = |error: Error| error.to_string();
         // The configuration is checked first, because building the kernel can take minutes.
         let node = self.node.as_deref().map(read_config).transpose()?;
+        let (node, advice) = node.unzip();
+        let advice = advice.unwrap_or_default();
+        for warning in &advice {
+            warn(warning);
+        }
         let extras = read_services(&self.services)?;
         let secure_boot = self
             .secure_boot_key
@@ -67,7 +72,7 @@ impl Options {
         let keys = Keys::new(self.sign.as_deref(), secure_boot).map_err(text)?;
         if let (true, Some(path)) = (self.check, &self.node) {
             let report = format!("{}: no errors\n", path.display());
-            return Ok((report, json!({"valid": true})));
+            return Ok((report, json!({"valid": true, "node_warnings": advice})));
         }
         let mut kernel = match &self.kernel {
             Some(directory) => Kernel::read(directory),
@@ -129,6 +134,7 @@ impl Options {
             "signed_by": signer,
             "secure_boot": secure_boot.is_some(),
             "warnings": warnings,
+            "node_warnings": advice,
         });
         report += &format!(
             "EFI file: {} bytes (kernel {}, initramfs {}), BLAKE3 {hash}\n",
@@ -165,15 +171,29 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
     std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// The text of a `node.toml` that has been validated.
-fn read_config(file: &Path) -> Result<String, String> {
+/// The text of a `node.toml` that has been validated, and warnings about it.
+fn read_config(file: &Path) -> Result<(String, Vec<&'static str>), String> {
     let text = text_file::read(file)?;
     let checked = NodeConfig::parse(&text);
-    let backup = checked.map_err(|error| error.in_file(file))?.backup;
-    if let Some(problem) = backup.and_then(|backup| backup.appliance_problem()) {
+    let node = checked.map_err(|error| error.in_file(file))?;
+    let warnings = warnings_about(&node);
+    if let Some(problem) = node.backup.and_then(|backup| backup.appliance_problem()) {
         return Err(format!("{}: {problem}", file.display()));
     }
-    Ok(text)
+    Ok((text, warnings))
+}
+
+/// Omissions that only a new image can correct.
+fn warnings_about(node: &NodeConfig) -> Vec<&'static str> {
+    let mut warnings = Vec::new();
+    if node.ssh.admin.is_empty() && node.s3.access_key.is_none() {
+        warnings.push("node.toml has no administrator's key, so nobody can administer this machine: add a public key to `admin` in [ssh]");
+    }
+    // It is no default, as in setup, because nobody may be watching when the first boot shows the key.
+    if node.cluster.join.is_some() && node.disk.encrypt.is_none() {
+        warnings.push("the disk will not be encrypted, so a thief can read the cluster's keys: set `encrypt` in [disk] to true or false; see docs/operations/disk-encryption.md");
+    }
+    warnings
 }
 
 /// The manifests and programs of services that are not built in.
