@@ -5,23 +5,44 @@ use crate::extra_services::Service;
 use crate::running_node::{READY_TIMEOUT, reload, wait_ready};
 use manifests::Destination;
 use protocol::import::SERVICE;
+use protocol::text::os_error;
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::path::Path;
 
 /// The file has one `HOST:PORT` per line.
 const FILE: &str = "old-stores";
 
-fn read(data: &Path) -> Vec<String> {
-    let text = std::fs::read_to_string(data.join(FILE)).unwrap_or_default();
-    let addresses = text
-        .lines()
-        .filter(|line| Destination::parse(line).is_some());
-    addresses.map(str::to_owned).collect()
+/// The valid addresses, and a warning about the first damage.
+fn read(data: &Path) -> (Vec<String>, Vec<String>) {
+    let file = data.join(FILE);
+    let warning = |why: String| {
+        let file = file.display();
+        format!(
+            "{file}: {why}; a bucket may not reach its old store until you repeat its `trousseau import --read-through`"
+        )
+    };
+    let bytes = match std::fs::read(&file) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        Err(error) => return (Vec::new(), vec![warning(os_error(&error))]),
+    };
+    let (mut addresses, mut warnings) = (Vec::new(), Vec::new());
+    for (index, line) in String::from_utf8_lossy(&bytes).lines().enumerate() {
+        if Destination::parse(line).is_some() {
+            addresses.push(line.to_owned());
+        } else if warnings.is_empty() && !line.is_empty() {
+            warnings.push(warning(format!("line {} is not a HOST:PORT", index + 1)));
+        }
+    }
+    (addresses, warnings)
 }
 
-/// The `importer` service, with these addresses in its manifest; `None` if there are none.
-pub(crate) fn service(data: &Path) -> Option<Service> {
-    let addresses = read(data);
+/// The `importer` service, with these addresses in its manifest; `None` if there are none. Damage
+/// of the file is added to `warnings`.
+pub(crate) fn service(data: &Path, warnings: &mut Vec<String>) -> Option<Service> {
+    let (addresses, damage) = read(data);
+    warnings.extend(damage);
     (!addresses.is_empty()).then(|| Service {
         name: SERVICE.into(),
         file: FILE.into(),
@@ -32,7 +53,7 @@ pub(crate) fn service(data: &Path) -> Option<Service> {
 
 /// Replaces the addresses, and starts or stops `importer` accordingly.
 pub(crate) fn allow(data: &Path, addresses: &BTreeSet<String>) -> Result<(), String> {
-    if addresses.is_empty() && read(data).is_empty() {
+    if addresses.is_empty() && read(data) == (Vec::new(), Vec::new()) {
         return Ok(());
     }
     if let Some(invalid) = addresses
@@ -51,5 +72,25 @@ pub(crate) fn allow(data: &Path, addresses: &BTreeSet<String>) -> Result<(), Str
     match addresses.is_empty() {
         true => Ok(()),
         false => wait_ready(data, &services, SERVICE, READY_TIMEOUT),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
+    use super::*;
+
+    #[test]
+    fn damaged_line_is_reported_and_the_others_apply() {
+        let data = tempfile::tempdir().unwrap();
+        assert_eq!(read(data.path()), (Vec::new(), Vec::new()));
+        std::fs::write(
+            data.path().join(FILE),
+            b"192.0.2.1:80\n\xff\n192.0.2.2:80\n",
+        )
+        .unwrap();
+        let (addresses, warnings) = read(data.path());
+        assert_eq!(addresses, ["192.0.2.1:80", "192.0.2.2:80"]);
+        assert!(warnings.concat().contains("line 2 is not a HOST:PORT"));
     }
 }

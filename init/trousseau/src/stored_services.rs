@@ -67,7 +67,7 @@ impl StoredServices {
     /// Like [`Self::read_custom_services`], but includes the installed servers.
     pub(crate) fn read(&self) -> (Vec<Service>, Vec<String>) {
         let (mut services, mut warnings) = self.read_custom_services();
-        services.extend(crate::old_stores::service(&self.data));
+        services.extend(crate::old_stores::service(&self.data, &mut warnings));
         let secrets = Secrets::of(&self.data, &self.secret_files);
         let (installed, errors) = servers::Catalog(&self.data).readable();
         warnings.extend(
