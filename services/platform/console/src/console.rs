@@ -6,6 +6,7 @@ use crate::commands::Command;
 use crate::config;
 use crate::report::{Answer, CommandError, Report};
 use crate::rollout::Rollout;
+use crate::withdrawal::RolledOut;
 use clap::{ArgMatches, FromArgMatches};
 use command_syntax::{Access, Parsed, Rejection};
 use manifests::{APP_SPAWNER, Destinations, Policy};
@@ -94,6 +95,7 @@ pub struct Console {
     /// Each command holds a read lock until its response is sent.
     pub(crate) in_flight: RwLock<()>,
     pub(crate) rollout: Rollout,
+    pub(crate) rolled_out: RolledOut,
     pub(crate) upload: crate::upload::Hashes,
     application: Application,
 }
@@ -119,6 +121,7 @@ impl Console {
             abuse: AbuseReports::default(),
             in_flight: RwLock::default(),
             rollout: Rollout::default(),
+            rolled_out: RolledOut::default(),
             upload: Default::default(),
             application,
         }

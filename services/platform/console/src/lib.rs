@@ -39,6 +39,7 @@ pub mod testing;
 mod tests;
 mod trace;
 mod upload;
+mod withdrawal;
 
 pub use audit::Caller;
 pub use can::{CapsOptions, can};
@@ -117,6 +118,7 @@ pub fn run(
         let control = sessions::ControlSocket::new(control).map_err(Error::Socket)?;
         let door = sessions::Door::new(door).map_err(Error::Socket)?;
         tokio::task::spawn_local(rollout::follow(console.clone()));
+        tokio::task::spawn_local(withdrawal::follow(console.clone()));
         prepare(&console).await;
         supervisor.ready("")?;
         let follow = |mut given: Given| {

@@ -43,6 +43,8 @@ pub(crate) enum State {
     Restarting(Outcome),
     /// The reason, and the other nodes that have the system.
     Failed(String, Vec<String>),
+    /// The rolling restart has stopped, and this node has removed the system.
+    Withdrawn,
 }
 
 #[derive(Clone, Default)]
@@ -68,6 +70,7 @@ impl State {
                 Some(format!("sending the system to {node}: {percent} %"))
             }
             Self::Restarting(outcome) => Some(outcome.lines().join(" ")),
+            Self::Withdrawn => Some("the new system was withdrawn from this node, because the rolling restart has stopped; to try again, `install` it and run `upgrade`".into()),
             Self::Failed(why, installed) => {
                 let mut nodes = vec!["this node"];
                 nodes.extend(installed.iter().map(String::as_str));
@@ -131,7 +134,7 @@ pub(crate) async fn start(console: &Console, system: SignedSystem) -> Answer {
             insert(&mut fields, "installed", outcome.installed.clone());
             done([outcome.lines(), vec![message]].concat().join("\n"), fields)
         }
-        State::Failed(..) => Err(CommandError::Failed(text)),
+        State::Failed(..) | State::Withdrawn => Err(CommandError::Failed(text)),
         _ => done(
             format!(
                 "Still {text}. The rolling restart starts when all appliances have the system; `status` shows the progress."
@@ -150,6 +153,7 @@ pub(crate) async fn follow(console: Rc<Console>) {
         };
         let mut outcome = Outcome::default();
         let result = roll_out(&console, &system, &mut outcome).await;
+        console.rolled_out.send_replace(system.digest);
         console.rollout.send_replace(match result {
             Ok(()) => State::Restarting(outcome),
             Err(why) => {
@@ -293,6 +297,7 @@ impl Serve<Systems> for Console {
         piece: Piece,
         _: Vec<OwnedFd>,
     ) -> (Progress, Vec<OwnedFd>) {
+        let digest = piece.system.digest;
         let call = InspectCall::ReceivePiece {
             sender: sender.clone(),
             piece,
@@ -302,6 +307,9 @@ impl Serve<Systems> for Console {
             Ok(_) => Progress::Refused(CommandError::Mismatch("init").to_string()),
             Err(error) => Progress::Refused(error.to_string()),
         };
+        if progress == Progress::Installed {
+            self.rolled_out.send_replace(digest);
+        }
         (progress, Vec::new())
     }
 }

@@ -218,6 +218,8 @@ pub struct MockNode {
     pub machine: RefCell<Option<Machine>>,
     /// The available upgrade that init reports.
     pub upgrade: RefCell<Option<Upgrade>>,
+    /// The digest of each system that init was asked to withdraw.
+    pub withdrawn: RefCell<Vec<[u8; 32]>>,
     /// The power commands that init received.
     pub powers: RefCell<Vec<Power>>,
     /// The arguments of each [`InspectCall::Trust`].
@@ -383,6 +385,10 @@ impl MockNode {
             }
             (true, InspectCall::Trust { nodes, is_initial }) => {
                 self.trusted.borrow_mut().push((nodes, is_initial));
+                InspectAnswer::Done
+            }
+            (true, InspectCall::WithdrawSystem { digest }) => {
+                self.withdrawn.borrow_mut().push(digest);
                 InspectAnswer::Done
             }
             (true, InspectCall::Disks(_)) => InspectAnswer::Disks(Vec::new()),

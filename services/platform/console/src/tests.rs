@@ -17,7 +17,7 @@ use serde_json::Value;
 use std::rc::Rc;
 
 /// A `console` service without an application.
-fn console(mock: &Rc<MockNode>) -> Rc<Console> {
+pub(crate) fn console(mock: &Rc<MockNode>) -> Rc<Console> {
     let application = Application {
         extend: Clone::clone,
         run: |_, _, _| Box::pin(async { None }),
