@@ -3,8 +3,10 @@
 use rustix::fs::{MemfdFlags, Mode, OFlags, SealFlags, fcntl_add_seals, memfd_create, openat};
 use rustix::io::Errno;
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{Read, Write};
 use std::os::fd::{BorrowedFd, OwnedFd};
+
+pub(crate) use machine::files::{errno, replace};
 
 /// The maximum size of these files in bytes.
 pub(crate) const FILE_BYTES_MAX: usize = 64 * 1024;
@@ -22,19 +24,6 @@ pub(crate) fn read(directory: BorrowedFd<'_>, name: &str) -> Result<Vec<u8>, Err
     }
 }
 
-/// Replaces a file, readable by its owner only. The bytes are written under another name and
-/// renamed, so that a power cut leaves either the whole new file or the old one.
-pub(crate) fn replace(directory: BorrowedFd<'_>, name: &str, bytes: &[u8]) -> Result<(), Errno> {
-    let new = format!("{name}.new");
-    let flags =
-        OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-    let mut file = File::from(openat(directory, &*new, flags, Mode::RUSR | Mode::WUSR)?);
-    file.write_all(bytes).map_err(errno)?;
-    rustix::fs::fsync(&file)?;
-    rustix::fs::renameat(directory, &*new, directory, name)?;
-    rustix::fs::fsync(directory)
-}
-
 /// A memory file with these bytes, sealed against every change.
 pub(crate) fn sealed(name: &str, bytes: &[u8]) -> Result<OwnedFd, Errno> {
     let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
@@ -43,9 +32,4 @@ pub(crate) fn sealed(name: &str, bytes: &[u8]) -> Result<OwnedFd, Errno> {
     let all = SealFlags::WRITE | SealFlags::GROW | SealFlags::SHRINK | SealFlags::SEAL;
     fcntl_add_seals(&file, all)?;
     Ok(file.into())
-}
-
-/// The error number of a failed system call.
-pub(crate) fn errno(error: io::Error) -> Errno {
-    Errno::from_io_error(&error).unwrap_or(Errno::IO)
 }

@@ -11,6 +11,7 @@ pub mod drives;
 mod encrypted_data;
 mod error;
 mod ext4;
+pub mod files;
 pub mod firmware;
 pub mod install;
 mod key_prompt;

@@ -8,7 +8,7 @@ use protocol::text::{count, os_error};
 use rustix::mount::MountFlags;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 /// The number of names for a new file. Each power cut during a write can use up one.
@@ -92,14 +92,12 @@ impl NodeToml {
     }
 
     pub(crate) fn write_encrypted(text: &str) -> io::Result<()> {
-        let (data, mut options) = (Path::new(DATA), File::options());
-        let new = data.join("node.toml.new");
-        options.write(true).create(true).truncate(true).mode(0o600);
-        let mut file = options.open(&new)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(new, data.join(NODE_TOML))?;
-        File::open(data)?.sync_all()
+        let data = File::open(DATA)?;
+        Ok(crate::files::replace(
+            data.as_fd(),
+            NODE_TOML,
+            text.as_bytes(),
+        )?)
     }
 
     /// If the complete file is in the encrypted partition, leaves only its [`locked_part`] on the
