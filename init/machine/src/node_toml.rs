@@ -118,7 +118,10 @@ impl NodeToml {
 
     fn write_locked_part(&self, text: &str) -> io::Result<()> {
         let part = locked_part(text).ok_or(io::ErrorKind::InvalidData)?;
-        let state = |root: &Path| Ok((read_in(root).unwrap_or_default(), may_have_secrets(root)?));
+        let state = |root: &Path| {
+            let old = read_in(root).unwrap_or_default();
+            may_have_secrets(root, &old).map(|needs_wipe| (old, needs_wipe))
+        };
         let (old, needs_wipe) = with_mounted(&self.device, MountFlags::RDONLY, state)?;
         if old == part && !needs_wipe {
             return Ok(());
@@ -146,10 +149,12 @@ fn read_in(directory: &Path) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Whether the partition has more than a [`locked_part`], or its last wipe was interrupted.
-fn may_have_secrets(root: &Path) -> io::Result<bool> {
-    let text = read_in(root).unwrap_or_default();
-    Ok(locked_part(&text) != Some(text) || root.join(FILLER).exists() || !copies(root)?.is_empty())
+/// Whether the partition has more than a [`locked_part`], or its last wipe was interrupted. `text`
+/// is its `node.toml`.
+fn may_have_secrets(root: &Path, text: &str) -> io::Result<bool> {
+    Ok(locked_part(text).as_deref() != Some(text)
+        || root.join(FILLER).exists()
+        || !copies(root)?.is_empty())
 }
 
 /// The backup and swap files of editors, such as `node.toml~` and `.node.toml.swp`.
@@ -232,7 +237,8 @@ mod tests {
             let root = tempfile::tempdir().unwrap();
             fs::write(root.path().join(NODE_TOML), &part).unwrap();
             fs::write(root.path().join(name), text).unwrap();
-            assert_eq!(may_have_secrets(root.path()).unwrap(), expected, "{name}");
+            let found = may_have_secrets(root.path(), &read_in(root.path()).unwrap());
+            assert_eq!(found.unwrap(), expected, "{name}");
         }
     }
 
