@@ -34,6 +34,32 @@ pub struct Disk {
     pub entry: RegisteredDisk,
     /// The device number of the block-store's directory; `None` if that does not exist.
     pub device: Option<u64>,
+    /// Whether the last result of [`prepare`] stands until the device changes.
+    is_settled: bool,
+}
+
+/// Why a disk cannot be used.
+#[derive(Debug)]
+struct Problem {
+    message: String,
+    errno: Option<Errno>,
+}
+
+impl Problem {
+    fn new(message: impl Into<String>) -> Self {
+        let (message, errno) = (message.into(), None);
+        Self { message, errno }
+    }
+
+    fn of_call(context: &str, errno: Errno) -> Self {
+        let (message, errno) = (format!("{context}: {}", os_error(&errno)), Some(errno));
+        Self { message, errno }
+    }
+
+    /// After an I/O error, each attempt would block init's loop while the kernel retries.
+    fn ends_attempts(&self) -> bool {
+        self.errno == Some(Errno::IO)
+    }
 }
 
 /// The extra disks of a running node.
@@ -85,33 +111,34 @@ impl Disks {
             let is_unchanged = |known: &&Disk| {
                 (known.entry.id, &known.entry.path, known.device) == (entry.id, &entry.path, device)
             };
-            entry.problem = match self.all.iter().find(is_unchanged) {
-                Some(known) if is_settled(&known.entry) => known.entry.problem.clone(),
-                _ => prepare(config, &entry, &self.key).err(),
+            let is_settled;
+            (entry.problem, is_settled) = match self.all.iter().find(is_unchanged) {
+                Some(known) if known.is_settled => (known.entry.problem.clone(), true),
+                _ => match prepare(config, &entry, &self.key) {
+                    Ok(()) => (None, true),
+                    Err(problem) => (Some(problem.message.clone()), problem.ends_attempts()),
+                },
             };
-            Disk { entry, device }
+            Disk {
+                entry,
+                device,
+                is_settled,
+            }
         };
         self.all = entries.into_iter().map(find).collect();
         self.next_check = Instant::now() + CHECK_INTERVAL;
     }
 }
 
-/// Whether the last result of [`prepare`] stands until the device changes. An I/O error does,
-/// because each attempt would block init's loop while the kernel retries.
-fn is_settled(entry: &RegisteredDisk) -> bool {
-    let problem = entry.problem.as_ref();
-    problem.is_none_or(|problem| problem.ends_with(&os_error(&Errno::IO)))
-}
-
 /// Verifies the disk's identity, and gives its directory to the block-store's user.
-fn prepare(config: &Config, entry: &RegisteredDisk, key: &NodeKey) -> Result<(), String> {
+fn prepare(config: &Config, entry: &RegisteredDisk, key: &NodeKey) -> Result<(), Problem> {
     let mount_point = registry::verify(entry, key)?;
     let policy = &config.guests.policy;
     let store = policy.all().into_iter().find(|manifest| manifest.disks);
     let user = store.filter(|_| config.root);
     let user = user.map(|manifest| manifest.host_user(FIRST_USER));
     own_directory(&mount_point, &entry.id.directory(), user)
-        .map_err(|errno| format!("{}: {}", entry.directory(), os_error(&errno)))
+        .map_err(|errno| Problem::of_call(&entry.directory(), errno))
 }
 
 /// The name of the empty file with which the node's owner approves exactly this call.

@@ -4,6 +4,7 @@
 //! A disk gets its identity and its directory first, and enters the list last. So an interrupted
 //! [`register`] leaves a disk that the next attempt accepts.
 
+use super::Problem;
 use crate::data::{DIRECTORY, mark_disks};
 use crate::files;
 use crate::identity::Keys;
@@ -129,19 +130,20 @@ pub(super) fn remove(data: &Path, id: DiskId) -> Result<(), String> {
 }
 
 /// Opens the mount point, if this disk is mounted there.
-pub(super) fn verify(disk: &RegisteredDisk, key: &NodeKey) -> Result<OwnedFd, String> {
-    let mount_point = open_directory(Path::new(&disk.path))?;
+pub(super) fn verify(disk: &RegisteredDisk, key: &NodeKey) -> Result<OwnedFd, Problem> {
+    let mount_point = open(disk.path.as_str(), DIRECTORY, Mode::empty());
+    let mount_point = mount_point.map_err(|errno| Problem::of_call(&disk.path, errno))?;
     match read_identity(&mount_point) {
-        Ok(None) => Err("it is not mounted".into()),
+        Ok(None) => Err(Problem::new("it is not mounted")),
         Ok(Some((node, _))) if node != key.to_string() => {
-            Err("a disk of another node is mounted there".into())
+            Err(Problem::new("a disk of another node is mounted there"))
         }
-        Ok(Some((_, id))) if id != disk.id => Err(format!(
+        Ok(Some((_, id))) if id != disk.id => Err(Problem::new(format!(
             "disk {id} of this node is mounted there instead of {}",
             disk.id
-        )),
+        ))),
         Ok(Some(_)) => Ok(mount_point),
-        Err(errno) => Err(format!("cannot read {IDENTITY}: {}", os_error(&errno))),
+        Err(errno) => Err(Problem::of_call(&format!("cannot read {IDENTITY}"), errno)),
     }
 }
 

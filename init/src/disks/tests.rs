@@ -32,7 +32,10 @@ impl Host {
     fn problem(&self, disk: &RegisteredDisk) -> String {
         let data = fs::File::open(self.directory("data")).unwrap();
         let key = Keys::of(data.as_fd()).unwrap().node_key;
-        verify(disk, &key).err().unwrap_or_default()
+        verify(disk, &key)
+            .err()
+            .map(|one| one.message)
+            .unwrap_or_default()
     }
 
     fn rename(&self, from: &str, to: &str) {
@@ -127,10 +130,7 @@ proptest::proptest! {
 
 #[test]
 fn only_an_io_error_ends_the_attempts_to_use_a_disk() {
-    let mut disk = Host::new().add("a").unwrap();
-    assert!(is_settled(&disk));
-    disk.problem = Some("it is not mounted".into());
-    assert!(!is_settled(&disk));
-    disk.problem = Some(format!("cannot read it: {}", os_error(&Errno::IO)));
-    assert!(is_settled(&disk));
+    assert!(!Problem::new("it is not mounted").ends_attempts());
+    assert!(!Problem::of_call("/mnt/a", Errno::ACCESS).ends_attempts());
+    assert!(Problem::of_call("/mnt/a", Errno::IO).ends_attempts());
 }
