@@ -5,7 +5,7 @@
 use crate::{DataDir, Init, appliance_facts};
 use machine::crypt::RecoveryKey;
 use machine::tpm::{self, Tpm};
-use machine::{EncryptedData, Helper, KeyPrompt};
+use machine::{EncryptedData, FileTimes, Helper, KeyPrompt};
 use node_config::NodeConfig;
 use protocol::cluster::{NodeEntry, NodeKey, Roster};
 use protocol::encryption::{Challenge, DiskEncryption, Share, TpmUnlock};
@@ -31,6 +31,8 @@ pub(crate) struct DiskLock {
     /// Set while the disk is locked.
     prompt: Option<KeyPrompt>,
     next_save: Instant,
+    /// The inputs of the last successful [`DiskLock::save`].
+    saved: Option<(FileTimes, bool)>,
     /// Why the last update of the header failed.
     save_error: Option<String>,
     /// Whether the node is the only member; `None` until it has a roster.
@@ -46,6 +48,7 @@ impl DiskLock {
             data,
             node_key,
             next_save: Instant::now(),
+            saved: None,
             save_error: None,
             is_alone: None,
             seal_error: None,
@@ -68,6 +71,11 @@ impl DiskLock {
     }
 
     fn save(&mut self, directory: &DataDir, wants_tpm: bool) -> io::Result<()> {
+        let inputs = FileTimes::read(directory.path()).map(|times| (times, wants_tpm));
+        if inputs.is_some() && inputs == self.saved {
+            return Ok(());
+        }
+        self.saved = None;
         let stored = self.data.helpers.clone();
         if let Some(roster) = membership::stored_roster(DataDir::roster(directory.as_fd())?) {
             let members = membership::helpers_of(&self.node_key, &roster);
@@ -76,8 +84,9 @@ impl DiskLock {
         }
         self.update_seal(wants_tpm);
         let result = self.data.save();
-        if result.is_err() {
-            self.data.helpers = stored;
+        match result {
+            Ok(()) => self.saved = inputs,
+            Err(_) => self.data.helpers = stored,
         }
         result
     }

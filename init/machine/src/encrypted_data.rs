@@ -20,6 +20,7 @@ use std::fs::{DirBuilder, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 /// The type of the token.
 const TOKEN: &str = "trousseau-unlock";
@@ -31,6 +32,8 @@ const NONCE: &str = "portmap.nonce.record";
 const NONCE_BYTES_MAX: usize = 16 << 10;
 /// The size of the largest of them, the roster.
 const FILE_BYTES_MAX: i32 = 128 << 10;
+/// A file can change again within this time, and keep its modification time.
+const TIMESTAMP_RESOLUTION: Duration = Duration::from_secs(1);
 /// The context of BLAKE3's key derivation. It must never change.
 const PAD_CONTEXT: &str = "trousseau 2026 volume key pad";
 
@@ -70,6 +73,25 @@ pub struct Helper {
     /// The request for its share.
     pub challenge: Challenge,
     wrapped_key: Vec<u8>,
+}
+
+/// The modification times of the files that the header has copies of, including the roster.
+#[derive(Debug, PartialEq)]
+pub struct FileTimes(Vec<Option<SystemTime>>);
+
+impl FileTimes {
+    /// `None` if equal times would not prove that the files are unchanged.
+    pub fn read(directory: &Path) -> Option<Self> {
+        let time = |name: &&str| match directory.join(name).metadata() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Some(None),
+            found => {
+                let time = found.ok()?.modified().ok()?;
+                (time.elapsed().ok()? > TIMESTAMP_RESOLUTION).then_some(Some(time))
+            }
+        };
+        let times: Option<Vec<_>> = CLEAR_FILES.iter().map(time).collect();
+        times.map(Self)
+    }
 }
 
 #[derive(Default, PartialEq, Serialize, Deserialize)]
@@ -360,6 +382,22 @@ fn cannot_create(error: io::Error) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn times_show_each_change_of_the_roster() {
+        let directory = tempfile::tempdir().unwrap();
+        let without = FileTimes::read(directory.path()).unwrap();
+        let roster = File::create(directory.path().join("roster")).unwrap();
+        let times_at = |time| {
+            roster.set_modified(time).unwrap();
+            FileTimes::read(directory.path())
+        };
+        let (now, hour) = (SystemTime::now(), Duration::from_secs(3_600));
+        assert_ne!(times_at(now - hour).unwrap(), without);
+        assert_eq!(times_at(now - hour), times_at(now - hour));
+        assert_ne!(times_at(now - hour), times_at(now - 2 * hour));
+        assert_eq!(times_at(now + hour), None);
+    }
 
     #[test]
     fn oversized_nonce_is_left_out_of_the_header() {

@@ -34,7 +34,7 @@ mod watchdog;
 
 pub use boot::{End, Machine, since_boot};
 pub use console::Console;
-pub use encrypted_data::{EncryptedData, Helper};
+pub use encrypted_data::{EncryptedData, FileTimes, Helper};
 pub use error::Error;
 pub use key_prompt::KeyPrompt;
 pub use node_toml::NodeToml;
