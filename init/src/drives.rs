@@ -46,7 +46,7 @@ pub(crate) struct Drives {
     watched: Vec<Watched>,
     /// `None` on a host, which mounts its disks itself.
     mounter: Option<Mounter>,
-    /// The node's directories and the standby timer at the last poll. A change brings the next one
+    /// The extra disks and the standby timer at the last poll. A change brings the next one
     /// forward.
     polled: (Vec<String>, Option<u64>),
     next_poll: Instant,
@@ -176,10 +176,24 @@ impl Init {
         if now >= self.drives.next_mount {
             self.mount_disks();
         }
-        let has_changed = self.drives.polled != (self.directories(), self.policy().standby_s);
-        if self.ready && (has_changed || now >= self.drives.next_poll) {
+        if self.ready && (now >= self.drives.next_poll || self.has_changed_since_poll()) {
             self.poll_drives(false);
         }
+    }
+
+    /// Runs at each turn of init's loop, so it builds no list. The data directory and the disk for
+    /// backups change only with a restart.
+    fn has_changed_since_poll(&self) -> bool {
+        let (disks, standby_s) = &self.drives.polled;
+        *standby_s != self.policy().standby_s || !self.present_disks().eq(disks)
+    }
+
+    /// The paths of the extra disks that are present.
+    fn present_disks(&self) -> impl Iterator<Item = &String> {
+        let listed = self.disks.all.iter().map(|disk| &disk.entry);
+        listed
+            .filter(|disk| disk.problem.is_none())
+            .map(|disk| &disk.path)
     }
 
     fn mount_disks(&mut self) {
@@ -195,7 +209,7 @@ impl Init {
     fn poll_drives(&mut self, is_requested: bool) {
         let (paths, policy) = (self.directories(), self.policy());
         self.drives.scan(&paths);
-        self.drives.polled = (paths, policy.standby_s);
+        self.drives.polled = (self.present_disks().cloned().collect(), policy.standby_s);
         self.drives.next_poll = Instant::now() + HEALTH_INTERVAL;
         let changing = Vec::from_iter(self.drives.changes().iter().map(|one| one.drive.clone()));
         for one in &mut self.drives.watched {
@@ -210,10 +224,8 @@ impl Init {
 
     /// The data directory, then the disks that are present.
     fn directories(&self) -> Vec<String> {
-        let listed = self.disks.all.iter().map(|disk| &disk.entry);
-        let present = listed.filter(|disk| disk.problem.is_none());
         let mut paths = vec![self.config.data.path().display().to_string()];
-        paths.extend(present.map(|disk| disk.path.clone()));
+        paths.extend(self.present_disks().cloned());
         let backups = backup_disk(&self.config.node).filter(|_| self.appliance.is_some());
         paths.extend(backups.map(|disk| disk.mount_point().display().to_string()));
         paths
