@@ -328,13 +328,8 @@ impl Bucket {
 
     /// The error for an unexpected response, with the server's message.
     fn error_of(&self, name: &str, response: &Response<Vec<u8>>) -> Failure {
-        let message = text_of(response.body(), "Message").unwrap_or_default();
-        let message = message.replace(char::is_control, " ");
-        Failure(format!(
-            "{}: {} {message}",
-            self.object_url(name),
-            response.status()
-        ))
+        let Failure(why) = streaming::refusal(response);
+        Failure(format!("{}: {why}", self.object_url(name)))
     }
 }
 
