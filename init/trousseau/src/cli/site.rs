@@ -19,9 +19,6 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use stored_sites::{DEPLOYS_MAX, Deploy, Password};
 
-/// The hint after a denied request.
-const RIGHTS: &str = "The key needs --read and --write on the bucket, --owner to change the password, and --create-buckets for a new site";
-
 #[derive(Subcommand)]
 pub(super) enum Command {
     /// Upload what has changed in a directory or an archive, and switch the site to it atomically.
@@ -88,15 +85,6 @@ pub(super) struct DeployOptions {
 
 impl Command {
     pub(super) fn run(self, data: &Path) -> Result<Output, String> {
-        self.execute(data).map_err(
-            |error| match error.contains("403 Forbidden Access Denied") {
-                true => format!("{error}. {RIGHTS}"),
-                false => error,
-            },
-        )
-    }
-
-    fn execute(self, data: &Path) -> Result<Output, String> {
         match self {
             Self::Deploy(options) => deploy(data, &options),
             Self::List(target) => list(&target.open(data)?),

@@ -13,6 +13,8 @@ use stored_sites::{Addresses, Description, PREFIX, Password, State};
 
 /// The number of files that are compressed and uploaded concurrently.
 const THREADS: usize = 8;
+/// The hint after a denied request.
+const RIGHTS: &str = "The key needs --read and --write on the bucket, --owner to change the password, and --create-buckets for a new site";
 
 #[derive(Args)]
 pub(in crate::cli) struct Target {
@@ -55,7 +57,7 @@ impl Target {
                 (s3.bucket(&path)?, Some((data, s3)))
             }
         };
-        let (name, deploys) = (self.site.clone(), Deploys(bucket));
+        let (name, deploys) = (self.site.clone(), Deploys(bucket.with_denial_hint(RIGHTS)));
         Ok(Connection {
             name,
             deploys,

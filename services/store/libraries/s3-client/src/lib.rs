@@ -55,6 +55,7 @@ pub struct Bucket {
     agent: Agent,
     retry_timeout: Duration,
     retry_delay: Duration,
+    denial_hint: Option<&'static str>,
     /// Scheme and host.
     endpoint: String,
     host: HeaderValue,
@@ -119,6 +120,7 @@ impl Bucket {
             agent: agent(&endpoint)?,
             retry_timeout: RETRY_TIMEOUT,
             retry_delay: RETRY_DELAY,
+            denial_hint: None,
             endpoint,
             host,
             access_key: account.access_key,
@@ -128,6 +130,12 @@ impl Bucket {
             bucket: bucket.into(),
             prefix,
         })
+    }
+
+    /// Adds `hint` to the error of each request for which the key lacks a right.
+    pub fn with_denial_hint(mut self, hint: &'static str) -> Self {
+        self.denial_hint = Some(hint);
+        self
     }
 
     /// Returns a clone that retries requests for `time` after their first failure.
@@ -328,7 +336,14 @@ impl Bucket {
 
     /// The error for an unexpected response, with the server's message.
     fn error_of(&self, name: &str, response: &Response<Vec<u8>>) -> Failure {
-        let Failure(why) = streaming::refusal(response);
+        let Failure(mut why) = streaming::refusal(response);
+        // A wrong key or signature has the same status, but another code.
+        if let Some(hint) = self.denial_hint
+            && response.status() == StatusCode::FORBIDDEN
+            && text_of(response.body(), "Code").as_deref() == Some("AccessDenied")
+        {
+            why = format!("{why}. {hint}");
+        }
         Failure(format!("{}: {why}", self.object_url(name)))
     }
 }

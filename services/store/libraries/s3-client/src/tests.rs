@@ -125,3 +125,18 @@ proptest::proptest! {
         }
     }
 }
+
+#[test]
+fn hint_follows_only_a_missing_right() {
+    let bucket = scripted_bucket(&[]).with_denial_hint("Ask for it");
+    for (code, has_hint) in [("AccessDenied", true), ("SignatureDoesNotMatch", false)] {
+        let body = format!("<Error><Code>{code}</Code><Message>No</Message></Error>");
+        let response = Response::builder().status(403).body(body.into_bytes());
+        let Failure(text) = bucket.error_of("key", &response.unwrap());
+        assert_eq!(
+            text.ends_with("403 Forbidden No. Ask for it"),
+            has_hint,
+            "{text}"
+        );
+    }
+}
