@@ -43,7 +43,7 @@ impl Assessor<'_> {
         );
         let remedy = match (offline.is_empty(), named.is_empty()) {
             (false, _) => format!("Bring back {offline}."),
-            (true, false) => "Upload them again, or delete them. To restore them from a backup, delete these versions first: a restore replaces nothing. `trousseau logs block-store` shows the cause.".into(),
+            (true, false) => "Upload them again, or delete them. `trousseau restore` repairs those that a backup contains. `trousseau logs block-store` shows the cause.".into(),
             (true, true) => "`trousseau logs block-store` shows the cause.".into(),
         };
         let level = match (named.is_empty(), damage.versions) {
