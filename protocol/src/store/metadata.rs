@@ -22,6 +22,8 @@ pub mod reply;
 pub mod request;
 pub mod scope;
 mod snapshots;
+mod user_calls;
+mod users;
 mod vault;
 mod versions;
 
@@ -53,6 +55,14 @@ pub use request::Operation;
 pub use snapshots::{
     BACKUP_INTERVAL_MIN_MS, BackupTimes, SNAPSHOT_NAME_BYTES_MAX, SNAPSHOTS_MAX, Snapshot,
     StoredVersion, is_snapshot_name,
+};
+pub use user_calls::{UserChange, UserRead};
+pub use users::{
+    Authorization, GROUPS_MAX, Grantee, Group, Hidden, KeyLimit, KeyUser, LABEL_BYTES_MAX,
+    LOGIN_BYTES_MAX, Login, OPENID_BYTES_MAX, OpenIdSubject, SESSION_MS_MAX, SHARES_MAX,
+    SessionInfo, Sessions, USER_BUCKETS_MAX, USER_GROUPS_MAX, USER_KEYS_MAX, USER_NAME_BYTES_MAX,
+    USER_SESSIONS_MAX, USERS_MAX, User, UserBackup, UserInvitation, UserKey, is_user_name, user_id,
+    user_of_id,
 };
 pub use vault::{
     ROLE_PREFIX, VAULT_NAME_BYTES_MAX, VAULT_SECRET_BYTES_MAX, VAULT_VALUE_BYTES_MAX, VaultEntry,
@@ -118,6 +128,8 @@ impl Conversation for Metadata {
     fn kind(call: &Call) -> &dyn std::fmt::Debug {
         match &call.operation {
             Operation::Change(change) => change,
+            Operation::ReadUsers(read) => read,
+            Operation::ChangeUsers(change) => change,
             other => other,
         }
     }

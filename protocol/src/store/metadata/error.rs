@@ -111,4 +111,16 @@ pub enum MetadataError {
     /// repeat the call. Clients never see this error.
     #[error("the confirmation of the object's blocks has expired; try again")]
     BlocksStale(Vec<Epoch>),
+    /// No such user. Since release 0.3, like the following errors.
+    #[error("no such user")]
+    NoSuchUser,
+    /// A user or an access key has this name, or another user has this OpenID identity.
+    #[error("a user or an access key with this name already exists")]
+    UserExists,
+    /// No such group.
+    #[error("no such group")]
+    NoSuchGroup,
+    /// The name of the group is taken.
+    #[error("a group with this name already exists")]
+    GroupExists,
 }

@@ -21,6 +21,33 @@ pub struct Rights {
     pub owner: bool,
 }
 
+impl Rights {
+    /// The rights of a bucket's owner on this bucket, and of a root key on every bucket.
+    pub const ALL: Self = Self {
+        read: true,
+        write: true,
+        owner: true,
+    };
+
+    /// The rights that are in either set.
+    pub fn union(self, other: Self) -> Self {
+        Self {
+            read: self.read || other.read,
+            write: self.write || other.write,
+            owner: self.owner || other.owner,
+        }
+    }
+
+    /// The rights that are in both sets.
+    pub fn intersection(self, other: Self) -> Self {
+        Self {
+            read: self.read && other.read,
+            write: self.write && other.write,
+            owner: self.owner && other.owner,
+        }
+    }
+}
+
 /// An access key. Its secret is stored in plaintext, because SigV4 needs it to verify a signature.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessKey {
@@ -38,6 +65,26 @@ pub struct AccessKey {
     pub created_ms: u64,
 }
 
+impl AccessKey {
+    /// Encodes random bytes as credentials in the AWS format: an access key of 20 capital letters
+    /// and digits, and a secret key of 40 letters, digits, `-` and `_`. The secret begins with a
+    /// capital letter or a digit, because many programs treat `-` as the start of an option.
+    pub fn credentials(random: &[u8; 58]) -> (String, String) {
+        const CAPITALS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"; // 32, so that each is equally likely
+        const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"; // 64
+        let encode = |bytes: &[u8], alphabet: &[u8]| -> String {
+            let pick = |byte: &u8| alphabet.get(usize::from(*byte) % alphabet.len()).copied();
+            bytes.iter().filter_map(pick).map(char::from).collect()
+        };
+        let (id_bytes, secret_bytes) = random.split_at(18);
+        let (first, others) = secret_bytes.split_at(1);
+        (
+            format!("TR{}", encode(id_bytes, CAPITALS)),
+            encode(first, CAPITALS) + &encode(others, LETTERS),
+        )
+    }
+}
+
 impl std::fmt::Debug for AccessKey {
     // Secrets must not appear in logs.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -52,7 +99,8 @@ pub struct Bucket {
     pub id: BucketId,
     /// Its name, valid by S3's rules.
     pub name: String,
-    /// The access key that created it; empty for a bucket that was created on the command line.
+    /// The [`user_id`](super::user_id) of its owner, or else the access key that created it; empty
+    /// for a bucket that was created on the command line.
     pub owner: String,
     /// Milliseconds since 1970.
     pub created_ms: u64,

@@ -279,6 +279,38 @@ replies!(
         More(bool),
         /// The origins of the requested keys, in order.
         Origins(Vec<crate::import::Origin>),
+        /// [`Reply::Authorized`] for a user's key.
+        AuthorizedUser(Box<super::Authorization>),
+        /// A user.
+        User(super::User),
+        /// A page of users.
+        Users {
+            /// Ordered by name.
+            users: Vec<super::User>,
+            /// The position at which to continue, if more entries follow.
+            next: Option<String>,
+            /// The number of all users, or of all members of the group, whatever the search.
+            total: u32,
+        },
+        /// All groups.
+        Groups(Vec<super::Group>),
+        /// A user's key or session, with its secret.
+        UserKey(super::UserKey),
+        /// Keys and sessions of users, the oldest first.
+        UserKeys(Vec<super::UserKey>),
+        /// A page of a user's rights.
+        UserRights {
+            /// The rights by bucket name.
+            rights: Vec<(String, Rights)>,
+            /// Whether more entries follow.
+            more: bool,
+        },
+        /// The users and groups with rights on a bucket.
+        Shares(Vec<(super::Grantee, Rights)>),
+        /// The login data of a user.
+        Login(super::Login),
+        /// A user with all secrets.
+        UserBackup(Box<super::UserBackup>),
         /// The last change of a bucket's objects.
         LastChange {
             /// Milliseconds since 1970; `None` if it is unknown.

@@ -4,6 +4,7 @@
 //! The order of the variants is the wire format: add new ones at the end.
 
 pub use super::changes::*;
+pub use super::user_calls::*;
 
 use super::pairing::requests;
 use super::reply::{self, WithClasses};
@@ -31,8 +32,8 @@ requests!(
     pub enum Operation {
         /// Looks up the access key, the bucket with that name or alias, the key's rights on the
         /// bucket, and the policies that apply. A missing key is an error, a missing bucket is not.
-        /// Read.
-        #[reply(reply::Authorized)]
+        /// An expired key and the key of a suspended user count as missing. Read.
+        #[reply(super::Authorization)]
         Authorize {
             /// The access key; `None` for an anonymous request, which has no rights.
             access_key: Option<String>,
@@ -68,7 +69,7 @@ requests!(
         CreateBucket {
             /// The name, valid by S3's rules.
             name: String,
-            /// An access key, or empty.
+            /// An access key, a [`user_id`](super::user_id), or empty.
             owner: String,
             /// A new random key.
             hash_key: HashKey,
@@ -489,6 +490,10 @@ requests!(
             /// recorded for any key that begins with it.
             are_prefixes: bool,
         },
+        /// A read of users or groups. Since release 0.3.
+        ReadUsers(UserRead),
+        /// A change of users or groups. Since release 0.3.
+        ChangeUsers(UserChange),
         /// When the objects of a bucket last changed. Read. Since release 0.3.
         #[reply(reply::LastChange)]
         GetLastChange {

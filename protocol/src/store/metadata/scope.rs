@@ -1,6 +1,6 @@
 //! The scopes of metadata. Manifests grant them, and this table lists the calls of each.
 
-use super::{Change, DELIVERY_DUTY, Operation, ROLE_PREFIX, VaultEntry};
+use super::{Change, DELIVERY_DUTY, Operation, ROLE_PREFIX, UserChange, UserRead, VaultEntry};
 use crate::bucket_settings::SettingKind;
 use crate::functions::QUEUE;
 use crate::import::{self, ImportStep};
@@ -12,7 +12,7 @@ pub const OBJECTS: &str = "objects";
 pub const PUBLIC_OBJECTS: &str = "public-objects";
 /// The events that are queued for webhooks, and which process delivers them.
 pub const EVENTS: &str = "events";
-/// Access keys with their secrets, their rights and policies.
+/// Access keys with their secrets, their rights and policies; users and groups.
 pub const KEYS: &str = "keys";
 /// Buckets and their settings, without their contents.
 pub const BUCKETS: &str = "buckets";
@@ -28,6 +28,8 @@ pub const FUNCTIONS: &str = "functions";
 pub const VOLUME: &str = "volume";
 /// Listing buckets, and copying objects into buckets that are being imported.
 pub const IMPORT: &str = "import";
+/// The login data and the sessions of users.
+pub const ACCOUNTS: &str = "accounts";
 
 /// The calls that a node without a metadata replica makes to another node on its own behalf. No
 /// manifest grants it.
@@ -46,6 +48,7 @@ pub const ALL: &[&str] = &[
     FUNCTIONS,
     VOLUME,
     IMPORT,
+    ACCOUNTS,
 ];
 /// The scopes that operator commands use.
 pub const OPERATOR: [&str; 4] = [KEYS, BUCKETS, CLUSTER, VAULT];
@@ -119,6 +122,8 @@ impl Operation {
             }
             Self::GetKeyPolicy { .. } | Self::ListKeys { .. } => &[KEYS, BACKUP],
             Self::Change(change) => change.scopes(),
+            Self::ReadUsers(read) => read.scopes(),
+            Self::ChangeUsers(change) => change.scopes(),
             Self::Roster => &[CLUSTER, NODE],
             Self::PlacementOf { .. } => &[NODE],
             Self::Layout
@@ -196,6 +201,49 @@ impl Change {
     }
 }
 
+impl UserRead {
+    /// The scopes that include this read.
+    fn scopes(&self) -> &'static [&'static str] {
+        match self {
+            Self::GetUser { .. } => &[KEYS, BACKUP, ACCOUNTS],
+            Self::ListUsers { .. } | Self::ListGroups | Self::ListShares { .. } => &[KEYS, BACKUP],
+            Self::ListUserKeys { .. }
+            | Self::ListUserRights { .. }
+            | Self::ListBucketKeys { .. } => &[KEYS],
+            Self::GetLogin { .. } | Self::FindOpenIdUser(_) | Self::GetSession { .. } => {
+                &[ACCOUNTS]
+            }
+            Self::ExportUser { .. } => &[BACKUP],
+        }
+    }
+}
+
+impl UserChange {
+    /// The scopes that include this change.
+    fn scopes(&self) -> &'static [&'static str] {
+        match self {
+            Self::CreateUser { .. }
+            | Self::InviteUser { .. }
+            | Self::SetUserQuota { .. }
+            | Self::SetUserRole { .. }
+            | Self::SuspendUser { .. }
+            | Self::DeleteUser { .. }
+            | Self::CreateUserKey { .. }
+            | Self::DeleteUserKey { .. }
+            | Self::DeleteGroup { .. }
+            | Self::SetMember { .. } => &[KEYS],
+            Self::CreateGroup { .. } | Self::ShareBucket { .. } | Self::SetBucketOwner { .. } => {
+                &[KEYS, BACKUP]
+            }
+            Self::CreateOpenIdUser { .. } | Self::PutLogin { .. } | Self::CreateSession { .. } => {
+                &[ACCOUNTS]
+            }
+            Self::EndSessions { .. } => &[KEYS, ACCOUNTS],
+            Self::RestoreUser(_) => &[BACKUP],
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -248,6 +296,10 @@ mod tests {
         );
         let name = "import/source".into();
         check(Operation::VaultEntry { name }, &["backup", "import"]);
+        let user = "ana".into();
+        check(UserRead::GetLogin { user }.into(), &["accounts"]);
+        let (user, role) = ("ana".into(), None);
+        check(UserChange::SetUserRole { user, role }.into(), &["keys"]);
         check(Operation::Invite { for_ms: 60_000 }, &["cluster"]);
         let delete = Change::DeleteKey {
             access_key: "GK1".into(),

@@ -60,6 +60,7 @@ pub fn check(operation: &Operation) -> Result<(), MetadataError> {
             "invitation lifetime",
         ),
         Operation::Change(change) => check_change(change),
+        Operation::ChangeUsers(change) => crate::users::bounds::check(change),
         _ => Ok(()),
     }
 }
@@ -280,14 +281,14 @@ fn webhook(name: &str) -> Result<(), MetadataError> {
     bound(is_webhook_name(name), "webhook name")
 }
 
-fn require(is_valid: bool, message: &str) -> Result<(), MetadataError> {
+pub(super) fn require(is_valid: bool, message: &str) -> Result<(), MetadataError> {
     match is_valid {
         true => Ok(()),
         false => Err(MetadataError::Refused(message.into())),
     }
 }
 
-fn bound(is_valid: bool, what: &str) -> Result<(), MetadataError> {
+pub(super) fn bound(is_valid: bool, what: &str) -> Result<(), MetadataError> {
     if is_valid {
         Ok(())
     } else {
@@ -296,7 +297,7 @@ fn bound(is_valid: bool, what: &str) -> Result<(), MetadataError> {
 }
 
 /// Checks a name. Row keys use NUL as a terminator, so a name must not contain it.
-fn name(name: &str, what: &str) -> Result<(), MetadataError> {
+pub(super) fn name(name: &str, what: &str) -> Result<(), MetadataError> {
     let bounded = !name.is_empty() && name.len() <= NAME_BYTES_MAX;
     bound(bounded && !name.contains('\0'), what)
 }

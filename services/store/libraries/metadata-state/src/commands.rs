@@ -4,7 +4,7 @@ use super::changes::Changes;
 use super::{
     AnyChange, Command, Error, Outcome, Rows, Store, aliases, backup_times, importing, kms, layout,
     lifecycle, locks, notifications, objects, quotas, registry, renaming, restoring, roster,
-    schedule, settings, snapshots, sweeping, upload_quota, uploads, vault,
+    schedule, settings, snapshots, sweeping, upload_quota, uploads, users, vault,
 };
 use protocol::block::{BlockRef, Epoch};
 use protocol::metadata::{Change, Content, MetadataError};
@@ -76,6 +76,7 @@ pub fn is_scanning_change(change: &AnyChange) -> bool {
         AnyChange::CloseBucket { .. }
             | AnyChange::UnregisterBucket { .. }
             | AnyChange::Reclaim
+            | AnyChange::Users { .. }
             | AnyChange::Revert { .. }
             | AnyChange::CountUploads { .. }
             | AnyChange::Counted {
@@ -134,6 +135,7 @@ fn change<R: Rows>(changes: &mut Changes<'_, R>, change: &AnyChange) -> Result<O
                 apply_with_witness(changes, change, witness)
             })
         }
+        AnyChange::Users { change, fresh } => users::change(changes, change, fresh),
         AnyChange::Barrier { since } => sweeping::raise_barrier(changes, *since),
         AnyChange::Revert {
             bucket,

@@ -6,8 +6,8 @@
 //! commands in the same order have identical rows, byte for byte. A refused command changes
 //! nothing, except that [`apply`] records the blocks of a refused write as garbage.
 //!
-//! Shard 0 also contains the registry: access keys, rights and the names of buckets. All objects of
-//! a bucket are in one shard.
+//! Shard 0 also contains the registry: access keys, users, rights and the names of buckets. All
+//! objects of a bucket are in one shard.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -44,6 +44,7 @@ mod sweeping;
 mod upload_listing;
 mod upload_quota;
 mod uploads;
+mod users;
 mod vault;
 mod version_listing;
 mod versions;
@@ -78,9 +79,12 @@ pub use store::{MemoryStore, Rows, Store};
 pub use sweeping::{garbage, has_barrier, is_referenced, reclaimable};
 pub use upload_listing::Page as UploadPage;
 pub use upload_quota::{bucket_with_byte_quota, has_upload_count};
+pub use users::{FreshKey, find_user, hide_expired_keys, owned_buckets};
 
 use protocol::block::{BlockRef, Epoch, HashKey};
-use protocol::metadata::{BucketId, Change, MetadataError, Precondition, Reply, Versioning};
+use protocol::metadata::{
+    BucketId, Change, MetadataError, Precondition, Reply, UserChange, Versioning,
+};
 use serde::{Deserialize, Serialize};
 
 /// The format version of commands and rows on disk. Increment it with each change that makes
@@ -188,13 +192,15 @@ pub enum AnyChange {
     /// As [`AnyChange::Witnessed`], but the parts of uploads in progress count towards the bucket's
     /// quota. The witness may be empty. Since release 0.3.
     Counted { change: Change, witness: Vec<Epoch> },
+    /// Shard 0: changes users or groups. Since release 0.3.
+    Users { change: UserChange, fresh: FreshKey },
 }
 
 impl AnyChange {
     /// The minimum data directory format whose log can contain this change.
     pub fn format(&self) -> u32 {
         match self {
-            Self::CountUploads { .. } | Self::Counted { .. } => FORMAT_MAX,
+            Self::CountUploads { .. } | Self::Counted { .. } | Self::Users { .. } => FORMAT_MAX,
             Self::Client(change) | Self::Witnessed { change, .. }
                 if is_fenced(change) || matches!(change, Change::Import { .. }) =>
             {

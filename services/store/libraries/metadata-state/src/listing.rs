@@ -7,7 +7,7 @@ use super::registry::{find_bucket, find_key, is_open};
 use super::rows::{self, ListedHead, OBJECT_KEY_OFFSET, PartHead, UploadRow};
 use super::store::Rows;
 use super::uploads::{find, to_upload};
-use super::{Outcome, changes};
+use super::{Outcome, changes, users};
 use crate::Error;
 use protocol::metadata::{
     AccessKey, After, Bucket, BucketId, BucketUsage, Entries, Entry, MetadataError, PAGE_MAX, Part,
@@ -342,13 +342,6 @@ pub(super) fn buckets<R: Rows>(
     after: Option<&str>,
     limit: u32,
 ) -> Result<Outcome, Error> {
-    let restricted = match access_key {
-        None => None,
-        Some(id) => match find_key(rows, id)? {
-            None => return Ok(Err(MetadataError::NoSuchAccessKey)),
-            Some(key) => Some(id).filter(|_| !key.root),
-        },
-    };
     let mut room = PageBudget::of(limit);
     let (mut buckets, mut more): (Vec<(Bucket, BucketUsage)>, bool) = (Vec::new(), false);
     let mut add = |bucket: Bucket| {
@@ -360,6 +353,24 @@ pub(super) fn buckets<R: Rows>(
         }
         buckets.push((bucket, BucketUsage::default()));
         Continue(())
+    };
+    let restricted = match access_key {
+        None => None,
+        Some(id) => match find_key(rows, id)? {
+            Some(key) => Some(id).filter(|_| !key.root),
+            None => {
+                let names = match users::access::buckets_after(rows, id, after)? {
+                    Ok(names) => names,
+                    Err(refusal) => return Ok(Err(refusal)),
+                };
+                for name in names {
+                    if add(bucket_with_rights(rows, &name)?).is_break() {
+                        break;
+                    }
+                }
+                return Ok(Ok(Reply::Buckets { buckets, more }));
+            }
+        },
     };
     let start = match restricted {
         None => rows::bucket_name(""),
@@ -377,12 +388,14 @@ pub(super) fn buckets<R: Rows>(
         }
         let name = key.get(start.len()..).unwrap_or_default();
         let name = std::str::from_utf8(name).map_err(|_| Error::Damaged("rights"))?;
-        // Rights are removed together with their bucket, so the bucket exists.
-        let bucket =
-            find_bucket(rows, name)?.ok_or(Error::Damaged("rights on a missing bucket"))?;
-        Ok(add(bucket))
+        Ok(add(bucket_with_rights(rows, name)?))
     })?;
     Ok(Ok(Reply::Buckets { buckets, more }))
+}
+
+/// Rights are removed together with their bucket, so the bucket exists.
+fn bucket_with_rights<R: Rows>(rows: &R, name: &str) -> Result<Bucket, Error> {
+    find_bucket(rows, name)?.ok_or(Error::Damaged("rights on a missing bucket"))
 }
 
 pub(super) fn keys<R: Rows>(rows: &R, after: Option<&str>, limit: u32) -> Result<Outcome, Error> {

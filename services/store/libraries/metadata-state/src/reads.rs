@@ -3,10 +3,10 @@
 use super::snapshots::{self, SnapshotView};
 use super::{
     Error, Outcome, Rows, backup_times, importing, kms, listing, locks, notifications, objects,
-    registry, restoring, roster, settings, upload_listing, upload_quota, uploads, usage, vault,
-    version_listing,
+    registry, restoring, roster, settings, upload_listing, upload_quota, uploads, usage, users,
+    vault, version_listing,
 };
-use protocol::metadata::{Operation, Reply};
+use protocol::metadata::{Operation, Reply, UserRead};
 
 /// Whether a read scans many rows, or the tombstones of removed ones. Such a read must not run on a
 /// thread where it would block other calls.
@@ -25,6 +25,15 @@ pub fn is_scanning_read(operation: &Operation) -> bool {
             | Operation::ListParts { .. }
             | Operation::ListObjectParts { .. }
             | Operation::ListVault { .. }
+            | Operation::ReadUsers(
+                UserRead::ListUsers { .. }
+                    | UserRead::ListGroups
+                    | UserRead::ListUserRights { .. }
+                    | UserRead::ListShares { .. }
+                    | UserRead::ListUserKeys { .. }
+                    | UserRead::ListBucketKeys { .. }
+                    | UserRead::ExportUser { .. }
+            )
             | Operation::GetUploadUsage { .. }
             | Operation::GetLastChange { .. }
             | Operation::SnapshotVersions { .. }
@@ -42,6 +51,7 @@ pub fn read<R: Rows>(rows: &R, operation: &Operation) -> Result<Option<Outcome>,
             registry::authorize(rows, access_key.as_deref(), bucket.as_deref())?
         }
         Operation::GetKeyPolicy { access_key } => settings::get_key_policy(rows, access_key)?,
+        Operation::ReadUsers(read) => users::read(rows, read)?,
         Operation::KmsKeys => Ok(Reply::KmsKeys(kms::keys(rows)?)),
         Operation::BackupTimes => Ok(Reply::BackupTimes(backup_times::read(rows)?)),
         Operation::VaultEntry { name } => Ok(Reply::VaultEntry(vault::get(rows, name)?)),

@@ -8,19 +8,14 @@ use super::rows::{self, BucketRow, Registry};
 use super::settings;
 use super::snapshots;
 use super::store::Rows;
+use super::users;
 use crate::Error;
 use protocol::block::HashKey;
 use protocol::metadata::{
-    AccessKey, Bucket, BucketId, BucketUsage, MetadataError, ObjectLock, Reply, Rights, Versioning,
+    AccessKey, Bucket, BucketId, BucketUsage, Grantee, MetadataError, ObjectLock, Reply, Rights,
+    Versioning,
 };
 use std::ops::ControlFlow;
-
-/// The rights of a bucket's creator on this bucket, and of a root key on every bucket.
-const ALL_RIGHTS: Rights = Rights {
-    read: true,
-    write: true,
-    owner: true,
-};
 
 fn registry<R: Rows>(rows: &R) -> Result<Registry, Error> {
     let registry: Option<Registry> = changes::get(rows, &rows::registry(), "registry")?;
@@ -90,7 +85,7 @@ pub(super) fn authorize<R: Rows>(
         None => None,
         Some(access_key) => match find_key(rows, access_key)? {
             Some(key) => Some(key),
-            None => return Ok(Err(MetadataError::NoSuchAccessKey)),
+            None => return users::access::authorize(rows, access_key, bucket),
         },
     };
     let bucket = match bucket {
@@ -98,7 +93,7 @@ pub(super) fn authorize<R: Rows>(
         None => None,
     };
     let rights = match (&key, &bucket) {
-        (Some(key), _) if key.root => ALL_RIGHTS,
+        (Some(key), _) if key.root => Rights::ALL,
         (Some(key), Some(bucket)) => {
             let row = rows::rights(&key.access_key, &bucket.name);
             changes::get(rows, &row, "rights")?.unwrap_or_default()
@@ -136,7 +131,12 @@ pub(super) fn create_key<R: Rows>(
     key: &AccessKey,
 ) -> Result<Outcome, Error> {
     let (by_id, by_name) = (rows::access_key(&key.access_key), rows::key_name(&key.name));
-    if changes.has(&by_id)? || changes.has(&by_name)? {
+    let by_other_id = match Grantee::of_id(&key.access_key) {
+        Some(Grantee::User(user)) => rows::users::user(&user),
+        Some(Grantee::Group(group)) => rows::users::group(&group),
+        None => rows::users::user_key(&key.access_key),
+    };
+    if changes.has(&by_id)? || changes.has(&by_name)? || changes.has(&by_other_id)? {
         return Ok(Err(MetadataError::KeyExists));
     }
     let key = AccessKey {
@@ -173,8 +173,7 @@ pub(super) fn delete_key<R: Rows>(
         }
     }
     for bucket in buckets_of(changes.rows, access_key)? {
-        changes.delete(rows::rights(access_key, &bucket));
-        changes.delete(rows::rights_by_bucket(&bucket, access_key));
+        delete_rights(changes, access_key, &bucket);
     }
     changes.delete(rows::key_policy(access_key));
     changes.delete(rows::access_key(access_key));
@@ -197,8 +196,7 @@ pub(super) fn set_rights<R: Rows>(
     };
     let bucket = found.name.as_str();
     if rights == Rights::default() {
-        changes.delete(rows::rights(access_key, bucket));
-        changes.delete(rows::rights_by_bucket(bucket, access_key));
+        delete_rights(changes, access_key, bucket);
     } else {
         put_rights(changes, access_key, bucket, rights)?;
     }
@@ -230,10 +228,11 @@ pub(super) fn register_bucket<R: Rows>(
         return Ok(Err(MetadataError::Unavailable(why.into())));
     }
     if !owner.is_empty() {
-        if !changes.has(&rows::access_key(owner))? {
-            return Ok(Err(MetadataError::NoSuchAccessKey));
+        if changes.has(&rows::access_key(owner))? {
+            put_rights(changes, owner, name, Rights::ALL)?;
+        } else if let Err(refusal) = users::buckets::register(changes, owner, name, id)? {
+            return Ok(Err(refusal));
         }
-        put_rights(changes, owner, name, ALL_RIGHTS)?;
     }
     let bucket = Bucket {
         id,
@@ -260,9 +259,9 @@ pub(super) fn unregister_bucket<R: Rows>(
         return Ok(Ok(Reply::Done));
     };
     for access_key in keys_of(changes.rows, name)? {
-        changes.delete(rows::rights(&access_key, name));
-        changes.delete(rows::rights_by_bucket(name, &access_key));
+        delete_rights(changes, &access_key, name);
     }
+    users::buckets::unregister(changes, &bucket)?;
     settings::remove_all(changes, id)?;
     aliases::remove_all(changes, &bucket);
     changes.delete(rows::bucket_name(name));
@@ -411,7 +410,12 @@ pub fn buckets_in_shard<R: Rows>(
     })
 }
 
-fn put_rights<R: Rows>(
+pub(super) fn delete_rights<R: Rows>(changes: &mut Changes<'_, R>, access_key: &str, bucket: &str) {
+    changes.delete(rows::rights(access_key, bucket));
+    changes.delete(rows::rights_by_bucket(bucket, access_key));
+}
+
+pub(super) fn put_rights<R: Rows>(
     changes: &mut Changes<'_, R>,
     access_key: &str,
     bucket: &str,
@@ -454,17 +458,17 @@ fn find_other_root_key<R: Rows>(rows: &R, except: &str) -> Result<Option<String>
 }
 
 /// The names of the buckets on which a key has rights.
-fn buckets_of<R: Rows>(rows: &R, access_key: &str) -> Result<Vec<String>, Error> {
+pub(super) fn buckets_of<R: Rows>(rows: &R, access_key: &str) -> Result<Vec<String>, Error> {
     key_suffixes(rows, rows::rights(access_key, ""))
 }
 
 /// The keys that have rights on a bucket.
-fn keys_of<R: Rows>(rows: &R, bucket: &str) -> Result<Vec<String>, Error> {
+pub(super) fn keys_of<R: Rows>(rows: &R, bucket: &str) -> Result<Vec<String>, Error> {
     key_suffixes(rows, rows::rights_by_bucket(bucket, ""))
 }
 
 /// Finds all keys that start with `prefix`, and returns the rest of each.
-fn key_suffixes<R: Rows>(rows: &R, prefix: Vec<u8>) -> Result<Vec<String>, Error> {
+pub(super) fn key_suffixes<R: Rows>(rows: &R, prefix: Vec<u8>) -> Result<Vec<String>, Error> {
     let mut suffixes = Vec::new();
     scan_prefix(rows, &prefix, |key, _| {
         let suffix = key.get(prefix.len()..).unwrap_or_default();

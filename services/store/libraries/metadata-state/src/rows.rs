@@ -23,6 +23,7 @@
 //! | `O` | | [`Schedule`](super::Schedule): the nodes of each placed service |
 //! | `T` | | `BackupTimes`: when the last backups were completed |
 //! | `V` | name | `VaultEntry`: a small value with a secret |
+//! | `Z` | see [`users`] | users, groups, their keys and sessions |
 //! | `M` | | `Vec<KmsKey>`: the SSE-KMS keys; first written when a feature that release 0.1 lacks
 //! is used |
 //!
@@ -78,6 +79,7 @@ mod cluster;
 mod events;
 mod snapshots;
 mod uploads;
+pub(crate) mod users;
 
 pub(crate) use blocks::{
     all_references, barrier, block_of_reference_row, garbage, garbage_from, garbage_of, references,
@@ -496,7 +498,7 @@ fn unescaped(key: &[u8]) -> Result<(String, &[u8]), Error> {
 /// cached upload size or the origins of an import, and cannot decode newer bucket settings.
 pub fn format_of_row(key: &[u8]) -> u32 {
     match key.first() {
-        Some(b'y' | b'i') => crate::FORMAT_MAX,
+        Some(b'y' | b'i' | b'Z') => crate::FORMAT_MAX,
         Some(b'S') if setting_of(key).is_ok_and(SettingKind::needs_release_0_3) => {
             crate::FORMAT_MAX
         }

@@ -14,7 +14,7 @@
 use crate::credentials::Authorized;
 use crate::parsed_request::{ParsedRequest, PolicyValues};
 use protocol::bucket_settings::SettingKind;
-use protocol::metadata::{BucketId, VersionId};
+use protocol::metadata::{BucketId, Rights, VersionId};
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::policy::{self, AccessRequest, Policy, Principal, Verdict};
 use s3_wire::routing::Operation;
@@ -201,7 +201,9 @@ pub fn check(
         && session_policies
             .iter()
             .all(|policy| policies.session_allows(policy, required));
-    if allowed {
+    // Policies and ACLs name the user, so they would otherwise widen a limited key.
+    let ceiling = authorized.user.as_ref().and_then(|user| user.ceiling);
+    if allowed && ceiling.is_none_or(|ceiling| suffice(ceiling, false, required)) {
         return Ok(());
     }
     // Some clients try to create the bucket before each upload and continue if they already own it.
@@ -231,15 +233,18 @@ fn has_right(authorized: &Authorized, required: RequiredRight) -> bool {
     let (Some(key), rights) = (&authorized.key, authorized.rights) else {
         return false;
     };
-    key.root
-        || match required {
-            RequiredRight::Identity => true,
-            RequiredRight::CreateBuckets => key.create_buckets,
-            RequiredRight::Any => rights.read || rights.write || rights.owner,
-            RequiredRight::Read => rights.read,
-            RequiredRight::Write => rights.write,
-            RequiredRight::Owner => rights.owner,
-        }
+    key.root || suffice(rights, key.create_buckets, required)
+}
+
+fn suffice(rights: Rights, create_buckets: bool, required: RequiredRight) -> bool {
+    match required {
+        RequiredRight::Identity => true,
+        RequiredRight::CreateBuckets => create_buckets,
+        RequiredRight::Any => rights.read || rights.write || rights.owner,
+        RequiredRight::Read => rights.read,
+        RequiredRight::Write => rights.write,
+        RequiredRight::Owner => rights.owner,
+    }
 }
 
 /// Whether public grants must be ignored for this request, because they would reveal previews and

@@ -93,7 +93,7 @@ pub(crate) async fn allow(
             (actions, key, parsed.version())
         }
     };
-    let caller = authorized.key.as_ref().map(|key| key.access_key.as_str());
+    let caller = authorized.caller_id();
     let is_public = !authorized.ignore_public_lists && !excludes_public(authorized, key, parsed);
     // Anyone who may write an object may set its ACL.
     let writes = actions.contains(&"s3:PutObject");

@@ -262,9 +262,9 @@ impl Admission {
         self.parsed.address()
     }
 
-    /// The caller's access key; empty for an anonymous caller.
-    pub fn access_key(&self) -> &str {
-        self.caller().unwrap_or_default()
+    /// See [`Authorized::caller_id`]; empty for an anonymous caller.
+    pub fn caller_id(&self) -> &str {
+        self.authorized.caller_id().unwrap_or_default()
     }
 
     /// Whether the caller has signed with temporary credentials. [`Self::access_key`] is then their

@@ -11,7 +11,9 @@ use crate::limits::{CREDENTIALS_MAX, POLICIES_BYTES_MAX, STALE_RETRIES_MAX};
 use crate::metadata::MetadataLink;
 use protocol::bucket_settings::{Lifecycle, SettingKind, SettingKinds};
 use protocol::metadata::request::{Authorize, GetBucketSetting};
-use protocol::metadata::{AccessKey, Bucket, MetadataError, Rights, reply};
+use protocol::metadata::{
+    AccessKey, Authorization, Bucket, KeyUser, MetadataError, Rights, user_id,
+};
 use s3_wire::acl::BucketAcl;
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::headers::ACCOUNT_ID;
@@ -34,6 +36,10 @@ pub struct Authorized {
     pub revision: u64,
     /// The access key with its secret; `None` for an anonymous caller.
     pub key: Option<Rc<AccessKey>>,
+    /// The user of the key, if it has one.
+    pub user: Option<KeyUser>,
+    /// See [`Self::caller_id`].
+    user_id: Option<String>,
     /// The bucket, if it exists.
     pub bucket: Option<Rc<Bucket>>,
     /// The rights of the key on the bucket.
@@ -66,11 +72,24 @@ pub struct Authorized {
 }
 
 impl Authorized {
+    /// The caller's ID as an owner and in ACLs: the ID of the key's user, because it outlives a
+    /// session, or else the access key. `None` for an anonymous caller.
+    pub fn caller_id(&self) -> Option<&str> {
+        let access_key = self.key.as_ref().map(|key| key.access_key.as_str());
+        self.user_id.as_deref().or(access_key)
+    }
+
+    /// Whether the key has expired since metadata replied.
+    fn has_expired(&self) -> bool {
+        let expires_ms = self.user.as_ref().and_then(|user| user.expires_ms);
+        expires_ms.is_some_and(|at_ms| at_ms <= runtime::unix_ms())
+    }
+
     /// The ID of the bucket's owner in responses: the access key that created it. A bucket created
     /// on the command line has no such key, and appears to belong to the caller. Anonymous callers
     /// are not shown an access key unless the bucket has ACLs.
     pub fn owner_id(&self) -> &str {
-        let caller = self.key.as_ref().map(|key| key.access_key.as_str());
+        let caller = self.caller_id();
         let is_shown = caller.is_some() || self.kinds.has(SettingKind::AccessLists);
         let creator = self.bucket.as_ref().map(|bucket| bucket.owner.as_str());
         let creator = creator.filter(|creator| is_shown && !creator.is_empty());
@@ -220,7 +239,8 @@ impl Credentials {
             return None;
         }
         let name = (access_key.map(str::to_owned), bucket.map(str::to_owned));
-        self.known.borrow().get(&name).cloned()
+        let known = self.known.borrow().get(&name).cloned();
+        known.filter(|known| !known.has_expired())
     }
 
     /// Asks metadata and caches the reply.
@@ -252,7 +272,7 @@ impl Credentials {
         Ok(authorized)
     }
 
-    fn parse_reply(&self, revision: u64, reply: reply::Authorized) -> Authorized {
+    fn parse_reply(&self, revision: u64, reply: Authorization) -> Authorized {
         let (bucket, documents) = (reply.bucket, reply.documents);
         let block = documents.public_access_block.as_deref();
         let block = block.map(|text| PublicAccessBlock::parse(text.as_bytes()));
@@ -282,6 +302,8 @@ impl Credentials {
             site: OnceCell::new(),
             site_password: OnceCell::new(),
             key: reply.key.map(Rc::new),
+            user_id: reply.user.as_ref().map(|user| user_id(&user.name)),
+            user: reply.user,
             bucket: bucket.map(Rc::new),
             rights: reply.rights,
             signing: RefCell::default(),

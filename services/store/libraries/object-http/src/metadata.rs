@@ -151,6 +151,10 @@ fn to_s3_error(error: MetadataError) -> S3Error {
         | MetadataError::TooManyAliases
         | MetadataError::LayoutChanged
         | MetadataError::NoSuchNode
+        | MetadataError::NoSuchUser
+        | MetadataError::UserExists
+        | MetadataError::NoSuchGroup
+        | MetadataError::GroupExists
         | MetadataError::NotAdmitted(_)) => {
             runtime::error!("metadata: {error}");
             ErrorCode::InternalError.into()

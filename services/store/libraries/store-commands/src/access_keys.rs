@@ -4,8 +4,8 @@ use crate::{buckets, key_import, key_policy, random, roles};
 use command_syntax::{admin, admin_unaudited};
 use console::report::{Answer, CommandError, Report, done};
 use console::{Console, node};
-use protocol::metadata::reply::{Authorized, Keys};
-use protocol::metadata::{AccessKey, PAGE_MAX, Rights, request};
+use protocol::metadata::reply::Keys;
+use protocol::metadata::{AccessKey, Authorization, PAGE_MAX, Rights, request};
 use serde_json::json;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -248,7 +248,7 @@ pub(crate) async fn authorize(
     console: &Console,
     access_key: Option<&str>,
     bucket: Option<&str>,
-) -> Result<Authorized, CommandError> {
+) -> Result<Authorization, CommandError> {
     let (access_key, bucket) = (access_key.map(str::to_owned), bucket.map(str::to_owned));
     let request = request::Authorize { access_key, bucket };
     console.read(request).await
@@ -328,26 +328,16 @@ pub(crate) async fn grant(
     buckets::change(console, bucket, change).await
 }
 
-/// A random key in the AWS format: an access key of 20 capital letters and digits, and a secret key
-/// of 40 letters, digits, `-` and `_`. The secret begins with a capital letter or a digit, because
-/// many programs treat `-` as the start of an option.
+/// A key with random credentials.
 pub(crate) fn new_key(
     name: &str,
     root: bool,
     create_buckets: bool,
 ) -> Result<AccessKey, CommandError> {
-    const CAPITALS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"; // 32, so that each is equally likely
-    const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"; // 64
-    let bytes: [u8; 58] = random::bytes()?;
-    let encode = |bytes: &[u8], alphabet: &[u8]| -> String {
-        let pick = |byte: &u8| alphabet.get(usize::from(*byte) % alphabet.len()).copied();
-        bytes.iter().filter_map(pick).map(char::from).collect()
-    };
-    let (id_bytes, secret_bytes) = bytes.split_at(18);
-    let (first, others) = secret_bytes.split_at(1);
+    let (access_key, secret_key) = AccessKey::credentials(&random::bytes()?);
     Ok(AccessKey {
-        access_key: format!("TR{}", encode(id_bytes, CAPITALS)),
-        secret_key: encode(first, CAPITALS) + &encode(others, LETTERS),
+        access_key,
+        secret_key,
         name: name.into(),
         root,
         create_buckets,

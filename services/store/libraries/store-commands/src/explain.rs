@@ -9,7 +9,7 @@ use crate::{access_keys, buckets};
 use console::Console;
 use console::report::{Answer, CommandError, Report};
 use protocol::bucket_settings::SettingKind;
-use protocol::metadata::reply::Authorized;
+use protocol::metadata::Authorization;
 use protocol::metadata::{ACCESS_LIST, Bucket, stored_header};
 use s3_wire::acl::{AccessList, BucketAcl, Permission};
 use s3_wire::policy::{AccessRequest, Context, EXISTING_TAG, Policy, PolicyOwner, Principal};
@@ -86,7 +86,7 @@ async fn read<'a>(
     })
 }
 
-fn rules(caller: &Authorized, object: &Object<'_>) -> Vec<Rule> {
+fn rules(caller: &Authorization, object: &Object<'_>) -> Vec<Rule> {
     let (key, rights, documents) = (&caller.key, caller.rights, &caller.documents);
     let principal = key.as_ref().map(|key| Principal {
         access_key: &key.access_key,

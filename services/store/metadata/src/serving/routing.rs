@@ -242,6 +242,7 @@ impl Service {
                 | Operation::RestartRolling
                 | Operation::Applications
                 | Operation::MoveApplication { .. }
+                | Operation::ChangeUsers(_)
                 | Operation::TakeDuty { .. }
                 | Operation::Duties,
             ) => registry,
@@ -351,6 +352,8 @@ fn needs_release_0_3(operation: &Operation) -> bool {
         Operation::GetUploadUsage { .. }
         | Operation::GetLastChange { .. }
         | Operation::GetOrigins { .. }
+        | Operation::ReadUsers(_)
+        | Operation::ChangeUsers(_)
         | Operation::Applications
         | Operation::MoveApplication { .. }
         | Operation::Change(Change::Import { .. }) => true,

@@ -22,12 +22,12 @@ use crate::serving::registry_lease::RegistryLease;
 use crate::serving::snapshots;
 use crate::serving::volumes::VolumeSession;
 use metadata_raft::Consensus;
-use metadata_state::{AnyChange, Outcome};
+use metadata_state::{AnyChange, FreshKey, Outcome};
 use protocol::block::{BlockRef, Epoch};
 use protocol::bus::Accept;
 use protocol::metadata::{
-    Answer, AttributeChange, BucketId, Call, Change, Metadata, MetadataError, Operation, Reply,
-    scope,
+    AccessKey, Answer, AttributeChange, BucketId, Call, Change, Hidden, Metadata, MetadataError,
+    Operation, Reply, UserChange, scope,
 };
 use runtime::Serve;
 use std::os::fd::OwnedFd;
@@ -174,6 +174,10 @@ impl Service {
         }
         let mut change = match operation {
             Operation::Change(change) => change,
+            Operation::ChangeUsers(change) => {
+                let fresh = fresh_key()?;
+                return Box::pin(self.register(AnyChange::Users { change, fresh }, revision)).await;
+            }
             other => return Box::pin(self.administer(other)).await,
         };
         self.keyring.wrap(&mut change)?;
@@ -190,7 +194,7 @@ impl Service {
                 }
                 Ok(reply)
             }
-            None => Box::pin(self.register(change, revision)).await,
+            None => Box::pin(self.register(change.into(), revision)).await,
         }
     }
 
@@ -336,7 +340,10 @@ impl Service {
         };
         match shard {
             ReadTarget::Bucket(bucket) => self.keyring.unwrap(bucket, &mut reply)?,
-            ReadTarget::Registry => self.keyring.reveal(&mut reply)?,
+            ReadTarget::Registry => {
+                metadata_state::hide_expired_keys(&mut reply, || self.proposer.now_ms())?;
+                self.keyring.reveal(&mut reply)?;
+            }
         }
         if let Reply::Buckets { buckets, .. } = &mut reply {
             for (bucket, usage) in buckets {
@@ -389,7 +396,7 @@ impl Service {
     }
 
     /// Commits a change of the registry.
-    async fn register(&self, change: Change, revision: u64) -> Result<Reply, Failure> {
+    async fn register(&self, change: AnyChange, revision: u64) -> Result<Reply, Failure> {
         let proposed = async {
             let _admitted = self.registry_lease.admit().await;
             self.admit(revision)?;
@@ -424,6 +431,16 @@ impl Service {
     }
 }
 
+fn fresh_key() -> Result<FreshKey, MetadataError> {
+    let mut random = [0; 58];
+    getrandom::fill(&mut random).map_err(|_| refused("cannot generate a key"))?;
+    let (access_key, secret_key) = AccessKey::credentials(&random);
+    Ok(FreshKey {
+        access_key,
+        secret_key: Hidden(secret_key),
+    })
+}
+
 /// The protection of a write's blocks against the sweep.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum BlockGuard {
@@ -446,6 +463,7 @@ pub(crate) fn read_target(operation: &Operation) -> Option<ReadTarget> {
     match operation {
         Operation::Authorize { .. }
         | Operation::ListKeys { .. }
+        | Operation::ReadUsers(_)
         | Operation::Roster
         | Operation::GetKeyPolicy { .. }
         | Operation::KmsKeys
@@ -482,6 +500,15 @@ pub(crate) fn read_target(operation: &Operation) -> Option<ReadTarget> {
 fn adds_data(operation: &Operation) -> bool {
     match operation {
         Operation::CreateBucket { .. } | Operation::RevertBucket { .. } => true,
+        // Logins work on a full disk, so that users can delete objects.
+        Operation::ChangeUsers(change) => matches!(
+            change,
+            UserChange::CreateUser { .. }
+                | UserChange::CreateOpenIdUser { .. }
+                | UserChange::CreateUserKey { .. }
+                | UserChange::CreateGroup { .. }
+                | UserChange::RestoreUser(_)
+        ),
         Operation::Change(change) => match change {
             Change::CreateKey { .. }
             | Change::PutKmsKey(_)

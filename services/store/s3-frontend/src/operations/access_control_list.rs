@@ -44,7 +44,7 @@ pub(super) async fn acl_for_new_object(
     };
     let bucket_owner = admission.bucket()?.owner.as_str();
     // Anonymous uploads belong to the bucket owner.
-    let writer = Some(admission.access_key()).filter(|key| !key.is_empty());
+    let writer = Some(admission.caller_id()).filter(|key| !key.is_empty());
     let writer = writer.unwrap_or(bucket_owner);
     let owners = Owners {
         resource_owner: writer,
@@ -114,7 +114,7 @@ pub(super) async fn check(admission: &Admission, list: &AccessList) -> Result<()
         let known = [
             Some(list.owner.as_str()),
             bucket_owner,
-            Some(admission.access_key()),
+            Some(admission.caller_id()),
         ];
         if known.contains(&Some(id)) {
             continue;
@@ -194,7 +194,7 @@ pub(super) fn check_new_bucket(admission: &Admission, headers: &HeaderMap) -> Re
 
 /// Whether a grant is for the bucket's owner or for the caller, whose rights it does not change.
 fn is_owner_grant(admission: &Admission, grant: &Grant) -> bool {
-    matches!(&grant.grantee, Grantee::Account(id) if admission.is_owner_id(id) || id == admission.access_key())
+    matches!(&grant.grantee, Grantee::Account(id) if admission.is_owner_id(id) || id == admission.caller_id())
 }
 
 fn not_supported(remedy: &str) -> S3Error {

@@ -65,7 +65,7 @@ pub(super) async fn create_bucket(request: &mut Request<'_>) -> Result<Response,
 
     let existing = request.admission.bucket();
     let is_alias = existing.is_ok_and(|bucket| bucket.name != name);
-    let owner = request.admission.access_key().to_owned();
+    let owner = request.admission.caller_id().to_owned();
     let operation = CreateBucket {
         name: name.clone(),
         owner: owner.clone(),
@@ -120,7 +120,7 @@ async fn has_requested_access(
     if headers.contains_key(OWNERSHIP) && ownership(current) != ownership(wanted) {
         return Ok(false);
     }
-    let private = AccessList::private(request.admission.access_key());
+    let private = AccessList::private(request.admission.caller_id());
     let [current, wanted] =
         [current, wanted].map(|lists| lists.map_or(&private, |lists| &lists.list));
     let names_acl = acl::requested(headers, single_owner(&request.admission))?.is_some();
@@ -149,7 +149,7 @@ async fn access_lists(request: &Request<'_>) -> Result<Option<BucketAcl>, S3Erro
         check_new_bucket(&request.admission, headers)?;
         return Ok(None);
     };
-    let owner = request.admission.access_key();
+    let owner = request.admission.caller_id();
     let owners = Owners {
         resource_owner: owner,
         bucket_owner: owner,

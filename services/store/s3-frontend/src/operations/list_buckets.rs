@@ -45,7 +45,7 @@ pub(super) async fn list_buckets(request: &mut Request<'_>) -> Result<Response, 
     found.truncate(limit);
     let paged = query.has("max-buckets");
     let result = ListBucketsResult {
-        owner: owner(request.admission.access_key()),
+        owner: owner(request.admission.caller_id()),
         buckets: found
             .iter()
             .map(|bucket| BucketEntry {

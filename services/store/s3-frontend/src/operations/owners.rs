@@ -65,7 +65,7 @@ pub(super) async fn of_objects(
 /// The errors of [`random`].
 pub(super) fn new_upload_id(admission: &Admission) -> Result<String, S3Error> {
     let id = hex::encode(random::<16>()?);
-    let caller = admission.access_key();
+    let caller = admission.caller_id();
     let is_recorded =
         (1..=INITIATOR_BYTES_MAX).contains(&caller.len()) && caller != admission.bucket()?.owner;
     Ok(match is_recorded {

@@ -31,7 +31,7 @@ pub(crate) async fn put(request: &mut Request<'_>) -> Result<Response, S3Error> 
         if let Some(target) = &target {
             check(request, target).await?;
         }
-        let access_key = request.admission.access_key().to_owned();
+        let access_key = request.admission.caller_id().to_owned();
         let logging = target.map(|target| Logging { access_key, target });
         let document = logging.map(|logging| logging.to_bytes());
         write(request, SettingKind::Logging, document).await?;
@@ -42,7 +42,7 @@ pub(crate) async fn put(request: &mut Request<'_>) -> Result<Response, S3Error> 
 /// Checks that the caller may write to the target, since logs are delivered with its permissions.
 async fn check(request: &Request<'_>, logging: &BucketLogging) -> Result<(), S3Error> {
     let admission = &request.admission;
-    if admission.access_key().is_empty() {
+    if admission.caller_id().is_empty() {
         return Err(ErrorCode::AccessDenied.into());
     }
     if admission.is_temporary() {
