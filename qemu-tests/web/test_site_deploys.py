@@ -325,6 +325,20 @@ def test_one_put_deploys_an_archive(home, s3, site, tmp_path):
     assert site.visit()[2].startswith(b"zip")
 
 
+def test_one_put_rolls_back(site, tmp_path):
+    first = site.deploy({"index.html": "first"})["id"]
+    second = site.deploy({"index.html": "second"})["id"]
+    key, empty = site.new_key("--read", "--write"), tmp_path / "empty"
+    empty.touch()
+    for given, live, page in ("", first, b"first"), (second, second, b"second"):
+        status, body = site.put(empty, key, f"site=&site-rollback={given}")
+        assert (status, json.loads(body)["id"], site.visit()[2]) == (200, live, page)
+    assert "has no deploy" in site.put(empty, key, "site=&site-rollback=unknown")[1]
+    assert site.put(empty, site.new_key("--read"), "site=&site-rollback=")[0] == 403
+    assert site.put(__file__, key, "site=&site-rollback=")[0] == 400
+    assert site.visit()[2] == b"second"
+
+
 def test_key_policy_decides_who_may_deploy(home, site, tmp_path):
     site.deploy({"index.html": "first"})
     site.key, policy = site.new_key(), tmp_path / "policy.json"

@@ -4,7 +4,7 @@
 
 use object_http::budget::{Budget, Share};
 use s3_wire::error::S3Error;
-use site_deploy::{Outcome, Request, Result, Source, Store};
+use site_deploy::{Outcome, Progress, Request, Result, Source, Store};
 use stored_sites::{ARCHIVE_BYTES_MAX, State};
 use tokio::sync::{mpsc, oneshot};
 
@@ -20,17 +20,25 @@ pub(crate) struct Deployer {
     budget: Budget,
 }
 
-/// One deploy.
+/// One deploy or rollback.
 pub(crate) struct Job {
-    pub(crate) archive: Vec<u8>,
+    pub(crate) task: Task,
     /// The archive's memory, from [`Deployer::reserve`].
     pub(crate) _share: Share,
-    /// As in [`Request`].
-    pub(crate) random: u64,
-    /// As in [`Request`].
-    pub(crate) preview_ms: Option<u64>,
     /// If the receiver is dropped, the deploy ends at its next call.
     pub(crate) calls: mpsc::Sender<Call>,
+}
+
+/// What a [`Job`] does.
+pub(crate) enum Task {
+    /// Deploys an archive. The other fields are those of [`Request`].
+    Deploy {
+        archive: Vec<u8>,
+        random: u64,
+        preview_ms: Option<u64>,
+    },
+    /// Makes the deploy with this id live; without an id, the one before the live one.
+    Rollback(Option<String>),
 }
 
 /// A call to a [`Store`] method, or the deploy's final result. A failed call ends the request, so
@@ -86,17 +94,34 @@ impl Deployer {
 
 impl Job {
     fn run(mut self) {
-        let source = Source::of_archive(&std::mem::take(&mut self.archive));
-        let outcome = source.and_then(|source| {
-            let request = Request {
-                source: &source,
-                random: self.random,
-                preview_ms: self.preview_ms,
-                is_forced: false,
-                on_progress: &|_| {},
-            };
-            site_deploy::deploy(&self, &request)
-        });
+        let outcome = match std::mem::replace(&mut self.task, Task::Rollback(None)) {
+            Task::Deploy {
+                archive,
+                random,
+                preview_ms,
+            } => {
+                let source = Source::of_archive(&archive);
+                drop(archive);
+                source.and_then(|source| {
+                    let request = Request {
+                        source: &source,
+                        random,
+                        preview_ms,
+                        is_forced: false,
+                        on_progress: &|_| {},
+                    };
+                    site_deploy::deploy(&self, &request)
+                })
+            }
+            Task::Rollback(id) => {
+                site_deploy::rollback(&self, id.as_deref()).map(|deploy| Outcome {
+                    deploy,
+                    is_new: false,
+                    progress: Progress::default(),
+                    notes: Vec::new(),
+                })
+            }
+        };
         let _ = self.send(Call::Finish(outcome)); // the client may have gone
     }
 

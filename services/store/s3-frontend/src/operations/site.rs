@@ -4,8 +4,9 @@
 use super::bucket_settings::body_within;
 use super::site_store::{self, check_right, switch};
 use crate::request::Request;
-use crate::site_archives::Job;
+use crate::site_archives::{Job, Task};
 use http::StatusCode;
+use object_http::budget::Share;
 use object_http::encryption::random;
 use object_http::response::{self, Chunk, Response, ResponseBody};
 use protocol::bucket_settings::SettingKind;
@@ -48,12 +49,21 @@ pub(super) async fn put_state(request: &mut Request<'_>) -> Result<Response, S3E
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
-/// PutBucketSite: deploys the archive in the body.
+/// PutBucketSite: deploys the archive in the body. With `site-rollback`, switches to an earlier
+/// deploy instead.
 pub(super) async fn deploy_archive(request: &mut Request<'_>) -> Result<Response, S3Error> {
     check_right(request).await?;
     if !request.admission.has_setting(SettingKind::Website) {
         let error = S3Error::new(ErrorCode::NoSuchWebsiteConfiguration);
         return Err(error.and("BucketName", request.bucket_name()));
+    }
+    if let Some(id) = request.parameters.query.get("site-rollback") {
+        if request.announced_bytes() > 0 || request.parameters.query.get("site-preview").is_some() {
+            return Err(invalid("A rollback takes no archive and no site-preview."));
+        }
+        let task = Task::Rollback((!id.is_empty()).then(|| id.to_owned()));
+        let share = request.deployer.reserve(0).await?;
+        return run(request, task, share).await;
     }
     let preview = request.parameters.query.get("site-preview").map(|text| {
         duration_ms(text).ok_or(S3Error::argument(
@@ -71,12 +81,20 @@ pub(super) async fn deploy_archive(request: &mut Request<'_>) -> Result<Response
     .await;
     let too_slow = "The archive did not arrive in time. `trousseau site deploy` has no time limit.";
     let archive = archive.or(Err(S3Error::with(ErrorCode::RequestTimeout, too_slow)))??;
-    let (calls, receiver) = tokio::sync::mpsc::channel(1);
-    request.deployer.submit(Job {
+    let task = Task::Deploy {
         archive,
-        _share: share,
         random: u64::from_ne_bytes(random()?),
         preview_ms,
+    };
+    run(request, task, share).await
+}
+
+/// Runs a task on the deploy thread, and responds with its outcome.
+async fn run(request: &Request<'_>, task: Task, share: Share) -> Result<Response, S3Error> {
+    let (calls, receiver) = tokio::sync::mpsc::channel(1);
+    request.deployer.submit(Job {
+        task,
+        _share: share,
         calls,
     });
     let outcome = site_store::serve(request, receiver).await?;

@@ -141,6 +141,7 @@ pub(super) const PARAMETERS: &[&str] = &[
     "prefix",
     "select-type",
     "site-preview",
+    "site-rollback",
     "start-after",
     "upload-id-marker",
     "uploadId",
