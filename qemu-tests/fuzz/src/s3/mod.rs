@@ -14,7 +14,7 @@ use s3_wire::range::{self, RangeSpec};
 use s3_wire::sigv2::SignatureV2;
 use s3_wire::sigv4::client::{self, Credentials};
 use s3_wire::sigv4::{self, ChunkContext, PayloadHash, SigningKey};
-use s3_wire::{dates, names, routing, xml};
+use s3_wire::{dates, names, routing, sts, xml};
 
 const CREDENTIALS: Credentials<'static> = Credentials {
     access_key: "TRKEY",
@@ -34,6 +34,7 @@ pub(crate) fn run(bytes: &[u8]) -> bool {
         [b'x', body @ ..] => documents::xml(body),
         [b'p', body @ ..] => documents::policy(body),
         [b'f', body @ ..] => documents::form(body),
+        [b's', body @ ..] => sts_call(body),
         [b't', text @ ..] => std::str::from_utf8(text).is_ok_and(texts),
         _ => false,
     }
@@ -97,6 +98,34 @@ fn request(bytes: &[u8]) -> bool {
         let _ = decode(decoder, body, body.len());
     }
     routed && verified
+}
+
+/// A session token, or the body of a call of STS. A call yields a token that nodes can read.
+fn sts_call(body: &[u8]) -> bool {
+    let token = std::str::from_utf8(body).ok();
+    if let Some(token) = token.and_then(sts::SessionToken::parse) {
+        return token.verify(CREDENTIALS.secret_key, NOW_S).is_ok();
+    }
+    let Some(issued) = assume_role(body) else {
+        return false;
+    };
+    let token = sts::SessionToken::parse(&issued.token);
+    let secret = token.map(|token| token.verify(CREDENTIALS.secret_key, NOW_S));
+    assert_eq!(secret, Some(Ok(issued.secret_key)));
+    true
+}
+
+fn assume_role(body: &[u8]) -> Option<sts::TemporaryCredentials> {
+    let Ok(sts::Call::AssumeRole(request)) = sts::Call::parse("", body) else {
+        return None;
+    };
+    let origin = sts::Origin {
+        parent: CREDENTIALS.access_key,
+        parent_expires_s: None,
+        session: None,
+    };
+    let session = request.grant(origin, [0; 9], NOW_S).ok()?;
+    Some(session.issue(CREDENTIALS.secret_key))
 }
 
 fn parse_head(bytes: &[u8]) -> Option<(Method, Uri, HeaderMap, &[u8])> {
@@ -279,6 +308,9 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         seeds.push([&[b'c', flags, length, 0, 5], body.as_slice()].concat());
     }
     seeds.extend(documents::seeds());
+    let call: &[u8] = br#"Action=AssumeRole&Version=2011-06-15&RoleSessionName=job&DurationSeconds=900&Policy={"Statement":{"Effect":"Allow","Action":"s3:*","Resource":"*"}}"#;
+    seeds.push([b"s", call].concat());
+    seeds.extend(assume_role(call).map(|issued| [b"s", issued.token.as_bytes()].concat()));
     let texts = [
         "bytes=2-5",
         "bytes=-7",
