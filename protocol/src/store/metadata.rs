@@ -101,6 +101,10 @@ pub const INVITATION_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;
 /// The maximum number of entries of one page. A page may be shorter, because it must fit a message.
 /// `next` says whether more entries follow.
 pub const PAGE_MAX: u32 = 1_000;
+/// The maximum number of access keys in a call about their last use.
+pub const KEY_USES_PAGE_MAX: usize = 400;
+/// The precision of a key's last use, in milliseconds.
+pub const KEY_USE_INTERVAL_MS: u64 = 3_600_000;
 
 /// The duration of the lease on a duty (a cluster-wide singleton task), in milliseconds.
 pub const DUTY_MS: u64 = 15_000;

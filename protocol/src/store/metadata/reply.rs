@@ -316,6 +316,12 @@ replies!(
             /// Milliseconds since 1970; `None` if it is unknown.
             at_ms: Option<u64>,
         },
+        /// The last uses of access keys.
+        KeyUses {
+            /// For each requested key, the first use in the last hour that had one, in milliseconds
+            /// since 1970.
+            times_ms: Vec<Option<u64>>,
+        },
     }
 );
 

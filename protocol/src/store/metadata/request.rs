@@ -500,5 +500,18 @@ requests!(
             /// The bucket.
             bucket: BucketId,
         },
+        /// Records that these keys are in use now. Changes no shard, and needs no quorum. Harmless
+        /// to repeat.
+        #[reply(())]
+        NoteKeyUses {
+            /// At most [`KEY_USES_PAGE_MAX`](super::KEY_USES_PAGE_MAX).
+            access_keys: Vec<String>,
+        },
+        /// When these keys were last used, according to all reachable nodes. Read.
+        #[reply(reply::KeyUses)]
+        GetKeyUses {
+            /// At most [`KEY_USES_PAGE_MAX`](super::KEY_USES_PAGE_MAX).
+            access_keys: Vec<String>,
+        },
     }
 );

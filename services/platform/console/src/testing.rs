@@ -464,6 +464,10 @@ impl MockNode {
                 policies: Vec::new(),
                 next: None,
             }),
+            Operation::NoteKeyUses { .. } => Ok(Reply::Done),
+            Operation::GetKeyUses { access_keys } => Ok(Reply::KeyUses {
+                times_ms: vec![None; access_keys.len()],
+            }),
             Operation::BackupTimes => Ok(Reply::BackupTimes(None)),
             Operation::Sweep { .. } => Ok(Reply::SweepDone {
                 seen: 7,

@@ -63,6 +63,7 @@ use protocol::stream::FRAME_BYTES_MAX;
 use runtime::{Bus, Conversations, Given, Link, Supervisor};
 use serde::{Deserialize, Serialize};
 use serving::buckets::Buckets;
+use serving::key_uses::KeyUses;
 use serving::keyring::Keyring;
 use serving::peer_service::PeerService;
 use serving::registry_lease::RegistryLease;
@@ -166,6 +167,7 @@ async fn serve(
         error = store.failure() => Err(error.into()),
     };
     if served.is_ok() {
+        parts.service.key_uses.save().await;
         store.close().await;
     }
     served
@@ -244,6 +246,7 @@ impl Parts {
             proposer,
             fence,
             keyring,
+            key_uses: KeyUses::open(data_dir),
             sweep,
             pass_requests,
             space,
@@ -285,6 +288,7 @@ impl Parts {
         self.spawn(async |service| service.space.run(&service.proposer).await);
         self.spawn(async |service| service.proposer.clock().run(&service.proposer).await);
         self.spawn(async |service| service.lifecycle.run().await);
+        self.spawn(async |service| service.key_uses.run(&service.proposer).await);
         self.spawn(async |service| service.buckets.run_repairs().await);
         self.spawn(async move |service| service.sweep.run(requests).await);
         self.spawn(async |service| service.registry_lease.run().await);

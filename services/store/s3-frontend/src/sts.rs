@@ -6,6 +6,7 @@ use crate::body::frames::Frames;
 use crate::request::record;
 use http::{Method, StatusCode};
 use object_http::authentication::verify_sts_call;
+use object_http::credentials::Authorized;
 use object_http::encryption::random;
 use object_http::metadata::Failure;
 use object_http::parsed_request::ParsedRequest;
@@ -131,6 +132,8 @@ async fn answer(
 struct Caller {
     /// The key whose rights it has.
     key: Rc<AccessKey>,
+    /// When that key expires, in milliseconds since 1970.
+    key_expires_ms: Option<u64>,
     /// Its session, if it has signed with temporary credentials.
     session: Option<Session>,
 }
@@ -141,21 +144,22 @@ impl Caller {
             let message = "Request is missing Authentication Token";
             return Err(StsErrorCode::MissingAuthenticationToken.with(message));
         };
-        Ok(Self {
-            key: verify_sts_call(parsed, &signed).await?,
-            session: signed.session_token().map(|token| token.session().clone()),
-        })
+        let authorized = verify_sts_call(parsed, &signed).await?;
+        let session = signed.session_token().map(|token| token.session().clone());
+        Ok(Self::new(&authorized, session)?)
     }
 
     async fn of_key(parsed: &ParsedRequest, access_key: &str) -> Result<Self, S3Error> {
         let fetched = parsed.worker.authorize(Some(access_key), None).await;
-        let authorized = fetched.map_err(Failure::from)?;
+        Self::new(&*fetched.map_err(Failure::from)?, None)
+    }
+
+    fn new(authorized: &Authorized, session: Option<Session>) -> Result<Self, S3Error> {
+        let key = authorized.key.clone();
         Ok(Self {
-            key: authorized
-                .key
-                .clone()
-                .ok_or(ErrorCode::InvalidAccessKeyId)?,
-            session: None,
+            key: key.ok_or(ErrorCode::InvalidAccessKeyId)?,
+            key_expires_ms: authorized.user.as_ref().and_then(|user| user.expires_ms),
+            session,
         })
     }
 
@@ -176,7 +180,7 @@ impl Caller {
     ) -> Result<String, StsError> {
         let origin = Origin {
             parent: &self.key.access_key,
-            parent_expires_s: None,
+            parent_expires_s: self.key_expires_ms.map(|at_ms| at_ms / 1000),
             session: self.session.as_ref(),
         };
         let session = request.grant(origin, random()?, parsed.worker.now_s())?;

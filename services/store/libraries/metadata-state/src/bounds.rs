@@ -12,11 +12,12 @@ use protocol::import::ImportStep;
 use protocol::metadata::{
     ACCESS_LIST, ACCESS_LIST_BYTES_MAX, AccessKey, AttributeChange, BLOCKS_MAX, Change, Checksum,
     Content, DUTY_BYTES_MAX, EVENTS_PAGE_MAX, Encryption, EventKind, HEADERS_BYTES_MAX,
-    INLINE_BYTES_MAX, INVITATION_MS_MAX, INVITATION_MS_MIN, KEY_BYTES_MAX, KMS_CONTEXT_BYTES_MAX,
-    KeySource, MetadataError, NOTE_BYTES_MAX, NOTIFICATION_RULES_MAX, NewObject, Notification,
-    Operation, PAGE_MAX, PARTS_MAX, Part, Precondition, TAG_NAME_BYTES_MAX, TAG_VALUE_BYTES_MAX,
-    TAGS_MAX, TOKEN_BYTES_MAX, VAULT_NAME_BYTES_MAX, VAULT_SECRET_BYTES_MAX, VAULT_VALUE_BYTES_MAX,
-    VaultEntry, VaultSecret, Versioning, is_snapshot_name, is_webhook_name,
+    INLINE_BYTES_MAX, INVITATION_MS_MAX, INVITATION_MS_MIN, KEY_BYTES_MAX, KEY_USES_PAGE_MAX,
+    KMS_CONTEXT_BYTES_MAX, KeySource, MetadataError, NOTE_BYTES_MAX, NOTIFICATION_RULES_MAX,
+    NewObject, Notification, Operation, PAGE_MAX, PARTS_MAX, Part, Precondition,
+    TAG_NAME_BYTES_MAX, TAG_VALUE_BYTES_MAX, TAGS_MAX, TOKEN_BYTES_MAX, VAULT_NAME_BYTES_MAX,
+    VAULT_SECRET_BYTES_MAX, VAULT_VALUE_BYTES_MAX, VaultEntry, VaultSecret, Versioning,
+    is_snapshot_name, is_webhook_name,
 };
 
 /// The maximum length of a KMS key's id, name or ARN.
@@ -53,6 +54,11 @@ pub fn check(operation: &Operation) -> Result<(), MetadataError> {
             bound(keys.len() <= PAGE_MAX as usize, "number of keys")?;
             let longest = keys.iter().map(String::len).max();
             bound(longest.unwrap_or(0) <= KEY_BYTES_MAX, "key")
+        }
+        Operation::NoteKeyUses { access_keys } | Operation::GetKeyUses { access_keys } => {
+            bound(access_keys.len() <= KEY_USES_PAGE_MAX, "number of keys")?;
+            let longest = access_keys.iter().map(String::len).max();
+            bound(longest.unwrap_or(0) <= NAME_BYTES_MAX, "access key")
         }
         Operation::Recover { lost, .. } => bound(lost.len() <= NODES_MAX, "number of nodes"),
         Operation::Invite { for_ms } => bound(

@@ -63,6 +63,17 @@ pub(super) fn is_open<R: Rows>(rows: &R, id: BucketId) -> Result<bool, Error> {
     Ok(open_bucket_row(rows, id)?.is_some())
 }
 
+/// Those of `access_keys` that exist neither as ordinary keys nor as keys of users.
+pub fn missing_keys<R: Rows>(rows: &R, access_keys: Vec<String>) -> Result<Vec<String>, Error> {
+    let mut missing = Vec::new();
+    for access_key in access_keys {
+        if find_key(rows, &access_key)?.is_none() && !users::has_key(rows, &access_key)? {
+            missing.push(access_key);
+        }
+    }
+    Ok(missing)
+}
+
 /// The usage of a bucket in this shard. Empty if the bucket does not exist.
 pub fn usage<R: Rows>(rows: &R, id: BucketId) -> Result<BucketUsage, Error> {
     Ok(bucket_row(rows, id)?

@@ -302,3 +302,8 @@ fn delete<R: Rows>(changes: &mut Changes<'_, R>, name: &str) -> Result<Outcome, 
     changes.put(user_rows::counts(), &counts)?;
     Ok(Ok(Reply::Done))
 }
+
+/// Whether a user has this key or session.
+pub(crate) fn has_key<R: Rows>(rows: &R, access_key: &str) -> Result<bool, Error> {
+    Ok(keys::find(rows, access_key)?.is_some())
+}

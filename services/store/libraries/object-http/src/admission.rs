@@ -267,7 +267,7 @@ impl Admission {
         self.authorized.caller_id().unwrap_or_default()
     }
 
-    /// Whether the caller has signed with temporary credentials. [`Self::access_key`] is then their
+    /// Whether the caller has signed with temporary credentials. [`Self::caller_id`] is then their
     /// parent, which may have more rights and outlives them.
     pub fn is_temporary(&self) -> bool {
         self.parsed.is_temporary()

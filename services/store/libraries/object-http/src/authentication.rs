@@ -1,10 +1,10 @@
 //! Verifies who has sent a request. [`crate::admission`] then checks what this caller may do.
 
 use crate::credentials::Authorized;
+use crate::key_uses;
 use crate::metadata::Failure;
 use crate::parsed_request::ParsedRequest;
 use crate::worker::Worker;
-use protocol::metadata::AccessKey;
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::form::FormSignature;
 use s3_wire::sigv2::{self, SignatureV2};
@@ -75,6 +75,10 @@ impl Authentication<'_> {
             }
         };
         let verified = self.verify_signature(authorized, session_secret.as_deref(), parsed)?;
+        // A denied request is a use of the key, but one that names no operation is not.
+        if parsed.routed.is_ok() {
+            key_uses::note(worker, authorized);
+        }
         let session = token.map(SessionToken::session);
         if let Some(session) = session {
             let policies = worker.credentials.session_policies(&session.policies)?;
@@ -142,8 +146,8 @@ impl Authentication<'_> {
     }
 }
 
-/// Verifies the signature of a call of STS against the current registry, and returns the key whose
-/// rights the caller has. Every region is accepted, because clients sign for STS's global region
+/// Verifies the signature of a call of STS against the current registry, and returns the reply about the key
+/// whose rights the caller has. Every region is accepted, because clients sign for STS's global region
 /// or for none.
 ///
 /// # Errors
@@ -151,13 +155,13 @@ impl Authentication<'_> {
 pub async fn verify_sts_call(
     parsed: &ParsedRequest,
     signed: &SignedRequest<'_>,
-) -> Result<Rc<AccessKey>, S3Error> {
+) -> Result<Rc<Authorized>, S3Error> {
     let (worker, authentication) = (&parsed.worker, Authentication::Signed(signed));
     let fetched = worker.authorize(authentication.access_key(), None).await;
     let authorized = fetched.map_err(Failure::from)?;
     let key = authorized
         .key
-        .clone()
+        .as_ref()
         .ok_or(ErrorCode::InvalidAccessKeyId)?;
     let (token, now_s) = (signed.session_token(), worker.now_s());
     let signing_key = match token {
@@ -166,7 +170,8 @@ pub async fn verify_sts_call(
     };
     let view = parsed.signed_view();
     sigv4::verify(signed, &view, &signing_key, signed.region(), now_s)?;
-    Ok(key)
+    key_uses::note(worker, &authorized);
+    Ok(authorized)
 }
 
 /// The region for which a signature must be valid. If the client's region is not accepted, the

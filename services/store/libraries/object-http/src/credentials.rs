@@ -56,6 +56,8 @@ pub struct Authorized {
     pub block_public_lists: bool,
     /// The settings configured on the bucket.
     pub kinds: SettingKinds,
+    /// The last hour in which the key was used with this entry; see [`crate::key_uses`].
+    pub(crate) used_in_hour: Cell<u64>,
     // These settings are loaded on first use.
     cors: OnceCell<Option<Rc<CorsConfiguration>>>,
     access_lists: OnceCell<Option<Rc<BucketAcl>>>,
@@ -292,6 +294,7 @@ impl Credentials {
             ignore_public_lists: block.ignore_public_acls,
             block_public_lists: block.block_public_acls,
             kinds: documents.kinds,
+            used_in_hour: Cell::new(0),
             cors: OnceCell::new(),
             access_lists: OnceCell::new(),
             read_through: OnceCell::new(),

@@ -26,6 +26,7 @@ pub mod encryption;
 pub mod find_object;
 mod http2;
 mod interim;
+mod key_uses;
 mod lending;
 pub mod limits;
 pub mod metadata;

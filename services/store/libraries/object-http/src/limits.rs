@@ -111,6 +111,8 @@ const _: () = assert!(
 /// Maximum size of a request's headers. AWS allows 8 KiB of headers; a presigned URL with a long
 /// key needs more.
 pub const HEAD_BYTES_MAX: usize = 32 * 1024;
+/// The maximum number of access keys whose use a thread remembers to have reported.
+pub const USED_KEYS_MAX: usize = 4_096;
 /// Maximum number of header lines in a request.
 pub const HEADERS_MAX: usize = 128;
 /// Bytes of a body that hyper reads at a time, and bytes of a response that it buffers before it

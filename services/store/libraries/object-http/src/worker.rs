@@ -5,6 +5,7 @@ use crate::body::file_range::Placeholders;
 use crate::budget::Budget;
 use crate::connections::Connections;
 use crate::credentials::{Authorized, Credentials, Setting};
+use crate::key_uses::KeyUses;
 use crate::metadata::MetadataLink;
 use crate::read_through::ImporterLink;
 use crate::traffic::TrafficLog;
@@ -81,6 +82,7 @@ pub struct Worker {
     pub(crate) importer: ImporterLink,
     /// The cache of metadata's replies about access.
     pub credentials: Credentials,
+    pub(crate) key_uses: KeyUses,
     /// The process-wide request counters and log.
     pub traffic: TrafficLog,
     /// Connects to other services.
@@ -125,6 +127,7 @@ impl Worker {
             ),
             importer: ImporterLink::default(),
             credentials: Credentials::new(shared.newest_revision),
+            key_uses: KeyUses::default(),
             traffic: shared.traffic,
             bus,
             connections,

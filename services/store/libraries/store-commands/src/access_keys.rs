@@ -1,6 +1,6 @@
 //! `key`: the access keys of S3 clients, and their rights.
 
-use crate::{buckets, key_import, key_policy, random, roles};
+use crate::{buckets, key_import, key_list, key_policy, random, roles};
 use command_syntax::{admin, admin_unaudited};
 use console::report::{Answer, CommandError, Report, done};
 use console::{Console, node};
@@ -99,9 +99,12 @@ pub(crate) enum Command {
     /// docs/reference/key-import.md.
     #[command(add = admin("key import GK31c2f218a2e44f485b94239e --name blog < secret.txt\nkey import --from garage.json --dry-run"))]
     Import(key_import::Options),
-    /// List the access keys with their rights.
-    #[command(add = admin_unaudited("key list"))]
-    List,
+    /// List the access keys by name, with their rights and their last use.
+    ///
+    /// The last use is exact to an hour. It covers S3, temporary credentials and the web console,
+    /// on all nodes since they run release 0.3.
+    #[command(add = admin_unaudited("key list\nkey list --search photos --limit 50"))]
+    List(key_list::Options),
     /// Delete an access key.
     #[command(add = admin("key delete laptop"))]
     Delete {
@@ -161,7 +164,7 @@ impl Command {
                 root,
             } => create_key(console, new_key(&name, root, root || create_buckets)?).await,
             Self::Import(options) => key_import::run(console, &options, input).await,
-            Self::List => list_keys(console).await,
+            Self::List(options) => key_list::list(console, &options).await,
             Self::Delete { key } => delete_key(console, &key).await,
             Self::Allow(options) => set_rights(console, &options, true).await,
             Self::Deny(options) => set_rights(console, &options, false).await,
@@ -207,32 +210,6 @@ pub(crate) async fn create_key(console: &Console, new: AccessKey) -> Answer {
         "name": key.name, "access_key": key.access_key, "secret_key": key.secret_key, "create_buckets": key.create_buckets,
     });
     done(sentence, fields)
-}
-
-async fn list_keys(console: &Console) -> Answer {
-    let all = all_keys(console).await?;
-    // A cluster has no vault while any node still runs the first release.
-    let roles = roles::all(console).await.unwrap_or_default();
-    let rows = all.into_iter().map(|(key, rights)| {
-        let short = Vec::from_iter(rights.iter().map(short_rights));
-let rights = Vec::from_iter(rights.iter().map(|(bucket, rights)| {
-json!({"bucket": bucket, "read": rights.read, "write": rights.write, "owner": rights.owner})
-}));
-        json!({
-            "access_key": key.access_key, "name": key.name, "root": key.root, "create_buckets": key.create_buckets,
-            "created_ms": key.created_ms, "rights": rights, "may": short.join(" "),
-            "role": roles.get(&key.access_key).map(|role| role.as_str()),
-        })
-    });
-    let columns = &[
-        "access_key",
-        "name",
-        "root",
-        "create_buckets",
-        "role",
-        "may",
-    ];
-    Ok(Report::Table(columns, rows.collect()))
 }
 
 /// Abbreviates the rights on one bucket as `bucket:rwo`.

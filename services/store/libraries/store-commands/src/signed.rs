@@ -87,6 +87,7 @@ async fn verify(
     if let Err(why) = used_signatures {
         return Ok(Err(why));
     }
+    crate::key_uses::note(console, &key.access_key).await;
     let has_policy = found.documents.key_policy.is_some();
     let role = match key.root {
         true => (!has_policy).then_some(Role::Admin),

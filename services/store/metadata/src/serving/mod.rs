@@ -6,6 +6,7 @@
 //! - `registry_lease.rs`: when a node may use its own copy of keys, permissions and bucket names
 //! - `buckets.rs`: how buckets are created and deleted, and repaired after a crash
 //! - `events.rs`: the events for the notifier
+//! - `key_uses.rs`: when each access key was last used
 //! - `keyring.rs`: the master keys for encrypted objects
 //! - `last_changes.rs`: when each bucket was last written
 //! - `last_copy.rs`: operators' reads without a quorum
@@ -14,6 +15,7 @@
 
 pub(crate) mod buckets;
 pub(crate) mod events;
+pub(crate) mod key_uses;
 pub(crate) mod keyring;
 pub(crate) mod last_changes;
 mod last_copy;

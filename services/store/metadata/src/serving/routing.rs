@@ -189,6 +189,9 @@ impl Service {
         if let Err(error) = metadata_state::check(&call.operation) {
             return fail(error);
         }
+        if let Some(reply) = self.key_uses.answer_peer(&call.operation) {
+            return PeersAnswer::Asked(self.answer_with(Ok(reply)));
+        }
         if let Operation::NextEvents { webhook } = &call.operation {
             let events = events::next(&self.proposer, webhook).await;
             return PeersAnswer::Asked(self.answer_with(events));

@@ -16,6 +16,7 @@ use crate::garbage::sweep::{self, PassRequests, Sweep};
 use crate::proposer::{Failure, Proposer};
 use crate::serving::buckets::Buckets;
 use crate::serving::events;
+use crate::serving::key_uses::KeyUses;
 use crate::serving::keyring::Keyring;
 use crate::serving::last_changes::LastChanges;
 use crate::serving::registry_lease::RegistryLease;
@@ -39,6 +40,7 @@ pub(crate) struct Service {
     pub(crate) buckets: Buckets,
     pub(crate) fence: Rc<Fence>,
     pub(crate) keyring: Keyring,
+    pub(crate) key_uses: KeyUses,
     pub(crate) sweep: Rc<Sweep>,
     pub(crate) lifecycle: lifecycle::Worker,
     pub(crate) pass_requests: PassRequests,
@@ -128,6 +130,10 @@ impl Service {
                 Operation::Health => Reply::Overview(Box::new(safety.health)),
                 _ => Reply::Safety(Box::new(safety)),
             }));
+        }
+        if let Operation::NoteKeyUses { .. } | Operation::GetKeyUses { .. } = call.operation {
+            let outcome = Box::pin(self.key_uses.answer(&self.proposer, &call.operation)).await;
+            return self.answer_with(outcome);
         }
         if !self.is_alone() {
             let answer = Box::pin(self.route(scope, call)).await;

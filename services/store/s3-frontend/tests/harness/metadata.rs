@@ -641,6 +641,7 @@ impl MetadataState {
                 let document = || BucketEncryption::default().to_xml().into_bytes();
                 Ok(Reply::Setting(self.encrypts.then(document)))
             }
+            Operation::NoteKeyUses { .. } => Ok(Reply::Done),
             Operation::Duties => Ok(Reply::Duties(vec!["alerts x".into(), "webhook far".into()])),
             other => Err(MetadataError::Refused(format!("{other:?}"))),
         }
@@ -677,6 +678,10 @@ pub async fn serve(channel: Channel, state: Arc<Mutex<MetadataState>>, faults: A
     serve_channel::<Metadata, _>(channel, move |call| {
         let (state, faults) = (state.clone(), faults.clone());
         async move {
+            // It is sent in the background, so it must not use up a fault.
+            if matches!(call.operation, Operation::NoteKeyUses { .. }) {
+                return Some((state.lock().unwrap().answer(call), Vec::new()));
+            }
             let reads = is_read(&call.operation);
             if reads && Faults::take(&faults.lose_metadata_read) {
                 return None;
