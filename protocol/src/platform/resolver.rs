@@ -73,3 +73,28 @@ pub enum RecordKind {
     /// Text records, as used by SPF and DKIM.
     Txt,
 }
+
+/// The label in front of a domain under which its owner publishes a proof, as a TXT record.
+pub const PROOF_LABEL: &str = "_trousseau";
+/// The maximum number of texts in an answer of [`DomainProofs`].
+pub const PROOFS_MAX: usize = 32;
+
+/// The conversation in which the `console` service reads the proofs of a domain. It can look up no
+/// other record.
+pub enum DomainProofs {}
+
+impl Conversation for DomainProofs {
+    type Call = FindProofs;
+    /// The texts, at most [`PROOFS_MAX`], or why no name server has answered.
+    type Answer = Result<Vec<String>, String>;
+    const NAME: &'static str = "domain-proofs";
+    const NUMBER: u8 = 63;
+    const VERSION: u8 = 1;
+}
+
+/// Asks for the TXT records at [`PROOF_LABEL`] below a domain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FindProofs {
+    /// The domain: at most [`HOST_BYTES_MAX`] bytes.
+    pub domain: String,
+}

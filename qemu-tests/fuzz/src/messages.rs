@@ -19,7 +19,7 @@ use protocol::metadata::{
 };
 use protocol::peers::{Chunk, Peers, PeersAnswer, PeersCall, RaftMessage, SnapshotPart};
 use protocol::relay::{Relay, RelayRequest};
-use protocol::resolver::{Names, Resolve};
+use protocol::resolver::{DomainProofs, Names, Resolve};
 use protocol::roles::Role;
 use protocol::start::{ProcessMessage, Start, StartupGrants, SupervisorMessage};
 use protocol::systems::Systems;
@@ -43,6 +43,7 @@ pub(crate) fn run(packet: &[u8]) -> bool {
         round_trips::<Mesh, LinkMessage>(packet),
         decode_any::<Relay>(packet),
         decode_any::<Names>(packet),
+        decode_any::<DomainProofs>(packet),
         decode_any::<Admission>(packet),
         decode_any::<Blocks>(packet),
         decode_any::<Metadata>(packet),

@@ -18,6 +18,7 @@ pub fn answer(datagram: &[u8]) -> bool {
     let too_many = |answer: &Answer| answer.as_ref().is_ok_and(|all| all.len() > ADDRESSES_MAX);
     assert!(!answer.as_ref().is_some_and(too_many));
     assert_eq!(QUESTION.records(datagram).is_some(), answer.is_some());
+    assert_eq!(QUESTION.texts(datagram).is_some(), answer.is_some());
     answer.is_some()
 }
 

@@ -1,4 +1,5 @@
-//! resolver: resolves host names by DNS, and looks up other record types for installed servers.
+//! resolver: resolves host names by DNS, and looks up other record types for installed servers
+//! and for the proofs of domains.
 //!
 //! Given: `door` (for queries) and `bus` (restricted to sockets to the configured name servers).
 //! Serves: `protocol::resolver`. It is a separate process because DNS responses are untrusted and
@@ -14,7 +15,7 @@ mod question;
 
 use outside::{OutsideDatagrams, OutsideStream};
 use protocol::bus::Accept;
-use protocol::resolver::{ADDRESSES_MAX, Lookup, Lookups, Names, RecordKind, Resolve, Source};
+use protocol::resolver::{ADDRESSES_MAX, DomainProofs, FindProofs, Lookup, Lookups, Names, PROOF_LABEL, RecordKind, Resolve, Source};
 use question::{Answer, Question, TRUNCATED};
 use runtime::{Bus, Conversations, Given, Serve};
 use serde::{Deserialize, Serialize};
@@ -65,7 +66,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), runtime::Error> {
             servers,
             hosts,
         });
-        let all = Conversations::of::<Names, _>(resolver.clone()).and::<Lookups, _>(resolver);
+        let all = Conversations::of::<Names, _>(resolver.clone()).and::<Lookups, _>(resolver.clone()).and::<DomainProofs, _>(resolver);
         runtime::serve_all(door, supervisor, all).await
     })
 }
@@ -102,23 +103,46 @@ impl Serve<Lookups> for Resolver {
             RecordKind::Srv => TYPE::SRV,
             RecordKind::Txt => TYPE::TXT,
         };
+        let found = self.look_up(&call.name, kind, |question, bytes| question.records(bytes));
+        (found.await, Vec::new())
+    }
+}
+
+impl Serve<DomainProofs> for Resolver {
+    type Session = ();
+
+    fn connected(&self, _: Accept) {}
+
+    async fn answer(
+        &self,
+        _: &(),
+        call: FindProofs,
+        _: Vec<OwnedFd>,
+    ) -> (Answer<Vec<String>>, Vec<OwnedFd>) {
+        let name = format!("{PROOF_LABEL}.{}", call.domain);
+        let found = self.look_up(&name, TYPE::TXT, |question, bytes| question.texts(bytes));
+        (found.await, Vec::new())
+    }
+}
+
+impl Resolver {
+    /// Looks up the records of one type.
+    async fn look_up<T>(
+        &self,
+        name: &str,
+        kind: TYPE,
+        decode: impl Fn(&Question<'_>, &[u8]) -> Option<Answer<T>>,
+    ) -> Answer<T> {
         let query = async |server: &str| {
-            let mut answers = self
-                .query(server, &call.name, &[kind], |question, bytes| {
-                    question.records(bytes)
-                })
-                .await?;
+            let mut answers = self.query(server, name, &[kind], &decode).await?;
             answers
                 .pop()
                 .and_then(|(_, answer)| answer)
                 .ok_or(NO_RESPONSE)?
         };
-        let found = self.first_response(&call.name, query).await;
-        (found.map(|(message, _)| message), Vec::new())
+        Ok(self.first_response(name, query).await?.0)
     }
-}
 
-impl Resolver {
     /// Resolves a host. IPv4 addresses come first, because an IPv4 route is more likely to work.
     async fn resolve(&self, host: &str, source: Source) -> Answer {
         let listed = listed_addresses(&self.hosts, host);

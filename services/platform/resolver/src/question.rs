@@ -1,6 +1,6 @@
 //! A DNS query and its response (RFC 1035).
 
-use protocol::resolver::ADDRESSES_MAX;
+use protocol::resolver::{ADDRESSES_MAX, PROOFS_MAX};
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question as DnsQuestion, RCODE, TYPE};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -10,6 +10,9 @@ pub(crate) const TRUNCATED: &str = "sent a truncated response";
 
 /// The largest message that is passed on to an installed server.
 const RECORDS_BYTES_MAX: usize = 16 << 10;
+
+/// The longest TXT record that can be a proof.
+const PROOF_BYTES_MAX: usize = 255;
 
 /// One query. Only the queried name server should know `id`.
 #[derive(Debug)]
@@ -65,6 +68,21 @@ impl Question<'_> {
                 true => Err(TRUNCATED.into()),
                 false => Ok(addresses),
             }
+        }))
+    }
+
+    /// The texts of the TXT records in a datagram, without those that cannot be a proof.
+    pub(crate) fn texts(&self, datagram: &[u8]) -> Option<Answer<Vec<String>>> {
+        Some(self.response(datagram)?.and_then(|packet| {
+            if packet.has_flags(PacketFlag::TRUNCATION) {
+                return Err(TRUNCATED.into());
+            }
+            let texts = packet.answers.into_iter().filter_map(|one| match one.rdata {
+                RData::TXT(text) => String::try_from(text).ok(),
+                _ => None,
+            });
+            let texts = texts.filter(|text| text.len() <= PROOF_BYTES_MAX);
+            Ok(texts.take(PROOFS_MAX).collect())
         }))
     }
 
