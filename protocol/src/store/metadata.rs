@@ -13,6 +13,7 @@ mod clock;
 mod encryption;
 mod entries;
 mod error;
+mod footprint;
 mod layout;
 mod notification;
 mod objects;
@@ -34,6 +35,7 @@ pub use encryption::{
 };
 pub use entries::{After, Entries, Entry};
 pub use error::MetadataError;
+pub use footprint::Footprint;
 pub use layout::{
     ArrangementReport, LayoutEdit, LayoutReport, MovingReport, NodeShare, Role, StagedReport,
 };
@@ -65,8 +67,8 @@ pub use users::{
     user_of_id,
 };
 pub use vault::{
-    ROLE_PREFIX, VAULT_NAME_BYTES_MAX, VAULT_SECRET_BYTES_MAX, VAULT_VALUE_BYTES_MAX, VaultEntry,
-    VaultSecret,
+    RESERVED_NAMES_PREFIX, ROLE_PREFIX, VAULT_NAME_BYTES_MAX, VAULT_SECRET_BYTES_MAX,
+    VAULT_VALUE_BYTES_MAX, VaultEntry, VaultSecret,
 };
 pub use versions::{
     AfterVersion, AttributeChange, Attributes, Conditions, ObjectLock, Retention, RetentionMode,

@@ -322,6 +322,8 @@ replies!(
             /// since 1970.
             times_ms: Vec<Option<u64>>,
         },
+        /// The footprint of buckets.
+        Footprint(super::Footprint),
     }
 );
 

@@ -513,5 +513,12 @@ requests!(
             /// At most [`KEY_USES_PAGE_MAX`](super::KEY_USES_PAGE_MAX).
             access_keys: Vec<String>,
         },
+        /// What these buckets together add to a user's quota. Harmless to repeat. Since release
+        /// 0.3.
+        #[reply(super::Footprint)]
+        GetFootprint {
+            /// At most [`USER_BUCKETS_MAX`](super::USER_BUCKETS_MAX).
+            buckets: Vec<BucketId>,
+        },
     }
 );

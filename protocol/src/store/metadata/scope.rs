@@ -94,7 +94,7 @@ impl Operation {
             Self::GetUsage { .. } => &[BUCKETS, BACKUP],
             Self::Snapshots { .. } => &[BUCKETS, BACKUP, VOLUME],
             Self::RevertBucket { .. } | Self::GetUploadUsage { .. } => &[BUCKETS],
-            Self::GetLastChange { .. } => &[BUCKETS],
+            Self::GetLastChange { .. } | Self::GetFootprint { .. } => &[BUCKETS],
             Self::ListPolicies { .. } | Self::GetKeyUses { .. } => &[KEYS],
             Self::NoteKeyUses { .. } => &[OBJECTS, KEYS],
             Self::Clocks | Self::AcceptClock { .. } => &[CLUSTER],

@@ -16,6 +16,10 @@ pub const VAULT_SECRET_BYTES_MAX: usize = 16 * 1024;
 /// them.
 pub const ROLE_PREFIX: &str = "role/";
 
+/// The name prefix of the entries in which each node lists the names of its own hosts and of its
+/// applications' sites, one in each line. No user can create a bucket with such a name.
+pub const RESERVED_NAMES_PREFIX: &str = "reserved-names/";
+
 /// One entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VaultEntry {

@@ -15,7 +15,10 @@ mod question;
 
 use outside::{OutsideDatagrams, OutsideStream};
 use protocol::bus::Accept;
-use protocol::resolver::{ADDRESSES_MAX, DomainProofs, FindProofs, Lookup, Lookups, Names, PROOF_LABEL, RecordKind, Resolve, Source};
+use protocol::resolver::{
+    ADDRESSES_MAX, DomainProofs, FindProofs, Lookup, Lookups, Names, PROOF_LABEL, RecordKind,
+    Resolve, Source,
+};
 use question::{Answer, Question, TRUNCATED};
 use runtime::{Bus, Conversations, Given, Serve};
 use serde::{Deserialize, Serialize};
@@ -66,7 +69,9 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), runtime::Error> {
             servers,
             hosts,
         });
-        let all = Conversations::of::<Names, _>(resolver.clone()).and::<Lookups, _>(resolver.clone()).and::<DomainProofs, _>(resolver);
+        let all = Conversations::of::<Names, _>(resolver.clone())
+            .and::<Lookups, _>(resolver.clone())
+            .and::<DomainProofs, _>(resolver);
         runtime::serve_all(door, supervisor, all).await
     })
 }

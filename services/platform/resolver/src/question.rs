@@ -77,10 +77,13 @@ impl Question<'_> {
             if packet.has_flags(PacketFlag::TRUNCATION) {
                 return Err(TRUNCATED.into());
             }
-            let texts = packet.answers.into_iter().filter_map(|one| match one.rdata {
-                RData::TXT(text) => String::try_from(text).ok(),
-                _ => None,
-            });
+            let texts = packet
+                .answers
+                .into_iter()
+                .filter_map(|one| match one.rdata {
+                    RData::TXT(text) => String::try_from(text).ok(),
+                    _ => None,
+                });
             let texts = texts.filter(|text| text.len() <= PROOF_BYTES_MAX);
             Ok(texts.take(PROOFS_MAX).collect())
         }))

@@ -15,9 +15,9 @@ use protocol::metadata::{
     INLINE_BYTES_MAX, INVITATION_MS_MAX, INVITATION_MS_MIN, KEY_BYTES_MAX, KEY_USES_PAGE_MAX,
     KMS_CONTEXT_BYTES_MAX, KeySource, MetadataError, NOTE_BYTES_MAX, NOTIFICATION_RULES_MAX,
     NewObject, Notification, Operation, PAGE_MAX, PARTS_MAX, Part, Precondition,
-    TAG_NAME_BYTES_MAX, TAG_VALUE_BYTES_MAX, TAGS_MAX, TOKEN_BYTES_MAX, VAULT_NAME_BYTES_MAX,
-    VAULT_SECRET_BYTES_MAX, VAULT_VALUE_BYTES_MAX, VaultEntry, VaultSecret, Versioning,
-    is_snapshot_name, is_webhook_name,
+    TAG_NAME_BYTES_MAX, TAG_VALUE_BYTES_MAX, TAGS_MAX, TOKEN_BYTES_MAX, USER_BUCKETS_MAX,
+    VAULT_NAME_BYTES_MAX, VAULT_SECRET_BYTES_MAX, VAULT_VALUE_BYTES_MAX, VaultEntry, VaultSecret,
+    Versioning, is_snapshot_name, is_webhook_name,
 };
 
 /// The maximum length of a KMS key's id, name or ARN.
@@ -59,6 +59,9 @@ pub fn check(operation: &Operation) -> Result<(), MetadataError> {
             bound(access_keys.len() <= KEY_USES_PAGE_MAX, "number of keys")?;
             let longest = access_keys.iter().map(String::len).max();
             bound(longest.unwrap_or(0) <= NAME_BYTES_MAX, "access key")
+        }
+        Operation::GetFootprint { buckets } => {
+            bound(buckets.len() <= USER_BUCKETS_MAX, "number of buckets")
         }
         Operation::Recover { lost, .. } => bound(lost.len() <= NODES_MAX, "number of nodes"),
         Operation::Invite { for_ms } => bound(

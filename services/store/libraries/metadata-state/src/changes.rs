@@ -1,6 +1,7 @@
 //! The changes of one command. They are collected first and written only if the command succeeds.
 //! So a refused command changes no row, except that [`Changes::abandon`] records garbage.
 
+use super::footprints;
 use super::rows;
 use super::snapshots;
 use super::store::Rows;
@@ -20,6 +21,7 @@ pub(super) struct Changes<'a, R> {
     /// The net change in each block's reference count. Ordered, so that every replica writes the
     /// same rows.
     references: BTreeMap<BlockRef, i64>,
+    has_derived_rows: bool,
 }
 
 impl<'a, R: Rows> Changes<'a, R> {
@@ -29,6 +31,7 @@ impl<'a, R: Rows> Changes<'a, R> {
             at_ms,
             writes: BTreeMap::new(),
             references: BTreeMap::new(),
+            has_derived_rows: false,
         }
     }
 
@@ -79,6 +82,22 @@ impl<'a, R: Rows> Changes<'a, R> {
         self.writes.keys()
     }
 
+    /// The rows that the command has written so far; `None` for a removed row.
+    pub(super) fn writes(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        let writes = self.writes.iter();
+        writes.map(|(key, value)| (key.as_slice(), value.as_deref()))
+    }
+
+    /// Adds the rows that follow from the command's writes: those that snapshots preserve, and the
+    /// overhead of buckets. Only the first call has an effect.
+    pub(super) fn add_derived_rows(&mut self) -> Result<(), Error> {
+        if !std::mem::replace(&mut self.has_derived_rows, true) {
+            snapshots::preserve(self)?;
+            footprints::track(self)?;
+        }
+        Ok(())
+    }
+
     /// Adds one reference to each of `blocks`.
     pub(super) fn add_references(&mut self, blocks: &[BlockRef]) {
         for block in blocks {
@@ -109,7 +128,7 @@ impl<'a, R: Rows> Changes<'a, R> {
     /// for each block are summed first, so a block that the command both releases and references
     /// never becomes garbage.
     pub(super) fn finish(mut self) -> Result<Vec<(Vec<u8>, Option<Vec<u8>>)>, Error> {
-        snapshots::preserve(&mut self)?;
+        self.add_derived_rows()?;
         for (block, change) in std::mem::take(&mut self.references) {
             if change == 0 {
                 continue;

@@ -2,9 +2,10 @@
 
 use super::changes::Changes;
 use super::{
-    AnyChange, Command, Error, Outcome, Rows, Store, aliases, backup_times, importing, kms, layout,
-    lifecycle, locks, notifications, objects, quotas, registry, renaming, restoring, roster,
-    schedule, settings, snapshots, sweeping, upload_quota, uploads, users, vault,
+    AnyChange, Command, Error, Outcome, Rows, Store, aliases, backup_times, footprints, importing,
+    kms, layout, lifecycle, locks, notifications, objects, quotas, registry, renaming, restoring,
+    roster, schedule, settings, snapshots, sweeping, upload_quota, uploads, user_quota, users,
+    vault,
 };
 use protocol::block::{BlockRef, Epoch};
 use protocol::metadata::{Change, Content, MetadataError};
@@ -23,7 +24,9 @@ pub fn apply<S: Store>(store: &mut S, command: &Command) -> Result<Outcome, Erro
     if outcome.is_err() {
         let blocks = match &command.change {
             AnyChange::Client(change) => new_blocks(change),
-            AnyChange::Witnessed { change, .. } | AnyChange::Counted { change, .. }
+            AnyChange::Witnessed { change, .. }
+            | AnyChange::Counted { change, .. }
+            | AnyChange::Metered { change, .. }
                 if !matches!(outcome, Err(MetadataError::BlocksStale(_))) =>
             {
                 new_blocks(change)
@@ -79,6 +82,7 @@ pub fn is_scanning_change(change: &AnyChange) -> bool {
             | AnyChange::Users { .. }
             | AnyChange::Revert { .. }
             | AnyChange::CountUploads { .. }
+            | AnyChange::MeterBucket { .. }
             | AnyChange::Counted {
                 change: Change::CompleteUpload { .. }
                     | Change::AbortUpload { .. }
@@ -136,6 +140,18 @@ fn change<R: Rows>(changes: &mut Changes<'_, R>, change: &AnyChange) -> Result<O
             })
         }
         AnyChange::Users { change, fresh } => users::change(changes, change, fresh),
+        AnyChange::MeterBucket { bucket } => footprints::meter(changes, *bucket),
+        AnyChange::Metered {
+            change: inner,
+            witness,
+            allowance,
+        } => user_quota::apply_metered(changes, inner.bucket(), allowance, |changes| {
+            let apply = |changes: &mut Changes<'_, R>| apply_with_witness(changes, inner, witness);
+            match upload_quota::bucket_with_byte_quota(changes.rows, change)? {
+                Some(_) => upload_quota::apply_counted(changes, inner, apply),
+                None => apply(changes),
+            }
+        }),
         AnyChange::Barrier { since } => sweeping::raise_barrier(changes, *since),
         AnyChange::Revert {
             bucket,

@@ -19,6 +19,7 @@ mod commands;
 mod damage;
 mod error;
 mod expiry;
+mod footprints;
 mod importing;
 mod kms;
 mod last_change;
@@ -44,6 +45,7 @@ mod sweeping;
 mod upload_listing;
 mod upload_quota;
 mod uploads;
+mod user_quota;
 mod users;
 mod vault;
 mod version_listing;
@@ -59,6 +61,7 @@ pub use commands::{apply, is_scanning_change, new_blocks};
 pub use damage::{find_objects, referenced_blocks};
 pub use error::Error;
 pub use expiry::{ExpiryTime, expiry_time_of};
+pub use footprints::{footprint, needs_meter};
 pub use kms::has_kms_keys;
 pub use layout::{Arrangement, Layout, LayoutChange, Moving, initial_copies, layout};
 pub use lifecycle::{Cursor, Expired, ExpiredItem, LifecyclePage, scan_lifecycle};
@@ -79,7 +82,10 @@ pub use store::{MemoryStore, Rows, Store};
 pub use sweeping::{garbage, has_barrier, is_referenced, reclaimable};
 pub use upload_listing::Page as UploadPage;
 pub use upload_quota::{bucket_with_byte_quota, has_upload_count};
-pub use users::{FreshKey, find_user, hide_expired_keys, owned_buckets};
+pub use user_quota::{Allowance, needs_allowance};
+pub use users::{
+    FreshKey, check_user_bucket_name, find_user, hide_expired_keys, owned_buckets, quota_of_owner,
+};
 
 use protocol::block::{BlockRef, Epoch, HashKey};
 use protocol::metadata::{
@@ -194,13 +200,26 @@ pub enum AnyChange {
     Counted { change: Change, witness: Vec<Epoch> },
     /// Shard 0: changes users or groups. Since release 0.3.
     Users { change: UserChange, fresh: FreshKey },
+    /// Starts to keep track of a bucket's footprint. Safe to repeat. Since release 0.3.
+    MeterBucket { bucket: BucketId },
+    /// As [`AnyChange::Counted`], and the quota of the bucket's owner applies, too.
+    /// [`AnyChange::MeterBucket`] must precede it. Since release 0.3.
+    Metered {
+        change: Change,
+        witness: Vec<Epoch>,
+        allowance: Allowance,
+    },
 }
 
 impl AnyChange {
     /// The minimum data directory format whose log can contain this change.
     pub fn format(&self) -> u32 {
         match self {
-            Self::CountUploads { .. } | Self::Counted { .. } | Self::Users { .. } => FORMAT_MAX,
+            Self::CountUploads { .. }
+            | Self::Counted { .. }
+            | Self::Users { .. }
+            | Self::MeterBucket { .. }
+            | Self::Metered { .. } => FORMAT_MAX,
             Self::Client(change) | Self::Witnessed { change, .. }
                 if is_fenced(change) || matches!(change, Change::Import { .. }) =>
             {

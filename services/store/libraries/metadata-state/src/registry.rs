@@ -373,6 +373,7 @@ pub(super) fn forget_bucket<R: Rows>(
             changes.delete(rows::notification(id));
         }
         super::upload_quota::discard_count(changes, id)?;
+        super::footprints::discard(changes, id)?;
         changes.delete(rows::bucket(id));
     }
     Ok(Ok(Reply::Done))

@@ -43,6 +43,7 @@
 //! | `p` | bucket, name length, upload, number | [`PartHead`], also of completed and dead uploads |
 //! | `q` | as `p` | the blocks of a part, if there are too many for its head |
 //! | `y` | bucket | [`UploadBytes`]: the cached total size of its uploads in progress |
+//! | `z` | bucket | `Footprint`: its delete markers, uploads and snapshots, once a user owns it |
 //! | `x` | bucket, upload | the numbers of the parts to keep; the others are no longer needed |
 //! | `i` | bucket | the phase of its unfinished import |
 //! | `t` | bucket, object key | during an import, the key's `Origin` |
@@ -90,14 +91,15 @@ pub(crate) use events::{
     Queue, event, event_number, notification, notifications, queue, webhook_of_queue,
 };
 pub(crate) use snapshots::{
-    SnapshotRow, all_snapshots, blocks_in, needs_absence_marker, original, original_value,
-    preserved, preserved_end, preserved_rows, preserved_value, snapshot_bucket_of, snapshots,
+    SnapshotRow, all_preserved_rows, all_snapshots, blocks_in, needs_absence_marker, original,
+    original_value, preserved, preserved_end, preserved_rows, preserved_value, snapshot_bucket_of,
+    snapshots,
 };
 pub(crate) use uploads::{
     HEAD_BLOCKS_MAX, PartHead, UPLOAD_ID_BYTES_MAX, UploadBytes, UploadRow, dead_upload,
-    dead_upload_of, dead_uploads, key_of_listed_upload, listed_upload, listed_uploads,
-    listed_uploads_of, part, part_blocks, part_number, parts, upload, upload_bytes,
-    upload_of_listed,
+    dead_uploads, key_of_listed_upload, listed_upload, listed_uploads, listed_uploads_of, part,
+    part_blocks, part_number, parts, upload, upload_bytes, upload_of, upload_of_listed,
+    upload_of_part,
 };
 
 use crate::Error;
@@ -406,6 +408,10 @@ pub(crate) fn bucket(id: BucketId) -> Vec<u8> {
     key(b'b', Some(id), &[])
 }
 
+pub(crate) fn overhead(id: BucketId) -> Vec<u8> {
+    key(b'z', Some(id), &[])
+}
+
 /// The key prefix of all `b` rows of a shard.
 pub(crate) fn buckets() -> Vec<u8> {
     key(b'b', None, &[])
@@ -498,7 +504,7 @@ fn unescaped(key: &[u8]) -> Result<(String, &[u8]), Error> {
 /// cached upload size or the origins of an import, and cannot decode newer bucket settings.
 pub fn format_of_row(key: &[u8]) -> u32 {
     match key.first() {
-        Some(b'y' | b'i' | b'Z') => crate::FORMAT_MAX,
+        Some(b'y' | b'z' | b'i' | b'Z') => crate::FORMAT_MAX,
         Some(b'S') if setting_of(key).is_ok_and(SettingKind::needs_release_0_3) => {
             crate::FORMAT_MAX
         }

@@ -120,7 +120,7 @@ pub(super) fn reclaim<R: Rows>(changes: &mut Changes<'_, R>) -> Result<Outcome, 
     let mut dead = None;
     let from = rows::dead_uploads();
     scan_prefix(changes.rows, &from, |key, value| {
-        let (bucket, upload) = rows::dead_upload_of(key)?;
+        let (bucket, upload) = rows::upload_of(key)?;
         let keep: Vec<u16> = rows::decode(value, "dead upload")?;
         dead = Some((bucket, upload.to_owned(), keep));
         Ok(ControlFlow::Break(()))

@@ -10,7 +10,7 @@ use super::objects::is_small;
 use crate::MemoryStore;
 use crate::rows::{self, BucketRow, ObjectHead, OlderVersion, PartHead, Queue};
 use protocol::block::BlockRef;
-use protocol::metadata::{BucketId, BucketUsage, Content, Notification};
+use protocol::metadata::{BucketId, BucketUsage, Content, Footprint, Notification};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A small random number generator (SplitMix64). It is part of this crate, so that a seed always
@@ -197,6 +197,11 @@ pub fn check_invariants(store: &MemoryStore) {
                 let row: rows::UploadBytes = rows::decode(value, "size of uploads").unwrap();
                 let (_, bytes) = crate::upload_quota::scan(store, bucket()).unwrap();
                 assert_eq!(row.bytes, bytes, "the cached size must match the parts");
+            }
+            b'z' => {
+                let stored = rows::decode::<Footprint>(value, "overhead").unwrap();
+                let scanned = crate::footprints::scan_overhead(store, bucket()).unwrap();
+                assert_eq!(stored, scanned, "the stored overhead must match the rows");
             }
             b'w' => drop(events_waiting.insert(key.clone())),
             _ => {}

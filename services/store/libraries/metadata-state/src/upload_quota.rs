@@ -31,7 +31,10 @@ pub fn bucket_with_byte_quota<R: Rows>(
     rows: &R,
     change: &AnyChange,
 ) -> Result<Option<BucketId>, Error> {
-    let (AnyChange::Client(change) | AnyChange::Witnessed { change, .. }) = change else {
+    let (AnyChange::Client(change)
+    | AnyChange::Witnessed { change, .. }
+    | AnyChange::Metered { change, .. }) = change
+    else {
         return Ok(None);
     };
     let (Change::PutObject { bucket, .. }

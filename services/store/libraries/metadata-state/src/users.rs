@@ -18,8 +18,10 @@ mod groups;
 mod keys;
 mod listing;
 mod logins;
+mod names;
 
 pub use keys::hide_expired_keys;
+pub use names::check_user_bucket_name;
 
 use super::changes::{self, Changes, scan_prefix};
 use super::registry::{find_key, raise_revision};
@@ -61,6 +63,23 @@ pub fn owned_buckets<R: Rows>(rows: &R, user: &str) -> Result<Vec<(String, Bucke
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(buckets)
+}
+
+/// The quota in bytes and all buckets of the user who owns this bucket. `None` if no user owns it,
+/// or if the user has no quota.
+pub fn quota_of_owner<R: Rows>(
+    rows: &R,
+    bucket: BucketId,
+) -> Result<Option<(u64, Vec<BucketId>)>, Error> {
+    let owner: Option<String> = changes::get(rows, &user_rows::owner(bucket), "owner")?;
+    let Some(owner) = owner else {
+        return Ok(None);
+    };
+    let Some(quota_bytes) = user_row(rows, &owner)?.ok().and_then(|row| row.quota_bytes) else {
+        return Ok(None);
+    };
+    let owned = owned_buckets(rows, &owner)?.into_iter().map(|(_, id)| id);
+    Ok(Some((quota_bytes, owned.collect())))
 }
 
 pub(super) fn read<R: Rows>(rows: &R, read: &UserRead) -> Result<Outcome, Error> {

@@ -135,6 +135,7 @@ fn to_s3_error(error: MetadataError) -> S3Error {
         MetadataError::WrongBucketState(why) => S3Error::with(ErrorCode::InvalidBucketState, why),
         MetadataError::TokenReused => ErrorCode::IdempotencyParameterMismatch.into(),
         MetadataError::QuotaExceeded(why) => S3Error::with(ErrorCode::QuotaExceeded, why),
+        MetadataError::NameNotAllowed(why) => S3Error::with(ErrorCode::InvalidBucketName, why),
         MetadataError::Full => ErrorCode::InsufficientStorage.into(),
         // Keys, buckets or garbage collection changed too fast for the retries. Nothing was
         // written.

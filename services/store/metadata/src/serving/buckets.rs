@@ -24,10 +24,10 @@ mod recovery;
 use crate::error::unavailable;
 use crate::proposer::{Failure, Leader, Proposer, search_deadline, unexpected};
 
-use metadata_raft::Group;
+use metadata_raft::{Group, Shard};
 use metadata_state::{AnyChange, Outcome};
 use protocol::block::HashKey;
-use protocol::metadata::{Bucket, BucketId, MetadataError, Reply, Versioning};
+use protocol::metadata::{Bucket, BucketId, MetadataError, Reply, Versioning, user_of_id};
 use protocol::peers::{PeersAnswer, PeersCall, SHARD_BUCKETS_MAX, ShardBucket};
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -68,7 +68,7 @@ impl Buckets {
                     owner: bucket.owner,
                 });
             }
-            metadata_state::next_bucket(registry).map_err(unavailable)?
+            self.next_id(registry, &owner).map_err(unavailable)?
         };
         let group = self.proposer.shard(id);
         let open = AnyChange::OpenBucket {
@@ -92,6 +92,20 @@ impl Buckets {
             self.remove(group, id).await?;
         }
         registered
+    }
+
+    /// The ID of a new bucket. A user's buckets share the shard of the oldest one, because a quota
+    /// is exact within a shard. The IDs in between stay unused.
+    fn next_id(&self, registry: &Shard, owner: &str) -> Result<BucketId, metadata_state::Error> {
+        let mut id = metadata_state::next_bucket(registry)?;
+        let owned = user_of_id(owner).map(|user| metadata_state::owned_buckets(registry, user));
+        let owned = owned.transpose()?.unwrap_or_default();
+        if let Some(oldest) = owned.into_iter().map(|(_, id)| id).min() {
+            while self.proposer.shard(id).number() != self.proposer.shard(oldest).number() {
+                id.0 += 1;
+            }
+        }
+        Ok(id)
     }
 
     /// See [`protocol::metadata::Operation::DeleteBucket`].

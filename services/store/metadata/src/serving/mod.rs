@@ -12,6 +12,7 @@
 //! - `last_copy.rs`: operators' reads without a quorum
 //! - `snapshots.rs`: how a bucket is reverted to a snapshot
 //! - `upload_entries.rs`: upload listings while some nodes run an older release
+//! - `user_quota.rs`: one quota for all buckets of a user
 
 pub(crate) mod buckets;
 pub(crate) mod events;
@@ -25,4 +26,5 @@ pub(crate) mod routing;
 pub(crate) mod service;
 pub(crate) mod snapshots;
 pub(crate) mod upload_entries;
+mod user_quota;
 pub(crate) mod volumes;

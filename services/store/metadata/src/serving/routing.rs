@@ -115,7 +115,7 @@ impl Service {
     ) -> Answer {
         let until = search_deadline();
         let read = read_target(&call.operation);
-        let is_read = read.is_some();
+        let is_read = read.is_some() || matches!(call.operation, Operation::GetFootprint { .. });
         loop {
             let is_local_read =
                 matches!(read, Some(ReadTarget::Registry)) && self.registry_lease.is_held();
@@ -250,6 +250,7 @@ impl Service {
                 | Operation::Duties,
             ) => registry,
             (None, Operation::RevertBucket { bucket, .. }) => self.proposer.shard(*bucket),
+            (None, Operation::GetFootprint { buckets }) => self.common_shard(buckets)?,
             _ => return None,
         })
     }
@@ -355,6 +356,7 @@ fn needs_release_0_3(operation: &Operation) -> bool {
         Operation::GetUploadUsage { .. }
         | Operation::GetLastChange { .. }
         | Operation::GetOrigins { .. }
+        | Operation::GetFootprint { .. }
         | Operation::ReadUsers(_)
         | Operation::ChangeUsers(_)
         | Operation::Applications

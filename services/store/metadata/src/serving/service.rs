@@ -23,12 +23,12 @@ use crate::serving::registry_lease::RegistryLease;
 use crate::serving::snapshots;
 use crate::serving::volumes::VolumeSession;
 use metadata_raft::Consensus;
-use metadata_state::{AnyChange, FreshKey, Outcome};
+use metadata_state::{Allowance, AnyChange, FreshKey, Outcome};
 use protocol::block::{BlockRef, Epoch};
 use protocol::bus::Accept;
 use protocol::metadata::{
     AccessKey, Answer, AttributeChange, BucketId, Call, Change, Hidden, Metadata, MetadataError,
-    Operation, Reply, UserChange, scope,
+    Operation, Reply, UserChange, scope, user_of_id,
 };
 use runtime::Serve;
 use std::os::fd::OwnedFd;
@@ -184,7 +184,7 @@ impl Service {
                 let fresh = fresh_key()?;
                 return Box::pin(self.register(AnyChange::Users { change, fresh }, revision)).await;
             }
-            other => return Box::pin(self.administer(other)).await,
+            other => return Box::pin(self.administer(scope, other)).await,
         };
         self.keyring.wrap(&mut change)?;
         if let Some((bucket, version)) = change.bucket().zip(change.stored_version()) {
@@ -193,7 +193,10 @@ impl Service {
         match change.bucket() {
             Some(bucket) => {
                 let changes_objects = LastChanges::counts(&change);
-                let reply = self.write(bucket, change, revision, guard).await?;
+                let allowance = self.allowance(scope, bucket, &change).await?;
+                let reply = self
+                    .write(bucket, change, allowance, revision, guard)
+                    .await?;
                 if changes_objects {
                     let term = self.proposer.shard(bucket).term();
                     self.last_changes.record(bucket, term, runtime::unix_ms());
@@ -206,7 +209,7 @@ impl Service {
 
     /// Carries out the operations that are neither a read nor one command. They are rare, and their
     /// future is large: callers box it, so that other calls stay cheap.
-    async fn administer(&self, operation: Operation) -> Result<Reply, Failure> {
+    async fn administer(&self, scope: &str, operation: Operation) -> Result<Reply, Failure> {
         Ok(match operation {
             Operation::Shards => {
                 let shards = self.proposer.groups().iter().map(|group| group.status());
@@ -225,6 +228,9 @@ impl Service {
                 let page =
                     rows.spawn_read(move |rows| metadata_state::policies(rows, after.as_ref()));
                 page.await?
+            }
+            Operation::GetFootprint { buckets } => {
+                Reply::Footprint(self.footprint(&buckets).await?)
             }
             Operation::RunLifecycle => self.lifecycle.pass().await?,
             Operation::NextEvents { webhook } => {
@@ -271,6 +277,11 @@ impl Service {
                 hash_key,
                 locked,
             } => {
+                // A restore recreates the names that the operator has given to users' buckets.
+                if scope != scope::BACKUP && user_of_id(&owner).is_some() {
+                    let registry = self.proposer.read(self.proposer.registry()).await?;
+                    metadata_state::check_user_bucket_name(registry, &name)??;
+                }
                 let outcome = self.buckets.create(name, owner, hash_key, locked).await;
                 self.propagate_change(outcome).await?
             }
@@ -364,6 +375,7 @@ impl Service {
         &self,
         bucket: BucketId,
         change: Change,
+        allowance: Option<Allowance>,
         revision: u64,
         guard: BlockGuard,
     ) -> Result<Reply, Failure> {
@@ -374,12 +386,13 @@ impl Service {
         let group = self.proposer.shard(bucket);
         let blocks = metadata_state::new_blocks(&change);
         if blocks.is_empty() {
+            let change = AnyChange::from(change).metered(allowance);
             return self.proposer.propose_locally(group, change).await;
         }
         match guard {
             BlockGuard::LocalFence => {}
             BlockGuard::Witnessed(witness) => {
-                let witnessed = AnyChange::Witnessed { change, witness };
+                let witnessed = AnyChange::Witnessed { change, witness }.metered(allowance);
                 return self.proposer.propose_locally(group, witnessed).await;
             }
             BlockGuard::Unwitnessed => return Err(MetadataError::BlocksStale(Vec::new()).into()),
@@ -394,6 +407,7 @@ impl Service {
             let why = "this node has just joined a cluster; try again";
             return Err(unavailable(why).into());
         }
+        let change = AnyChange::from(change).metered(allowance);
         let outcome = self.proposer.propose_locally(group, change).await;
         if let Err(Failure::Failed(MetadataError::Unavailable(_))) = outcome {
             entry.keep();

@@ -43,6 +43,11 @@ pub(crate) fn snapshots(bucket: BucketId) -> Vec<u8> {
     key(b's', Some(bucket), &[])
 }
 
+/// The key prefix of all `h` rows of a bucket.
+pub(crate) fn all_preserved_rows(bucket: BucketId) -> Vec<u8> {
+    key(b'h', Some(bucket), &[])
+}
+
 /// The key prefix of all `h` rows of a snapshot.
 pub(crate) fn preserved_rows(bucket: BucketId, snapshot: u64) -> Vec<u8> {
     key(b'h', Some(bucket), &[&snapshot.to_be_bytes()])

@@ -1,6 +1,6 @@
 //! Rows of multipart uploads and their parts.
 
-use super::{OBJECT_KEY_OFFSET, escaped, key, unescaped};
+use super::{OBJECT_KEY_OFFSET, bucket_of, escaped, key, unescaped};
 use crate::Error;
 use protocol::block::BlockRef;
 use protocol::metadata::{Attributes, BucketId, Checksum, Encryption, Salt};
@@ -60,9 +60,9 @@ pub(crate) fn dead_uploads() -> Vec<u8> {
     key(b'x', None, &[])
 }
 
-/// The bucket and the upload, from the key of an `x` row.
-pub(crate) fn dead_upload_of(key: &[u8]) -> Result<(BucketId, &str), Error> {
-    let damaged = || Error::Damaged("dead upload");
+/// The bucket and the upload, from the key of a `U` or an `x` row.
+pub(crate) fn upload_of(key: &[u8]) -> Result<(BucketId, &str), Error> {
+    let damaged = || Error::Damaged("upload id");
     let rest = key.get(1..).unwrap_or_default();
     let (bucket, name) = rest.split_first_chunk::<8>().ok_or_else(damaged)?;
     let name = std::str::from_utf8(name).map_err(|_| damaged())?;
@@ -135,6 +135,14 @@ pub(crate) fn part_blocks(bucket: BucketId, upload: &str, number: u16) -> Vec<u8
         *letter = b'q';
     }
     key
+}
+
+/// The key of the `U` row of a part's upload, from the key of its `p` row.
+pub(crate) fn upload_of_part(part: &[u8]) -> Result<Vec<u8>, Error> {
+    match part.get(OBJECT_KEY_OFFSET..) {
+        Some([_length, name @ .., _, _]) => Ok(key(b'U', Some(bucket_of(part)?), &[name])),
+        _ => Err(Error::Damaged("key of a part")),
+    }
 }
 
 /// The number of a part, from the key of a `p` row.

@@ -7,6 +7,7 @@
 //! | `l` | user | `Login`, without the invitation |
 //! | `o` | issuer, 0, subject | the name of the user with this OpenID identity |
 //! | `b` | user, 0, bucket name | the id of a bucket that the user owns |
+//! | `i` | bucket | the name of the user who owns the bucket with this id |
 //! | `k` | access key | `UserKey` |
 //! | `K` | user, 0, access key | empty: finds the keys and sessions of a user |
 //! | `B` | bucket name, 0, access key | empty: finds the keys that are limited to a bucket |
@@ -17,7 +18,7 @@
 //! place of the access key. Each user also has an `N` row, so that no key can take the name.
 
 use super::key;
-use protocol::metadata::{Hidden, OpenIdSubject, UserInvitation};
+use protocol::metadata::{BucketId, Hidden, OpenIdSubject, UserInvitation};
 use protocol::roles::Role;
 use serde::{Deserialize, Serialize};
 
@@ -71,6 +72,10 @@ pub(crate) fn openid(identity: &OpenIdSubject) -> Vec<u8> {
 
 pub(crate) fn owned_bucket(user: &str, bucket: &str) -> Vec<u8> {
     pair(b'b', user, bucket)
+}
+
+pub(crate) fn owner(bucket: BucketId) -> Vec<u8> {
+    key(b'Z', None, &[b"i", &bucket.0.to_be_bytes()])
 }
 
 pub(crate) fn user_key(access_key: &str) -> Vec<u8> {

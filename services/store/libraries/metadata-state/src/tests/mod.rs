@@ -30,6 +30,7 @@ mod settings;
 mod snapshots;
 mod upload_quota;
 mod uploads;
+mod user_quota;
 mod vault;
 mod versions;
 

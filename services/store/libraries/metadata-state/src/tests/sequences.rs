@@ -721,6 +721,10 @@ proptest! {
         harness.step(Step::Notify(true));
         for (number, step) in steps.into_iter().enumerate() {
             harness.step(step);
+            if number == 5 {
+                // From here on, the invariants include the stored overhead.
+                harness.run(AnyChange::MeterBucket { bucket: BUCKET }).unwrap();
+            }
             if number % 8 == 0 {
                 harness.check();
                 // Simulates a restart: everything is read from the rows again.

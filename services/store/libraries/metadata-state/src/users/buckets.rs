@@ -71,6 +71,7 @@ pub(super) fn set_owner<R: Rows>(
     if let Some(previous) = bucket.owning_user() {
         delete_rights(changes, &bucket.owner, &bucket.name);
         changes.delete(user_rows::owned_bucket(previous, &bucket.name));
+        changes.delete(user_rows::owner(bucket.id));
     }
     if let Some(user) = user {
         accepted!(add_owner(changes, user, &bucket.name, bucket.id));
@@ -92,6 +93,7 @@ fn add_owner<R: Rows>(
         return Ok(Err(MetadataError::QuotaExceeded(why)));
     }
     changes.put(user_rows::owned_bucket(user, bucket), &id)?;
+    changes.put(user_rows::owner(id), &user)?;
     put_rights(changes, &user_id(user), bucket, Rights::ALL)?;
     Ok(Ok(()))
 }
@@ -117,6 +119,7 @@ pub(crate) fn unregister<R: Rows>(
 ) -> Result<(), Error> {
     if let Some(user) = bucket.owning_user() {
         changes.delete(user_rows::owned_bucket(user, &bucket.name));
+        changes.delete(user_rows::owner(bucket.id));
     }
     for key in keys::of_bucket(changes.rows, &bucket.name)? {
         keys::remove(changes, &key);

@@ -1,0 +1,101 @@
+//! The quota of a user: finds the owner of a bucket, and measures the owner's other buckets.
+//!
+//! The buckets that a user creates share one shard, where the quota is exact. Buckets in other
+//! shards are measured just before each write. So the quota can be exceeded only by writes that
+//! run concurrently in different shards.
+
+use crate::proposer::{Failure, shard_of};
+use crate::serving::service::Service;
+use futures_util::future::join_all;
+use metadata_raft::Group;
+use metadata_state::{Allowance, AnyChange};
+use protocol::metadata::request::GetFootprint;
+use protocol::metadata::{BucketId, Call, Change, Footprint, MetadataError, Request, scope};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+impl Service {
+    /// The limit for a change of this bucket; `None` if no user's quota applies. Restores and
+    /// imports belong to the operator, and are not limited.
+    pub(crate) async fn allowance(
+        &self,
+        scope: &str,
+        bucket: BucketId,
+        change: &Change,
+    ) -> Result<Option<Allowance>, Failure> {
+        if scope != scope::OBJECTS {
+            return Ok(None);
+        }
+        // The caller has checked the revision of this copy, and checks it again before it proposes.
+        let registry = self.proposer.registry().rows();
+        let Some((quota_bytes, owned)) = metadata_state::quota_of_owner(registry, bucket)? else {
+            return Ok(None);
+        };
+        let group = self.proposer.shard(bucket);
+        if !metadata_state::needs_allowance(group.rows(), change)? {
+            return Ok(None);
+        }
+        let is_here = |id: &BucketId| self.proposer.shard(*id).number() == group.number();
+        let (mut neighbours, remote): (Vec<_>, Vec<_>) = owned.into_iter().partition(is_here);
+        Box::pin(self.meter(group, &neighbours)).await?;
+        neighbours.retain(|id| *id != bucket);
+        Ok(Some(Allowance {
+            limit: Footprint::limit_of(quota_bytes),
+            neighbours,
+            elsewhere: Box::pin(self.ask_shards(&remote)).await?,
+        }))
+    }
+
+    /// The shard of these buckets, if they all have the same one.
+    pub(crate) fn common_shard(&self, buckets: &[BucketId]) -> Option<&Rc<Group>> {
+        let mut groups = buckets.iter().map(|id| self.proposer.shard(*id));
+        let first = groups.next()?;
+        let is_common = groups.all(|group| group.number() == first.number());
+        is_common.then_some(first)
+    }
+
+    /// See [`protocol::metadata::Operation::GetFootprint`]. If the buckets have a common shard,
+    /// this node must lead it.
+    pub(crate) async fn footprint(&self, buckets: &[BucketId]) -> Result<Footprint, Failure> {
+        let Some(group) = self.common_shard(buckets) else {
+            return Ok(Box::pin(self.ask_shards(buckets)).await?);
+        };
+        let rows = self.proposer.read(group).await?;
+        self.meter(group, buckets).await?;
+        let mut total = Footprint::default();
+        for bucket in buckets {
+            total = total.plus(metadata_state::footprint(rows, *bucket)?);
+        }
+        Ok(total)
+    }
+
+    /// Asks the leaders of the buckets' shards for their footprint.
+    async fn ask_shards(&self, buckets: &[BucketId]) -> Result<Footprint, MetadataError> {
+        let mut by_shard: BTreeMap<usize, Vec<BucketId>> = BTreeMap::new();
+        for bucket in buckets {
+            let shard = shard_of(*bucket, self.proposer.groups().len());
+            by_shard.entry(shard).or_default().push(*bucket);
+        }
+        let calls = by_shard.into_values().filter_map(|buckets| {
+            let group = self.common_shard(&buckets)?;
+            let call = Call::from(GetFootprint { buckets });
+            Some(async move { self.call_leader(scope::BUCKETS, group, &call, None).await })
+        });
+        let mut total = Footprint::default();
+        for answer in join_all(calls).await {
+            total = total.plus(GetFootprint::unpack(answer.result?)?);
+        }
+        Ok(total)
+    }
+
+    /// Makes a shard that this node leads keep track of these buckets' footprint.
+    async fn meter(&self, group: &Rc<Group>, buckets: &[BucketId]) -> Result<(), Failure> {
+        for bucket in buckets.iter().copied() {
+            if metadata_state::needs_meter(group.rows(), bucket)? {
+                let change = AnyChange::MeterBucket { bucket };
+                self.proposer.propose_locally(group, change).await?;
+            }
+        }
+        Ok(())
+    }
+}
