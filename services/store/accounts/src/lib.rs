@@ -1,19 +1,67 @@
 //! accounts: checks the logins of users, and issues their sessions.
 //!
-//! Given: `door`, `bus`. Serves: [`Accounts`].
+//! Given: `door`, `bus`. Serves: [`Accounts`]. Calls: metadata, for login records and sessions;
+//! netfilter; the OpenID Connect provider. It cannot read an object or an access key, and a session
+//! has only the rights of its user. The orchestrator starts it for its first client, and it exits
+//! when it has no tickets, counts of failures or keys of the provider to remember.
+//!
+//! [`actions`] lists the requests of the web console, [`proofs`] checks credentials, and
+//! [`web_identity`] serves STS.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+mod actions;
+mod encoding;
+mod id_token;
+mod limits;
+mod methods;
+mod password;
+mod proofs;
+mod provider;
+mod public_key;
+mod registry;
+mod sessions;
+mod tickets;
+mod web_identity;
+mod webauthn;
+
+use limits::Limits;
+use outside::Tls;
 use protocol::accounts::{Accounts, AccountsAnswer, AccountsCall, AccountsError};
+use protocol::bans::{self, Reason};
 use protocol::bus::Accept;
-use runtime::{Error, Given, Serve};
+use provider::Provider;
+use registry::Registry;
+use runtime::log::LimitWarning;
+use runtime::{AbuseReports, Given, Serve, since_boot_ms};
 use serde::{Deserialize, Serialize};
+use std::cell::{Cell, RefCell};
+use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
+use std::time::Duration;
+use tickets::{TICKET_MS, Tickets};
+use tokio::sync::Mutex;
 
 /// The service's manifest.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
+
+/// The process stays for at least this long after a call.
+const IDLE_MS: u64 = 10_000;
+
+static PROVIDER_FAILURE: LimitWarning = LimitWarning::new();
+
+/// Why the service exits.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A grant of the manifest is missing, or the supervisor has exited.
+    #[error(transparent)]
+    Runtime(#[from] runtime::Error),
+    /// Random numbers or TLS are unavailable.
+    #[error("{0}")]
+    Start(String),
+}
 
 /// The service's part of the node configuration.
 #[derive(Serialize, Deserialize)]
@@ -41,34 +89,143 @@ pub struct ProviderSettings {
     pub quota_bytes: Option<u64>,
 }
 
-/// Takes the descriptors and answers calls.
+/// Takes the descriptors, and answers calls until the service is idle.
 ///
 /// # Errors
-/// A grant of the manifest is missing, or the supervisor has exited.
-pub fn run(mut given: Given, _: Settings) -> Result<(), Error> {
+/// See [`Error`]; the supervisor restarts the process.
+pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let (door, bus) = (given.channel("door")?, given.channel("bus")?);
-    given.setting("authorities")?;
+    let tls = Tls::new(&given.setting("authorities")?);
+    let tls = tls.map_err(|error| Error::Start(error.to_string()))?;
+    let tickets = Tickets::new().map_err(|error| Error::Start(error.to_string()))?;
     let supervisor = given.finish()?;
-    runtime::run(bus, async |_| {
+    runtime::run(bus, async |bus| {
+        let provider = settings.provider;
+        let service = Rc::new(Service {
+            provider: provider.map(|settings| Provider::new(settings, bus.clone(), tls)),
+            abuse: AbuseReports::new(settings.has_netfilter, &bus, bans::ABUSE),
+            registry: Registry::new(bus),
+            tickets: RefCell::new(tickets),
+            limits: RefCell::default(),
+            hashing: Mutex::default(),
+            creating_parent: Mutex::default(),
+            running_calls: Cell::new(0),
+            needed_until_ms: Cell::new(since_boot_ms() + IDLE_MS),
+        });
         supervisor.ready("")?;
-        runtime::serve::<Accounts, _>(door, supervisor, Rc::new(Service)).await
+        tokio::select! {
+            biased;
+            stopped = runtime::serve::<Accounts, _>(door, supervisor, service.clone()) => {
+                stopped.map_err(Error::Runtime)
+            }
+            () = service.idle() => Ok(()),
+        }
     })
 }
 
-struct Service;
+struct Service {
+    registry: Registry,
+    provider: Option<Provider>,
+    abuse: AbuseReports,
+    tickets: RefCell<Tickets>,
+    limits: RefCell<Limits>,
+    /// Held during a password hash.
+    hashing: Mutex<()>,
+    /// Held while a session for STS is created.
+    creating_parent: Mutex<()>,
+    running_calls: Cell<usize>,
+    /// In milliseconds since boot.
+    needed_until_ms: Cell<u64>,
+}
 
 impl Serve<Accounts> for Service {
     type Session = ();
 
-    fn connected(&self, _: Accept) {}
+    fn connected(&self, _: Accept) {
+        self.stay_for(IDLE_MS);
+    }
 
     async fn answer(
         &self,
         (): &(),
-        _: AccountsCall,
+        call: AccountsCall,
         _: Vec<OwnedFd>,
     ) -> (Result<AccountsAnswer, AccountsError>, Vec<OwnedFd>) {
-        let why = "this node has no login method".into();
-        (Err(AccountsError::Unavailable(why)), Vec::new())
+        self.running_calls.set(self.running_calls.get() + 1);
+        let answer = match call {
+            AccountsCall::Login(request) => {
+                let json = Box::pin(self.act(&request)).await;
+                json.map(|json| AccountsAnswer::Json(json.to_string()))
+            }
+            AccountsCall::WebIdentity(request) => {
+                let identity = Box::pin(self.web_identity(&request)).await;
+                identity.map(AccountsAnswer::WebIdentity)
+            }
+        };
+        if let Err(error @ AccountsError::Provider(_)) = &answer {
+            PROVIDER_FAILURE.log(format_args!("{error}"));
+        }
+        self.running_calls.set(self.running_calls.get() - 1);
+        self.stay_for(IDLE_MS);
+        (answer, Vec::new())
+    }
+}
+
+impl Service {
+    /// Returns when an exit would lose nothing.
+    async fn idle(&self) {
+        loop {
+            let end_ms = self.limits.borrow().end_ms();
+            let end_ms = end_ms.max(self.needed_until_ms.get());
+            let wait_ms = match end_ms.saturating_sub(since_boot_ms()) {
+                0 if self.running_calls.get() == 0 => return,
+                0 => IDLE_MS,
+                left_ms => left_ms,
+            };
+            tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+        }
+    }
+
+    fn stay_for(&self, duration_ms: u64) {
+        let until_ms = self.needed_until_ms.get();
+        let until_ms = until_ms.max(since_boot_ms() + duration_ms);
+        self.needed_until_ms.set(until_ms);
+    }
+
+    fn issue_ticket(&self, purpose: &str) -> Result<String, AccountsError> {
+        self.stay_for(TICKET_MS);
+        self.tickets.borrow().issue(purpose, since_boot_ms())
+    }
+
+    fn provider(&self) -> Result<&Provider, AccountsError> {
+        let why = "this node has no OpenID Connect provider; see [oidc] in node.toml";
+        let provider = self.provider.as_ref();
+        let provider = provider.ok_or_else(|| AccountsError::Invalid(why.into()))?;
+        self.stay_for(provider::CACHE_DURATION.as_secs() * 1_000);
+        Ok(provider)
+    }
+
+    /// Refuses an address that has failed too often.
+    fn admit(&self, address: IpAddr) -> Result<(), AccountsError> {
+        let limits = self.limits.borrow();
+        self.throttle(address, limits.address_delay_ms(address, since_boot_ms()))
+    }
+
+    /// Refuses an attempt that comes `delay_ms` too early.
+    fn throttle(&self, address: IpAddr, delay_ms: u64) -> Result<(), AccountsError> {
+        if delay_ms == 0 {
+            return Ok(());
+        }
+        self.abuse.count(address, Reason::FailedLogins);
+        let seconds = u32::try_from(delay_ms.div_ceil(1_000)).unwrap_or(u32::MAX);
+        Err(AccountsError::Throttled(seconds))
+    }
+
+    /// Logs a failed login, and counts it for the rate limits and for bans.
+    fn count_failure(&self, address: IpAddr, why: &str) {
+        runtime::warn!("failed login from {address}: {why}");
+        let mut limits = self.limits.borrow_mut();
+        limits.count_failure(address, since_boot_ms());
+        self.abuse.count(address, Reason::FailedLogins);
     }
 }

@@ -5,12 +5,13 @@
 //! or objects. The browser sends its S3 requests directly to the frontend.
 //!
 //! Modules: [`files`] and [`site`] serve the folder `site`, whose entry point is `site/app.js`;
-//! [`commands`] handles `/command` and `/metrics`.
+//! [`commands`] handles `/command` and `/metrics`, and [`login`] the logins of users.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod commands;
 mod files;
+mod login;
 mod site;
 
 use http::{Method, Request, StatusCode};
@@ -87,6 +88,9 @@ impl Handler for Pages {
         };
         let result = match (&head.method, head.uri.path()) {
             (&Method::POST, "/command") => client.command(&head.headers, body).await,
+            (&Method::POST, path) if path.starts_with(login::PREFIX) => {
+                Ok(login::post(&client, &head, body).await)
+            }
             (&Method::GET, "/metrics") => client.metrics(&head.headers, request_id).await,
             (&Method::GET | &Method::HEAD, path) => Ok(files::file(path, &head.headers, &s3)),
             _ => Ok(with_body(StatusCode::METHOD_NOT_ALLOWED, TEXT, "use GET\n")),

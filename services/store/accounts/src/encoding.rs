@@ -1,0 +1,48 @@
+//! Base64url, in which WebAuthn and JSON Web Tokens write bytes, and random bytes.
+
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use protocol::accounts::AccountsError;
+use ring::digest::{SHA256, digest};
+use ring::rand::{SecureRandom, SystemRandom};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// Bytes that are a base64url string in JSON.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Bytes(pub(crate) Vec<u8>);
+
+impl Serialize for Bytes {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&encode(&self.0))
+    }
+}
+
+impl<'de> Deserialize<'de> for Bytes {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let bytes = decode(&String::deserialize(deserializer)?);
+        let invalid = || Error::custom("expected base64url");
+        bytes.map(Self).ok_or_else(invalid)
+    }
+}
+
+pub(crate) fn encode(bytes: impl AsRef<[u8]>) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(bytes)
+}
+
+/// Accepts padding, which some providers add to their keys.
+pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
+    let text = text.trim_end_matches('=');
+    BASE64_URL_SAFE_NO_PAD.decode(text).ok()
+}
+
+pub(crate) fn sha256(bytes: impl AsRef<[u8]>) -> Vec<u8> {
+    digest(&SHA256, bytes.as_ref()).as_ref().to_vec()
+}
+
+/// Cryptographically secure random bytes.
+pub(crate) fn random<const N: usize>() -> Result<[u8; N], AccountsError> {
+    let mut bytes = [0; N];
+    let filled = SystemRandom::new().fill(&mut bytes);
+    filled.map_err(|_| AccountsError::Unavailable("getrandom has failed".into()))?;
+    Ok(bytes)
+}

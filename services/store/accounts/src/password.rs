@@ -1,0 +1,109 @@
+//! Password hashes: Argon2id (RFC 9106) of the normalized text.
+
+use crate::encoding::{Bytes, random};
+use argon2::{Algorithm, Argon2, Params, Version};
+use protocol::accounts::AccountsError;
+use serde::{Deserialize, Serialize};
+use subtle::ConstantTimeEq;
+use unicode_normalization::UnicodeNormalization;
+
+const CHARACTERS_MIN: usize = 10;
+const CHARACTERS_MAX: usize = 256;
+/// The cost that OWASP recommends as a minimum. More memory would not fit the smallest nodes.
+const MEMORY_KIB: u32 = 19 * 1024;
+const PASSES: u32 = 2;
+
+/// A hash with its parameters, so that a later release can raise them.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct PasswordHash {
+    memory_kib: u32,
+    passes: u32,
+    salt: Bytes,
+    hash: Bytes,
+}
+
+impl PasswordHash {
+    /// Hashes a new password of `user`, if it is acceptable.
+    pub(crate) fn new(user: &str, password: &str) -> Result<Self, AccountsError> {
+        check_strength(user, &normalize(password)).map_err(AccountsError::Invalid)?;
+        let mut new = Self {
+            salt: Bytes(random::<16>()?.into()),
+            ..Self::unmatchable()
+        };
+        new.hash = Bytes(new.compute(password)?.into());
+        Ok(new)
+    }
+
+    /// Matches no password, and takes as long to check as a real hash.
+    pub(crate) fn unmatchable() -> Self {
+        Self {
+            memory_kib: MEMORY_KIB,
+            passes: PASSES,
+            salt: Bytes(vec![0; 16]),
+            hash: Bytes::default(),
+        }
+    }
+
+    pub(crate) fn matches(&self, password: &str) -> Result<bool, AccountsError> {
+        let hash = self.compute(password)?;
+        Ok(hash.as_slice().ct_eq(&self.hash.0).into())
+    }
+
+    fn compute(&self, password: &str) -> Result<[u8; 32], AccountsError> {
+        let failed = |error: argon2::Error| AccountsError::Unavailable(format!("argon2: {error}"));
+        let params = Params::new(self.memory_kib, self.passes, 1, None).map_err(failed)?;
+        let mut hash = [0; 32];
+        Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
+            .hash_password_into(normalize(password).as_bytes(), &self.salt.0, &mut hash)
+            .map_err(failed)?;
+        Ok(hash)
+    }
+}
+
+/// NFKC, because keyboards encode an accented letter in different ways.
+fn normalize(password: &str) -> String {
+    password.nfkc().collect()
+}
+
+fn check_strength(user: &str, password: &str) -> Result<(), String> {
+    if !(CHARACTERS_MIN..=CHARACTERS_MAX).contains(&password.chars().count()) {
+        return Err(format!(
+            "a password needs {CHARACTERS_MIN} to {CHARACTERS_MAX} characters"
+        ));
+    }
+    let lowercase = password.to_lowercase();
+    let distinct = std::collections::BTreeSet::from_iter(lowercase.chars());
+    match lowercase == user || distinct.len() < 4 {
+        true => Err("this password is too easy to guess".into()),
+        false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn password_matches_in_any_unicode_form() {
+        let hash = PasswordHash::new("ana", "cr\u{e8}me br\u{fb}l\u{e9}e").unwrap();
+        assert_eq!(hash.matches("cre\u{300}me bru\u{302}le\u{301}e"), Ok(true));
+        assert_eq!(hash.matches("creme brulee"), Ok(false));
+        assert_eq!(PasswordHash::unmatchable().matches(""), Ok(false));
+    }
+
+    #[test]
+    fn weak_passwords_are_refused() {
+        let long = "abcd".repeat(65);
+        for weak in [
+            "",
+            "123456789",
+            "éèàùéèàù",
+            "abababababab",
+            "Ana.Garcia",
+            &long,
+        ] {
+            assert!(check_strength("ana.garcia", weak).is_err(), "{weak}");
+        }
+        assert_eq!(check_strength("ana", "春はあけぼの夏は夜。"), Ok(()));
+    }
+}

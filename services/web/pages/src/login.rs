@@ -1,0 +1,109 @@
+//! Passes the requests below `/login/` to the `accounts` service ([`protocol::accounts`]).
+
+use crate::commands::Client;
+use crate::with_body;
+use http::request::Parts;
+use http::{HeaderMap, StatusCode};
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use object_http::response::{self, Response};
+use protocol::accounts::{
+    Accounts, AccountsAnswer, AccountsCall, AccountsError, BODY_BYTES_MAX, LOGINS, LoginRequest,
+    SERVICE,
+};
+use runtime::Link;
+use serde_json::json;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+/// The paths of the actions begin with this.
+pub(crate) const PREFIX: &str = "/login/";
+
+const JSON: &str = "application/json";
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A longer action or header is ignored.
+const TEXT_BYTES_MAX: usize = 512;
+/// The maximum number of concurrent calls, which also bounds the queue of password hashes.
+static RUNNING: Semaphore = Semaphore::const_new(16);
+
+/// `POST /login/ACTION`.
+pub(crate) async fn post(client: &Client<'_>, head: &Parts, body: Incoming) -> Response {
+    let error = match forward(client, head, body).await {
+        Ok(json) => return with_body(StatusCode::OK, JSON, json),
+        Err(error) => error,
+    };
+    let status = match error {
+        AccountsError::Invalid(_) => StatusCode::BAD_REQUEST,
+        AccountsError::Denied(_) | AccountsError::Expired => StatusCode::FORBIDDEN,
+        AccountsError::Throttled(_) => StatusCode::TOO_MANY_REQUESTS,
+        AccountsError::Provider(_) => StatusCode::BAD_GATEWAY,
+        AccountsError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    let mut response = with_body(
+        status,
+        JSON,
+        json!({"error": error.to_string()}).to_string(),
+    );
+    if let AccountsError::Throttled(seconds) = error {
+        response::set(&mut response, "retry-after", &seconds.to_string());
+    }
+    response
+}
+
+async fn forward(
+    client: &Client<'_>,
+    head: &Parts,
+    body: Incoming,
+) -> Result<String, AccountsError> {
+    let body = timeout(BODY_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await;
+    let Some(body) = body.ok().and_then(Result::ok) else {
+        let why = format!("expected at most {BODY_BYTES_MAX} bytes");
+        return Err(AccountsError::Invalid(why));
+    };
+    if !is_same_origin_json(&head.headers) {
+        let why = "expected JSON from the console's own origin";
+        return Err(AccountsError::Denied(why.into()));
+    }
+    let call = AccountsCall::Login(LoginRequest {
+        action: bounded(head.uri.path().strip_prefix(PREFIX)).into(),
+        body: body.to_bytes().into(),
+        origin: header(&head.headers, "origin").into(),
+        user_agent: header(&head.headers, "user-agent").into(),
+        address: client.address,
+    });
+    let unavailable = |why: String| AccountsError::Unavailable(format!("accounts: {why}"));
+    let Ok(permit) = timeout(QUEUE_TIMEOUT, RUNNING.acquire()).await else {
+        return Err(unavailable("too many logins at once; try again".into()));
+    };
+    let link = Link::<Accounts>::in_scope(client.bus.clone(), SERVICE, LOGINS);
+    // The service continues even if the client disconnects, so a separate task holds the permit.
+    let running = tokio::task::spawn_local(async move {
+        let _permit = permit;
+        link.repeat(&call).await
+    });
+    let ended = running
+        .await
+        .map_err(|error| unavailable(error.to_string()))?;
+    let (answer, _) = ended.map_err(|error| unavailable(error.to_string()))?;
+    match answer? {
+        AccountsAnswer::Json(json) => Ok(json),
+        AccountsAnswer::WebIdentity(_) => Err(unavailable("unexpected response".into())),
+    }
+}
+
+/// A browser sends JSON to another origin only after a CORS preflight, which this service refuses.
+fn is_same_origin_json(headers: &HeaderMap) -> bool {
+    let media_type = header(headers, "content-type").split(';').next();
+    media_type == Some(JSON) && matches!(header(headers, "sec-fetch-site"), "" | "same-origin")
+}
+
+fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+    bounded(headers.get(name).and_then(|value| value.to_str().ok()))
+}
+
+fn bounded(text: Option<&str>) -> &str {
+    let text = text.filter(|text| text.len() <= TEXT_BYTES_MAX);
+    text.unwrap_or_default()
+}
