@@ -1,17 +1,23 @@
 //! The audit log: who changed what on this node. Recent commands are stored on disk in two ring
 //! buffers, one for operators and one for other users, so that users cannot evict the operators'
-//! entries.
+//! entries. A third ring holds the denied commands.
 
 use crate::report::{Report, format_date};
 use crate::slots::Slots;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::borrow::Borrow;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 
 /// The maximum number of commands in a ring. The next one replaces the oldest.
 pub(crate) const ENTRIES_MAX: u32 = 4_096;
+/// The maximum number of denied commands that are recorded for one caller in a minute, so that one
+/// caller needs hours to fill their ring.
+const DENIALS_PER_MINUTE_MAX: u32 = 10;
+/// The maximum number of callers whose denied commands are recorded in a minute.
+const DENIED_CALLERS_MAX: usize = 100;
 /// One sector, so that a power cut cannot corrupt any other entry.
 const ENTRY_BYTES: usize = 512;
 const CALLER_BYTES_MAX: usize = 170;
@@ -24,6 +30,36 @@ pub enum Caller<'a> {
     Operator(&'a str),
     /// A caller that the application has authorized for this command only.
     User(&'a str),
+}
+
+impl<'a> Caller<'a> {
+    pub(crate) fn name(self) -> &'a str {
+        let (Self::Operator(name) | Self::User(name)) = self;
+        name
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ring {
+    Operators,
+    Users,
+    Denials,
+}
+
+impl Ring {
+    fn of(of_user: bool) -> Self {
+        if of_user { Self::Users } else { Self::Operators }
+    }
+
+    /// The slot of an entry. The first two rings are interleaved in the file; the third follows.
+    fn slot(self, number: u64) -> u64 {
+        let length = u64::from(ENTRIES_MAX);
+        match self {
+            Self::Operators => 2 * (number % length),
+            Self::Users => 2 * (number % length) + 1,
+            Self::Denials => 2 * length + number % length,
+        }
+    }
 }
 
 /// One command.
@@ -41,13 +77,10 @@ pub(crate) struct Entry {
 /// The log in its file.
 pub(crate) struct AuditLog {
     slots: Slots<ENTRY_BYTES>,
-    /// The next entry number in the operator ring and in the user ring; `None` until the first use.
-    next: (Cell<Option<u64>>, Cell<Option<u64>>),
-}
-
-/// The slot of an entry. The two rings are interleaved in the file.
-fn slot(of_user: bool, number: u64) -> u64 {
-    2 * (number % u64::from(ENTRIES_MAX)) + u64::from(of_user)
+    /// The next entry number in each ring; `None` until the first use.
+    next: [Cell<Option<u64>>; 3],
+    /// A minute, and the number of denied commands in it by caller.
+    denials: RefCell<(u64, BTreeMap<String, u32>)>,
 }
 
 /// At most `bytes` bytes, with a marker if truncated.
@@ -81,14 +114,20 @@ impl AuditLog {
         Self {
             slots: Slots::new(file),
             next: Default::default(),
+            denials: RefCell::default(),
         }
     }
 
     /// Returns a ring's next entry number, then advances it by `step`.
-    fn advance(&self, of_user: bool, step: u64) -> u64 {
-        let known = if of_user { &self.next.1 } else { &self.next.0 };
+    fn advance(&self, ring: Ring, step: u64) -> u64 {
+        let [operators, users, denials] = &self.next;
+        let known = match ring {
+            Ring::Operators => operators,
+            Ring::Users => users,
+            Ring::Denials => denials,
+        };
         let next = known.get().unwrap_or_else(|| {
-            let read = |number| self.slots.read::<Entry>(slot(of_user, number));
+            let read = |number| self.slots.read::<Entry>(ring.slot(number));
             let entries = (0..ENTRIES_MAX.into()).filter_map(read);
             entries.map(|entry| entry.number + 1).max().unwrap_or(0)
         });
@@ -99,17 +138,17 @@ impl AuditLog {
     /// Records a command before it runs, because some commands terminate this process. If the write
     /// fails, the command still runs, because it may be the one that repairs the disk.
     pub(crate) fn begin(&self, caller: Caller<'_>, args: &[impl Borrow<str>]) -> Entry {
-        let (Caller::Operator(name) | Caller::User(name)) = caller;
-        let of_user = matches!(caller, Caller::User(_));
+        let (name, of_user) = (caller.name(), matches!(caller, Caller::User(_)));
+        let ring = Ring::of(of_user);
         let entry = Entry {
             of_user,
-            number: self.advance(of_user, 1),
+            number: self.advance(ring, 1),
             at_ms: runtime::unix_ms(),
             caller: truncate(name, CALLER_BYTES_MAX),
             command: join(args),
             has_succeeded: None,
         };
-        let written = self.slots.write(slot(of_user, entry.number), &entry);
+        let written = self.slots.write(ring.slot(entry.number), &entry);
         if let Err(error) = written.and_then(|()| self.slots.sync()) {
             runtime::error!(
                 "cannot write to the audit log: {:?} by {name:?}: {error}",
@@ -122,22 +161,51 @@ impl AuditLog {
     /// Adds the result of a command. If the write fails, the result stays unknown.
     pub(crate) fn end(&self, mut entry: Entry, has_succeeded: bool) {
         entry.has_succeeded = Some(has_succeeded);
-        let _ = self.slots.write(slot(entry.of_user, entry.number), &entry);
+        let slot = Ring::of(entry.of_user).slot(entry.number);
+        let _ = self.slots.write(slot, &entry);
+    }
+
+    /// Records a denied command, unless its caller has had too many. It is not synced, so that a
+    /// flood does not slow down the disk. `now_ms` is monotonic.
+    pub(crate) fn deny(&self, caller: &str, args: &[&str], now_ms: u64) {
+        let (minute, counts) = &mut *self.denials.borrow_mut();
+        if std::mem::replace(minute, now_ms / 60_000) != *minute {
+            counts.clear();
+        }
+        if counts.len() >= DENIED_CALLERS_MAX && !counts.contains_key(caller) {
+            return;
+        }
+        let count = counts.entry(caller.into()).or_default();
+        if *count >= DENIALS_PER_MINUTE_MAX {
+            return;
+        }
+        *count += 1;
+        let entry = Entry {
+            of_user: true,
+            number: self.advance(Ring::Denials, 1),
+            at_ms: runtime::unix_ms(),
+            caller: truncate(caller, CALLER_BYTES_MAX),
+            command: join(args),
+            has_succeeded: Some(false),
+        };
+        let _ = self.slots.write(Ring::Denials.slot(entry.number), &entry);
     }
 
     /// `logs --audit`: the last `count` commands of each ring, the oldest first.
     pub(crate) fn last(&self, count: u32) -> Report {
         let mut entries = Vec::new();
-        for of_user in [false, true] {
-            let next = self.advance(of_user, 0);
+        for ring in [Ring::Operators, Ring::Users, Ring::Denials] {
+            let next = self.advance(ring, 0);
             for number in next.saturating_sub(count.into())..next {
-                let entry = self.slots.read::<Entry>(slot(of_user, number));
-                entries.extend(entry.filter(|entry| entry.number == number));
+                let entry = self.slots.read::<Entry>(ring.slot(number));
+                let entry = entry.filter(|entry| entry.number == number);
+                entries.extend(entry.map(|entry| (ring, entry)));
             }
         }
-        entries.sort_by_key(|entry| entry.at_ms);
-        let row = |entry: Entry| {
+        entries.sort_by_key(|(_, entry)| entry.at_ms);
+        let row = |(ring, entry): (Ring, Entry)| {
             let result = match entry.has_succeeded {
+                _ if ring == Ring::Denials => "denied",
                 None => "unknown",
                 Some(true) => "done",
                 Some(false) => "failed",
@@ -162,7 +230,7 @@ mod tests {
         let open = || AuditLog::new(Some(file.try_clone().unwrap().into()));
         let (log, long) = (open(), "é".repeat(1_000));
         log.end(log.begin(Caller::Operator("a"), &["sweep"]), true);
-        log.advance(true, u64::from(ENTRIES_MAX) - 1);
+        log.advance(Ring::Users, u64::from(ENTRIES_MAX) - 1);
         log.end(log.begin(Caller::User(&long), &[&long, "--public"]), true);
         log.end(
             log.begin(
@@ -180,5 +248,21 @@ mod tests {
         assert_eq!(results, ["done", "done", "failed", "unknown"]);
         assert!(text.contains("é… --public"));
         assert_eq!(file.metadata().unwrap().len(), 4 << 20);
+    }
+
+    #[test]
+    fn flood_of_denials_evicts_nothing() {
+        let log = AuditLog::new(Some(tempfile::tempfile().unwrap().into()));
+        log.end(log.begin(Caller::User("a"), &["first"]), true);
+        log.deny("b", &["second"], 0);
+        for at_ms in 0..2 * u64::from(ENTRIES_MAX) {
+            log.deny("c", &["flood"], at_ms);
+        }
+        log.deny("c", &["later"], 60_000);
+        let text = log.last(ENTRIES_MAX).render(false);
+        for line in [r#""first" done"#, r#""second" denied"#, r#""later" denied"#] {
+            assert!(text.contains(line), "{text}");
+        }
+        assert_eq!(text.matches("flood").count(), 10);
     }
 }

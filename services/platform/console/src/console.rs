@@ -145,6 +145,15 @@ impl Console {
         self.execute(caller, Entrance::WebConsole, command).await
     }
 
+    /// Records in the audit log that an authenticated caller may not run a command.
+    pub fn audit_denial(&self, caller: &str, words: &[String]) {
+        let has_secrets = |word: &String| SECRET_ARGUMENTS.contains(&word.as_str());
+        let shown = words.iter().position(has_secrets);
+        let words = words.iter().take(shown.map_or(WORDS_MAX, |at| at + 1));
+        let words = Vec::from_iter(words.take(WORDS_MAX).map(String::as_str));
+        self.audit.deny(caller, &words, runtime::since_boot_ms());
+    }
+
     /// Runs a command, and adds it to the audit log if it can change something.
     async fn execute(
         &self,
@@ -176,8 +185,10 @@ impl Console {
             matches,
             path,
             access,
+            ..
         } = parsed;
         if access.role() > command.role {
+            self.audit_denial(caller.name(), &command.words);
             return Err(CommandError::Failed(format!(
                 "`{}` requires the {} role; this key has the {} role",
                 path.join(" "),

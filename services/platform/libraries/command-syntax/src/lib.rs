@@ -9,6 +9,8 @@
 //! Delete { … }
 //! ```
 //!
+//! `admin("…").or(Audience::NamedUser)` opens a command to more than operators.
+//!
 //! The command line, ssh, the web console, shell completion, the manual page and the reference page
 //! all use this one definition.
 #![forbid(unsafe_code)]
@@ -57,37 +59,76 @@ impl Access {
     }
 }
 
+/// Who besides operators may run a command in the web console. A key with a policy belongs to no
+/// audience. The bucket is the argument `bucket`, or the first half of the argument `path`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Audience {
+    /// Nobody.
+    Operators,
+    /// Every logged-in user. The command must confine itself to what belongs to its caller.
+    Users,
+    /// The logged-in user whom the argument `user` names.
+    NamedUser,
+    /// Logged-in users with the right `owner` on the bucket.
+    BucketManagers,
+    /// As [`Self::BucketManagers`], and also keys without a user that have this right. The command
+    /// must do nothing that editing the bucket's policy could not do.
+    BucketOwners,
+    /// Every key or session with a right on the bucket.
+    BucketKeys,
+}
+
+impl Audience {
+    /// The audience that `command` declares.
+    pub fn of(command: &Command) -> Self {
+        let declared = command.get::<Declaration>();
+        declared.map_or(Self::Operators, |declared| declared.audience)
+    }
+}
+
 /// The access level of a command, and its examples: one per line, without the name of the program.
 #[derive(Debug, Clone, Copy)]
 pub struct Declaration {
     access: Access,
+    audience: Audience,
     examples: &'static str,
 }
 
 impl CommandExt for Declaration {}
 
+impl Declaration {
+    fn new(access: Access, examples: &'static str) -> Self {
+        Self {
+            access,
+            audience: Audience::Operators,
+            examples,
+        }
+    }
+
+    /// Lets `audience` run the command, too.
+    pub fn or(self, audience: Audience) -> Self {
+        Self { audience, ..self }
+    }
+}
+
 /// Declares a command with [`Access::Local`].
 pub fn local(examples: &'static str) -> Declaration {
-    let access = Access::Local;
-    Declaration { access, examples }
+    Declaration::new(Access::Local, examples)
 }
 
 /// Declares a command with [`Access::Inspect`].
 pub fn inspect(examples: &'static str) -> Declaration {
-    let access = Access::Inspect;
-    Declaration { access, examples }
+    Declaration::new(Access::Inspect, examples)
 }
 
 /// Declares a command with [`Access::AdminUnaudited`].
 pub fn admin_unaudited(examples: &'static str) -> Declaration {
-    let access = Access::AdminUnaudited;
-    Declaration { access, examples }
+    Declaration::new(Access::AdminUnaudited, examples)
 }
 
 /// Declares a command with [`Access::Admin`].
 pub fn admin(examples: &'static str) -> Declaration {
-    let access = Access::Admin;
-    Declaration { access, examples }
+    Declaration::new(Access::Admin, examples)
 }
 
 /// Lists `S`'s commands first, followed by `base`'s. On a name clash, `S` wins.

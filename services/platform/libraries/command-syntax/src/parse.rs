@@ -1,6 +1,6 @@
 //! Parses the arguments of a command, and explains a usage error in two lines.
 
-use crate::{Access, VARIABLE, help};
+use crate::{Access, Audience, VARIABLE, help};
 use clap::builder::ArgExt;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
@@ -17,6 +17,25 @@ pub struct Parsed {
     pub path: Vec<String>,
     /// Who may run it.
     pub access: Access,
+    /// Who else may run it.
+    pub audience: Audience,
+}
+
+impl Parsed {
+    /// The arguments of the innermost subcommand.
+    pub fn arguments(&self) -> &ArgMatches {
+        let mut matches = &self.matches;
+        while let Some((_, inner)) = matches.subcommand() {
+            matches = inner;
+        }
+        matches
+    }
+
+    /// The text argument with this id, if the command has it and it is given.
+    pub fn argument(&self, id: &str) -> Option<&str> {
+        let value = self.arguments().try_get_one::<String>(id);
+        value.ok()?.map(String::as_str)
+    }
 }
 
 /// Why a command line does not result in a command to run.
@@ -80,6 +99,7 @@ pub fn parse(root: &Command, args: &[String], role: Role) -> Result<Parsed, Reje
     Ok(Parsed {
         path,
         access: Access::of(command),
+        audience: Audience::of(command),
         matches,
     })
 }
