@@ -160,6 +160,13 @@ impl Proposer {
         is_membership_known && self.peers_supporting(release).len() == self.others().len()
     }
 
+    /// Whether a member is known to run a release before `release`.
+    pub(crate) fn has_member_before(&self, release: u32) -> bool {
+        let releases = self.other_members().into_iter();
+        let mut releases = releases.filter_map(|one| self.releases.of(&self.peer_links, one.0));
+        releases.any(|known| known < release)
+    }
+
     /// Stores the releases of the members for the next start.
     pub(crate) async fn save_releases(&self) {
         let raft_ids: Vec<u64> = self.other_members().iter().map(|one| one.0).collect();

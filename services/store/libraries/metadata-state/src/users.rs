@@ -47,6 +47,11 @@ pub struct FreshKey {
     pub secret_key: Hidden<String>,
 }
 
+/// Whether a user or a group has ever been created.
+pub fn has_users<R: Rows>(rows: &R) -> Result<bool, Error> {
+    Ok(rows.get(&user_rows::counts())?.is_some())
+}
+
 /// The user with this name.
 pub fn find_user<R: Rows>(rows: &R, name: &str) -> Result<Option<User>, Error> {
     let row = user_row(rows, name)?.ok();

@@ -16,7 +16,7 @@ use protocol::metadata::request::GetUsage;
 use protocol::metadata::scope::{KEYS, OBJECTS};
 use protocol::metadata::{
     Answer, AttributeChange, BucketId, BucketUsage, Call, Change, Encryption, KeySource, KmsKey,
-    MetadataError, Operation, Reply, Request,
+    MetadataError, Operation, Reply, Request, UserRead,
 };
 use protocol::peers::{PeersAnswer, PeersCall};
 use protocol::release;
@@ -45,9 +45,10 @@ impl Service {
         if needs_release_0_2(&call.operation) {
             self.check_releases(&call.operation).await?;
         }
-        if needs_release_0_3(&call.operation) && !self.proposer.all_support(release::V0_3) {
-            let why = "nodes before release 0.3 do not support this request: upgrade them first";
-            return Err(unavailable(why));
+        if needs_release_0_3(&call.operation) && !self.proposer.all_support(release::V0_3)
+            && let Some(outcome) = self.answer_before_release_0_3(&call.operation)
+        {
+            return outcome.map(|reply| self.answer_with(Ok(reply)));
         }
         if self.needs_local_fallback(&call.operation) {
             return Ok(self.list_upload_entries(scope, call).await);
@@ -77,6 +78,34 @@ impl Service {
         }
         let why = "garbage collection interrupted the write repeatedly; try again";
         Err(unavailable(why))
+    }
+
+    /// The answer to a call of release 0.3 while a member may not support it. `None` lets the call
+    /// proceed.
+    fn answer_before_release_0_3(&self, operation: &Operation) -> Option<Result<Reply, MetadataError>> {
+        let has_users = metadata_state::has_users(self.proposer.registry().rows());
+        // A node without a copy of the registry cannot see that it has no users.
+        let has_none = matches!(has_users, Ok(false))
+            && (self.revision() > 0 || self.proposer.has_member_before(release::V0_3));
+        let empty_list = match operation {
+            // Users prove that the members were upgraded, also those that this node has never met.
+            Operation::ReadUsers(_) | Operation::ChangeUsers(_) if matches!(has_users, Ok(true)) => return None,
+            // Backups, `explain` and other commands of earlier releases read these lists.
+            Operation::ReadUsers(read) if has_none => match read {
+                UserRead::ListUsers { .. } => Some(Reply::Users {
+                    users: Vec::new(),
+                    next: None,
+                    total: 0,
+                }),
+                UserRead::ListGroups => Some(Reply::Groups(Vec::new())),
+                UserRead::ListShares { .. } => Some(Reply::Shares(Vec::new())),
+                UserRead::ListBucketKeys { .. } => Some(Reply::UserKeys(Vec::new())),
+                _ => None,
+            },
+            _ => None,
+        };
+        let why = "nodes before release 0.3 do not support this request: upgrade them first";
+        Some(empty_list.ok_or_else(|| unavailable(why)))
     }
 
     /// Checks that every member supports release 0.2. The first success is recorded in the
