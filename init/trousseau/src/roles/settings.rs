@@ -387,6 +387,14 @@ pub(super) fn console(facts: &Facts<'_>) -> store_commands::Settings {
         },
         root_key: node.s3.access_key.clone().zip(node.s3.secret_key.clone()),
         address: public_address(node),
+        console_address: store_commands::ConsoleAddress {
+            listen: node.console.address(),
+            has_tls: node.console_with_tls().is_some(),
+            host: lowercase(&node.https.domains)
+                .first()
+                .map(|domain| format!("s3.{domain}")),
+            url: node.console.url.as_ref().map(|url| url.as_str().into()),
+        },
         backup: node.backup.as_ref().map(backup_schedule),
     }
 }

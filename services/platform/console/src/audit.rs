@@ -48,7 +48,11 @@ enum Ring {
 
 impl Ring {
     fn of(of_user: bool) -> Self {
-        if of_user { Self::Users } else { Self::Operators }
+        if of_user {
+            Self::Users
+        } else {
+            Self::Operators
+        }
     }
 
     /// The slot of an entry. The first two rings are interleaved in the file; the third follows.

@@ -84,7 +84,8 @@ pub use upload_listing::Page as UploadPage;
 pub use upload_quota::{bucket_with_byte_quota, has_upload_count};
 pub use user_quota::{Allowance, needs_allowance};
 pub use users::{
-    FreshKey, check_user_bucket_name, find_user, has_users, hide_expired_keys, owned_buckets, quota_of_owner,
+    FreshKey, check_user_bucket_name, find_user, has_users, hide_expired_keys, owned_buckets,
+    quota_of_owner,
 };
 
 use protocol::block::{BlockRef, Epoch, HashKey};

@@ -279,15 +279,24 @@ async fn set_rights(console: &Console, requested: &RightsOptions, value: bool) -
     };
     grant(console, &access_key, bucket, rights).await?;
     let fields = json!({"access_key": access_key, "bucket": bucket, "read": rights.read, "write": rights.write, "owner": rights.owner});
+    let current = describe_rights(rights);
+    let message = format!("Rights of key {name} on bucket {bucket}: {current}.");
+    done(message, fields)
+}
+
+/// The rights as a list of words, or `none`.
+pub(crate) fn describe_rights(rights: Rights) -> String {
     let all = [
         (rights.read, "read"),
         (rights.write, "write"),
         (rights.owner, "owner"),
     ];
     let current = Vec::from_iter(all.iter().filter(|one| one.0).map(|one| one.1)).join(", ");
-    let current = if current.is_empty() { "none" } else { &current };
-    let message = format!("Rights of key {name} on bucket {bucket}: {current}.");
-    done(message, fields)
+    if current.is_empty() {
+        "none".into()
+    } else {
+        current
+    }
 }
 
 /// Replaces the rights of a key on a bucket.

@@ -5,11 +5,12 @@ pub(crate) mod import;
 pub(crate) mod keys;
 pub(crate) mod public;
 pub(crate) mod settings;
+pub(crate) mod sharing;
 pub(crate) mod website;
 
-use crate::{access_keys, random};
+use crate::{access_keys, caller, random};
 use clap::{Args, Subcommand, ValueEnum};
-use command_syntax::{admin, inspect};
+use command_syntax::{Audience, admin, admin_unaudited, inspect};
 use console::Console;
 use console::report::{Answer, CommandError, Report, done, format_bytes, insert};
 use protocol::block::HashKey;
@@ -17,30 +18,30 @@ use protocol::bucket_settings::{SettingKind, SettingKinds};
 use protocol::metadata::reply::Buckets;
 use protocol::metadata::{
     Bucket, BucketId, BucketUsage, Metadata, MetadataError, Object, PAGE_MAX, Quota, Request,
-    request, scope,
+    Rights, request, scope, user_id,
 };
 use protocol::text::count;
 use serde_json::{Value, json};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Create a bucket.
-    #[command(add = admin("bucket create photos"))]
+    /// Create a bucket. If a user creates it, it belongs to them.
+    #[command(add = admin("bucket create photos").or(Audience::Users))]
     Create {
         /// 3 to 63 lower-case letters, digits, dots and hyphens.
         name: String,
     },
-    /// List the buckets with their usage.
-    #[command(add = inspect("bucket list"))]
+    /// List the buckets with their usage. A user sees those on which they have a right.
+    #[command(add = inspect("bucket list").or(Audience::Users))]
     List,
     /// Show a bucket's aliases, usage, unfinished uploads, quota and web site.
-    #[command(add = inspect("bucket info photos"))]
+    #[command(add = inspect("bucket info photos").or(Audience::BucketKeys))]
     Info {
         /// The bucket.
         bucket: String,
     },
     /// Delete an empty bucket.
-    #[command(add = admin("bucket delete photos"))]
+    #[command(add = admin("bucket delete photos").or(Audience::BucketManagers))]
     Delete {
         /// The bucket.
         bucket: String,
@@ -65,7 +66,7 @@ pub(crate) enum Command {
         options: QuotaOptions,
     },
     /// Serve a bucket as a web site.
-    #[command(add = admin("bucket website blog --error 404.html --public"))]
+    #[command(add = admin("bucket website blog --error 404.html --public").or(Audience::BucketOwners))]
     Website {
         /// The bucket.
         bucket: String,
@@ -73,7 +74,7 @@ pub(crate) enum Command {
         options: website::Options,
     },
     /// Add or remove the policy statement that lets everybody read a bucket's objects.
-    #[command(add = admin("bucket public blog off"))]
+    #[command(add = admin("bucket public blog off").or(Audience::BucketOwners))]
     Public(Switch),
     /// Set whether the requests to a bucket appear in `logs --requests`.
     #[command(add = admin("bucket log photos off"))]
@@ -81,6 +82,45 @@ pub(crate) enum Command {
     /// Manage the keys of one bucket.
     #[command(subcommand)]
     Key(keys::Command),
+    /// Set the rights of a user or a group on a bucket.
+    ///
+    /// They replace the previous ones. See docs/operations/users.md#sharing.
+    #[command(add = admin("bucket share photos --group board --read --write").or(Audience::BucketManagers))]
+    Share {
+        /// The bucket.
+        bucket: String,
+        #[command(flatten)]
+        grantee: sharing::GranteeOptions,
+        #[command(flatten)]
+        rights: sharing::RightsOptions,
+    },
+    /// Remove the rights of a user or a group on a bucket.
+    #[command(add = admin("bucket unshare photos --user ben").or(Audience::BucketManagers))]
+    Unshare {
+        /// The bucket.
+        bucket: String,
+        #[command(flatten)]
+        grantee: sharing::GranteeOptions,
+    },
+    /// List the users and groups with rights on a bucket.
+    #[command(add = admin_unaudited("bucket shares photos").or(Audience::BucketManagers))]
+    Shares {
+        /// The bucket.
+        bucket: String,
+    },
+    /// Give a bucket to a user, whose quota it then counts against.
+    #[command(add = admin("bucket owner photos ana"))]
+    #[command(group = clap::ArgGroup::new("who").required(true))]
+    Owner {
+        /// The bucket.
+        bucket: String,
+        /// The new owner.
+        #[arg(group = "who")]
+        user: Option<String>,
+        /// The bucket belongs to no user.
+        #[arg(long, group = "who")]
+        none: bool,
+    },
 }
 
 #[derive(ValueEnum, Clone, Copy)]
@@ -101,7 +141,10 @@ pub(crate) struct Switch {
 impl Command {
     pub(crate) async fn run(self, console: &Console) -> Answer {
         match self {
-            Self::Create { name } => create(console, &name).await,
+            Self::Create { name } => match caller::user() {
+                Some(user) => create_for_user(console, &name, &user.name).await,
+                None => create(console, &name).await,
+            },
             Self::List => list(console).await,
             Self::Info { bucket } => info(console, &bucket).await,
             Self::Delete { bucket } => delete(console, &bucket).await,
@@ -122,6 +165,20 @@ impl Command {
                 switch_log(console, &bucket, state == "on").await
             }
             Self::Key(command) => command.run(console).await,
+            Self::Share {
+                bucket,
+                grantee,
+                rights,
+            } => {
+                let missing = || CommandError::Usage("add --read, --write or --owner".into());
+                let rights = rights.chosen().ok_or_else(missing)?;
+                sharing::share(console, &bucket, grantee, rights).await
+            }
+            Self::Unshare { bucket, grantee } => {
+                sharing::share(console, &bucket, grantee, Rights::default()).await
+            }
+            Self::Shares { bucket } => sharing::list(console, &bucket).await,
+            Self::Owner { bucket, user, .. } => sharing::set_owner(console, &bucket, user).await,
         }
     }
 }
@@ -131,7 +188,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), CommandError> {
         .map_err(|error| CommandError::Failed(error.to_string()))
 }
 
-fn unknown(name: &str) -> CommandError {
+pub(crate) fn unknown(name: &str) -> CommandError {
     CommandError::Failed(format!("no bucket {name}; see `trousseau bucket list`"))
 }
 
@@ -160,16 +217,27 @@ pub(crate) async fn change<R: Request>(
     reply.map_err(|error| with_bucket_name(name, error))
 }
 
-async fn create(console: &Console, name: &str) -> Answer {
+async fn register(console: &Console, name: &str, owner: String) -> Result<(), CommandError> {
     check_name(name)?;
-
     let request = request::CreateBucket {
         name: name.into(),
-        owner: String::new(),
+        owner,
         hash_key: HashKey(random::bytes()?),
         locked: false,
     };
-    change(console, name, request).await?;
+    change(console, name, request).await.map(drop)
+}
+
+async fn create_for_user(console: &Console, name: &str, user: &str) -> Answer {
+    register(console, name, user_id(user)).await?;
+    done(
+        format!("Created bucket {name} for user {user}."),
+        json!({"created": name, "user": user}),
+    )
+}
+
+async fn create(console: &Console, name: &str) -> Answer {
+    register(console, name, String::new()).await?;
     done(
         format!(
             "Created bucket {name}. To let a key use it: `trousseau key allow KEY --bucket {name} --read --write`"
@@ -317,7 +385,7 @@ fn to_json(bucket: &Bucket, usage: &BucketUsage) -> Value {
     json!({
         "name": bucket.name, "aliases": bucket.aliases, "objects": usage.objects, "bytes": usage.bytes,
         "max_objects": usage.quota.objects_max, "max_bytes": usage.quota.bytes_max, "owner": bucket.owner,
-        "created_ms": bucket.created_ms,
+        "user": bucket.owning_user(), "created_ms": bucket.created_ms,
     })
 }
 
@@ -351,7 +419,11 @@ async fn info(console: &Console, name: &str) -> Answer {
 
 async fn list(console: &Console) -> Answer {
     let mut rows = Vec::new();
-    each(console, |bucket, usage| rows.push(to_json(bucket, usage))).await?;
+    let user = caller::confined_user().as_deref().map(user_id);
+    each_of(console, user, |bucket, usage| {
+        rows.push(to_json(bucket, usage))
+    })
+    .await?;
     let columns = &[
         "name",
         "aliases",
@@ -367,12 +439,21 @@ async fn list(console: &Console) -> Answer {
 /// Visits all buckets, with one page in memory at a time.
 pub(crate) async fn each(
     console: &Console,
+    visit: impl FnMut(&Bucket, &BucketUsage),
+) -> Result<(), CommandError> {
+    each_of(console, None, visit).await
+}
+
+/// Like [`each`], but with an access key only the buckets on which it has a right.
+async fn each_of(
+    console: &Console,
+    access_key: Option<String>,
     mut visit: impl FnMut(&Bucket, &BucketUsage),
 ) -> Result<(), CommandError> {
     let mut after = None;
     loop {
         let page = request::ListBuckets {
-            access_key: None,
+            access_key: access_key.clone(),
             after,
             limit: PAGE_MAX,
         };

@@ -5,10 +5,10 @@ use crate::scheduled_backups::BackupCommand;
 use crate::{
     access_keys, applications, buckets, certificates, clock, disk, disks, explain, history, kms,
     layout, leaving, maintenance, prometheus, publish, reach, recovery, requests, signed,
-    snapshots, status,
+    snapshots, status, users,
 };
 use clap::{FromArgMatches, Subcommand};
-use command_syntax::{admin, admin_unaudited, inspect};
+use command_syntax::{Audience, admin, admin_unaudited, inspect};
 use console::cluster::NodeCommand;
 use console::report::{Answer, CommandError, Report};
 use console::{Application, Console};
@@ -54,14 +54,22 @@ pub(crate) enum Command {
     /// Show the root key that was created at the first start, with its secret.
     #[command(add = admin_unaudited("first-key"))]
     FirstKey,
+    /// Manage users, with their quotas, sessions and keys.
+    ///
+    /// See docs/operations/users.md.
+    #[command(subcommand)]
+    User(users::Command),
+    /// Manage groups of users.
+    #[command(subcommand)]
+    Group(users::groups::Command),
     /// Manage buckets.
     #[command(subcommand)]
     Bucket(buckets::Command),
     /// Show who can read an object, and by which rule.
     ///
-    /// `sometimes` means that it depends on the request. `everybody` includes the keys that are not
-    /// listed.
-    #[command(add = admin_unaudited("explain photos/2027/cat.jpg"))]
+    /// `sometimes` means that it depends on the request. `everybody` includes the users and keys
+    /// that are not listed.
+    #[command(add = admin_unaudited("explain photos/2027/cat.jpg").or(Audience::BucketOwners))]
     Explain {
         /// The object.
         #[arg(value_name = "BUCKET/OBJECT", value_parser = explain::object_path)]
@@ -192,6 +200,8 @@ impl Command {
             },
             Self::Key(command) => command.run(console, input).await,
             Self::FirstKey => access_keys::first_key(console).await,
+            Self::User(command) => command.run(console).await,
+            Self::Group(command) => command.run(console).await,
             Self::Bucket(command) => command.run(console).await,
             Self::Explain {
                 path: (bucket, key),

@@ -5,12 +5,13 @@
 //! compares the two.
 
 use crate::access_keys::authorize;
-use crate::{access_keys, buckets};
+use crate::{access_keys, buckets, users};
 use console::Console;
 use console::report::{Answer, CommandError, Report};
 use protocol::bucket_settings::SettingKind;
-use protocol::metadata::Authorization;
-use protocol::metadata::{ACCESS_LIST, Bucket, stored_header};
+use protocol::metadata::{
+    ACCESS_LIST, AccessKey, Authorization, Bucket, Grantee, Rights, User, stored_header, user_id,
+};
 use s3_wire::acl::{AccessList, BucketAcl, Permission};
 use s3_wire::policy::{AccessRequest, Context, EXISTING_TAG, Policy, PolicyOwner, Principal};
 use s3_wire::settings::PublicAccessBlock;
@@ -23,6 +24,8 @@ struct Object<'a> {
     key: &'a str,
     tags: Vec<Tag>,
     list: Option<AccessList>,
+    /// The policy of its bucket.
+    policy: Option<Policy>,
 }
 
 /// A rule that applies to one caller.
@@ -42,11 +45,13 @@ pub(crate) fn object_path(path: &str) -> Result<(String, String), &'static str> 
     }
 }
 
-/// `explain`. The row `everybody` also covers unlisted keys.
+/// `explain`. The row `everybody` also covers unlisted users and keys.
 pub(crate) async fn explain(console: &Console, bucket: &str, key: &str) -> Answer {
     let (bucket, _) = buckets::find(console, bucket).await?;
-    let object = read(console, &bucket, key).await?;
+    let mut object = read(console, &bucket, key).await?;
     let anonymous = authorize(console, None, Some(&bucket.name)).await?;
+    let policy = anonymous.documents.bucket_policy.as_deref();
+    object.policy = policy.map(|text| parse(text, PolicyOwner::Bucket(&bucket.name)));
     let anonymous_rules = rules(&anonymous, &object);
     let mut rows = vec![row("everybody", None, &anonymous_rules)];
     for (key, _) in access_keys::all_keys(console).await? {
@@ -58,7 +63,67 @@ pub(crate) async fn explain(console: &Console, bucket: &str, key: &str) -> Answe
             rows.push(row(&key.name, Some(&key.access_key), &key_rules));
         }
     }
+    let shares = buckets::sharing::shares(console, &bucket.name).await?;
+    // One call for each user would be slow, so their rights are derived from the shares.
+    let mut caller = anonymous;
+    let visit = |user: &User| {
+        caller.key = Some(key_of(user));
+        let mut user_rules = share_rules(user, &bucket, &shares);
+        user_rules.extend(rules(&caller, &object));
+        if user_rules == anonymous_rules {
+            return;
+        }
+        if user.suspended {
+            user_rules = vec![Rule::certain(false, "the user is suspended".into())];
+        }
+        let mut row = row(&format!("user {}", user.name), None, &user_rules);
+        console::report::insert(&mut row, "user", user.name.as_str());
+        rows.push(row);
+    };
+    users::listing::each(console, visit).await?;
     Ok(Report::Table(&["who", "can_read", "because"], rows))
+}
+
+impl Rule {
+    fn certain(allows: bool, text: String) -> Self {
+        Self {
+            allows,
+            is_certain: true,
+            text,
+        }
+    }
+}
+
+/// A user as policies and ACLs see them.
+fn key_of(user: &User) -> AccessKey {
+    AccessKey {
+        access_key: user_id(&user.name),
+        secret_key: String::new(),
+        name: user.name.clone(),
+        root: false,
+        create_buckets: true,
+        created_ms: user.created_ms,
+    }
+}
+
+/// The shares that let a user read a bucket.
+fn share_rules(user: &User, bucket: &Bucket, shares: &[(Grantee, Rights)]) -> Vec<Rule> {
+    let readers = shares.iter().filter(|(_, rights)| rights.read);
+    let texts = readers.filter_map(|(grantee, _)| match grantee {
+        Grantee::User(name) if *name != user.name => None,
+        Grantee::User(_) if grantee.id() == bucket.owner => Some("the user owns the bucket".into()),
+        Grantee::User(_) => Some("the bucket is shared with the user".into()),
+        Grantee::Group(name) => user
+            .groups
+            .contains(name)
+            .then(|| format!("the bucket is shared with the group {name}")),
+    });
+    texts.map(|text| Rule::certain(true, text)).collect()
+}
+
+/// A stored policy that cannot be parsed denies everything.
+fn parse(text: &str, owner: PolicyOwner<'_>) -> Policy {
+    Policy::parse(text.as_bytes(), owner).unwrap_or_else(|_| Policy::deny_all())
 }
 
 async fn read<'a>(
@@ -83,6 +148,7 @@ async fn read<'a>(
         key,
         tags,
         list,
+        policy: None,
     })
 }
 
@@ -101,18 +167,11 @@ fn rules(caller: &Authorization, object: &Object<'_>) -> Vec<Rule> {
             tags: &object.tags,
         },
     };
-    let parse = |text: &str, owner| {
-        Policy::parse(text.as_bytes(), owner).unwrap_or_else(|_| Policy::deny_all())
-    };
     let block = documents.public_access_block.as_ref();
     let block = block
         .map(|text| PublicAccessBlock::parse(text.as_bytes()).unwrap_or(PublicAccessBlock::ALL));
     let block = block.unwrap_or_default();
-    let allows = |text: &str| Rule {
-        allows: true,
-        is_certain: true,
-        text: text.into(),
-    };
+    let allows = |text: &str| Rule::certain(true, text.into());
     // See `excludes_public` in `object-http`.
     let restrict_public = |mut rule: Rule| {
         if rule.allows && documents.kinds.has(SettingKind::SitePassword) {
@@ -127,17 +186,16 @@ fn rules(caller: &Authorization, object: &Object<'_>) -> Vec<Rule> {
         (None, Some(_)) if rights.read => vec![allows("the key has the right to read the bucket")],
         _ => Vec::new(),
     };
-    if let Some(text) = &documents.bucket_policy {
-        let policy = parse(text, PolicyOwner::Bucket(object.bucket));
+    if let Some(policy) = &object.policy {
         let is_blocked = key.is_none() && block.restrict_public_buckets && policy.is_public();
         let anonymous = AccessRequest {
             principal: None,
             ..access_request
         };
-        let is_public = policy_rules(&policy, "bucket", &anonymous)
+        let is_public = policy_rules(policy, "bucket", &anonymous)
             .iter()
             .any(|rule| rule.allows);
-        let bucket_rules = policy_rules(&policy, "bucket", &access_request).into_iter();
+        let bucket_rules = policy_rules(policy, "bucket", &access_request).into_iter();
         let bucket_rules = bucket_rules.filter(|rule| !(rule.allows && is_blocked));
         rules.extend(bucket_rules.filter_map(|rule| {
             if is_public {

@@ -11,6 +11,7 @@ mod access_keys;
 mod applications;
 mod backup_times;
 mod buckets;
+mod caller;
 mod certificate_status;
 mod certificates;
 mod clock;
@@ -50,6 +51,7 @@ mod snapshots;
 mod status;
 #[cfg(test)]
 mod tests;
+mod users;
 mod vault;
 
 pub use buckets::functions::{FunctionCommand, LimitOptions};
@@ -65,6 +67,7 @@ use std::rc::Rc;
 
 pub use buckets::public::public_policy;
 pub use publish::PublicAddress;
+pub use users::invitation::ConsoleAddress;
 
 /// How long `status` waits for each optional query.
 const QUERY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
@@ -78,6 +81,8 @@ pub struct Settings {
     pub root_key: Option<(String, String)>,
     /// Where this node serves web sites and https.
     pub address: PublicAddress,
+    /// Where this node serves the web console.
+    pub console_address: ConsoleAddress,
     /// When this node makes backups; `None`: never.
     pub backup: Option<BackupSchedule>,
 }
@@ -92,6 +97,7 @@ pub fn run(
 ) -> Result<(), console::Error> {
     let has_https = settings.address.https_port.is_some();
     publish::set_address(settings.address);
+    users::invitation::set_address(settings.console_address);
     scheduled_backups::configure(settings.backup);
     history::open(given.descriptor("history").ok());
     let prepare = async |console: &Rc<Console>| {
@@ -117,6 +123,7 @@ pub fn run(
     let update = |console: &Rc<Console>, encoded: &str| {
         let settings: Settings = serde_json::from_str(encoded).ok()?;
         publish::set_address(settings.address);
+        users::invitation::set_address(settings.console_address);
         tokio::task::spawn_local(servers::inventory::publish(console.clone()));
         scheduled_backups::configure(settings.backup);
         Some(settings.console)

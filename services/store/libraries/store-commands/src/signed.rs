@@ -1,20 +1,22 @@
 //! Verifies commands that an access key has signed ([`protocol::signed`]), and runs them with the
-//! rights of that key.
+//! rights of that key. A command runs if the key's role includes it, or if the key belongs to the
+//! [`command_syntax::Audience`] that the command declares.
 
+mod audiences;
 mod challenges;
+mod whoami;
 
 use crate::access_keys::authorize;
-use crate::commands::{APPLICATION, Command};
-use crate::{access_keys, buckets, random, roles};
+use crate::caller::{self, CallingUser};
+use crate::commands::APPLICATION;
+use crate::{random, roles};
 use challenges::Challenges;
-use clap::FromArgMatches;
-use command_syntax::Parsed;
 use console::report::{Answer, CommandError, Report};
 use console::{Caller, Console};
 use hmac::{Hmac, Mac};
 use protocol::bans::Reason::FailedLogins;
 use protocol::inspect::{OperatorCommand, SIGNED};
-use protocol::metadata::{AccessKey, MetadataError};
+use protocol::metadata::{AccessKey, KeyUser, MetadataError};
 use protocol::roles::Role;
 use protocol::signed::{KEY_PREFIX, SignedAnswer, SignedCommand};
 use serde_json::{Value, json};
@@ -31,6 +33,7 @@ thread_local! {
 /// A key whose signature is verified.
 struct Signer {
     key: AccessKey,
+    user: Option<KeyUser>,
     role: Option<Role>,
     /// Whether the key has a policy. A policy replaces the key's rights and grants no commands.
     has_policy: bool,
@@ -89,16 +92,18 @@ async fn verify(
     }
     crate::key_uses::note(console, &key.access_key).await;
     let has_policy = found.documents.key_policy.is_some();
-    let role = match key.root {
-        true => (!has_policy).then_some(Role::Admin),
+    let role = match &found.user {
+        Some(user) => user.role,
+        None if key.root => (!has_policy).then_some(Role::Admin),
         // A cluster has no vault while any node still runs the first release.
-        false => {
+        None => {
             let roles = roles::all(console).await;
             roles.unwrap_or_default().remove(&key.access_key)
         }
     };
     Ok(Ok(Signer {
         key,
+        user: found.user,
         role,
         has_policy,
     }))
@@ -114,6 +119,7 @@ impl Signer {
         if arguments == ["whoami"] {
             return self.whoami(console).await.map(SignedAnswer::Done);
         }
+        let name = self.describe(address);
         let parsed = command_syntax::parse(&APPLICATION.definitions(), &arguments, Role::Admin);
         // An access key must not be enough to add an ssh key, or a server that services may reach.
         if parsed
@@ -121,6 +127,7 @@ impl Signer {
             .is_ok_and(|parsed| parsed.matches.subcommand_name() == Some("config"))
         {
             let why = "`config` is available only on the node's host and over ssh";
+            console.audit_denial(&name, &arguments);
             return Ok(SignedAnswer::Denied(why.into()));
         }
         let has_role = match &parsed {
@@ -128,15 +135,17 @@ impl Signer {
             // a minute.
             Ok(parsed) if parsed.path == [SIGNED] || parsed.path == ["trace"] => false,
             Ok(parsed) => Some(parsed.access.role()) <= self.role,
-            // An operator gets the usage error.
-            Err(_) => self.role.is_some(),
+            // Operators and users get the usage error.
+            Err(_) => self.role.is_some() || self.session_user().is_some(),
         };
-        if !has_role && !self.has_bucket_rights(console, parsed.ok()).await? {
-            let why = "this key may not use this command; `trousseau key role` gives it a role";
-            return Ok(SignedAnswer::Denied(why.into()));
+        let is_allowed = match &parsed {
+            Ok(parsed) if !has_role => self.is_in_audience(console, parsed).await?,
+            _ => has_role,
+        };
+        if !is_allowed {
+            console.audit_denial(&name, &arguments);
+            return Ok(SignedAnswer::Denied(self.denial().into()));
         }
-        let (name, access_key) = (&self.key.name, &self.key.access_key);
-        let caller = format!("key {name} ({access_key}) from {address}");
         let command = OperatorCommand {
             words: arguments,
             json: true,
@@ -144,49 +153,41 @@ impl Signer {
             role: Role::Admin,
         };
         let caller = match has_role {
-            true => Caller::Operator(&caller),
-            false => Caller::User(&caller),
+            true => Caller::Operator(&name),
+            false => Caller::User(&name),
         };
-        Ok(match console.answer(caller, &command).await {
+        let user = self.user.as_ref().map(|user| CallingUser {
+            name: user.name.clone(),
+            access_key: self.key.access_key.clone(),
+            has_role,
+        });
+        let answer = caller::on_behalf_of(user, console.answer(caller, &command));
+        Ok(match answer.await {
             Ok(report) => SignedAnswer::Done(report.into_json()),
             Err(error) => SignedAnswer::Failed(error.to_string()),
         })
     }
 
-    /// Whether the key has sufficient rights on the bucket that the command targets. These commands
-    /// let an owner do nothing that editing the bucket's policy would not allow anyway.
-    async fn has_bucket_rights(
-        &self,
-        console: &Console,
-        parsed: Option<Parsed>,
-    ) -> Result<bool, CommandError> {
-        let command = parsed.and_then(|parsed| Command::from_arg_matches(&parsed.matches).ok());
-        let (bucket, needs_owner) = match &command {
-            _ if self.has_policy => return Ok(false),
-            Some(Command::Bucket(command)) => match command {
-                buckets::Command::Info { bucket } => (bucket.as_str(), false),
-                buckets::Command::Public(buckets::Switch { bucket, .. })
-                | buckets::Command::Website { bucket, .. } => (bucket.as_str(), true),
-                buckets::Command::Key(command) => (command.bucket(), true),
-                _ => return Ok(false),
-            },
-            Some(Command::Explain { path: (bucket, _) }) => (bucket.as_str(), true),
-            _ => return Ok(false),
-        };
-        let found = authorize(console, Some(&self.key.access_key), Some(bucket)).await;
-        let rights = found?.rights;
-        Ok(rights.owner || (!needs_owner && (rights.read || rights.write)))
+    /// The caller in the audit log.
+    fn describe(&self, address: &str) -> String {
+        let (name, access_key) = (&self.key.name, &self.key.access_key);
+        match &self.user {
+            None => format!("key {name} ({access_key}) from {address}"),
+            Some(user) => {
+                let kind = if user.is_session { "session" } else { "key" };
+                format!("user {name} ({kind} {access_key}) from {address}")
+            }
+        }
     }
 
-    /// `whoami`: the key's identity and permissions, for the web console.
-    async fn whoami(&self, console: &Console) -> Result<Value, CommandError> {
-        let (key, rights) = access_keys::find(console, &self.key.access_key).await?;
-        let node = console::node::node(console).await?;
-        Ok(json!({
-            "name": key.name, "role": self.role.map(Role::as_str), "root": key.root,
-            "create_buckets": key.create_buckets, "has_policy": self.has_policy, "rights": rights,
-            "node": node.name, "version": node.version, "region": node.region,
-            "public_s3": crate::publish::s3_url(),
-        }))
+    /// Why a command is denied, if nothing more specific applies.
+    fn denial(&self) -> &'static str {
+        match (&self.user, self.session_user()) {
+            (None, _) => "this key may not use this command; `trousseau key role` gives it a role",
+            (Some(_), None) => "a user's access key may not use this command; log in as the user",
+            (Some(_), Some(_)) => {
+                "you may use this command only for your own account and buckets, or with a role"
+            }
+        }
     }
 }

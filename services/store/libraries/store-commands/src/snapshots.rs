@@ -1,7 +1,8 @@
 //! `snapshot`: point-in-time snapshots of a bucket, and restoring them.
 
 use crate::buckets::{self, find};
-use command_syntax::{admin, duration_ms, inspect};
+use crate::caller;
+use command_syntax::{Audience, admin, duration_ms, inspect};
 use console::Console;
 use console::report::{Answer, CommandError, Report, done, format_duration};
 use protocol::metadata::reply::Reverted;
@@ -13,6 +14,8 @@ use std::time::{Duration, Instant};
 
 /// How long to keep the snapshot that is taken before a restore.
 const BEFORE_RESTORE_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
+/// The number of snapshots at which a user can take no further one, so that backups still can.
+const USER_SNAPSHOTS_MAX: usize = 100;
 /// The command-line client waits slightly longer than this for a reply.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -21,7 +24,7 @@ pub(crate) enum Command {
     /// Preserve the current contents of a bucket.
     ///
     /// See docs/operations/backup.md#snapshots.
-    #[command(add = admin("snapshot create photos --name before-cleanup --for 30d"))]
+    #[command(add = admin("snapshot create photos --name before-cleanup --for 30d").or(Audience::BucketManagers))]
     Create {
         /// The bucket.
         bucket: String,
@@ -33,7 +36,7 @@ pub(crate) enum Command {
         for_ms: Option<u64>,
     },
     /// List the snapshots of a bucket.
-    #[command(add = inspect("snapshot list photos"))]
+    #[command(add = inspect("snapshot list photos").or(Audience::BucketManagers))]
     List {
         /// The bucket.
         bucket: String,
@@ -41,7 +44,7 @@ pub(crate) enum Command {
     /// Roll a bucket back to a snapshot.
     ///
     /// A new snapshot keeps the current contents for 7 days.
-    #[command(add = admin("snapshot restore photos before-cleanup --prefix 2027/"))]
+    #[command(add = admin("snapshot restore photos before-cleanup --prefix 2027/").or(Audience::BucketManagers))]
     Restore {
         /// The bucket.
         bucket: String,
@@ -53,7 +56,7 @@ pub(crate) enum Command {
         prefix: Option<String>,
     },
     /// Delete a snapshot.
-    #[command(add = admin("snapshot delete photos before-cleanup"))]
+    #[command(add = admin("snapshot delete photos before-cleanup").or(Audience::BucketManagers))]
     Delete {
         /// The bucket.
         bucket: String,
@@ -95,7 +98,20 @@ fn snapshot_name(name: &str) -> Result<String, String> {
     }
 }
 
+/// Keeps users away from the snapshots of backups and restores, which would fail without them.
+fn check_not_reserved(name: &str) -> Result<(), CommandError> {
+    let is_reserved = name.starts_with("backup-") || name.starts_with("restore-");
+    match is_reserved && caller::confined_user().is_some() {
+        true => Err(CommandError::Failed(
+            "snapshots whose names begin with backup- or restore- are reserved for operators"
+                .into(),
+        )),
+        false => Ok(()),
+    }
+}
+
 async fn delete(console: &Console, bucket: &str, name: &str) -> Answer {
+    check_not_reserved(name)?;
     let (bucket, found) = find_snapshot(console, bucket, name).await?;
     let change = request::DropSnapshot {
         bucket: bucket.id,
@@ -139,6 +155,7 @@ fn time_as_name() -> String {
 }
 
 async fn create(console: &Console, bucket: &str, name: String, for_ms: Option<u64>) -> Answer {
+    check_not_reserved(&name)?;
     let bucket = find(console, bucket).await?.0;
     let snapshot = create_snapshot(console, &bucket, name, for_ms).await?;
     let mut sentence = format!(
@@ -155,6 +172,13 @@ async fn create_snapshot(
     name: String,
     for_ms: Option<u64>,
 ) -> Result<Snapshot, CommandError> {
+    if caller::confined_user().is_some() && all(console, bucket).await?.len() >= USER_SNAPSHOTS_MAX
+    {
+        return Err(CommandError::Failed(format!(
+            "bucket {} has reached the limit of {USER_SNAPSHOTS_MAX} snapshots; delete one first",
+            bucket.name
+        )));
+    }
     let change = request::TakeSnapshot {
         bucket: bucket.id,
         name,

@@ -45,7 +45,8 @@ impl Service {
         if needs_release_0_2(&call.operation) {
             self.check_releases(&call.operation).await?;
         }
-        if needs_release_0_3(&call.operation) && !self.proposer.all_support(release::V0_3)
+        if needs_release_0_3(&call.operation)
+            && !self.proposer.all_support(release::V0_3)
             && let Some(outcome) = self.answer_before_release_0_3(&call.operation)
         {
             return outcome.map(|reply| self.answer_with(Ok(reply)));
@@ -82,14 +83,21 @@ impl Service {
 
     /// The answer to a call of release 0.3 while a member may not support it. `None` lets the call
     /// proceed.
-    fn answer_before_release_0_3(&self, operation: &Operation) -> Option<Result<Reply, MetadataError>> {
+    fn answer_before_release_0_3(
+        &self,
+        operation: &Operation,
+    ) -> Option<Result<Reply, MetadataError>> {
         let has_users = metadata_state::has_users(self.proposer.registry().rows());
         // A node without a copy of the registry cannot see that it has no users.
         let has_none = matches!(has_users, Ok(false))
             && (self.revision() > 0 || self.proposer.has_member_before(release::V0_3));
         let empty_list = match operation {
             // Users prove that the members were upgraded, also those that this node has never met.
-            Operation::ReadUsers(_) | Operation::ChangeUsers(_) if matches!(has_users, Ok(true)) => return None,
+            Operation::ReadUsers(_) | Operation::ChangeUsers(_)
+                if matches!(has_users, Ok(true)) =>
+            {
+                return None;
+            }
             // Backups, `explain` and other commands of earlier releases read these lists.
             Operation::ReadUsers(read) if has_none => match read {
                 UserRead::ListUsers { .. } => Some(Reply::Users {

@@ -1,7 +1,7 @@
 //! `function allow` and `function deny`: the operator grants or revokes a bucket's permission to
 //! run functions. Both commands are safe to repeat after an interruption.
 
-use super::{QuotaOptions, check_name, create, find, set_quota, settings};
+use super::{QuotaOptions, check_name, create, find, set_quota, settings, sharing};
 use crate::access_keys;
 use command_syntax::{admin, number};
 use console::Console;
@@ -100,6 +100,7 @@ async fn allow(console: &Console, name: &str, limits: &LimitOptions) -> Answer {
             access_keys::grant(console, &key.access_key, &programs.name, READ_WRITE).await?;
         }
     }
+    share_programs(console, &bucket.name, &programs.name).await?;
     for name in [&programs.name, &bucket.name] {
         access_keys::grant(console, &grant.access_key, name, READ_WRITE).await?;
     }
@@ -130,6 +131,54 @@ async fn allow(console: &Console, name: &str, limits: &LimitOptions) -> Answer {
         ),
         json!({"bucket": name, "programs": programs, "memory_mb": memory_mb, "seconds": seconds, "site_url": url}),
     )
+}
+
+/// Lets exactly the users and groups with the right `owner` on a bucket deploy its functions.
+async fn share_programs(
+    console: &Console,
+    bucket: &str,
+    programs: &str,
+) -> Result<(), CommandError> {
+    let mut owners = sharing::shares(console, bucket).await?;
+    owners.retain(|(_, rights)| rights.owner);
+    let mut changes = Vec::new();
+    for (grantee, rights) in sharing::shares(console, programs).await? {
+        match owners.iter().position(|(owner, _)| *owner == grantee) {
+            None => changes.push((grantee, Rights::default())),
+            Some(at) if rights == READ_WRITE => drop(owners.swap_remove(at)),
+            Some(_) => {}
+        }
+    }
+    changes.extend(owners.into_iter().map(|(owner, _)| (owner, READ_WRITE)));
+    for (grantee, rights) in changes {
+        let change = request::ShareBucket {
+            bucket: programs.into(),
+            grantee,
+            rights,
+        };
+        console.change(change).await?;
+    }
+    Ok(())
+}
+
+/// Updates who may deploy, after the owner or the shares of a bucket have changed.
+pub(super) async fn update_deployers(
+    console: &Console,
+    bucket: &Bucket,
+    kinds: SettingKinds,
+) -> Result<(), CommandError> {
+    if read_grant(console, bucket, kinds).await?.is_none() {
+        return Ok(());
+    }
+    let name = bucket_for(&bucket.name);
+    let programs = access_keys::authorize(console, None, Some(&name)).await?;
+    // Somebody else may have taken the name, after the bucket of the programs was deleted.
+    match programs.bucket {
+        Some(programs) if programs.name == name && programs.owner.is_empty() => {
+            share_programs(console, &bucket.name, &name).await
+        }
+        _ => Ok(()),
+    }
 }
 
 async fn deny(console: &Console, name: &str) -> Answer {

@@ -2,15 +2,15 @@
 //!
 //! Such a key is named `@BUCKET:NAME:RANDOM`. Policies grant access by key name, including by
 //! prefix or suffix, so an owner must not be able to choose a name that another bucket's policy
-//! trusts.
+//! trusts. If a user creates the key, it is one of the user's keys instead, limited to the bucket.
 
 use super::find;
 
-use crate::{access_keys, random, roles};
-use command_syntax::{admin, admin_unaudited};
+use crate::{access_keys, caller, random, roles, users};
+use command_syntax::{Audience, admin, admin_unaudited};
 use console::Console;
 use console::report::{Answer, CommandError, Report, done};
-use protocol::metadata::{Rights, request};
+use protocol::metadata::{KeyLimit, Rights, UserKey, request};
 use serde_json::json;
 
 /// The maximum number of bucket keys per bucket.
@@ -21,15 +21,16 @@ const ALL_KEYS_MAX: usize = 5_000;
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
     /// List the keys with rights on a bucket.
-    #[command(add = admin_unaudited("bucket key list photos"))]
+    #[command(add = admin_unaudited("bucket key list photos").or(Audience::BucketOwners))]
     List {
         /// The bucket.
         bucket: String,
     },
     /// Create a key that may read this bucket only.
     ///
-    /// Its full name is @BUCKET:NAME:RANDOM. A bucket can have 100 such keys.
-    #[command(add = admin("bucket key add photos phone --write"))]
+    /// Its full name is @BUCKET:NAME:RANDOM. A bucket can have 100 such keys. If a user creates
+    /// it, it belongs to them, and never has more rights than they have.
+    #[command(add = admin("bucket key add photos phone --write").or(Audience::BucketOwners))]
     Add {
         /// The bucket.
         bucket: String,
@@ -41,22 +42,17 @@ pub(crate) enum Command {
         write: bool,
     },
     /// Delete a key that `bucket key add` has created.
-    #[command(add = admin("bucket key remove photos phone"))]
+    #[command(add = admin("bucket key remove photos phone").or(Audience::BucketOwners))]
     Remove {
         /// The bucket.
         bucket: String,
-        /// The name that it was given.
+        /// The name that it was given, or its access key.
         #[arg(allow_hyphen_values = true)]
         name: String,
     },
 }
 
 impl Command {
-    pub(crate) fn bucket(&self) -> &str {
-        let (Self::List { bucket } | Self::Add { bucket, .. } | Self::Remove { bucket, .. }) = self;
-        bucket
-    }
-
     pub(super) async fn run(self, console: &Console) -> Answer {
         match self {
             Self::List { bucket } => list(console, &bucket).await,
@@ -76,6 +72,12 @@ fn short_name<'a>(full_name: &'a str, bucket: &str) -> Option<&'a str> {
     Some(rest.rsplit_once(':')?.0)
 }
 
+/// The keys of users that are limited to a bucket.
+async fn user_keys(console: &Console, bucket: &str) -> Result<Vec<UserKey>, CommandError> {
+    let bucket = bucket.into();
+    console.read(request::ListBucketKeys { bucket }).await
+}
+
 async fn list(console: &Console, bucket: &str) -> Answer {
     let (bucket, _) = find(console, bucket).await?;
     let keys = access_keys::all_keys(console).await?.into_iter();
@@ -87,8 +89,24 @@ async fn list(console: &Console, bucket: &str) -> Answer {
             "read": rights.read, "write": rights.write, "owner": rights.owner,
         }))
     });
-    let columns = &["name", "access_key", "read", "write", "owner", "own"];
-    Ok(Report::Table(columns, rows.collect()))
+    let mut rows = Vec::from_iter(rows);
+    for key in user_keys(console, &bucket.name).await? {
+        let rights = key.limit.map(|limit| limit.rights).unwrap_or_default();
+        rows.push(json!({
+            "name": key.label, "own": true, "access_key": key.access_key, "user": key.user,
+            "read": rights.read, "write": rights.write, "owner": rights.owner,
+        }));
+    }
+    let columns = &[
+        "name",
+        "access_key",
+        "read",
+        "write",
+        "owner",
+        "own",
+        "user",
+    ];
+    Ok(Report::Table(columns, rows))
 }
 
 async fn add(console: &Console, bucket: &str, name: &str, write: bool) -> Answer {
@@ -98,6 +116,24 @@ async fn add(console: &Console, bucket: &str, name: &str, write: bool) -> Answer
         )));
     }
     let bucket = find(console, bucket).await?.0.name;
+    let rights = Rights {
+        read: true,
+        write,
+        owner: false,
+    };
+    if let Some(user) = caller::user() {
+        // An administrator may lack rights on the bucket, and the key would not work.
+        let own = access_keys::authorize(console, Some(&user.access_key), Some(&bucket)).await?;
+        if own.rights.intersection(rights) != rights {
+            return Err(CommandError::Failed(format!(
+                "the key would belong to user {0}, who lacks these rights on bucket {bucket}; see `trousseau bucket share {bucket} --user {0}`",
+                user.name
+            )));
+        }
+        let bucket = Some(bucket);
+        let limit = Some(KeyLimit { bucket, rights });
+        return users::keys::create(console, &user.name, name, limit, None).await;
+    }
     let keys = access_keys::all_keys(console).await?;
     let names = keys.iter().map(|(key, _)| &key.name);
     let own = Vec::from_iter(names.filter_map(|name| short_name(name, &bucket)));
@@ -115,11 +151,6 @@ async fn add(console: &Console, bucket: &str, name: &str, write: bool) -> Answer
     let key = access_keys::new_key(&format!("@{bucket}:{name}:{suffix}"), false, false)?;
     let access_key = key.access_key.clone();
     let created = access_keys::create_key(console, key).await?;
-    let rights = Rights {
-        read: true,
-        write,
-        owner: false,
-    };
     access_keys::grant(console, &access_key, &bucket, rights).await?;
     Ok(created)
 }
@@ -127,7 +158,20 @@ async fn add(console: &Console, bucket: &str, name: &str, write: bool) -> Answer
 async fn remove(console: &Console, bucket: &str, name: &str) -> Answer {
     let bucket = find(console, bucket).await?.0.name;
     let mut keys = access_keys::all_keys(console).await?.into_iter();
-    let found = keys.find(|(key, _)| short_name(&key.name, &bucket) == Some(name));
+    let found = keys.find(|(key, _)| {
+        short_name(&key.name, &bucket).is_some_and(|own| own == name || key.access_key == name)
+    });
+    let mut of_users = user_keys(console, &bucket).await?;
+    of_users.retain(|key| key.label == name || key.access_key == name);
+    match (of_users.as_slice(), &found) {
+        ([], _) => {}
+        ([key], None) => return users::keys::remove(console, key).await,
+        _ => {
+            return Err(CommandError::Failed(format!(
+                "bucket {bucket} has several keys {name}; name the access key of one"
+            )));
+        }
+    }
     let missing = || CommandError::Failed(format!("bucket {bucket} has no key {name} of its own"));
     let (key, rights) = found.ok_or_else(missing)?;
     let access_key = key.access_key;

@@ -1,0 +1,135 @@
+//! `group`: sets of users, with which buckets can be shared.
+
+use super::{find, new_name, with_user_name};
+use crate::caller;
+use command_syntax::{Audience, admin, admin_unaudited};
+use console::Console;
+use console::report::{Answer, CommandError, Report, done};
+use protocol::metadata::{MetadataError, request};
+use protocol::text::count;
+use serde_json::json;
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Command {
+    /// Create a group.
+    #[command(add = admin("group create board"))]
+    Create {
+        /// Lower-case letters, digits, `.`, `_`, `-` and `@`.
+        #[arg(value_name = "NAME", value_parser = new_name)]
+        group: String,
+    },
+    /// List the groups. `user list --group` lists the members of one.
+    ///
+    /// A user sees only their own groups.
+    #[command(add = admin_unaudited("group list").or(Audience::Users))]
+    List,
+    /// Add users to a group.
+    #[command(add = admin("group add board ana ben"))]
+    Add(Members),
+    /// Remove users from a group.
+    #[command(add = admin("group remove board ben"))]
+    Remove(Members),
+    /// Delete a group, and its rights on buckets. Its users stay.
+    #[command(add = admin("group delete board"))]
+    Delete {
+        /// The group.
+        group: String,
+    },
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Members {
+    /// The group.
+    group: String,
+    /// The users.
+    #[arg(value_name = "USER", required = true)]
+    users: Vec<String>,
+}
+
+impl Command {
+    pub(crate) async fn run(self, console: &Console) -> Answer {
+        match self {
+            Self::Create { group } => create(console, &group).await,
+            Self::List => list(console).await,
+            Self::Add(members) => set_members(console, &members, true).await,
+            Self::Remove(members) => set_members(console, &members, false).await,
+            Self::Delete { group } => delete(console, &group).await,
+        }
+    }
+}
+
+/// Adds the name of the group to an error from metadata.
+pub(crate) fn with_group_name(name: &str, error: CommandError) -> CommandError {
+    CommandError::Failed(match error {
+        CommandError::Metadata(MetadataError::NoSuchGroup) => {
+            format!("no group {name}; see `trousseau group list`")
+        }
+        CommandError::Metadata(MetadataError::GroupExists) => {
+            format!("a group {name} already exists")
+        }
+        error => return error,
+    })
+}
+
+async fn create(console: &Console, name: &str) -> Answer {
+    let created = console.change(request::CreateGroup { group: name.into() });
+    created
+        .await
+        .map_err(|error| with_group_name(name, error))?;
+    done(
+        format!("Created group {name}. To add users: `trousseau group add {name} USER`"),
+        json!({"created": name}),
+    )
+}
+
+async fn list(console: &Console) -> Answer {
+    let mut groups = console.read(request::ListGroups).await?;
+    if let Some(user) = caller::confined_user() {
+        let own = find(console, &user).await?.groups;
+        groups.retain(|group| own.contains(&group.name));
+    }
+    let rows = groups.iter().map(|group| {
+        json!({"name": group.name, "members": group.members, "created_ms": group.created_ms})
+    });
+    Ok(Report::Table(&["name", "members"], rows.collect()))
+}
+
+async fn set_members(console: &Console, members: &Members, is_member: bool) -> Answer {
+    let Members { group, users } = members;
+    // A mistyped name must not leave the change half done.
+    for user in users {
+        find(console, user).await?;
+    }
+    for user in users {
+        let change = request::SetMember {
+            group: group.clone(),
+            user: user.clone(),
+            is_member,
+        };
+        let with_names = |error| with_group_name(group, with_user_name(user, error));
+        console.change(change).await.map_err(with_names)?;
+    }
+    let (verb, field) = match is_member {
+        true => ("includes", "added"),
+        false => ("does not include", "removed"),
+    };
+    done(
+        format!("Group {group} now {verb} {}.", users.join(", ")),
+        json!({"group": group, field: users}),
+    )
+}
+
+async fn delete(console: &Console, name: &str) -> Answer {
+    let groups = console.read(request::ListGroups).await?;
+    let group = groups.iter().find(|group| group.name == name);
+    let members = group.map_or(0, |group| group.members);
+    let deleted = console.change(request::DeleteGroup { group: name.into() });
+    deleted
+        .await
+        .map_err(|error| with_group_name(name, error))?;
+    let sentence = format!(
+        "Deleted group {name} and its rights on buckets. It had {}.",
+        count(members, "member")
+    );
+    done(sentence, json!({"deleted": name, "members": members}))
+}

@@ -1,0 +1,132 @@
+//! `user list` and `user info`.
+
+use super::groups::with_group_name;
+use super::{find, sessions_and_keys};
+use command_syntax::number;
+use console::report::{Answer, CommandError, Report, insert};
+use console::{Console, optional_with_timeout};
+use futures_util::{StreamExt, stream};
+use protocol::metadata::reply::Users;
+use protocol::metadata::{BucketUsage, PAGE_MAX, User, request};
+use protocol::roles::Role;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// The number of users whose usage is read at the same time.
+const CONCURRENCY: usize = 16;
+/// How long to wait for the usage of a user. A shard without a leader must not prevent a login.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// List only the users whose name contains this text.
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
+    /// List only the members of this group.
+    #[arg(long)]
+    group: Option<String>,
+    /// Start after this name: the last one of the previous page.
+    #[arg(long, value_name = "NAME")]
+    after: Option<String>,
+    /// List at most this many users: 1 to 1000.
+    #[arg(long, value_name = "NUMBER", default_value = "100", value_parser = number(1..=PAGE_MAX))]
+    limit: u32,
+}
+
+/// The usage of each bucket of a user.
+async fn usages(console: &Console, user: &User) -> Result<Vec<BucketUsage>, CommandError> {
+    let mut usages = Vec::new();
+    for (_, bucket) in &user.buckets {
+        usages.push(console.read(request::GetUsage { bucket: *bucket }).await?);
+    }
+    Ok(usages)
+}
+
+/// The bytes that count against a user's quota; `None` if a shard does not respond.
+pub(super) async fn used_bytes(console: &Console, user: &User) -> Option<u64> {
+    let usages = optional_with_timeout(USAGE_TIMEOUT, usages(console, user)).await?;
+    Some(usages.iter().map(|usage| usage.bytes).sum())
+}
+
+fn state(user: &User) -> &'static str {
+    let is_invited = user.invited_until_ms > Some(runtime::unix_ms());
+    match user.last_login_ms {
+        _ if user.suspended => "suspended",
+        Some(_) => "active",
+        None if is_invited => "invited",
+        None => "never logged in",
+    }
+}
+
+/// A user as a row of `user list`.
+pub(crate) async fn summary(console: &Console, user: &User) -> Value {
+    let used_bytes = used_bytes(console, user).await;
+    let buckets = Vec::from_iter(user.buckets.iter().map(|(name, _)| name));
+    json!({
+        "name": user.name, "state": state(user), "suspended": user.suspended,
+        "role": user.role.map(Role::as_str), "quota_bytes": user.quota_bytes, "used_bytes": used_bytes,
+        "buckets": buckets, "groups": user.groups, "created_ms": user.created_ms,
+        "last_login_ms": user.last_login_ms, "invited_until_ms": user.invited_until_ms,
+    })
+}
+
+pub(super) async fn list(console: &Console, options: Options) -> Answer {
+    let group = options.group.clone().unwrap_or_default();
+    let page = request::ListUsers {
+        search: options.search.unwrap_or_default().to_lowercase(),
+        group: options.group,
+        after: options.after,
+        limit: options.limit,
+    };
+    let page = console.read(page).await;
+    let Users { users, next, total } = page.map_err(|error| with_group_name(&group, error))?;
+    let rows = stream::iter(&users).map(|user| summary(console, user));
+    let rows: Vec<Value> = rows.buffered(CONCURRENCY).collect().await;
+    let columns = &[
+        "name",
+        "state",
+        "role",
+        "used_bytes",
+        "quota_bytes",
+        "last_login_ms",
+        "groups",
+    ];
+    let fields = json!({"users": rows, "next": next, "total": total});
+    let hint = next.map(|next| format!("More follow: add --after {next}"));
+    let parts = vec![
+        Report::Table(columns, rows),
+        Report::Lines(Vec::from_iter(hint)),
+    ];
+    Ok(Report::Page(parts, fields))
+}
+
+pub(super) async fn info(console: &Console, name: &str) -> Answer {
+    let user = find(console, name).await?;
+    let (sessions, keys) = sessions_and_keys(console, name).await?;
+    let mut fields = summary(console, &user).await;
+    insert(&mut fields, "sessions", sessions.len());
+    insert(&mut fields, "keys", keys.len());
+    Ok(Report::Facts(fields))
+}
+
+/// Visits all users, with one page in memory at a time.
+pub(crate) async fn each(
+    console: &Console,
+    mut visit: impl FnMut(&User),
+) -> Result<(), CommandError> {
+    let mut after = None;
+    loop {
+        let page = request::ListUsers {
+            search: String::new(),
+            group: None,
+            after,
+            limit: PAGE_MAX,
+        };
+        let Users { users, next, .. } = console.read(page).await?;
+        users.iter().for_each(&mut visit);
+        after = next;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
+}
