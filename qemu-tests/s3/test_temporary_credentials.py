@@ -16,7 +16,7 @@ import urllib3
 from minio.credentials import AssumeRoleProvider
 
 from console import command, console_options
-from home import REPOSITORY, Home, program
+from home import REPOSITORY, Home, program, wait_until
 from samples import refused
 from temporary import ROLE, allow, assume_role, client, permanent, policy, variables
 from wire import SIGNED_CHUNKS, Chunks, Key, Request, send
@@ -69,7 +69,7 @@ def test_credentials_act_as_their_parent(home, s3):
     assert home.client(app).get_bucket_acl(Bucket="of-the-parent")["Owner"]["ID"] == app["access_key"]
     s3.create_bucket(Bucket="of-another")
     assert [one["Name"] for one in temporary.list_buckets()["Buckets"]] == ["of-the-parent"]
-    assert f"{app['name']}/nightly" in home.trousseau("requests").stdout
+    assert f"{app['name']}/nightly" in home.trousseau("logs", "--requests").stdout
 
     everything = client(home, "s3", assume_role(home, permanent(app), allow("*", "*")))
     with refused("AccessDenied"):
@@ -123,6 +123,23 @@ def test_session_policy_limits_a_root_key(home, s3, root, bucket):
     assert [(one["Key"], one["Code"]) for one in deleted["Errors"]] == [("out/a", "AccessDenied")]
     # The parent's requests share the cached rights, but not the policy.
     assert s3.get_object(Bucket=bucket, Key="out/a")["Body"].read() == b"data"
+
+
+def test_credentials_keep_the_limits_of_a_users_key(home, bucket):
+    home.run_json("user", "invite", "ana")
+    home.run_json("bucket", "share", bucket, "--user", "ana", "--read", "--write")
+    key = home.run_json("user", "key", "create", "ana", "frame", "--bucket", bucket, "--read", "--for", "20m")
+    assert home.run_json("user", "key", "list", "ana")[0]["last_used_ms"] is None
+    credentials = assume_role(home, permanent(key), allow("*", "*"))
+    assert credentials["Expiration"].timestamp() == key["expires_ms"] // 1000
+    temporary = client(home, "s3", credentials)
+    assert temporary.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
+    with refused("AccessDenied"):
+        temporary.put_object(Bucket=bucket, Key="k")
+    wait_until(lambda: home.run_json("user", "key", "list", "ana")[0]["last_used_ms"], 30, "the use is noted")
+    home.run_json("user", "suspend", "ana")
+    with refused("InvalidAccessKeyId"):
+        temporary.list_objects_v2(Bucket=bucket)
 
 
 def test_further_session_only_loses_rights_and_time(home, root, bucket):
@@ -235,7 +252,7 @@ def test_signature_must_cover_the_call(home, key):
     assert (preflight.status, preflight.headers["access-control-allow-origin"]) == (200, "*")
 
 
-def test_site_deploy_uses_the_session_token(home, s3, root, run, tmp_path):
+def test_site_deploy_uses_the_session_token(home, root, run, tmp_path):
     (tmp_path / "site").mkdir()
     (tmp_path / "site/index.html").write_text("first")
     deploy = [program(), "site", "deploy", "site", "--site", "club", "--endpoint", home.url]

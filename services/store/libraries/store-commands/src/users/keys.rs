@@ -2,7 +2,7 @@
 
 use super::{change, sessions_and_keys};
 use crate::buckets::sharing::RightsOptions;
-use crate::{access_keys, buckets};
+use crate::{access_keys, buckets, key_uses};
 use command_syntax::{Audience, admin, admin_unaudited, duration_ms};
 use console::Console;
 use console::report::{Answer, CommandError, Report, done};
@@ -31,7 +31,7 @@ pub(crate) enum Command {
         #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms)]
         for_ms: Option<u64>,
     },
-    /// List the access keys of a user.
+    /// List the access keys of a user, with their last use.
     #[command(add = admin_unaudited("user key list ana").or(Audience::NamedUser))]
     List {
         /// The user.
@@ -121,8 +121,22 @@ fn to_json(key: &UserKey) -> Value {
 
 async fn list(console: &Console, user: &str) -> Answer {
     let (_, keys) = sessions_and_keys(console, user).await?;
-    let columns = &["access_key", "name", "may", "created_ms", "expires_ms"];
-    Ok(Report::Table(columns, keys.iter().map(to_json).collect()))
+    let ids = Vec::from_iter(keys.iter().map(|key| key.access_key.clone()));
+    let last_uses = key_uses::last_uses(console, &ids).await?;
+    let rows = keys.iter().zip(last_uses).map(|(key, last_used_ms)| {
+        let mut fields = to_json(key);
+        console::report::insert(&mut fields, "last_used_ms", last_used_ms);
+        fields
+    });
+    let columns = &[
+        "access_key",
+        "name",
+        "may",
+        "created_ms",
+        "last_used_ms",
+        "expires_ms",
+    ];
+    Ok(Report::Table(columns, rows.collect()))
 }
 
 async fn delete(console: &Console, user: &str, id_or_name: &str) -> Answer {
