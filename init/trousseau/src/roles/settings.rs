@@ -161,7 +161,14 @@ pub(super) fn s3_frontend(&Facts { node, .. }: &Facts<'_>) -> s3_frontend::Setti
             ObjectOwnership::ObjectWriter => Some(Ownership::Writer),
         },
         webhooks: node.webhooks.names(),
-        console: node.console.address(),
+        console: node
+            .console
+            .address()
+            .map(|listen| s3_frontend::ConsoleOrigins {
+                listen,
+                url: url(&node.console.url),
+                domains: lowercase(&node.https.domains),
+            }),
         // Leave out a loopback web address: a command can add one at any time, and changing these
         // settings would restart S3.
         site_addresses: store_commands::PublicAddress {
@@ -224,6 +231,12 @@ pub(super) fn pages(&Facts { node, .. }: &Facts<'_>) -> pages::Settings {
     pages::Settings {
         s3: s3_address(node),
         https: node.https.listen,
+        s3_url: url(&node.s3.url),
+        s3_host: public_s3_hosts(node)
+            .first()
+            .map(|host| host.to_ascii_lowercase()),
+        domains: lowercase(&node.https.domains),
+        trusted_proxies: node.trusted_proxies.iter().map(|one| one.0).collect(),
     }
 }
 
@@ -393,10 +406,19 @@ pub(super) fn console(facts: &Facts<'_>) -> store_commands::Settings {
             host: lowercase(&node.https.domains)
                 .first()
                 .map(|domain| format!("s3.{domain}")),
-            url: node.console.url.as_ref().map(|url| url.as_str().into()),
+            url: url(&node.console.url),
         },
         backup: node.backup.as_ref().map(backup_schedule),
+        web_console: store_commands::WebConsoleSettings {
+            s3_url: url(&node.s3.url),
+            allow: node.console.allow.clone(),
+        },
+        alerts: node.alerts.clone(),
     }
+}
+
+fn url(url: &Option<node_config::PublicUrl>) -> Option<String> {
+    url.as_ref().map(|url| url.as_str().into())
 }
 
 fn public_address(node: &NodeConfig) -> store_commands::PublicAddress {
@@ -407,6 +429,7 @@ fn public_address(node: &NodeConfig) -> store_commands::PublicAddress {
         opens_ports: !https.forwarded_ports().is_empty(),
         is_forwarded: !https.public_addresses.is_empty(),
         is_public: https.is_public(),
+        web_url: node.web.url.as_ref().map(|url| url.as_str().into()),
         web: web_port.zip(web_domains(node).into_iter().next()),
     }
 }

@@ -111,6 +111,21 @@ pub enum NodeCommand {
         #[arg(long)]
         force: bool,
     },
+    /// Revoke a node that is lost for good, and move its blocks to another one.
+    ///
+    /// Without --yes, it only shows the steps. Run it again to finish an interrupted replacement.
+    #[command(add = admin("node replace attic --with cellar --yes"))]
+    Replace {
+        /// The lost node.
+        node: String,
+        /// The node that takes its place. The default is the only member that stores nothing, if
+        /// there is one.
+        #[arg(long, value_name = "NODE")]
+        with: Option<String>,
+        /// Carry out the steps.
+        #[arg(long)]
+        yes: bool,
+    },
     /// Exclude a node immediately and permanently.
     #[command(add = admin("node revoke attic"))]
     Revoke {
@@ -127,9 +142,17 @@ impl NodeCommand {
             Self::Drain { node } => schedule::drain(console, &node, true).await,
             Self::Undrain { node } => schedule::drain(console, &node, false).await,
             Self::Leave { node, .. } => remove(console, &node, NodeStatus::Left).await,
-            Self::Revoke { node } => remove(console, &node, NodeStatus::Revoked).await,
+            Self::Revoke { node } => revoke(console, &node).await,
+            Self::Replace { .. } => Err(CommandError::Failed(
+                "this node has no store; use `trousseau node revoke`".into(),
+            )),
         }
     }
+}
+
+/// `node revoke`.
+pub async fn revoke(console: &Console, name: &str) -> Answer {
+    remove(console, name, NodeStatus::Revoked).await
 }
 
 async fn remove(console: &Console, name: &str, standing: NodeStatus) -> Answer {

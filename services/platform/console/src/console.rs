@@ -255,16 +255,16 @@ impl Console {
         Ok(answer.result.and_then(R::unpack)?)
     }
 
-    /// Whether this node has no lease on the registry, and so cannot know whether its copy is
-    /// current.
+    /// Whether this node has a copy of the registry, but no lease that proves that it is current.
     pub async fn lacks_registry_lease(&self) -> bool {
-        let mut call = Call::from(request::BackupTimes);
+        let mut call = Call::from(request::Roster);
         call.revision = Call::LAST_COPY;
         let Ok(link) = self.metadata(&call) else {
             return false;
         };
         let answer = link.repeat(&call).await;
-        answer.is_ok_and(|(answer, _)| answer.result.is_ok())
+        let roster = answer.map(|(answer, _)| answer.result.and_then(request::Roster::unpack));
+        matches!(roster, Ok(Ok(Some(_))))
     }
 
     /// Runs `work` with [`Call::LAST_COPY`] in each [`Console::read`].

@@ -86,6 +86,11 @@ impl NodeStatus {
         self.fields.get("ready") == Some(&Value::Bool(true))
     }
 
+    /// An output field.
+    pub fn get(&self, name: &str) -> Option<&Value> {
+        self.fields.get(name)
+    }
+
     /// Adds an output field.
     pub fn add(&mut self, name: &str, value: Value) {
         insert(&mut self.fields, name, value);

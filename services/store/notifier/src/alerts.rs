@@ -124,7 +124,13 @@ impl Alerts {
         };
         let due_since = *self.due_since.get_or_insert(now);
         let is_settled = now - self.stable_since >= self.timing.settle_delay;
-        if is_settled || now - due_since >= self.timing.delay_max {
+        let is_new_test = |subject: &String| {
+            subject.starts_with(events::TEST_ALERT) && !self.reported.contains_key(subject)
+        };
+        if is_settled
+            || self.last.keys().any(is_new_test)
+            || now - due_since >= self.timing.delay_max
+        {
             self.send(message, findings).await;
         }
     }
@@ -196,6 +202,7 @@ impl Alerts {
         if self.failure.has_recovered() {
             runtime::info!("webhook {name}: accepts alerts again");
         }
+        runtime::info!("webhook {name}: sent an alert");
         self.due_since = None;
         self.reported = into_reported(findings);
         // Stores the reported findings in the duty's note, in case this process exits now.

@@ -6,12 +6,47 @@ use http::request::Parts;
 use http::uri::{Authority, Uri};
 use std::net::{IpAddr, SocketAddr};
 
-/// The response headers, if the request comes from a page of the web console at `console`.
-pub(crate) fn headers(head: &Parts, console: SocketAddr) -> Option<HeaderMap> {
+/// Where browsers load the web console from.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub struct ConsoleOrigins {
+    /// The address of its listener.
+    pub listen: SocketAddr,
+    /// Its origin behind a proxy.
+    pub url: Option<String>,
+    /// The node's domains. The console answers to all their host names.
+    pub domains: Vec<String>,
+}
+
+impl ConsoleOrigins {
+    /// Whether a proxy has sent a request for the console's origin here. An object that is served
+    /// there could use the logins that browsers have stored.
+    pub(crate) fn is_host_of(&self, head: &Parts) -> bool {
+        let Some((_, own)) = self.url.as_ref().and_then(|url| url.split_once("://")) else {
+            return false;
+        };
+        let host = head.headers.get(header::HOST);
+        host.is_some_and(|host| host.as_bytes().eq_ignore_ascii_case(own.as_bytes()))
+    }
+
+    fn includes(&self, origin: &HeaderValue, page: &Uri, own_host: &str) -> bool {
+        let host = page.host().unwrap_or_default();
+        let is_in = |domain: &String| host == domain || s3_wire::names::is_below(host, domain);
+        let own_host = if self.domains.iter().any(is_in) {
+            host
+        } else {
+            own_host
+        };
+        self.url.as_ref().is_some_and(|url| origin == url)
+            || is_console(page, own_host, self.listen)
+    }
+}
+
+/// The response headers, if the request comes from a page of the web console.
+pub(crate) fn headers(head: &Parts, console: &ConsoleOrigins) -> Option<HeaderMap> {
     let origin = head.headers.get(header::ORIGIN)?;
     let page = Uri::try_from(origin.as_bytes()).ok()?;
     let own = Authority::try_from(head.headers.get(header::HOST)?.as_bytes()).ok()?;
-    if !is_console(&page, own.host(), console) {
+    if !console.includes(origin, &page, own.host()) {
         return None;
     }
     let fixed = [

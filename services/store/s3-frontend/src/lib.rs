@@ -22,6 +22,7 @@ mod request;
 mod site_archives;
 mod sts;
 
+pub use console_origin::ConsoleOrigins;
 use ipnet::IpNet;
 pub use object_http::Error;
 use object_http::thread_pool::ThreadPool;
@@ -29,7 +30,6 @@ use object_http::worker::{self, Scopes};
 use runtime::Given;
 use s3_wire::acl::Ownership;
 use serde::{Deserialize, Serialize};
-use std::net::SocketAddr;
 
 /// The text of this service's manifest.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
@@ -49,8 +49,8 @@ pub struct Settings {
     pub ownership: Option<Ownership>,
     /// The names of the webhooks that a bucket's notification rules can refer to.
     pub webhooks: Vec<String>,
-    /// The address of the web console, whose pages may send requests to every bucket (CORS).
-    pub console: Option<SocketAddr>,
+    /// The web console, whose pages may send requests to every bucket (CORS).
+    pub console: Option<ConsoleOrigins>,
     /// Where the node serves web sites, for the responses to deploys.
     pub site_addresses: stored_sites::Addresses,
 }
@@ -81,7 +81,9 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let handler = request::S3 {
         webhooks,
         ownership: settings.ownership,
-        console: settings.console,
+        console: settings
+            .console
+            .map(|console| &*Box::leak(Box::new(console))),
         access_log: Box::leak(Box::default()),
         site_addresses: Box::leak(Box::new(settings.site_addresses)),
         deployer: Box::leak(Box::new(deployer)),

@@ -134,8 +134,8 @@ pub(crate) struct S3 {
     pub(crate) webhooks: &'static [String],
     /// The object ownership of new buckets; `None`: the bucket owner owns all objects.
     pub(crate) ownership: Option<Ownership>,
-    /// The address of the web console.
-    pub(crate) console: Option<std::net::SocketAddr>,
+    /// Where the web console is.
+    pub(crate) console: Option<&'static console_origin::ConsoleOrigins>,
     /// The access logs of all buckets.
     pub(crate) access_log: &'static AccessLog,
     /// Where the node serves web sites.
@@ -182,7 +182,10 @@ async fn respond(
     let is_head = head.method == Method::HEAD;
     let console_headers = s3
         .console
-        .and_then(|address| console_origin::headers(&head, address));
+        .and_then(|console| console_origin::headers(&head, console));
+    if s3.console.is_some_and(|console| console.is_host_of(&head)) {
+        return response::empty(http::StatusCode::MISDIRECTED_REQUEST);
+    }
     let is_preflight = head.method == Method::OPTIONS;
     let (mut response, record) = match ParsedRequest::new(&worker, head, peer) {
         Ok(parsed) if sts::is_request(&parsed) => {

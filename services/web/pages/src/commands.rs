@@ -28,6 +28,8 @@ static RUNNING: Semaphore = Semaphore::const_new(6);
 pub(crate) struct Client<'a> {
     pub(crate) bus: &'a Bus,
     pub(crate) address: IpAddr,
+    /// The origins that it uses for the console and for S3.
+    pub(crate) origins: Option<[String; 2]>,
 }
 
 impl Client<'_> {
@@ -92,8 +94,10 @@ impl Client<'_> {
     }
 
     async fn forward(&self, signature: &str, text: String) -> Result<String, String> {
+        let mut words = vec![SIGNED.into(), signature.into(), self.address.to_string()];
+        words.extend(self.origins.clone().into_iter().flatten());
         let command = OperatorCommand {
-            words: vec![SIGNED.into(), signature.into(), self.address.to_string()],
+            words,
             json: true,
             input: Some(text),
             role: Role::Inspect,

@@ -1,15 +1,17 @@
 //! The files of the web console, and their security headers.
 
-use crate::{site, with_body};
+use crate::{Settings, site, with_body};
 use http::header::{CACHE_CONTROL, HOST};
 use http::uri::Authority;
 use http::{HeaderMap, StatusCode};
 use object_http::response::{self, Response};
 use std::net::SocketAddr;
 
+/// The longest host name with a port.
+const AUTHORITY_BYTES_MAX: usize = 260;
 const PAGE: &str = include_str!("../site/index.html");
 
-/// The file at `path`. `s3` is the [`origin`] of S3.
+/// The file at `path`. `s3` is the [origin of S3](s3_origin).
 pub(crate) fn file(path: &str, headers: &HeaderMap, s3: &str) -> Response {
     match path {
         "/" => with_body(StatusCode::OK, "text/html", PAGE.replace("{S3}", s3)),
@@ -17,17 +19,43 @@ pub(crate) fn file(path: &str, headers: &HeaderMap, s3: &str) -> Response {
     }
 }
 
-/// The origin at which the client reaches `listener`. It contains no character that is special in
-/// HTML or in a Content-Security-Policy.
-pub(crate) fn origin(scheme: &str, listener: SocketAddr, headers: &HeaderMap) -> String {
-    let authority = headers
-        .get(HOST)
-        .and_then(|host| Authority::try_from(host.as_bytes()).ok());
-    let is_plain = |host: &&str| {
-        host.bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte))
+/// The `Host` header, if it has no character that is special in HTML or in a
+/// Content-Security-Policy.
+fn authority(headers: &HeaderMap) -> Option<Authority> {
+    let host = headers.get(HOST)?.as_bytes();
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b".-:[]".contains(byte);
+    let is_valid = host.len() <= AUTHORITY_BYTES_MAX && host.iter().all(is_plain);
+    Authority::try_from(host).ok().filter(|_| is_valid)
+}
+
+/// The origin at which the client reaches the console.
+pub(crate) fn own_origin(scheme: &str, headers: &HeaderMap) -> Option<String> {
+    Some(format!("{scheme}://{}", authority(headers)?))
+}
+
+/// The origin at which the client reaches S3. `uses_tls` refers to this node's own https.
+pub(crate) fn s3_origin(settings: &Settings, uses_tls: bool, headers: &HeaderMap) -> String {
+    if let Some(url) = &settings.s3_url {
+        return url.clone();
+    }
+    let Some(https) = settings.https.filter(|_| uses_tls) else {
+        return origin("http", settings.s3, headers);
     };
-    match authority.as_ref().map(Authority::host).filter(is_plain) {
+    let host = authority(headers).map(|one| format!(".{}", one.host()).to_ascii_lowercase());
+    let is_in = |domain: &String| {
+        host.as_ref()
+            .is_some_and(|host| host.ends_with(&format!(".{domain}")))
+    };
+    match &settings.s3_host {
+        // On the https port, the console's host name would be a web site.
+        Some(s3) if settings.domains.iter().any(is_in) => format!("https://{s3}:{}", https.port()),
+        _ => origin("https", https, headers),
+    }
+}
+
+/// The origin at which the client reaches `listener`.
+fn origin(scheme: &str, listener: SocketAddr, headers: &HeaderMap) -> String {
+    match authority(headers).as_ref().map(Authority::host) {
         // With TLS, use the host name for which the browser has accepted the certificate.
         Some(host) if listener.ip().is_unspecified() || scheme == "https" => {
             format!("{scheme}://{host}:{}", listener.port())
@@ -39,6 +67,11 @@ pub(crate) fn origin(scheme: &str, listener: SocketAddr, headers: &HeaderMap) ->
 /// Sets a Content-Security-Policy that allows only the console's own files and S3. Requiring
 /// Trusted Types without a policy blocks all DOM injection sinks.
 pub(crate) fn set_security_headers(response: &mut Response, s3: &str) {
+    // A policy cannot name an IPv6 address, so it allows all hosts on that port.
+    let s3 = match (s3.split_once('['), s3.split_once(']')) {
+        (Some((scheme, _)), Some((_, port))) => &format!("{scheme}*{port}"),
+        _ => s3,
+    };
     let policy = format!(
         "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self' {s3}; \
          img-src 'self' data: {s3}; media-src {s3}; frame-src {s3}; base-uri 'none'; form-action 'none'; \

@@ -17,7 +17,7 @@ mod site;
 use http::{Method, Request, StatusCode};
 use hyper::body::{Bytes, Incoming};
 pub use object_http::Error;
-use object_http::client::Peer;
+use object_http::client::{Client, Peer};
 use object_http::limits::ConnectionLimits;
 use object_http::response::{self, Chunk, Response, ResponseBody};
 use object_http::server::Handler;
@@ -44,6 +44,14 @@ pub struct Settings {
     pub s3: SocketAddr,
     /// The address of the https listener, used instead if the console was loaded over HTTPS.
     pub https: Option<SocketAddr>,
+    /// `s3.url`, which replaces both.
+    pub s3_url: Option<String>,
+    /// The domains whose host names serve web sites on the https listener.
+    pub domains: Vec<String>,
+    /// The host name of S3 in the first of them.
+    pub s3_host: Option<String>,
+    /// The networks of the proxies whose `X-Forwarded-*` headers are trusted.
+    pub trusted_proxies: Vec<ipnet::IpNet>,
 }
 
 /// Takes the descriptors, and serves until the supervisor stops the process.
@@ -54,8 +62,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let listener = given.optional_listener("console")?;
     let (door, bus) = (given.channel("door")?, given.channel("bus")?);
     let pages = Pages {
-        s3: settings.s3,
-        https: settings.https,
+        settings: Box::leak(Box::new(settings)),
     };
     let supervisor = given.finish()?;
     let pool = ThreadPool::start_with(1, LIMITS, &worker::Settings::default(), pages)?;
@@ -65,8 +72,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
 /// The request handler, with the addresses of S3.
 #[derive(Clone, Copy)]
 struct Pages {
-    s3: SocketAddr,
-    https: Option<SocketAddr>,
+    settings: &'static Settings,
 }
 
 impl Handler for Pages {
@@ -78,13 +84,12 @@ impl Handler for Pages {
         request_id: &str,
     ) -> Response {
         let (head, body) = request.into_parts();
+        let sender = Client::new(peer, &head.headers, &self.settings.trusted_proxies);
+        let s3 = files::s3_origin(self.settings, peer.uses_tls, &head.headers);
         let client = commands::Client {
             bus: &worker.bus,
-            address: peer.address.to_canonical(),
-        };
-        let s3 = match self.https.filter(|_| peer.uses_tls) {
-            Some(https) => files::origin("https", https, &head.headers),
-            None => files::origin("http", self.s3, &head.headers),
+            address: sender.address,
+            origins: files::own_origin(sender.scheme(), &head.headers).map(|own| [own, s3.clone()]),
         };
         let result = match (&head.method, head.uri.path()) {
             (&Method::POST, "/command") => client.command(&head.headers, body).await,

@@ -179,7 +179,7 @@ pub(crate) async fn restore_into(
 }
 
 pub(crate) fn restore_report(
-    mut repository: Repository,
+    repository: Repository,
     arguments: &Arguments,
     (name, absent, result): RestoreOutcome,
 ) -> Report {

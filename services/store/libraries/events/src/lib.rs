@@ -7,3 +7,6 @@ mod message;
 
 pub use duty::Duty;
 pub use message::message;
+
+/// Begins the subject of the finding that `alerts test` raises. The notifier sends it at once.
+pub const TEST_ALERT: &str = "test alert ";

@@ -1,6 +1,6 @@
 //! When the last backup was made, and whether the next one is overdue.
 
-use crate::safety::{Finding, Level};
+use crate::safety::{Finding, Kind, Level};
 use console::report::format_duration;
 use protocol::metadata::BackupTimes;
 
@@ -14,7 +14,12 @@ pub(crate) fn overdue(times: Option<BackupTimes>, now_ms: u64) -> Option<Finding
     let interval_ms = times.last_ms.saturating_sub(times.earlier_ms?);
     let age_ms = now_ms.saturating_sub(times.last_ms);
     let limit_ms = interval_ms.saturating_mul(2).saturating_add(GRACE_MS);
+    let kind = Kind::new("backup-overdue");
     (age_ms > limit_ms).then(|| Finding {
+kind: match crate::scheduled_backups::is_configured() {
+true => kind.fixed_by(&["backup", "now"]),
+false => kind,
+},
         level: Level::Note,
         subject: "backup".into(),
         message: format!(

@@ -1,5 +1,6 @@
 //! `bucket`: creates, lists and deletes buckets, and sets their aliases, quotas and web sites.
 
+pub(crate) mod details;
 pub(crate) mod functions;
 pub(crate) mod import;
 pub(crate) mod keys;
@@ -32,8 +33,17 @@ pub(crate) enum Command {
         name: String,
     },
     /// List the buckets with their usage. A user sees those on which they have a right.
-    #[command(add = inspect("bucket list").or(Audience::Users))]
-    List,
+    #[command(add = inspect("bucket list\nbucket list --details --search photo").or(Audience::Users))]
+    List(details::Options),
+    /// Validate a bucket policy without storing it.
+    #[command(add = inspect("bucket check-policy photos --file policy.json").or(Audience::BucketOwners))]
+    CheckPolicy {
+        /// The bucket.
+        bucket: String,
+        /// The policy, in JSON.
+        #[arg(id = "file", long = "file", value_name = "FILE")]
+        _file: String,
+    },
     /// Show a bucket's aliases, usage, unfinished uploads, quota and web site.
     #[command(add = inspect("bucket info photos").or(Audience::BucketKeys))]
     Info {
@@ -139,13 +149,17 @@ pub(crate) struct Switch {
 }
 
 impl Command {
-    pub(crate) async fn run(self, console: &Console) -> Answer {
+    pub(crate) async fn run(self, console: &Console, input: Option<&str>) -> Answer {
         match self {
             Self::Create { name } => match caller::user() {
                 Some(user) => create_for_user(console, &name, &user.name).await,
                 None => create(console, &name).await,
             },
-            Self::List => list(console).await,
+            Self::List(options) if options.details => details::list(console, options).await,
+            Self::List(_) => list(console).await,
+            Self::CheckPolicy { bucket, .. } => {
+                public::check_policy(console, &bucket, crate::commands::file_content(input)?).await
+            }
             Self::Info { bucket } => info(console, &bucket).await,
             Self::Delete { bucket } => delete(console, &bucket).await,
             Self::Alias {
@@ -402,7 +416,7 @@ async fn info(console: &Console, name: &str) -> Answer {
         .ok()
         .map(|all| (all.uploads, all.bytes))
         .unzip();
-    let site_url = crate::publish::site_url(&bucket.name);
+    let site_url = crate::web_console::site_url(&bucket.name);
     insert(&mut fields, "unfinished_uploads", uploads);
     insert(&mut fields, "unfinished_upload_bytes", bytes);
     insert(&mut fields, "versioned", bucket.versioned);

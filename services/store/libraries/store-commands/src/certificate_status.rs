@@ -1,7 +1,7 @@
 //! Certificate statistics and findings for `status` and the metrics.
 
 use crate::certificates::{Certificate, host_of, read};
-use crate::safety::{Finding, Level};
+use crate::safety::{Finding, Kind, Level};
 use crate::{QUERY_TIMEOUT, vault};
 use console::Console;
 use console::report::format_duration;
@@ -134,7 +134,12 @@ fn finding((entry, stored): &Certificate, now_ms: u64) -> Option<Finding> {
         ),
         _ => return None,
     };
+    let kind = Kind::new("certificate").with("host", host);
     Some(Finding {
+        kind: match stored.failure {
+            Some(_) => kind.fixed_by(&["certificate", "renew", host]),
+            None => kind,
+        },
         level: Level::Note,
         subject: format!("certificate {host}"),
         message,

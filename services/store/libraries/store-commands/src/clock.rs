@@ -1,7 +1,7 @@
 //! `clock accept`, and the findings about clocks that have jumped.
 
 use crate::QUERY_TIMEOUT;
-use crate::safety::{Finding, Level};
+use crate::safety::{Finding, Kind, Level};
 use console::report::{Answer, CommandError, done, format_date, format_duration};
 use console::{Console, optional_with_timeout};
 use protocol::metadata::{CLOCK_TOLERANCE_MS, ClockReport, request};
@@ -71,6 +71,7 @@ fn assess(clocks: &[(String, ClockReport)]) -> Vec<Finding> {
             return past_jump(name, clock);
         };
         Some(Finding {
+            kind: Kind::new("clock").with("node", name),
             level: Level::Note,
             subject: format!("clock of {name}"),
             message,
@@ -107,6 +108,7 @@ fn past_jump(name: &str, clock: &ClockReport) -> Option<Finding> {
     let is_recent = |until_ms: &u64| clock.expected_ms.abs_diff(*until_ms) < JUMP_REPORT_MS;
     let until = format_date(clock.wrong_until_ms.filter(is_recent)?);
     Some(Finding {
+        kind: Kind::new("clock-corrected").with("node", name),
         level: Level::Note,
         subject: String::new(),
         message: format!(

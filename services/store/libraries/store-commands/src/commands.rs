@@ -4,8 +4,8 @@ use crate::buckets::functions::FunctionCommand;
 use crate::scheduled_backups::BackupCommand;
 use crate::{
     access_keys, applications, buckets, certificates, clock, disk, disks, explain, history, kms,
-    layout, leaving, maintenance, prometheus, publish, reach, recovery, requests, signed,
-    snapshots, status, users,
+    layout, leaving, maintenance, prometheus, publish, reach, recovery, requests, snapshots,
+    status, users,
 };
 use clap::{FromArgMatches, Subcommand};
 use command_syntax::{Audience, admin, admin_unaudited, inspect};
@@ -31,6 +31,17 @@ pub(crate) enum Command {
     /// It also lists the features that this host lacks.
     #[command(add = inspect("status"))]
     Status,
+    /// Show what the loss of each zone would do to data, sites and applications.
+    ///
+    /// It also reports a missing backup and public buckets. With --json, it has the web console's
+    /// map.
+    #[command(add = inspect("overview"))]
+    Overview,
+    /// Show and test the alerts.
+    ///
+    /// See docs/operations/monitoring.md#alerts.
+    #[command(subcommand)]
+    Alerts(crate::alerts::Command),
     /// Show the last log lines, the last requests of clients, or the audit log.
     ///
     /// See docs/operations/monitoring.md#logs.
@@ -189,6 +200,8 @@ impl Command {
             )),
             Self::Status if call.json => status::status(console).await,
             Self::Status => status::with_usage(console).await,
+            Self::Overview => crate::overview::overview(console).await,
+            Self::Alerts(command) => command.run(console).await,
             Self::Logs(options) => requests::logs(console, options).await,
             Self::Metrics {
                 prometheus,
@@ -202,7 +215,7 @@ impl Command {
             Self::FirstKey => access_keys::first_key(console).await,
             Self::User(command) => command.run(console).await,
             Self::Group(command) => command.run(console).await,
-            Self::Bucket(command) => command.run(console).await,
+            Self::Bucket(command) => command.run(console, input).await,
             Self::Explain {
                 path: (bucket, key),
             } => explain::explain(console, &bucket, &key).await,
@@ -220,6 +233,9 @@ impl Command {
             Self::Node(NodeCommand::Leave { node, force: false }) => {
                 Err(leaving::check(console, &node).await.err()?)
             }
+            Self::Node(NodeCommand::Replace { node, with, yes }) => {
+                crate::replacement::replace(console, &node, with.as_deref(), yes).await
+            }
             Self::Node(_) => return None,
             Self::Cluster(command) => command.run(console).await,
             Self::Move {
@@ -235,10 +251,10 @@ impl Command {
             Self::Clock(clock::Command::Accept { downtime }) => {
                 clock::accept(console, downtime).await
             }
-            Self::Findings => status::findings(console).await,
+            Self::Findings => crate::alerts::findings(console).await,
             Self::Signed {
                 signature_and_address,
-            } => signed::run(console, &signature_and_address, input).await,
+            } => crate::web_console::serve(console, &signature_and_address, input).await,
         })
     }
 }

@@ -1,6 +1,6 @@
 //! The findings about the encryption of an appliance's disk.
 
-use crate::safety::{Finding, Level};
+use crate::safety::{Finding, Kind, Level};
 use protocol::encryption::{DiskEncryption, TpmUnlock};
 
 const SUBJECT: &str = "disk encryption";
@@ -11,6 +11,7 @@ pub(crate) fn finding(encryption: &DiskEncryption) -> Option<Finding> {
         && !errors.is_empty()
     {
         return Some(Finding {
+            kind: Kind::new("disk-encryption"),
             level: Level::Note,
             subject: SUBJECT.into(),
             message: format!("The disk is not fully protected: {}.", errors.join("; ")),
@@ -31,6 +32,7 @@ pub(crate) fn finding(encryption: &DiskEncryption) -> Option<Finding> {
         _ => return None,
     };
     Some(Finding {
+        kind: Kind::new("disk-encryption"),
         level: Level::Note,
         subject: SUBJECT.into(),
         message,

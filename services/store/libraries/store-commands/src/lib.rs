@@ -7,6 +7,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod access_keys;
+mod alerts;
 
 mod applications;
 mod backup_times;
@@ -31,6 +32,7 @@ mod kms;
 mod layout;
 mod leaving;
 mod maintenance;
+mod overview;
 mod policy_status;
 mod progress;
 mod prometheus;
@@ -39,6 +41,7 @@ mod random;
 mod reach;
 mod recovery;
 mod relaying;
+mod replacement;
 mod requests;
 mod roles;
 mod router;
@@ -53,6 +56,7 @@ mod status;
 mod tests;
 mod users;
 mod vault;
+mod web_console;
 
 pub use buckets::functions::{FunctionCommand, LimitOptions};
 pub use commands::APPLICATION;
@@ -68,6 +72,7 @@ use std::rc::Rc;
 pub use buckets::public::public_policy;
 pub use publish::PublicAddress;
 pub use users::invitation::ConsoleAddress;
+pub use web_console::WebConsoleSettings;
 
 /// How long `status` waits for each optional query.
 const QUERY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
@@ -85,6 +90,10 @@ pub struct Settings {
     pub console_address: ConsoleAddress,
     /// When this node makes backups; `None`: never.
     pub backup: Option<BackupSchedule>,
+    /// The web console's addresses and limits.
+    pub web_console: WebConsoleSettings,
+    /// The names of the receivers of alerts.
+    pub alerts: Vec<String>,
 }
 
 /// Runs the `console` service with the store's commands. Creates the access key from `node.toml`
@@ -99,6 +108,8 @@ pub fn run(
     publish::set_address(settings.address);
     users::invitation::set_address(settings.console_address);
     scheduled_backups::configure(settings.backup);
+    web_console::configure(settings.web_console);
+    alerts::configure(settings.alerts);
     history::open(given.descriptor("history").ok());
     let prepare = async |console: &Rc<Console>| {
         tokio::task::spawn_local(history::record(console.clone()));
@@ -126,6 +137,8 @@ pub fn run(
         users::invitation::set_address(settings.console_address);
         tokio::task::spawn_local(servers::inventory::publish(console.clone()));
         scheduled_backups::configure(settings.backup);
+        web_console::configure(settings.web_console);
+        alerts::configure(settings.alerts);
         Some(settings.console)
     };
     console::run(

@@ -1,7 +1,7 @@
 //! Findings about stored policies that would fail validation if submitted now.
 
 use crate::key_policy;
-use crate::safety::{Finding, Level};
+use crate::safety::{Finding, Kind, Level};
 use console::Console;
 use console::report::CommandError;
 use protocol::metadata::{PolicyHolder, request};
@@ -95,6 +95,7 @@ async fn check(
     Ok(error.map(|error| {
         let error: String = error.chars().take(ERROR_CHARS_MAX).collect();
         Finding {
+            kind: Kind::new("policy"),
             level: Level::Note,
             subject: format!("policy of {name}"),
             message: format!("A part of the policy of {name} has no effect. {error}."),

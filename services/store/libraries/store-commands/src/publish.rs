@@ -36,6 +36,8 @@ pub struct PublicAddress {
     pub is_public: bool,
     /// The port and the first domain for plain-HTTP web sites.
     pub web: Option<(u16, String)>,
+    /// `web.url`: where a proxy serves the sites.
+    pub web_url: Option<String>,
 }
 
 thread_local! {
@@ -64,6 +66,7 @@ impl PublicAddress {
     /// Where the node serves web sites.
     pub fn sites(&self) -> Addresses {
         let subdomain = match (self.domains.first(), &self.web) {
+            _ if self.web_url.is_some() => self.web_url.clone(),
             (Some(domain), _) => Some(self.https_url(&format!("*.{domain}"))),
             (_, Some((port, domain))) => Some(format!("http://*.{domain}:{port}")),
             _ => self.https_port.map(|_| self.https_url("*.web.localhost")),
@@ -208,6 +211,7 @@ mod tests {
     #[test]
     fn bucket_host_is_a_subdomain_or_its_own_domain() {
         let address = |domains: &[&str]| PublicAddress {
+            web_url: None,
             https_port: Some(443),
             domains: domains.iter().map(|name| (*name).to_owned()).collect(),
             opens_ports: false,

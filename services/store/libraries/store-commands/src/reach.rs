@@ -1,7 +1,7 @@
 //! The `reach` command, and the results of external reachability tests for `status` and `publish`.
 
 use crate::publish::address;
-use crate::safety::{Finding, Level};
+use crate::safety::{Finding, Kind, Level};
 use crate::{QUERY_TIMEOUT, router};
 use console::report::{Answer, CommandError, Report};
 use console::{Console, optional_with_timeout};
@@ -79,6 +79,7 @@ pub(crate) fn findings(tests: &[Test]) -> Vec<Finding> {
             // The details after the colon change from one test to the next.
             let subject = message.split(": ").next().unwrap_or_default().to_owned();
             let finding = Finding {
+                kind: Kind::new("unreachable-from-outside"),
                 level: Level::Note,
                 subject,
                 message,

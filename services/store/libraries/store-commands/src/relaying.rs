@@ -1,11 +1,12 @@
 //! The finding for a cluster whose nodes reach each other only through one zone.
 
-use crate::safety::{Finding, Level};
+use crate::safety::{Finding, Kind, Level};
 use protocol::paths::OnlyRelay;
 
 pub(crate) fn finding(OnlyRelay { zone, between }: OnlyRelay) -> Finding {
     let [one, other] = between;
     Finding {
+        kind: Kind::new("only-relay").with("zone", &zone),
         level: Level::Note,
         subject: "only relay".into(),
         message: format!(

@@ -2,7 +2,7 @@
 
 use crate::QUERY_TIMEOUT;
 use crate::publish::address;
-use crate::safety::{Finding, Level};
+use crate::safety::{Finding, Kind, Level};
 use console::{Console, optional_with_timeout};
 use protocol::port_forwarding::{ListPorts, PortMapping, PortProblem, Ports};
 use protocol::reach::Test;
@@ -53,6 +53,7 @@ pub(crate) fn findings(ports: &[PortMapping], tests: &[Test]) -> Vec<Finding> {
         let message = format!("Cannot forward port {numbers}: {problem}.");
         if !found.iter().any(|finding| finding.message == message) {
             found.push(Finding {
+                kind: Kind::new("port-forwarding"),
                 level: Level::Note,
                 subject: format!("port {numbers}"),
                 message,
@@ -62,6 +63,7 @@ pub(crate) fn findings(ports: &[PortMapping], tests: &[Test]) -> Vec<Finding> {
     }
     if ports.iter().any(|port| port.was_forgotten) {
         found.push(Finding {
+kind: Kind::new("port-forwarding"),
             level: Level::Note,
             subject: "forgotten ports".into(),
             message: "The router lost its port forwarding within the last hour, and the node has restored it.".into(),

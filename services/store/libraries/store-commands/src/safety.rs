@@ -18,11 +18,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 pub(crate) use damage::UNREADABLE_BLOCKS;
+pub(crate) use kind::Kind;
 pub(crate) use nodes::missing_bytes;
 
 pub(crate) mod advice;
 mod copies;
 mod damage;
+mod kind;
 mod lag;
 mod nodes;
 mod shards;
@@ -61,6 +63,7 @@ impl Level {
 /// One problem or observation, with advice.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Finding {
+    pub(crate) kind: Kind,
     pub(crate) level: Level,
     /// A stable identifier for the problem, even as the numbers in its message change. Empty for a
     /// finding that triggers no alert.
@@ -212,7 +215,13 @@ pub(crate) fn assess_with(safety: &Safety, noun: &str, relay_zone: Option<&str>)
     let uploads = assessor.uploads();
     assessor.nodes();
     if let Some(trouble) = &health.trouble {
-        assessor.add_alert(Level::Degraded, "trouble", trouble, "");
+        assessor.add_alert(
+            Kind::new("metadata-trouble"),
+            Level::Degraded,
+            "trouble",
+            trouble,
+            "",
+        );
     }
     assessor.layout();
     assessor.unreadable(&safety.damage);
@@ -254,19 +263,27 @@ struct Assessor<'a> {
 
 impl<'a> Assessor<'a> {
     /// Adds a finding that triggers no alert.
-    fn add(&mut self, level: Level, message: impl Into<String>, remedy: impl Into<String>) {
-        self.add_alert(level, "", message, remedy);
+    fn add(
+        &mut self,
+        kind: Kind,
+        level: Level,
+        message: impl Into<String>,
+        remedy: impl Into<String>,
+    ) {
+        self.add_alert(kind, level, "", message, remedy);
     }
 
     /// Adds a finding that triggers an alert. See [`Finding::subject`].
     fn add_alert(
         &mut self,
+        kind: Kind,
         level: Level,
         subject: impl Into<String>,
         message: impl Into<String>,
         remedy: impl Into<String>,
     ) {
         self.findings.push(Finding {
+            kind,
             level,
             subject: subject.into(),
             message: message.into(),
@@ -296,7 +313,7 @@ impl<'a> Assessor<'a> {
         }
         self.unknown_copies(&count, all);
         if layout.placed.copies < 2 {
-            self.add_alert(
+            self.add_alert(Kind::new("one-copy"), 
                 Level::AtRisk,
                 "one copy",
                 "The layout keeps one copy of each block, so the loss of any storage node would lose data.",
@@ -325,7 +342,7 @@ impl<'a> Assessor<'a> {
                 self.names(others)
             ),
         };
-        self.add_alert(
+        self.add_alert(Kind::new("partitions-unreachable"), 
             Level::Unavailable,
             "partitions out of reach",
             format!(
@@ -345,7 +362,7 @@ impl<'a> Assessor<'a> {
         };
         if !count.counting.is_empty() {
             let names = self.names(&count.counting);
-            self.add(
+            self.add(Kind::new("copies-unknown"), 
                 level,
                 format!("The copies on {names} are not known yet: the blocks are being counted, or there are too many small ones to compare."),
                 "Run `trousseau status` again in a few minutes.",
@@ -357,7 +374,7 @@ impl<'a> Assessor<'a> {
                 0 => "the other nodes have all blocks".to_owned(),
                 some => format!("{some} of {all} partitions may be complete in one zone only"),
             };
-            self.add(
+            self.add(Kind::new("copies-unknown"), 
                 level,
                 format!("The copies on {names} are still being compared with those on other nodes; meanwhile {meanwhile}."),
                 "Run `trousseau status` again in a minute.",
@@ -370,6 +387,7 @@ impl<'a> Assessor<'a> {
         if count.single > 0 {
             let names = self.names(&count.sole_holders);
             self.add_alert(
+                Kind::new("single-copies"),
                 Level::AtRisk,
                 "single copies",
                 format!(
@@ -381,7 +399,7 @@ impl<'a> Assessor<'a> {
         }
         if count.incomplete_everywhere > 0 {
             let names = self.names(&count.differing);
-            self.add_alert(
+            self.add_alert(Kind::new("incomplete-copies"), 
                 Level::AtRisk,
                 "incomplete copies",
                 format!("{} of {all} partitions are complete on no reachable node: {names} each have some of the blocks.", count.incomplete_everywhere),
@@ -405,6 +423,7 @@ impl<'a> Assessor<'a> {
                 ),
             };
             self.add_alert(
+                Kind::new("zone-critical").with("zone", zone),
                 Level::AtRisk,
                 format!("loss of {zone}"),
                 format!("Losing zone {zone} would lose data: {message}."),
@@ -425,6 +444,7 @@ impl<'a> Assessor<'a> {
             if has_several_members {
                 self.settled = false;
                 self.add_alert(
+                    Kind::new("layout-unknown"),
                     Level::Degraded,
                     "layout",
                     "This node does not know the layout, and reaches no node that knows it.",
@@ -436,6 +456,7 @@ impl<'a> Assessor<'a> {
         if layout.placed.moving_since_ms.is_some() {
             self.settled = false;
             self.add(
+                Kind::new("layout-moving"),
                 Level::Note,
                 "Blocks are moving to the new layout; `trousseau layout` shows the progress.",
                 "",
@@ -444,7 +465,7 @@ impl<'a> Assessor<'a> {
         let idle = Advice(self.health).idle().map(|node| node.name.clone());
         let idle: Vec<String> = idle.collect();
         if let Some(first) = idle.first() {
-            self.add(
+            self.add(Kind::new("node-unused").with("node", first).fixed_by(&["layout", "assign", first]), 
                 Level::Note,
                 format!("No blocks are assigned to {}, although it has capacity.", idle.join(", ")),
                 format!("To use it: `trousseau layout assign {first}`, `trousseau layout apply`; or remove it: `trousseau node leave {first}`."),
@@ -452,12 +473,13 @@ impl<'a> Assessor<'a> {
         }
         if let Some(why) = &layout.impossible {
             self.add(
+                Kind::new("layout-impossible").fixed_by(&["layout", "revert"]),
                 Level::Note,
                 format!("Staged changes of the layout cannot be applied: {why}."),
                 "`trousseau layout revert` discards them.",
             );
         } else if layout.placed.staged && idle.is_empty() {
-            self.add(
+            self.add(Kind::new("layout-staged").fixed_by(&["layout", "apply"]), 
                 Level::Note,
                 "Changes of the layout are staged, but not applied.",
                 "`trousseau layout preview` shows what would move; `trousseau layout apply` applies them; or discard them: `trousseau layout revert`.",

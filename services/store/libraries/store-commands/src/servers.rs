@@ -2,7 +2,7 @@
 
 pub(crate) mod inventory;
 
-use crate::safety::{Assessment, Finding, Level};
+use crate::safety::{Assessment, Finding, Kind, Level};
 use crate::server_backups::{self, BUCKET, LastBackup};
 use console::Console;
 use console::report::format_duration;
@@ -60,6 +60,12 @@ impl Servers {
             is_standalone: members.len() == 1,
             now_ms: runtime::unix_ms(),
         }
+    }
+
+    /// The name, the node and the zone of each server.
+    pub(crate) fn places(&self) -> impl Iterator<Item = (&str, &str, &str)> {
+        let all = self.all.iter();
+        all.map(|one| (&*one.installed.name, &*one.node, &*one.zone))
     }
 
     /// The summary's noun for the store's contents: "objects" if servers are installed, because the
@@ -126,6 +132,9 @@ impl Servers {
             );
         }
         Finding {
+            kind: Kind::new("server-backup")
+                .with("application", name)
+                .fixed_on(node, &["server", "backup", "--server", name]),
             level,
             subject: match level {
                 Level::Note => String::new(),
@@ -141,6 +150,7 @@ impl Servers {
 fn isolation_findings(server: &Server) -> impl Iterator<Item = Finding> {
     let (name, node) = (&server.installed.name, &server.node);
     let loopback = server.installed.loopback_clients.then(|| Finding {
+kind: Kind::new("server-loopback").with("application", name).with("node", node),
         level: Level::Note,
         subject: format!("clients of server {name} on {node}"),
         message: format!(
@@ -151,6 +161,7 @@ fn isolation_findings(server: &Server) -> impl Iterator<Item = Finding> {
         ),
     });
     let folder = server.installed.refused_folder.as_ref().map(|why| Finding {
+kind: Kind::new("server-folder").with("application", name).with("node", node),
         level: Level::Note,
         subject: format!("folder of server {name} on {node}"),
         message: format!("The server {name} on {node} runs without its folder {why}."),

@@ -9,6 +9,7 @@ mod whoami;
 use crate::access_keys::authorize;
 use crate::caller::{self, CallingUser};
 use crate::commands::APPLICATION;
+use crate::web_console::{self, limits, quorum::NO_QUORUM};
 use crate::{random, roles};
 use challenges::Challenges;
 use console::report::{Answer, CommandError, Report};
@@ -56,7 +57,10 @@ pub(crate) async fn run(console: &Console, arguments: &[String], input: Option<&
                 _ => {}
             }
             match verified {
-                Ok(caller) => caller.run(console, command.words, address).await?,
+                Ok(Signer { role: None, .. }) if !web_console::has_quorum() => {
+                    SignedAnswer::Failed(NO_QUORUM.into())
+                }
+                Ok(caller) => caller.run(console, command, address).await?,
                 Err(why) => SignedAnswer::Denied(why.into()),
             }
         }
@@ -85,12 +89,6 @@ async fn verify(
     let Some(key) = found.key.filter(has_signed) else {
         return Ok(Err(WRONG_KEY));
     };
-    let used_signatures = CHALLENGES
-        .with_borrow_mut(|all| all.mark_used(&command.challenge, &key.access_key, signature));
-    if let Err(why) = used_signatures {
-        return Ok(Err(why));
-    }
-    crate::key_uses::note(console, &key.access_key).await;
     let has_policy = found.documents.key_policy.is_some();
     let role = match &found.user {
         Some(user) => user.role,
@@ -101,6 +99,19 @@ async fn verify(
             roles.unwrap_or_default().remove(&key.access_key)
         }
     };
+    let limit = match role {
+        Some(Role::Admin) => challenges::ADMIN_COMMANDS_MAX,
+        _ => challenges::COMMANDS_MAX,
+    };
+    let used_signatures = CHALLENGES.with_borrow_mut(|all| {
+        all.mark_used(&command.challenge, &key.access_key, signature, limit)
+    });
+    if let Err(why) = used_signatures {
+        return Ok(Err(why));
+    }
+    if web_console::has_quorum() {
+        crate::key_uses::note(console, &key.access_key).await;
+    }
     Ok(Ok(Signer {
         key,
         user: found.user,
@@ -113,23 +124,15 @@ impl Signer {
     async fn run(
         &self,
         console: &Console,
-        arguments: Vec<String>,
+        signed: SignedCommand,
         address: &str,
     ) -> Result<SignedAnswer<Value>, CommandError> {
+        let arguments = signed.words;
         if arguments == ["whoami"] {
             return self.whoami(console).await.map(SignedAnswer::Done);
         }
         let name = self.describe(address);
         let parsed = command_syntax::parse(&APPLICATION.definitions(), &arguments, Role::Admin);
-        // An access key must not be enough to add an ssh key, or a server that services may reach.
-        if parsed
-            .as_ref()
-            .is_ok_and(|parsed| parsed.matches.subcommand_name() == Some("config"))
-        {
-            let why = "`config` is available only on the node's host and over ssh";
-            console.audit_denial(&name, &arguments);
-            return Ok(SignedAnswer::Denied(why.into()));
-        }
         let has_role = match &parsed {
             // `trace` is denied because it would occupy one of the `pages` service's few slots for
             // a minute.
@@ -146,10 +149,16 @@ impl Signer {
             console.audit_denial(&name, &arguments);
             return Ok(SignedAnswer::Denied(self.denial().into()));
         }
+        if let Ok(parsed) = &parsed
+            && let Err(why) = limits::check(console, &parsed.path).await
+        {
+            console.audit_denial(&name, &arguments);
+            return Ok(SignedAnswer::Denied(why));
+        }
         let command = OperatorCommand {
             words: arguments,
             json: true,
-            input: None,
+            input: signed.input,
             role: Role::Admin,
         };
         let caller = match has_role {

@@ -10,7 +10,7 @@ use crate::disks::state::Disks;
 use crate::progress::Progress;
 use crate::reach;
 use crate::router;
-use crate::safety::{self, Assessment, Finding, Level};
+use crate::safety::{self, Assessment, Finding, Kind, Level};
 use crate::servers::Servers;
 use console::exclusion::{self, Exclusion};
 use console::report::{
@@ -19,13 +19,15 @@ use console::report::{
 use console::status::NodeStatus as OwnStatus;
 use console::{Console, optional_with_timeout};
 use protocol::backlog::Backlog;
-use protocol::cluster::{NodeEntry, NodeStatus};
+use protocol::cluster::{NodeEntry, NodeKey, NodeStatus};
 use protocol::damage::Damage;
 use protocol::health::{Health, NodeReport, Safety, Sealing};
 use protocol::membership::{Member, MemberState};
 use protocol::metadata::{HEALTH_TIMEOUT_MS, request};
+use protocol::paths::Route;
 use protocol::text::count;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -34,9 +36,6 @@ const METADATA_TIMEOUT: Duration = Duration::from_millis(HEALTH_TIMEOUT_MS + 1_0
 
 /// All reachable voters respond to a new leader within this time.
 const HANDOVER_DELAY: Duration = Duration::from_millis(500);
-
-/// The maximum number of findings for alerts, so that they fit in a message.
-const FINDINGS_MAX: usize = 100;
 
 const COLUMNS: &[&str] = &[
     "zone",
@@ -53,7 +52,7 @@ const COLUMNS: &[&str] = &[
 ];
 
 /// This node's membership status, with what is known about its cluster.
-enum Membership {
+pub(crate) enum Membership {
     /// The node is standalone, or the membership service does not respond.
     Alone {
         disk: disk::Disk,
@@ -115,12 +114,14 @@ impl Membership {
             }
             Self::Cluster(safety) => safety::assess_with(safety, noun, relay_zone),
             Self::Excluded(exclusion) => Assessment::of(Finding {
+                kind: Kind::new("excluded"),
                 level: Level::Unavailable,
                 subject: "excluded".into(),
                 message: exclusion.what.into(),
                 remedy: exclusion.todo.into(),
             }),
             Self::Unknown(reason) => Assessment::of(Finding {
+                kind: Kind::new("state-unknown"),
                 level: Level::Degraded,
                 subject: "unknown".into(),
                 message: format!("The state of the cluster is not known: {reason}."),
@@ -130,8 +131,20 @@ impl Membership {
     }
 }
 
+/// Everything that `status` knows.
+pub(crate) struct Collected {
+    pub(crate) node: OwnStatus,
+    pub(crate) membership: Membership,
+    pub(crate) assessment: Assessment,
+    /// The zones whose loss would lose objects. The assessment also counts the data of servers.
+    pub(crate) object_losses: safety::Losses,
+    pub(crate) servers: Servers,
+    pub(crate) applications: Applications,
+    pub(crate) routes: BTreeMap<NodeKey, Route>,
+}
+
 /// Collects and assesses the state for `status` and for alerts, so that both always agree.
-async fn collect(console: &Console) -> Result<(OwnStatus, Membership, Assessment), CommandError> {
+pub(crate) async fn collect(console: &Console) -> Result<Collected, CommandError> {
     let store = async {
         let node = console::status::of_node(console).await?;
         Ok::<_, CommandError>((Membership::read(console, &node).await, node))
@@ -156,6 +169,7 @@ async fn collect(console: &Console) -> Result<(OwnStatus, Membership, Assessment
     }
     let relay_zone = paths.only_relay.as_ref().map(|relay| relay.zone.as_str());
     let store = membership.assess(node.name(), servers.noun(), relay_zone);
+    let object_losses = store.data.clone();
     let mut assessment = applications.amend(servers.amend(disks.amend(store)));
     assessment
         .findings
@@ -165,7 +179,15 @@ async fn collect(console: &Console) -> Result<(OwnStatus, Membership, Assessment
         .findings
         .extend(encryption.and_then(crate::disk_encryption::finding));
     assessment.findings.extend(notes);
-    Ok((node, membership, assessment))
+    Ok(Collected {
+        node,
+        membership,
+        assessment,
+        object_losses,
+        servers,
+        applications,
+        routes: paths.routes,
+    })
 }
 
 /// Output fields and notes that are unrelated to replication: drives, backups, certificates, port
@@ -224,7 +246,12 @@ async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec
 
 /// `status`.
 pub(crate) async fn status(console: &Console) -> Answer {
-    let (mut node, membership, assessment) = collect(console).await?;
+    let Collected {
+        mut node,
+        membership,
+        assessment,
+        ..
+    } = collect(console).await?;
     let disk = match &membership {
         Membership::Alone { disk, .. } => disk::to_json(disk),
         _ => disk::to_json(&disk::read(console).await),
@@ -280,23 +307,6 @@ pub(crate) async fn with_usage(console: &Console) -> Answer {
         ]);
     }
     report
-}
-
-/// `findings`: the findings that trigger alerts.
-pub(crate) async fn findings(console: &Console) -> Answer {
-    let (node, _, assessment) = collect(console).await?;
-    let alerts = assessment
-        .findings
-        .iter()
-        .filter(|one| !one.subject.is_empty());
-    let alerts = alerts.take(FINDINGS_MAX).map(|finding| {
-        let mut fields = finding_json(finding);
-        insert(&mut fields, "subject", finding.subject.clone());
-        fields
-    });
-    Ok(Report::Facts(json!({
-        "node": node.name(), "summary": assessment.summary, "findings": Value::from_iter(alerts),
-    })))
 }
 
 fn damaged_objects(damage: &Damage) -> Value {
@@ -387,12 +397,21 @@ pub(crate) fn lines(findings: &[Finding]) -> Vec<String> {
     lines
 }
 
-pub(crate) fn finding_json(finding: &Finding) -> Value {
-    let level = match finding.level {
+/// The level of a finding in JSON.
+pub(crate) fn level_name(level: Level) -> &'static str {
+    match level {
         Level::Note => "note",
         level => level.as_str(),
-    };
-    json!({"level": level, "what": finding.message, "do": finding.remedy})
+    }
+}
+
+pub(crate) fn finding_json(finding: &Finding) -> Value {
+    let level = level_name(finding.level);
+    let mut fields = json!({"level": level, "what": finding.message, "do": finding.remedy});
+    for (name, value) in finding.kind.fields() {
+        insert(&mut fields, name, value);
+    }
+    fields
 }
 
 fn name(health: &Health, number: u64) -> String {
@@ -406,7 +425,7 @@ fn names(health: &Health, numbers: &[u64]) -> Vec<String> {
 }
 
 /// The rows of all nodes, sorted by zone and name: for the table, and for JSON.
-fn rows(safety: &Safety, members: &[Member]) -> (Vec<Value>, Vec<Value>) {
+pub(crate) fn rows(safety: &Safety, members: &[Member]) -> (Vec<Value>, Vec<Value>) {
     let health = &safety.health;
     let nodes = health.nodes.iter();
     let mut nodes = Vec::from_iter(nodes.filter_map(|node| Some((node, health.entry(&node.key)?))));

@@ -2,7 +2,7 @@
 //! survives.
 
 use super::PROBLEM;
-use crate::safety::{Assessment, Finding, Level};
+use crate::safety::{Assessment, Finding, Kind, Level};
 use crate::{QUERY_TIMEOUT, vault};
 use console::report::format_past;
 use console::{Console, optional_with_timeout};
@@ -72,8 +72,19 @@ impl Applications {
         (!self.all.is_empty()).then(|| self.all.iter().map(row).collect())
     }
 
+    /// Each application, with its zone and the nodes in other zones that can take it over.
+    pub(crate) fn places(&self) -> Vec<(&ApplicationStatus, Option<&str>, Vec<&str>)> {
+        let places = self.all.iter().map(|(status, _)| {
+            let zone = status.node.as_ref().and_then(|node| self.zones.get(node));
+            let standbys = self.standbys(status).map(|(node, _)| node.as_str());
+            (status, zone.map(String::as_str), standbys.collect())
+        });
+        places.collect()
+    }
+
     pub(crate) fn amend(&self, mut assessment: Assessment) -> Assessment {
         let problem = PROBLEM.with_borrow(Clone::clone).map(|why| Finding {
+            kind: Kind::new("applications-sync"),
             level: Level::Note,
             subject: "installation of applications".into(),
             message: format!("This node cannot run all applications of the cluster: {why}"),
@@ -112,7 +123,8 @@ impl Applications {
         header: &Header,
     ) -> impl Iterator<Item = Finding> + use<> {
         let name = &status.name;
-        let finding = |level, subject: &str, message: String, remedy: String| Finding {
+        let finding = |kind, level, subject: &str, message: String, remedy: String| Finding {
+            kind: Kind::new(kind).with("application", name),
             level,
             subject: if subject.is_empty() {
                 String::new()
@@ -126,6 +138,7 @@ impl Applications {
             Vec::from_iter(self.standbys(status).map(|(node, _)| node.as_str())).join(" or ");
         let place = match &status.node {
             None => finding(
+                "application-stopped",
                 Level::Degraded,
                 "start",
                 format!("No node runs the application {name}."),
@@ -134,12 +147,14 @@ impl Applications {
                 ),
             ),
             Some(node) if !status.is_serving => finding(
+                "application-stopped",
                 Level::Degraded,
                 "start",
                 format!("The application {name} is assigned to {node}, and is not serving."),
                 format!("If this persists, run on {node}: `trousseau logs {name}`."),
             ),
             Some(node) if standbys.is_empty() => finding(
+                "application-no-standby",
                 if self.zones.len() > 1 {
                     Level::Degraded
                 } else {
@@ -152,6 +167,7 @@ impl Applications {
                 "See `trousseau status` on the other nodes.".into(),
             ),
             Some(node) if self.standbys(status).all(|(_, has_room)| !has_room) => finding(
+                "application-memory",
                 Level::Note,
                 "memory",
                 format!(
@@ -160,6 +176,7 @@ impl Applications {
                 "Add memory, or lower `--memory`.".into(),
             ),
             Some(node) => finding(
+                "application-placed",
                 Level::Note,
                 "",
                 format!("The application {name} runs on {node}, and can restart on {standbys}."),
@@ -179,6 +196,7 @@ impl Applications {
                     format_past(*at_ms)
                 );
                 finding(
+                    "application-failover",
                     Level::Note,
                     &format!("failover {at_ms}"),
                     message,
@@ -187,7 +205,7 @@ impl Applications {
             });
         let lag = header.lag_ms.map(|ms| {
             let message = format!("If its node is lost, the application {name} can lose {ms} ms of acknowledged writes (--write-lag).");
-            finding(Level::Note, "", message, String::new())
+            finding("application-write-lag", Level::Note, "", message, String::new())
         });
         [Some(place), failover, lag].into_iter().flatten()
     }

@@ -30,6 +30,31 @@ pub(super) async fn switch(console: &Console, name: &str, on: bool) -> Answer {
     )
 }
 
+/// `bucket check-policy`: the checks of PutBucketPolicy.
+pub(super) async fn check_policy(console: &Console, name: &str, text: &str) -> Answer {
+    let (bucket, kinds) = find(console, name).await?;
+    let policy = Policy::parse_new(text.as_bytes(), PolicyOwner::Bucket(&bucket.name));
+    let is_public = policy.as_ref().is_ok_and(Policy::is_public);
+    let block = get(console, &bucket, kinds, SettingKind::PublicAccessBlock).await?;
+    let is_blocked = block.is_some_and(|block| {
+        PublicAccessBlock::parse(&block).map_or(true, |block| block.block_public_policy)
+    });
+    let error = match policy {
+        Err(error) => Some(error.message),
+        Ok(_) if is_public && is_blocked => {
+            Some("The bucket has a PublicAccessBlock, which forbids public policies.".into())
+        }
+        Ok(_) => None,
+    };
+    let message = match (&error, is_public) {
+        (Some(error), _) => format!("The policy is not valid: {error}"),
+        (None, true) => "The policy is valid. It allows public access.".into(),
+        (None, false) => "The policy is valid.".into(),
+    };
+    let fields = json!({"valid": error.is_none(), "public": is_public, "error": error});
+    done(message, fields)
+}
+
 /// Whether the bucket's policy allows any public access.
 pub(super) async fn is_public(
     console: &Console,

@@ -2,7 +2,7 @@
 //! and metrics.
 
 use crate::disk::query;
-use crate::safety::{Assessment, Finding, Level, UNREADABLE_BLOCKS};
+use crate::safety::{Assessment, Finding, Kind, Level, UNREADABLE_BLOCKS};
 use console::Console;
 use console::metrics::metric;
 use console::report::{CommandError, format_bytes};
@@ -120,6 +120,23 @@ impl Disk {
         })
     }
 
+    /// Removing a disk that has blocks can lose data, so no button does that.
+    fn kind(&self, has_room: bool) -> Kind {
+        let id = self.entry.id.to_string();
+        let restart = ["restart", "block-store"];
+        let kind = match self.state() {
+            State::Active | State::Unknown => Kind::new("disk-unopened").fixed_by(&restart),
+            State::Missing => Kind::new("disk-missing"),
+            State::Failed => Kind::new("disk-failed").fixed_by(&restart),
+            State::Draining if has_room => Kind::new("disk-draining"),
+            State::Draining => {
+                Kind::new("disk-drain-stopped").fixed_by(&["disk", "drain", "--cancel", &id])
+            }
+            State::Drained => Kind::new("disk-drained").fixed_by(&["disk", "remove", &id]),
+        };
+        kind.with("disk", &id).with("path", &self.entry.path)
+    }
+
     /// `has_room`: whether another disk can take a block.
     fn finding(&self, has_room: bool) -> Option<Finding> {
         let (id, path, problem) = (
@@ -184,6 +201,7 @@ impl Disk {
         };
         let is_alert = level == Level::Degraded;
         Some(Finding {
+            kind: self.kind(has_room),
             level,
             subject: if is_alert {
                 format!("disk {id}")
@@ -289,6 +307,7 @@ impl Disks {
         let is_full = own.free_bytes < BLOCK_BYTES_MAX;
         let [free, all] = [own.free_bytes, own.capacity_bytes].map(format_bytes);
         (is_full || own.free_bytes < own.capacity_bytes / FREE_DIVISOR).then(|| Finding {
+kind: Kind::new("data-directory-full"),
             level: if is_full { Level::Degraded } else { Level::Note },
             subject: "room of the data directory".into(),
             message: format!("The disk of the data directory has {free} free of {all}. Metadata and small objects cannot use the extra disks."),

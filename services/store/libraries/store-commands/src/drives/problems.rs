@@ -1,7 +1,7 @@
 //! The findings about drives. A node with such a problem stores it in the vault, so that the node
 //! that sends the alerts knows the drives of all others.
 
-use crate::safety::{Finding, Level};
+use crate::safety::{Finding, Kind, Level};
 use crate::{QUERY_TIMEOUT, vault};
 use console::{Console, optional_with_timeout};
 use protocol::drives::{BACKUP_MOUNT_POINT, Drive, Drives, Health};
@@ -76,6 +76,7 @@ pub(super) fn of_drives(drives: &Drives) -> Vec<Problem> {
 impl Problem {
     fn finding(self, node: &str) -> Finding {
         Finding {
+            kind: Kind::new("drive-health").with("node", node),
             level: Level::Note,
             subject: format!("drive of {node} for {}", self.subject),
             message: format!("The drive {} of {node} {}.", self.drive, self.symptom),

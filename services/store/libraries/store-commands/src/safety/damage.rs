@@ -1,6 +1,6 @@
 //! Reports the objects that cannot be read.
 
-use super::{Assessor, Level};
+use super::{Assessor, Kind, Level};
 use protocol::damage::{Damage, DamagedObject};
 
 /// The subject of the finding.
@@ -50,7 +50,13 @@ impl Assessor<'_> {
             (true, Some(_)) => Level::Degraded,
             _ => Level::Unavailable,
         };
-        self.add_alert(level, UNREADABLE_BLOCKS, message, remedy);
+        self.add_alert(
+            Kind::new("unreadable-objects"),
+            level,
+            UNREADABLE_BLOCKS,
+            message,
+            remedy,
+        );
     }
 }
 

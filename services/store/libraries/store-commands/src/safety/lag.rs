@@ -3,7 +3,7 @@
 //! Data that is in only one zone while replication is in progress counts as *normal lag*. `status`
 //! reports it, but it triggers no alert.
 
-use super::{Assessor, Level, Losses};
+use super::{Assessor, Kind, Level, Losses};
 use console::report::{format_bytes, format_duration_up};
 use protocol::backlog::ZoneLag;
 use protocol::cluster::{NodeKey, NodeStatus};
@@ -72,6 +72,7 @@ impl Assessor<'_> {
                 continue;
             };
             self.add_alert(
+                Kind::new("zone-critical").with("zone", &lag.zone),
                 Level::AtRisk,
                 format!("loss of {}", lag.zone),
                 message,
@@ -80,7 +81,7 @@ impl Assessor<'_> {
         }
         if backlog.is_metadata_unknown {
             data.unknown = true;
-            self.add(
+            self.add(Kind::new("copies-unknown"), 
                 Level::Unknown,
                 "The newest changes of metadata may be in one zone only: a node of an earlier release leads their shard, and does not report this.",
                 "Run `trousseau status` again in a minute.",
@@ -88,7 +89,7 @@ impl Assessor<'_> {
         }
         if data.unknown && !backlog.unreported.is_empty() {
             let names = self.names(&backlog.unreported);
-            self.add(
+            self.add(Kind::new("copies-pending"), 
                 Level::Note,
                 format!("Copies of blocks on {names} are still to be made. Nodes of an earlier release, and nodes that have just started, do not report where these are missing."),
                 "",

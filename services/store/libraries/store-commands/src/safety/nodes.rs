@@ -1,7 +1,7 @@
 //! Assesses each node separately, with one function for each kind of problem.
 
 use super::advice::Advice;
-use super::{Assessor, Level};
+use super::{Assessor, Kind, Level};
 use crate::progress::Progress;
 use console::report::{format_bytes, format_duration};
 use protocol::backlog::Backlog;
@@ -39,6 +39,7 @@ impl<'a> Assessor<'a> {
             .fold(0, u64::saturating_add);
         if missing > 0 && nodes.clone().any(|node| node.silent.is_some()) {
             self.add(
+                Kind::new("copies-pending"),
                 Level::Note,
                 format!(
                     "Copies of {} will be made when the offline nodes are back.",
@@ -60,8 +61,12 @@ impl<'a> Assessor<'a> {
         let why = node.silent.as_deref().unwrap_or_default();
         let advice = Advice(self.health);
         let mut remedy = "Start it again, or repair its network connection.".to_owned();
+        let mut kind = Kind::new("node-offline")
+            .with("node", name)
+            .with("zone", zone);
         // A node can be revoked only while shard 0 has a leader.
         if advice.can_change() {
+            kind = kind.fixed_by(&["node", "replace", name]);
             remedy += &format!(" If it never comes back: `trousseau node revoke {name}`");
             if advice.stores_blocks(&node.key) {
                 remedy += &format!("; then {}", advice.removal(&node.key));
@@ -69,6 +74,7 @@ impl<'a> Assessor<'a> {
             remedy.push('.');
         }
         self.add_alert(
+            kind,
             Level::Degraded,
             format!("silent {name}"),
             format!("{name} in zone {zone} does not answer{last_seen} ({why})."),
@@ -89,6 +95,7 @@ impl<'a> Assessor<'a> {
             Err(why) => {
                 self.settled = false;
                 self.add_alert(
+                    Kind::new("block-store-down").with("node", name),
                     Level::Degraded,
                     format!("block-store {name}"),
                     format!("{name} answers, but its block-store does not ({why})."),
@@ -103,7 +110,7 @@ impl<'a> Assessor<'a> {
 
     fn report_rollback(&mut self, name: &str) {
         self.settled = false;
-        self.add_alert(
+        self.add_alert(Kind::new("older-disk").with("node", name), 
             Level::Degraded,
             format!("older disk {name}"),
             format!("The disk of {name} has an older state than the cluster has seen, as after a restored backup of the disk. The other nodes are sending it the missing data, and it does not vote until that is complete."),
@@ -113,7 +120,7 @@ impl<'a> Assessor<'a> {
 
     fn check_damage(&mut self, usage: &Usage, name: &str) {
         if usage.damaged > 0 {
-            self.add_alert(
+            self.add_alert(Kind::new("damaged-blocks").with("node", name), 
                 Level::Degraded,
                 format!("damage {name}"),
                 format!("{name} has {}, not repaired yet.", count(usage.damaged, "damaged block")),
@@ -142,7 +149,13 @@ impl<'a> Assessor<'a> {
         } else {
             format!("The disk of {name} has {free} free of {all}.{effect}")
         };
-        self.add_alert(level, format!("room {name}"), message, remedy);
+        self.add_alert(
+            Kind::new("disk-full").with("node", name),
+            level,
+            format!("room {name}"),
+            message,
+            remedy,
+        );
     }
 
     /// Reports a node that responds and has space, but does not accept the missing data.
@@ -151,7 +164,7 @@ impl<'a> Assessor<'a> {
         let is_full = usage.is_some_and(Usage::is_full);
         if let (Some(stalled_ms), false) = (self.stalled_ms(&node.key), is_full) {
             self.settled = false;
-            self.add_alert(
+            self.add_alert(Kind::new("node-stalled").with("node", name), 
                 Level::Degraded,
                 format!("stalled {name}"),
                 format!("{name} answers, but has not accepted its missing data for {}.", format_duration(stalled_ms)),
@@ -176,6 +189,7 @@ impl<'a> Assessor<'a> {
             false => "the other nodes copy them when it accepts blocks again".into(),
         };
         self.add(
+            Kind::new("node-behind").with("node", name),
             Level::Note,
             format!(
                 "{name} is missing {}{bytes}; {progress}.",
@@ -201,6 +215,13 @@ impl<'a> Assessor<'a> {
         };
         let removal = Advice(self.health).removal(&node.key);
         self.add_alert(
+            Kind::new("node-removed")
+                .with("node", name)
+                .with(
+                    "zone",
+                    self.health.entry(&node.key).map_or("", |entry| &entry.zone),
+                )
+                .fixed_by(&["node", "replace", name]),
             Level::Degraded,
             format!("removed {name}"),
             format!(

@@ -1,6 +1,6 @@
 //! Assesses the voters of the shards.
 
-use super::{Assessor, Level, Losses, join_names};
+use super::{Assessor, Kind, Level, Losses, join_names};
 use protocol::health::ShardReport;
 use std::collections::BTreeSet;
 
@@ -47,7 +47,7 @@ impl<'a> Assessor<'a> {
                 && !shard.voters.iter().any(|number| is_elsewhere(zone, number))
                 && data.zones.insert(zone.to_owned())
             {
-                self.add_alert(
+                self.add_alert(Kind::new("zone-critical").with("zone", zone), 
                     Level::AtRisk,
                     format!("loss of {zone}"),
                     format!("Losing zone {zone} would lose data: all reachable voters of shard {} are there.", shard.shard),
@@ -74,6 +74,7 @@ impl<'a> Assessor<'a> {
         };
         let numbers = numbers(&leaderless);
         self.add_alert(
+            Kind::new("no-quorum"),
             Level::Unavailable,
             "leaders",
             format!("{numbers} no leader, so objects there can be neither read nor written."),
@@ -89,7 +90,7 @@ impl<'a> Assessor<'a> {
         let behind: Vec<&ShardReport> = shards.iter().filter(behind).collect();
         let Some(first) = behind.first() else { return };
         let missing = self.voter_names(behind.iter().flat_map(|one| missing(one)));
-        self.add_alert(
+        self.add_alert(Kind::new("voters-missing"), 
             Level::Degraded,
             format!("voters {missing}"),
             format!(
@@ -123,6 +124,7 @@ impl<'a> Assessor<'a> {
             false => (Level::Note, "", ""),
         };
         self.add_alert(
+            Kind::new("voters-changing"),
             level,
             subject,
             format!(

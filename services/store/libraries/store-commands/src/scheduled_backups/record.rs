@@ -1,6 +1,6 @@
 //! The state of a node's scheduled backups, and when the next one is due. No I/O.
 
-use crate::safety::{Finding, Level};
+use crate::safety::{Finding, Kind, Level};
 use protocol::backup_writer::{TargetLocation, WrittenBackup};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -186,6 +186,7 @@ impl Record {
             ),
         };
         Some(Finding {
+            kind: Kind::new("backup-failed").fixed_on(node, &["backup", "now"]),
             level: Level::Note,
             subject: match self.failures() {
                 1 => String::new(),
@@ -203,6 +204,7 @@ impl Record {
     /// The finding for a run that may hang.
     pub(super) fn stalled_finding(&self, node: &str, now_ms: u64) -> Option<Finding> {
         self.is_stalled(now_ms).then(|| Finding {
+kind: Kind::new("backup-stalled").with("node", node),
             level: Level::Note,
             subject: format!("scheduled backup on {node}"),
             message: format!("The scheduled backup on {node} has been running for more than a day."),

@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A challenge is handed out for this long, and is accepted for twice as long.
 const PERIOD_MS: u64 = 60_000;
 /// The maximum number of commands per key and challenge.
-const COMMANDS_MAX: usize = 600;
+pub(super) const COMMANDS_MAX: usize = 600;
+/// The same for an administrator, who uploads files in pieces of 23 KB.
+pub(super) const ADMIN_COMMANDS_MAX: usize = 20_000;
 
 /// The valid challenges, the oldest first.
 #[derive(Default)]
@@ -47,11 +49,12 @@ impl Challenges {
         challenge: &str,
         access_key: &str,
         signature: Vec<u8>,
+        limit: usize,
     ) -> Result<(), &'static str> {
         let found = self.0.iter_mut().find(|one| one.text == challenge);
         let found = found.ok_or("the command has expired; try again")?;
         let used_signatures = found.used_signatures.entry(access_key.into()).or_default();
-        if used_signatures.len() >= COMMANDS_MAX {
+        if used_signatures.len() >= limit {
             return Err("this key has sent too many commands: wait for two minutes");
         }
         used_signatures
@@ -69,22 +72,24 @@ mod tests {
     fn signature_is_single_use_and_expires() {
         let mut all = Challenges::default();
         assert_eq!(all.current(0, "a".into()), "a");
-        assert_eq!(all.mark_used("a", "key", vec![1]), Ok(()));
+        assert_eq!(all.mark_used("a", "key", vec![1], COMMANDS_MAX), Ok(()));
         assert_eq!(all.current(59_999, "b".into()), "a");
         assert_eq!(all.current(60_000, "c".into()), "c");
-        assert!(all.mark_used("a", "key", vec![1]).is_err());
-        assert_eq!(all.mark_used("a", "key", vec![2]), Ok(()));
+        assert!(all.mark_used("a", "key", vec![1], COMMANDS_MAX).is_err());
+        assert_eq!(all.mark_used("a", "key", vec![2], COMMANDS_MAX), Ok(()));
         all.current(120_000, "d".into());
-        assert!(all.mark_used("a", "key", vec![3]).is_err() && all.is_valid("c"));
+        assert!(all.mark_used("a", "key", vec![3], COMMANDS_MAX).is_err() && all.is_valid("c"));
     }
 
     #[test]
     fn rate_limit_is_per_key() {
         let mut all = Challenges::default();
         all.current(0, "a".into());
-        let accepted =
-            (0..1_000_u32).filter(|n| all.mark_used("a", "flood", n.to_le_bytes().into()).is_ok());
+        let accepted = (0..1_000_u32).filter(|n| {
+            all.mark_used("a", "flood", n.to_le_bytes().into(), COMMANDS_MAX)
+                .is_ok()
+        });
         assert_eq!(accepted.count(), COMMANDS_MAX);
-        assert_eq!(all.mark_used("a", "other", vec![1]), Ok(()));
+        assert_eq!(all.mark_used("a", "other", vec![1], COMMANDS_MAX), Ok(()));
     }
 }

@@ -1,9 +1,9 @@
 //! `whoami`: the identity and the permissions of the signing key, for the web console.
 
 use super::Signer;
-use crate::{access_keys, users};
+use crate::{access_keys, users, web_console};
 use console::Console;
-use console::report::CommandError;
+use console::report::{CommandError, insert};
 use protocol::metadata::reply::UserRights;
 use protocol::metadata::{KeyUser, Rights, request};
 use protocol::roles::Role;
@@ -23,14 +23,18 @@ impl Signer {
             ),
         };
         let node = console::node::node(console).await?;
-        Ok(json!({
+        let mut fields = json!({
             "name": key.name, "role": self.role.map(Role::as_str), "root": key.root,
             "create_buckets": key.create_buckets, "has_policy": self.has_policy, "rights": rights,
             "user": user, "session": self.session_user().is_some(),
             "expires_ms": self.user.as_ref().and_then(|user| user.expires_ms),
             "node": node.name, "version": node.version, "region": node.region,
-            "public_s3": crate::publish::s3_url(),
-        }))
+            "public_s3": web_console::public_s3_url(),
+        });
+        for (name, value) in web_console::fields(&node) {
+            insert(&mut fields, name, value);
+        }
+        Ok(fields)
     }
 
     /// The user as in `user list`. Only a session may see it: a key may be in a friend's hands.

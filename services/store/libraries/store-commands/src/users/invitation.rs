@@ -132,7 +132,11 @@ pub(super) async fn invite(console: &Console, options: Options) -> Answer {
         lifetime_ms: options.for_ms,
     };
     let user = change(console, name, invite).await?;
-    let (url, obstacle) = ADDRESS.with_borrow(|address| address.describe(&node.name));
+    let (url, obstacle) = {
+        let mut address = ADDRESS.with_borrow(Clone::clone);
+        address.url = address.url.or_else(crate::web_console::remote_console_url);
+        address.describe(&node.name)
+    };
     let path = format!("/#view=invitation&user={name}&token={token}");
     let link = url.map(|url| url + &path);
     let (quota, role) = (

@@ -1,0 +1,143 @@
+//! `bucket list --details`: one page of buckets, with everything that the web console's list shows.
+
+use super::{public, to_json};
+use crate::access_keys::authorize;
+use command_syntax::number;
+use console::Console;
+use console::report::{Answer, CommandError, Report, insert};
+use futures_util::future::try_join_all;
+use protocol::bucket_settings::SettingKind;
+use protocol::metadata::reply::Buckets;
+use protocol::metadata::{Bucket, BucketUsage, PAGE_MAX, request};
+use s3_wire::hosts::is_public;
+use serde_json::{Value, json};
+
+const LIMIT_DEFAULT: u32 = 100;
+const LIMIT_MAX: u32 = 500;
+/// The number of buckets that are read at a time.
+const CONCURRENT_MAX: usize = 8;
+const COLUMNS: &[&str] = &[
+    "name",
+    "objects",
+    "bytes",
+    "max_bytes",
+    "changed_ms",
+    "public",
+    "site_url",
+];
+
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// Also show public access, the web site and the last change, one page at a time.
+    #[arg(long)]
+    pub(crate) details: bool,
+    /// List only the buckets with this text in their name or in an alias.
+    #[arg(long, value_name = "TEXT", requires = "details")]
+    search: Option<String>,
+    /// Start after the bucket with this name.
+    #[arg(long, value_name = "NAME", requires = "details")]
+    after: Option<String>,
+    /// The size of a page. The default is 100.
+    #[arg(long, value_name = "N", requires = "details", value_parser = number(1..=LIMIT_MAX))]
+    limit: Option<u32>,
+}
+
+pub(super) async fn list(console: &Console, options: Options) -> Answer {
+    let (page, next) = page(console, options).await?;
+    let mut rows = Vec::new();
+    for chunk in page.chunks(CONCURRENT_MAX) {
+        let reads = chunk
+            .iter()
+            .map(|(bucket, usage)| row(console, bucket, usage));
+        rows.extend(try_join_all(reads).await?);
+    }
+    let more = Vec::from_iter(next.iter().map(|name| format!("For more: --after {name}")));
+    let fields = json!({"buckets": rows, "next": next});
+    let parts = vec![Report::Table(COLUMNS, rows), Report::Lines(more)];
+    Ok(Report::Page(parts, fields))
+}
+
+/// The matching buckets, and the position at which the next page starts.
+async fn page(
+    console: &Console,
+    options: Options,
+) -> Result<(Vec<(Bucket, BucketUsage)>, Option<String>), CommandError> {
+    let limit = options.limit.unwrap_or(LIMIT_DEFAULT);
+    let search = options.search.unwrap_or_default().to_ascii_lowercase();
+    let access_key = crate::caller::confined_user()
+        .as_deref()
+        .map(super::user_id);
+    let (mut found, mut after) = (Vec::new(), options.after);
+    loop {
+        let request = request::ListBuckets {
+            access_key: access_key.clone(),
+            after,
+            limit: if search.is_empty() {
+                limit + 1
+            } else {
+                PAGE_MAX
+            },
+        };
+        let Buckets { buckets, more } = console.read(request).await?;
+        after = buckets.last().map(|(bucket, _)| bucket.name.clone());
+        let is_match =
+            |(bucket, _): &(Bucket, BucketUsage)| names(bucket).any(|name| name.contains(&search));
+        found.extend(buckets.into_iter().filter(is_match));
+        if found.len() > limit as usize {
+            found.truncate(limit as usize);
+            let next = found.last().map(|(bucket, _)| bucket.name.clone());
+            return Ok((found, next));
+        }
+        if !more || after.is_none() {
+            return Ok((found, None));
+        }
+    }
+}
+
+fn names(bucket: &Bucket) -> impl Iterator<Item = &String> {
+    std::iter::once(&bucket.name).chain(&bucket.aliases)
+}
+
+async fn row(
+    console: &Console,
+    bucket: &Bucket,
+    usage: &BucketUsage,
+) -> Result<Value, CommandError> {
+    let kinds = authorize(console, None, Some(&bucket.name))
+        .await?
+        .documents
+        .kinds;
+    // Unavailable while any member runs an earlier release.
+    let change = console
+        .read(request::GetLastChange { bucket: bucket.id })
+        .await;
+    let is_site = kinds.has(SettingKind::Website) || kinds.has(SettingKind::Site);
+    let site_url = is_site.then(|| crate::web_console::site_url(&bucket.name));
+    let domains = Vec::from_iter(
+        names(bucket)
+            .filter(|name| is_site && is_public(name))
+            .cloned(),
+    );
+    let mut row = to_json(bucket, usage);
+    insert(
+        &mut row,
+        "changed_ms",
+        change.ok().and_then(|change| change.at_ms),
+    );
+    insert(
+        &mut row,
+        "public",
+        public::is_public(console, bucket, kinds).await?,
+    );
+    insert(&mut row, "versioned", bucket.versioned);
+    insert(&mut row, "site", is_site);
+    insert(&mut row, "site_url", site_url.flatten());
+    insert(&mut row, "domains", domains);
+    insert(
+        &mut row,
+        "site_password",
+        kinds.has(SettingKind::SitePassword),
+    );
+    insert(&mut row, "functions", kinds.has(SettingKind::Functions));
+    Ok(row)
+}

@@ -1,0 +1,63 @@
+//! Lets operators see what is wrong on a node that cannot reach a majority of its cluster.
+
+use crate::commands::APPLICATION;
+use command_syntax::Access;
+use console::{Console, optional_with_timeout};
+use protocol::metadata::request;
+use protocol::roles::Role;
+use protocol::signed::SignedCommand;
+use std::cell::Cell;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a command waits for the leader: briefly if it can do without, and otherwise long enough
+/// for an election.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+/// After a timeout, reads do not wait again for this long.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The error for everything else.
+pub(crate) const NO_QUORUM: &str = "This node cannot reach a majority of its cluster. Until it can, operators can only look, and other users cannot log in.";
+
+thread_local! {
+    static LAST_TIMEOUT: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// Whether the signed command in `text` runs as usual. Otherwise it only reads, and must use the
+/// node's last copy of the registry.
+pub(super) async fn check(console: &Console, text: &str) -> Result<bool, &'static str> {
+    let Ok(SignedCommand { words, .. }) = serde_json::from_str(text) else {
+        return Ok(true);
+    };
+    if !console.lacks_registry_lease().await {
+        return Ok(true);
+    }
+    let only_reads = words == ["whoami"]
+        || command_syntax::parse(&APPLICATION.definitions(), &words, Role::Admin)
+            .is_ok_and(|parsed| parsed.access == Access::Inspect);
+    if only_reads
+        && LAST_TIMEOUT
+            .get()
+            .is_some_and(|at| at.elapsed() < RETRY_DELAY)
+    {
+        return Ok(false);
+    }
+    let limit = if only_reads {
+        READ_TIMEOUT
+    } else {
+        WRITE_TIMEOUT
+    };
+    if optional_with_timeout(limit, console.read(request::Roster))
+        .await
+        .is_some()
+    {
+        return Ok(true);
+    }
+    LAST_TIMEOUT.set(Some(Instant::now()));
+    if only_reads {
+        Ok(false)
+    } else {
+        Err(NO_QUORUM)
+    }
+}
