@@ -158,8 +158,8 @@ def test_restore_repairs_the_objects_of_a_lost_disk(disks, tmp_path):
         home.put("small", bodies["small"])
         home.s3.upload_fileobj(BytesIO(bodies["parts"]), "home", "parts")
         fill(home, "changed", 1)
-        home.run_json("backup", "--to", tmp_path / "backups")
-        restore = ["restore", "--from", tmp_path / "backups", "--json"]
+        home.run_json("backup", tmp_path / "backups")
+        restore = ["restore", tmp_path / "backups", "--json"]
         copy = [*restore, "--bucket", "home", "--as", "copy"]
         assert home.trousseau(*copy).returncode == 0
         home.put("changed/0", bytes_of(100_000, "other"))
@@ -169,8 +169,8 @@ def test_restore_repairs_the_objects_of_a_lost_disk(disks, tmp_path):
         disk.unmount()
         wait_for_state(home, disk, "missing")
         for _ in range(2):  # the second time, the store knows of the loss
-            unsaved = home.trousseau("backup", "--to", tmp_path / "other", "--bucket", "single")
-            assert unsaved.returncode == 1 and re.search(r"block \w{64}: it is missing", unsaved.stdout), unsaved
+            unsaved = home.trousseau("backup", tmp_path / "other", "--bucket", "single")
+            assert unsaved.returncode == 1 and re.search(r"block \w{64}: it is missing", unsaved.stderr), unsaved.stderr
         home.run_json("disk", "remove", disk.path, "--accept-loss")
 
         def counts(*command, status):
