@@ -31,7 +31,7 @@ const READ_FAILURES_MAX: u64 = 40;
 /// The prefix of the vault entries that are specific to this cluster and are not backed up.
 pub(crate) const OWN_ENTRIES: &str = "backup/";
 const ORIGIN: &str = "backup/origin";
-const MISSING: &str = "it is missing; `trousseau disk list` shows whether a disk is missing";
+const MISSING: &str = "it is missing; its disk is not available, or it was removed as damaged. See `trousseau disk list`";
 
 type BlockReply = std::result::Result<BlockAnswer, BlockError>;
 
@@ -251,7 +251,7 @@ impl Node {
         key: &HashKey,
         block: &BlockRef,
     ) -> Result<std::result::Result<Vec<u8>, String>> {
-        let (mut reason, mut is_missing) = (String::new(), false);
+        let mut reason = String::new();
         for recheck in [false, true, true] {
             let call = BlockCall::Open {
                 block: *block,
@@ -264,12 +264,6 @@ impl Node {
                     read_exactly(file, length as usize).map_err(|error| error.to_string())
                 }
                 (Ok(_), _) => return Err(unexpected()),
-                // After a recheck, the store reports a missing block as damaged.
-                (Err(BlockError::Damaged), _) if is_missing => Err(MISSING.to_owned()),
-                (Err(BlockError::NoSuchBlock), _) => {
-                    is_missing = true;
-                    Err(MISSING.to_owned())
-                }
                 (Err(error), _) => Err(error.to_string()),
             };
             match bytes {
@@ -287,6 +281,12 @@ impl Node {
             }
         }
         self.read_failures.update(|count| count + 1);
+        // The store reports a block as damaged once it knows that the block is missing.
+        if reason == BlockError::Damaged.to_string()
+            && !self.missing_blocks(&[*block]).await?.is_empty()
+        {
+            reason = MISSING.into();
+        }
         Ok(Err(format!("block {:?}: {reason}", block.id)))
     }
 
