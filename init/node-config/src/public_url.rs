@@ -22,12 +22,17 @@ impl PublicUrl {
     }
 
     /// The host and the port.
-    pub(crate) fn host_and_port(&self) -> Option<(&str, u16)> {
+    pub fn host_and_port(&self) -> Option<(&str, u16)> {
         split(&self.0).map(|(_, host, port)| (host, port))
     }
 }
 
 impl SiteUrl {
+    /// The domain below which the sites are.
+    pub fn domain(&self) -> Option<&str> {
+        split(&self.0)?.1.strip_prefix("*.")
+    }
+
     /// The pattern.
     pub fn as_str(&self) -> &str {
         &self.0

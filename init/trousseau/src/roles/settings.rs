@@ -421,6 +421,25 @@ fn url(url: &Option<node_config::PublicUrl>) -> Option<String> {
     url.as_ref().map(|url| url.as_str().into())
 }
 
+/// The host names of S3 and of the console, and the parent domains of web sites.
+fn own_hosts(node: &NodeConfig) -> Vec<String> {
+    let urls = node.console.url.iter().chain(&node.s3.url);
+    let of_urls = urls.filter_map(|url| Some(url.host_and_port()?.0.to_owned()));
+    let sites = node
+        .web
+        .url
+        .iter()
+        .filter_map(|url| url.domain().map(str::to_owned));
+    lowercase(
+        &[
+            s3_hosts(node),
+            web_domains(node),
+            of_urls.chain(sites).collect(),
+        ]
+        .concat(),
+    )
+}
+
 fn public_address(node: &NodeConfig) -> store_commands::PublicAddress {
     let (https, web_port) = (&node.https, node.web.listen.map(|address| address.port()));
     store_commands::PublicAddress {
@@ -429,6 +448,8 @@ fn public_address(node: &NodeConfig) -> store_commands::PublicAddress {
         opens_ports: !https.forwarded_ports().is_empty(),
         is_forwarded: !https.public_addresses.is_empty(),
         is_public: https.is_public(),
+        own_hosts: own_hosts(node),
+        has_authority: https.authority().is_some(),
         web_url: node.web.url.as_ref().map(|url| url.as_str().into()),
         web: web_port.zip(web_domains(node).into_iter().next()),
     }

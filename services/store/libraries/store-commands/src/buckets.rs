@@ -356,10 +356,25 @@ async fn set_quota(console: &Console, name: &str, options: QuotaOptions) -> Answ
         .objects_max
         .map_or("any number of objects".into(), |max| count(max, "object"));
     let size = quota.bytes_max.map_or("any size".into(), format_bytes);
+    let mut sentence = format!("Quota of bucket {}: {objects}, {size}.", bucket.name);
+    if quota != Quota::default() && may_create_buckets(console, &bucket).await {
+        sentence += "\nThe key that owns it can create other buckets, or delete and recreate this one, without a quota. To limit a person, see `trousseau user invite --help`.";
+    }
     done(
-        format!("Quota of bucket {}: {objects}, {size}.", bucket.name),
+        sentence,
         json!({"bucket": bucket.name, "max_objects": quota.objects_max, "max_bytes": quota.bytes_max}),
     )
+}
+
+/// Whether the bucket was created by a key without a user that can still create buckets. Root keys
+/// belong to the operator.
+async fn may_create_buckets(console: &Console, bucket: &Bucket) -> bool {
+    if bucket.owner.is_empty() || bucket.owning_user().is_some() {
+        return false;
+    }
+    let found = access_keys::authorize(console, Some(&bucket.owner), None).await;
+    let key = found.ok().and_then(|found| found.key);
+    key.is_some_and(|key| key.create_buckets && !key.root)
 }
 
 /// The bucket with this name or alias, and the kinds of its settings.

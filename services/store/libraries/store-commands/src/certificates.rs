@@ -136,7 +136,10 @@ pub(crate) fn read(entry: VaultEntry) -> Option<Certificate> {
 }
 
 /// The certificate that is served for a host or, if none is valid, the one that was requested.
-async fn find_for_host(console: &Console, host: &str) -> Result<Option<Certificate>, CommandError> {
+pub(crate) async fn find_for_host(
+    console: &Console,
+    host: &str,
+) -> Result<Option<Certificate>, CommandError> {
     let mut found = Vec::new();
     for name in entry_names(host) {
         found.extend(vault::get(console, name).await?.and_then(read));
@@ -226,7 +229,7 @@ async fn add(console: &Console, input: &str) -> Answer {
     done(sentences.join("\n"), fields)
 }
 
-async fn order(console: &Console, host: &str) -> Answer {
+pub(crate) async fn order(console: &Console, host: &str) -> Answer {
     let existing = vault::get(console, entry_name(host)).await?;
     let revision = existing.as_ref().map_or(0, |entry| entry.revision);
     let stored = existing.as_ref().and_then(StoredCertificate::from_entry);

@@ -3,9 +3,9 @@
 use crate::buckets::functions::FunctionCommand;
 use crate::scheduled_backups::BackupCommand;
 use crate::{
-    access_keys, applications, buckets, certificates, clock, disk, disks, explain, history, kms,
-    layout, leaving, maintenance, prometheus, publish, reach, recovery, requests, snapshots,
-    status, users,
+    access_keys, applications, buckets, certificates, clock, disk, disks, domains, explain,
+    history, kms, layout, leaving, maintenance, prometheus, publish, reach, recovery, requests,
+    snapshots, status, users,
 };
 use clap::{FromArgMatches, Subcommand};
 use command_syntax::{Audience, admin, admin_unaudited, inspect};
@@ -115,6 +115,11 @@ pub(crate) enum Command {
         /// Test this host name instead of those of this node.
         host: Option<String>,
     },
+    /// Serve web sites under their owners' domains.
+    ///
+    /// See docs/operations/users.md#domains.
+    #[command(subcommand)]
+    Domain(domains::Command),
     /// Manage TLS certificates.
     #[command(subcommand)]
     Certificate(certificates::Command),
@@ -225,6 +230,7 @@ impl Command {
             Self::Kms(command) => command.run(console).await,
             Self::Publish { bucket } => publish::publish(console, &bucket).await,
             Self::Reach { host } => reach::reach(console, host.as_deref()).await,
+            Self::Domain(command) => command.run(console).await,
             Self::Certificate(command) => command.run(console, input).await,
             Self::Function(command) => command.run(console).await,
             Self::Disk(command) => command.run(console).await,

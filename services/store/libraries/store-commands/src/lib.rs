@@ -20,6 +20,7 @@ mod commands;
 mod disk;
 mod disk_encryption;
 mod disks;
+mod domains;
 mod drives;
 mod explain;
 mod history;

@@ -34,6 +34,10 @@ pub struct PublicAddress {
     pub is_forwarded: bool,
     /// Whether the operator wants visitors from the internet, so that `reach` runs.
     pub is_public: bool,
+    /// The host names of S3 and of the console, and the parent domains of all web sites.
+    pub own_hosts: Vec<String>,
+    /// Whether the node orders certificates from a CA.
+    pub has_authority: bool,
     /// The port and the first domain for plain-HTTP web sites.
     pub web: Option<(u16, String)>,
     /// `web.url`: where a proxy serves the sites.
@@ -79,7 +83,7 @@ impl PublicAddress {
     }
 }
 
-fn https_url(host: &str) -> String {
+pub(crate) fn https_url(host: &str) -> String {
     address().map_or_else(
         || format!("https://{host}"),
         |address| address.https_url(host),
@@ -217,6 +221,8 @@ mod tests {
             opens_ports: false,
             is_forwarded: false,
             is_public: true,
+            own_hosts: Vec::new(),
+            has_authority: true,
             web: None,
         };
         let host = |bucket, domains: &[&str]| host_of(bucket, &address(domains));

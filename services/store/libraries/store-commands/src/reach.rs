@@ -43,6 +43,13 @@ pub(crate) async fn recent(console: &Console) -> Vec<Test> {
     tests
 }
 
+/// The addresses that this node's hosts had in the last tests.
+pub(crate) async fn last_addresses(console: &Console) -> Vec<IpAddr> {
+    let tests = optional_with_timeout(QUERY_TIMEOUT, query(console, ReachCall::Last)).await;
+    let tests = tests.into_iter().flatten();
+    tests.flat_map(|test| test.addresses).collect()
+}
+
 async fn query(console: &Console, call: ReachCall) -> Result<Vec<Test>, CommandError> {
     if !address().is_some_and(|address| address.is_public) {
         return Err(CommandError::Failed(

@@ -163,7 +163,9 @@ fn describe_quota(quota_bytes: Option<u64>) -> String {
 async fn set_quota(console: &Console, name: &str, quota_bytes: Option<u64>) -> Answer {
     let user = name.into();
     let user = change(console, name, request::SetUserQuota { user, quota_bytes }).await?;
-    let used_bytes = listing::used_bytes(console, &user).await;
+    let used_bytes = listing::footprint(console, &user)
+        .await
+        .map(|used| used.bytes);
     let mut sentence = format!("Quota of user {name}: {}.", describe_quota(quota_bytes));
     if let Some((used, _)) = used_bytes.zip(quota_bytes).filter(|(used, max)| used > max) {
         let used = format_bytes(used);
@@ -237,6 +239,7 @@ async fn delete(console: &Console, name: &str) -> Answer {
         )));
     }
     let (sessions, keys) = sessions_and_keys(console, name).await?;
+    crate::domains::delete_claims_of(console, name).await?;
     change(console, name, request::DeleteUser { user: name.into() }).await?;
     let sentence = format!(
         "Deleted user {name} with their login, {}, {} and {}. Policies and ACLs that name {name} would apply to a new user of this name.",

@@ -1,6 +1,7 @@
 //! The installed servers of all nodes. Each node stores its own list in the vault, so that the
 //! others know its servers even while it is offline.
 
+use crate::domains::reserved;
 use crate::{QUERY_TIMEOUT, vault};
 use console::{Console, optional_with_timeout};
 use protocol::metadata::VaultEntry;
@@ -68,8 +69,8 @@ fn entry(node_key: &str) -> Option<VaultEntry> {
     ENTRIES.with_borrow(|entries| entries.iter().find(is_wanted).cloned())
 }
 
-/// Writes this node's server list to the vault, and retries until that succeeds. A node that has
-/// never had a server writes nothing.
+/// Writes this node's server list and its reserved names to the vault, and retries until that
+/// succeeds. A node that has never had either writes nothing.
 pub(crate) async fn publish(console: Rc<Console>) {
     let mut pause = RETRY_DELAY_MIN;
     while try_publish(&console).await.is_none() {
@@ -82,6 +83,7 @@ async fn try_publish(console: &Console) -> Option<()> {
     let members = console::status::members(console).await;
     let (node_key, servers) = (members.first()?.key.to_string(), own(console));
     refresh(console).await.then_some(())?;
+    reserved::try_publish(console, &node_key).await?;
     if list_for_node(&node_key) == servers {
         return Some(());
     }

@@ -7,7 +7,7 @@ use console::report::{Answer, CommandError, Report, insert};
 use console::{Console, optional_with_timeout};
 use futures_util::{StreamExt, stream};
 use protocol::metadata::reply::Users;
-use protocol::metadata::{BucketUsage, PAGE_MAX, User, request};
+use protocol::metadata::{Footprint, PAGE_MAX, User, request};
 use protocol::roles::Role;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -33,19 +33,17 @@ pub(crate) struct Options {
     limit: u32,
 }
 
-/// The usage of each bucket of a user.
-async fn usages(console: &Console, user: &User) -> Result<Vec<BucketUsage>, CommandError> {
-    let mut usages = Vec::new();
-    for (_, bucket) in &user.buckets {
-        usages.push(console.read(request::GetUsage { bucket: *bucket }).await?);
+/// What counts against a user's quota; `None` if a shard does not respond.
+pub(super) async fn footprint(console: &Console, user: &User) -> Option<Footprint> {
+    let buckets = Vec::from_iter(user.buckets.iter().map(|(_, id)| *id));
+    if buckets.is_empty() {
+        return Some(Footprint::default());
     }
-    Ok(usages)
-}
-
-/// The bytes that count against a user's quota; `None` if a shard does not respond.
-pub(super) async fn used_bytes(console: &Console, user: &User) -> Option<u64> {
-    let usages = optional_with_timeout(USAGE_TIMEOUT, usages(console, user)).await?;
-    Some(usages.iter().map(|usage| usage.bytes).sum())
+    optional_with_timeout(
+        USAGE_TIMEOUT,
+        console.read(request::GetFootprint { buckets }),
+    )
+    .await
 }
 
 fn state(user: &User) -> &'static str {
@@ -60,11 +58,16 @@ fn state(user: &User) -> &'static str {
 
 /// A user as a row of `user list`.
 pub(crate) async fn summary(console: &Console, user: &User) -> Value {
-    let used_bytes = used_bytes(console, user).await;
+    let used = footprint(console, user).await;
+    let (used_bytes, used_objects) = used.map(|used| (used.bytes, used.objects)).unzip();
+    let quota_objects = user
+        .quota_bytes
+        .map(|bytes| Footprint::limit_of(bytes).objects);
     let buckets = Vec::from_iter(user.buckets.iter().map(|(name, _)| name));
     json!({
         "name": user.name, "state": state(user), "suspended": user.suspended,
         "role": user.role.map(Role::as_str), "quota_bytes": user.quota_bytes, "used_bytes": used_bytes,
+        "quota_objects": quota_objects, "used_objects": used_objects,
         "buckets": buckets, "groups": user.groups, "created_ms": user.created_ms,
         "last_login_ms": user.last_login_ms, "invited_until_ms": user.invited_until_ms,
     })

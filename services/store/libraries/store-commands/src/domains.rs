@@ -1,0 +1,203 @@
+//! `domain`: attaches a domain to a web site after its owner has proved it by DNS.
+//!
+//! A [`Claim`] holds the token that the owner must publish. A verified domain is an ordinary alias
+//! of the site's bucket, so nothing else records that it is attached, and an interrupted command
+//! can be repeated.
+
+mod claims;
+mod listing;
+mod name;
+mod rate_limit;
+pub(crate) mod reserved;
+mod verification;
+
+pub(crate) use claims::delete_claims_of;
+
+use crate::access_keys::authorize;
+use crate::{buckets, caller, publish};
+use claims::Claim;
+use command_syntax::{Audience, admin, admin_unaudited};
+use console::Console;
+use console::report::{Answer, CommandError, Report, done};
+use protocol::metadata::{ALIASES_MAX, Bucket, request, user_id};
+use serde_json::json;
+
+/// The maximum number of domains of one user, verified or not.
+const USER_DOMAINS_MAX: usize = 20;
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Command {
+    /// Show the DNS records that prove a domain and point it to a site.
+    ///
+    /// If the domain is verified already, it moves to this site. See
+    /// docs/operations/users.md#domains.
+    #[command(add = admin("domain add www.example.net --site blog").or(Audience::Users))]
+    Add {
+        /// The domain.
+        #[arg(value_parser = name::parse)]
+        domain: String,
+        /// The bucket of the web site.
+        #[arg(long, value_name = "BUCKET")]
+        site: String,
+    },
+    /// Check the proof of a domain, attach it to its site, and order its certificate.
+    #[command(add = admin("domain verify www.example.net").or(Audience::Users))]
+    Verify {
+        /// The domain.
+        #[arg(value_parser = name::parse)]
+        domain: String,
+    },
+    /// List the domains with the state of their proofs and certificates. A user sees their own.
+    #[command(add = admin_unaudited("domain list --site blog").or(Audience::Users))]
+    List(listing::Options),
+    /// Stop serving a site under a domain. Adding it again needs a new proof.
+    #[command(add = admin("domain remove www.example.net").or(Audience::Users))]
+    Remove {
+        /// The domain.
+        #[arg(value_parser = name::parse)]
+        domain: String,
+    },
+}
+
+impl Command {
+    pub(crate) async fn run(self, console: &Console) -> Answer {
+        match self {
+            Self::Add { domain, site } => add(console, &domain, &site).await,
+            Self::Verify { domain } => verification::verify(console, &domain).await,
+            Self::List(options) => listing::list(console, options).await,
+            Self::Remove { domain } => remove(console, &domain).await,
+        }
+    }
+}
+
+fn fail<T>(why: String) -> Result<T, CommandError> {
+    Err(CommandError::Failed(why))
+}
+
+/// The bucket that is served under this name.
+async fn holder_of(console: &Console, name: &str) -> Result<Option<Bucket>, CommandError> {
+    Ok(authorize(console, None, Some(name)).await?.bucket)
+}
+
+/// Whether the caller is an operator, or has the right `owner` on the bucket.
+async fn may_manage(console: &Console, bucket: &str) -> Result<bool, CommandError> {
+    let Some(user) = caller::confined_user() else {
+        return Ok(true);
+    };
+    let found = authorize(console, Some(&user_id(&user)), Some(bucket)).await?;
+    Ok(found.rights.owner)
+}
+
+/// The bucket of a site that the caller may manage.
+async fn managed_site(console: &Console, site: &str) -> Result<Bucket, CommandError> {
+    if !may_manage(console, site).await? {
+        return fail(format!("you do not own a site named {site}"));
+    }
+    Ok(buckets::find(console, site).await?.0)
+}
+
+/// Checks that this node can serve the domain, and that it is not one of the cluster's own hosts.
+async fn check_available(console: &Console, domain: &str) -> Result<(), CommandError> {
+    if !publish::address().is_some_and(|address| address.is_public) {
+        return fail(
+            "this node is not set up for visitors from the internet. Its operator must start it \
+             with --https and --domain, or set [https] in node.toml"
+                .into(),
+        );
+    }
+    match reserved::is_reserved(console, domain).await? {
+        true => fail(format!(
+            "{domain} is one of the cluster's own names, or is below one. Use a domain of your own"
+        )),
+        false => Ok(()),
+    }
+}
+
+async fn attach(console: &Console, domain: &str, site: &Bucket) -> Result<(), CommandError> {
+    let (name, alias) = (site.name.clone(), domain.into());
+    buckets::change(console, &site.name, request::AddAlias { name, alias }).await
+}
+
+fn check_room(site: &Bucket) -> Result<(), CommandError> {
+    match site.aliases.len() < ALIASES_MAX {
+        true => Ok(()),
+        false => fail(format!(
+            "site {} has reached the limit of {ALIASES_MAX} domains and aliases",
+            site.name
+        )),
+    }
+}
+
+async fn detach(console: &Console, domain: &str, site: &Bucket) -> Result<(), CommandError> {
+    let (name, alias) = (site.name.clone(), domain.into());
+    buckets::change(console, &site.name, request::RemoveAlias { name, alias }).await
+}
+
+async fn add(console: &Console, domain: &str, site: &str) -> Answer {
+    check_available(console, domain).await?;
+    let site = managed_site(console, site).await?;
+    let user = caller::user().map(|user| user.name);
+    let own = Claim::of_user(console, user.as_deref()).await?;
+    let is_full = caller::confined_user().is_some() && own.len() >= USER_DOMAINS_MAX;
+    let mut claim = match own.into_iter().find(|claim| claim.domain == domain) {
+        Some(claim) => claim,
+        None if is_full => {
+            return fail(format!(
+                "the limit is {USER_DOMAINS_MAX} domains for each user; remove one first"
+            ));
+        }
+        None => Claim::new(user, domain)?,
+    };
+    if claim.site != site.name {
+        check_room(&site)?;
+        let holder = holder_of(console, domain).await?;
+        if let Some(holder) = holder.filter(|one| one.name == claim.site && one.name != domain)
+            && may_manage(console, &holder.name).await?
+        {
+            detach(console, domain, &holder).await?;
+            attach(console, domain, &site).await?;
+        }
+        claim.site.clone_from(&site.name);
+        claim.save(console).await?;
+    }
+    let targets = listing::targets(console).await;
+    let row = listing::Row::of_claim(console, &claim, &targets).await?;
+    if row.proof == listing::Proof::Verified {
+        let sentence = format!("{domain} is attached to site {}.", site.name);
+        return done(sentence, json!(row));
+    }
+    let lines = |line: String| Report::Lines(vec![line]);
+    let advice = listing::target_advice(&targets);
+    let records = Vec::from_iter(row.records.iter().map(|record| json!(record)));
+    let page = vec![
+        lines(format!("Create these DNS records for {domain}:")),
+        Report::Table(&["type", "name", "value"], records),
+        lines(format!(
+            "{advice}Then run `trousseau domain verify {domain}`."
+        )),
+    ];
+    Ok(Report::Page(page, json!(row)))
+}
+
+async fn remove(console: &Console, domain: &str) -> Answer {
+    let claims = Claim::visible(console, |claim| claim.domain == domain).await?;
+    let mut detached = None;
+    if let Some(holder) = holder_of(console, domain).await?
+        && holder.name != domain
+        && may_manage(console, &holder.name).await?
+    {
+        detach(console, domain, &holder).await?;
+        detached = Some(holder.name);
+    }
+    for claim in &claims {
+        claim.delete(console).await?;
+    }
+    let sentence = match &detached {
+        Some(site) => format!("Removed {domain} from site {site}. You can delete its DNS records."),
+        None if claims.is_empty() => {
+            return fail(format!("no domain {domain}; see `trousseau domain list`"));
+        }
+        None => format!("Removed {domain}, which was not attached to a site."),
+    };
+    done(sentence, json!({"removed": domain, "site": detached}))
+}

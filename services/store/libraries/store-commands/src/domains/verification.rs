@@ -1,0 +1,175 @@
+//! `domain verify`: checks the proof, attaches the domain, and orders its certificate.
+
+use super::claims::{Claim, PROOF_PREFIX};
+use super::listing::{self, CertificateState, Row};
+use super::rate_limit::RateLimit;
+use super::{attach, check_available, check_room, detach, fail, holder_of, managed_site};
+use crate::{buckets, caller, certificates, publish};
+use console::Console;
+use console::report::{Answer, CommandError, done, format_duration_up};
+use protocol::bucket_settings::SettingKind;
+use protocol::metadata::Bucket;
+use protocol::resolver::{DomainProofs, FindProofs, PROOF_LABEL};
+use protocol::wire::Conversation;
+use serde_json::json;
+use std::cell::RefCell;
+use std::thread::LocalKey;
+
+/// The maximum number of DNS lookups of one user in a minute.
+const LOOKUPS_PER_MINUTE_MAX: u32 = 10;
+/// The maximum number of certificate orders that one user causes in a day. The CA limits the orders
+/// of the whole cluster.
+const ORDERS_PER_DAY_MAX: u32 = 20;
+
+thread_local! {
+    static LOOKUPS: RefCell<RateLimit> =
+        const { RefCell::new(RateLimit::new(LOOKUPS_PER_MINUTE_MAX, 60_000)) };
+    static ORDERS: RefCell<RateLimit> =
+        const { RefCell::new(RateLimit::new(ORDERS_PER_DAY_MAX, 86_400_000)) };
+}
+
+/// Counts one use by a user without a role.
+fn admit(limit: &'static LocalKey<RefCell<RateLimit>>, what: &str) -> Result<(), CommandError> {
+    let Some(user) = caller::confined_user() else {
+        return Ok(());
+    };
+    let admitted = limit.with_borrow_mut(|limit| limit.admit(&user, runtime::since_boot_ms()));
+    admitted.or_else(|wait_ms| {
+        let wait = format_duration_up(wait_ms);
+        fail(format!("too many {what}; try again in {wait}"))
+    })
+}
+
+pub(super) async fn verify(console: &Console, domain: &str) -> Answer {
+    check_available(console, domain).await?;
+    let claims = Claim::visible(console, |claim| claim.domain == domain).await?;
+    let holder = holder_of(console, domain).await?;
+    let is_attached = |claim: &Claim| holder.as_ref().is_some_and(|one| one.name == claim.site);
+    let claim = match claims.as_slice() {
+        [] => {
+            return fail(format!(
+                "no domain {domain}; add it with `trousseau domain add {domain} --site BUCKET`"
+            ));
+        }
+        [claim] if is_attached(claim) => claim,
+        _ => {
+            // An operator sees the claims of all users. A proved one that is not attached wins.
+            let proved = proved(console, domain, &claims).await?;
+            let newcomer = proved.iter().find(|claim| !is_attached(claim));
+            *newcomer
+                .or(proved.first())
+                .ok_or(CommandError::Mismatch("resolver"))?
+        }
+    };
+    let site = managed_site(console, &claim.site).await?;
+    let is_new = !is_attached(claim);
+    if is_new {
+        admit(&ORDERS, "new domains today")?;
+        take(console, claim, &site, holder.as_ref()).await?;
+    }
+    let certificate = request_certificate(console, domain, is_new).await?;
+    let row = Row::of_claim(console, claim, &listing::targets(console).await).await?;
+    let sentence = format!(
+        "{domain} is verified, and attached to site {}. {certificate}",
+        site.name
+    );
+    done(sentence, json!(row))
+}
+
+/// The claims whose proofs are in DNS: at least one.
+async fn proved<'a>(
+    console: &Console,
+    domain: &str,
+    claims: &'a [Claim],
+) -> Result<Vec<&'a Claim>, CommandError> {
+    admit(&LOOKUPS, "checks")?;
+    let call = FindProofs {
+        domain: domain.into(),
+    };
+    let texts = console.call::<DomainProofs>("resolver", DomainProofs::NAME, &call);
+    let texts = texts.await?.or_else(|why| {
+        fail(format!(
+            "cannot look up the proof: {why}. Check the domain's name servers, and try again"
+        ))
+    })?;
+    // The forms of some providers keep pasted quotes and spaces.
+    let texts = Vec::from_iter(texts.iter().map(|text| text.trim_matches([' ', '"'])));
+    let is_published = |claim: &&Claim| {
+        texts
+            .iter()
+            .any(|text| text.eq_ignore_ascii_case(&claim.proof))
+    };
+    let proved = Vec::from_iter(claims.iter().filter(is_published));
+    if !proved.is_empty() {
+        return Ok(proved);
+    }
+    let record = format!("{PROOF_LABEL}.{domain}");
+    let problem = match texts.iter().any(|text| text.starts_with(PROOF_PREFIX)) {
+        _ if texts.is_empty() => format!("{record} has no TXT record yet. Create one with"),
+        true => format!("the TXT record of {record} holds another proof. Change it to"),
+        false => format!("the TXT record of {record} is not a proof. Change it to"),
+    };
+    let expected = Vec::from_iter(claims.iter().map(|claim| claim.proof.as_str())).join(" or ");
+    fail(format!(
+        "{problem} the value {expected}. Name servers can take an hour to see a change"
+    ))
+}
+
+/// Attaches a proved domain, and takes it from its previous owner.
+async fn take(
+    console: &Console,
+    claim: &Claim,
+    site: &Bucket,
+    holder: Option<&Bucket>,
+) -> Result<(), CommandError> {
+    let domain = &claim.domain;
+    check_room(site)?;
+    if let Some(holder) = holder {
+        let is_previous = |other: &Claim| other.domain == *domain && other.site == holder.name;
+        let previous = Claim::all(console, is_previous).await?;
+        // S3 clients may rely on a name that the operator has given to a bucket.
+        if holder.name == *domain || (previous.is_empty() && holder.owning_user().is_none()) {
+            return fail(format!(
+                "the proof is correct, but the operator uses {domain} as the name of another bucket. Ask them to remove it"
+            ));
+        }
+        detach(console, domain, holder).await?;
+        // Otherwise the previous owner could take the domain back while their record exists.
+        for other in previous {
+            other.delete(console).await?;
+        }
+    }
+    attach(console, domain, site).await
+}
+
+/// Orders the certificate of an attached domain if it needs one. Returns a sentence about it.
+async fn request_certificate(
+    console: &Console,
+    domain: &str,
+    is_new: bool,
+) -> Result<String, CommandError> {
+    let (site, kinds) = buckets::find(console, domain).await?;
+    if !kinds.has(SettingKind::Website) && !kinds.has(SettingKind::Functions) {
+        return Ok(format!(
+            "The bucket is not a web site yet: run `trousseau bucket website {} --public`, and verify again.",
+            site.name
+        ));
+    }
+    let ordering = "Its certificate is being ordered; `trousseau domain list` shows the result.";
+    Ok(match listing::certificate(console, domain).await?.0 {
+        CertificateState::Valid => "Its certificate is valid.".into(),
+        _ if !publish::address().is_some_and(|address| address.has_authority) => {
+            "This node orders no certificates; its operator can add one.".into()
+        }
+        CertificateState::Ordering => ordering.into(),
+        CertificateState::None | CertificateState::Failed => {
+            if !is_new {
+                admit(&ORDERS, "certificate orders today")?;
+            }
+            match certificates::order(console, domain).await {
+                Ok(_) => ordering.into(),
+                Err(error) => format!("Its certificate is not ordered: {error}."),
+            }
+        }
+    })
+}
