@@ -195,7 +195,8 @@ def test_token_works_in_urls_and_forms(home, root, bucket, version):
     assert len(credentials["SessionToken"]) > 5000
     s3 = client(home, "s3", credentials, signature_version=version)
     for name, statuses in [("in", [200, 204, 200]), ("out", [403, 403, 403])]:
-        put, get = (s3.generate_presigned_url(f"{one}_object", {"Bucket": bucket, "Key": name}) for one in ("put", "get"))
+        target = {"Bucket": bucket, "Key": name}
+        put, get = (s3.generate_presigned_url(operation, target) for operation in ("put_object", "get_object"))
         form = s3.generate_presigned_post(bucket, name)
         fields = form["fields"] | {"file": ("f", b"posted")}
         responses = [fetch(put, "PUT", body=b"put"), fetch(form["url"], "POST", fields=fields), fetch(get)]
@@ -235,10 +236,11 @@ def test_unsupported_and_invalid_parameters_are_refused(home, root):
         sts.get_session_token()
     with refused("InvalidIdentityToken"):
         sts.assume_role_with_web_identity(RoleArn=ROLE, RoleSessionName="job", WebIdentityToken="a.b.c")
-    assert b"<Arn>arn:aws:iam:::user/root</Arn>" in fetch(sts.generate_presigned_url("get_caller_identity", HttpMethod="GET")).data
 
 
-def test_signature_must_cover_the_call(home, key):
+def test_signature_must_cover_the_call(home, root, key):
+    url = client(home, "sts", assume_role(home, root)).generate_presigned_url("get_caller_identity", HttpMethod="GET")
+    assert b"<Arn>arn:aws:sts:::assumed-role/root/job</Arn>" in fetch(url).data
     body = urlencode({"Action": "AssumeRole", "Version": "2011-06-15"}).encode()
     for_sts = Key(key.access_key, key.secret_key, service="sts")
     for request, code in [
@@ -250,6 +252,27 @@ def test_signature_must_cover_the_call(home, key):
         assert send(home.address, request.bytes()).xml().findtext("Error/Code") == code
     preflight = fetch(home.url, "OPTIONS", headers={"Origin": "https://a.org", "Access-Control-Request-Method": "POST"})
     assert (preflight.status, preflight.headers["access-control-allow-origin"]) == (200, "*")
+
+
+def test_credentials_survive_a_restart_and_are_logged():
+    with Home.start() as home:
+        credentials = assume_role(home, permanent(home.ready))
+        for name in ("data", "logs"):
+            home.s3.create_bucket(Bucket=name)
+        logging = {"LoggingEnabled": {"TargetBucket": "logs", "TargetPrefix": ""}}
+        home.s3.put_bucket_logging(Bucket="data", BucketLoggingStatus=logging)
+        client(home, "s3", credentials).put_object(Bucket="data", Key="k")
+        home.stop()
+        home.run()
+        s3 = client(home, "s3", credentials)
+        logs = s3.list_objects_v2(Bucket="logs")["Contents"]
+        text = b"".join(s3.get_object(Bucket="logs", Key=one["Key"])["Body"].read() for one in logs)
+        assert b" arn:aws:sts:::assumed-role/root/job " in text
+
+        # This node has no service for logins.
+        sts = client(home, "sts", credentials)
+        with refused("InvalidIdentityToken"):
+            sts.assume_role_with_web_identity(RoleArn=ROLE, RoleSessionName="job", WebIdentityToken="a.b.c")
 
 
 def test_site_deploy_uses_the_session_token(home, root, run, tmp_path):
@@ -269,15 +292,15 @@ def test_site_deploy_uses_the_session_token(home, root, run, tmp_path):
     assert response.code == "AccessDenied"
 
 
-def test_clients_assume_a_role(home, s3, root, run, bucket, tmp_path):
+def test_clients_assume_a_role(home, key, run, bucket, tmp_path):
     (tmp_path / ".aws").mkdir()
     (tmp_path / ".aws/config").write_text(
-        f"[profile parent]\naws_access_key_id = {root['AccessKeyId']}\naws_secret_access_key = {root['SecretAccessKey']}\n"
+        f"[profile parent]\naws_access_key_id = {key.access_key}\naws_secret_access_key = {key.secret_key}\n"
         f"[profile job]\nrole_arn = {ROLE}\nsource_profile = parent\nrole_session_name = job\n"
     )
     identity = run("aws", "--profile", "job", "sts", "get-caller-identity", AWS_EC2_METADATA_DISABLED="true")
     assert json.loads(identity)["Arn"] == "arn:aws:sts:::assumed-role/root/job"
     run("node", REPOSITORY / "qemu-tests/javascript/sts.js", home.url, bucket, AWS_EC2_METADATA_DISABLED="true")
-    provider = AssumeRoleProvider(sts_endpoint=home.url, access_key=root["AccessKeyId"], secret_key=root["SecretAccessKey"])
+    provider = AssumeRoleProvider(sts_endpoint=home.url, access_key=key.access_key, secret_key=key.secret_key)
     store = minio.Minio(endpoint=home.url.removeprefix("http://"), secure=False, credentials=provider)
     assert store.stat_object(bucket_name=bucket, object_name="sdk").size == 5
