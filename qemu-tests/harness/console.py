@@ -117,6 +117,7 @@ class ConsoleUser:
 
     def log_in(self, key):
         page = self.page
+        page.get_by_role("button", name="Access key", exact=True).click()
         page.get_by_label("Access key").fill(key["access_key"])
         page.keyboard.press("Tab")
         page.keyboard.insert_text(key["secret_key"])

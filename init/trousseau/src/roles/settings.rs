@@ -231,6 +231,7 @@ pub(super) fn pages(&Facts { node, .. }: &Facts<'_>) -> pages::Settings {
     pages::Settings {
         s3: s3_address(node),
         https: node.https.listen,
+        provider: node.oidc.as_ref().map(|oidc| oidc.name().into()),
         s3_url: url(&node.s3.url),
         s3_host: public_s3_hosts(node)
             .first()

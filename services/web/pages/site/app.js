@@ -1,7 +1,7 @@
 // The entry point of the web console: renders the view that the URL selects.
 
 import {routes} from "./routes.js";
-import {command, session} from "./session.js";
+import {hideSecretsInUrl, session, updateSession} from "./session.js";
 import {shell} from "./shell.js";
 import {button, currentParameters, errorMessage, fill, pageHeader, refresh} from "./ui.js";
 import {t} from "./ui/translation.js";
@@ -18,7 +18,7 @@ function currentRoute() {
 /** @returns {Promise<import("./ui/dom.js").Child>} */
 async function render() {
   // Rights can change at any time, and decide which views and buttons exist.
-  if (session.me) session.me = await command("whoami");
+  await updateSession();
   return (await import(`./views/${currentRoute().view}.js`)).default(currentParameters());
 }
 
@@ -28,6 +28,7 @@ const failure = error => [pageHeader(t("This page cannot be shown")), errorMessa
 /** @param {Event} [event] */
 async function show(event) {
   const thisRender = ++latestRender;
+  hideSecretsInUrl();
   main.ariaBusy = "true";
   const content = await render().catch(failure);
   if (thisRender !== latestRender) return;

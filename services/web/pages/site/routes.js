@@ -15,7 +15,8 @@ import {t} from "./ui/translation.js";
 
 /** The views that the user may open. The first one is the default. @returns {Route[]} */
 export function routes() {
-  if (!session.me) return [{view: "login"}];
+  const entrances = [{view: "invitation"}, {view: "callback"}];
+  if (!session.me) return [{view: "login"}, ...entrances];
   const isOperator = Boolean(session.me.role);
   const storage = t("Storage"), access = t("Access"), system = t("System");
   /** @type {(Route | false)[]} */
@@ -32,6 +33,9 @@ export function routes() {
     isOperator && {view: "cluster", label: t("Cluster"), icon: "cluster", group: system},
     isOperator && {view: "processes", label: t("Processes"), icon: "process", group: system},
     isOperator && {view: "logs", label: t("Logs"), icon: "list", group: system},
+
+    session.expiresMs !== null && {view: "account"},
+    ...entrances,
   ];
   return all.filter(route => route !== false);
 }

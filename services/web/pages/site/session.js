@@ -1,5 +1,7 @@
-// The access key of this tab, and the commands that it signs (protocol/src/web/signed.rs). The secret
-// is kept as non-extractable WebCrypto keys, and is discarded when the tab closes.
+// The login of this tab, and the commands that it signs (protocol/src/web/signed.rs). The secret is kept
+// only as non-extractable WebCrypto keys. There are no cookies, so no other site can use the login.
+
+import {deleteLogin, loadLogin, storeLogin} from "./stored-session.js";
 
 /** @typedef {{read: boolean, write: boolean, owner: boolean}} Rights */
 /**
@@ -17,9 +19,34 @@
  * @property {string | null} public_s3
  */
 
-/** @type {{accessKey: string, commandKey: CryptoKey | null, s3Key: CryptoKey | null, me: Me | null}} */
-export const session = {accessKey: "", commandKey: null, s3Key: null, me: null};
+/** The node's answer to a key that has expired, was deleted, or belongs to a suspended user. */
+const WRONG_KEY = "the access key or the secret key is wrong";
+const LOGGED_OUT = {accessKey: "", commandKey: null, s3Key: null, expiresMs: null, me: null};
+
+/** @type {import("./stored-session.js").Login & {me: Me | null}} */
+export const session = {...LOGGED_OUT};
 let challenge = "";
+/** @type {Promise<void> | undefined} */
+let restoring;
+/** @typedef {{kind?: "ended" | "unconfirmed", message?: string}} LogoutReason */
+
+/** Values that survive a reload of this tab, or a visit to the provider. */
+export const tabStorage = {
+  /** @param {string} name @param {unknown} value */
+  put: (name, value) => sessionStorage.setItem(name, JSON.stringify(value)),
+  /** @param {string} name @returns {any} */
+  get: name => JSON.parse(sessionStorage.getItem(name) ?? "null") ?? undefined,
+  /** @param {string} name @returns {any} */
+  take(name) {
+    const value = tabStorage.get(name);
+    sessionStorage.removeItem(name);
+    return value;
+  },
+};
+
+/** Tells the other tabs which access key has logged out. */
+const logouts = new BroadcastChannel("logout");
+logouts.onmessage = ({data}) => { if (data === session.accessKey) location.reload(); };
 
 /** @param {string | BufferSource} data */
 const bytes = data => typeof data === "string" ? new TextEncoder().encode(data) : data;
@@ -32,15 +59,83 @@ export const hmac = (key, text) => crypto.subtle.sign("HMAC", /** @type {CryptoK
 /** @param {string | BufferSource} data */
 export const hmacKey = data => crypto.subtle.importKey("raw", bytes(data), {name: "HMAC", hash: "SHA-256"}, false, ["sign"]);
 
-/** @param {string} accessKey @param {string} secret */
-export async function logIn(accessKey, secret) {
-  session.accessKey = accessKey;
-  session.commandKey = await hmacKey(`trousseau-console:${secret}`);
-  session.s3Key = await hmacKey(`AWS4${secret}`);
-  session.me = await command("whoami");
+/** Moves the token of an invitation, or the provider's code, out of the address bar and the history. */
+export function hideSecretsInUrl() {
+  const {view, user, token} = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
+  const query = new URLSearchParams(location.search);
+  if (view === "invitation" && token) {
+    tabStorage.put("invitation", {user: user ?? "", token});
+    history.replaceState(null, "", "/#view=invitation");
+  } else if (query.has("state")) {
+    tabStorage.put("callback", Object.fromEntries(query));
+    history.replaceState(null, "", "/#view=callback");
+  }
 }
 
-export const logOut = () => location.replace("/");
+/**
+ * @param {string} accessKey @param {string} secret
+ * @param {{stay?: boolean, expiresMs?: number | null}} [options] With `stay`, the login survives a reload.
+ */
+export async function logIn(accessKey, secret, {stay, expiresMs = null} = {}) {
+  const login = {accessKey, expiresMs, commandKey: await hmacKey(`trousseau-console:${secret}`), s3Key: await hmacKey(`AWS4${secret}`)};
+  // An invitation can be opened while another user is logged in.
+  const isSwitch = Boolean(session.me);
+  if (isSwitch) await endSession();
+  await activate(login);
+  if (stay) await storeLogin(login);
+  if (isSwitch) addEventListener("hashchange", () => location.reload());
+}
+
+/** @param {import("./stored-session.js").Login} login */
+async function activate(login) {
+  Object.assign(session, login, {me: null});
+  try {
+    session.me = await command("whoami");
+  } catch (error) {
+    Object.assign(session, LOGGED_OUT);
+    throw error;
+  }
+}
+
+async function restore() {
+  const login = await loadLogin();
+  await (login && activate(login).catch(async ({message}) => {
+    if (message === WRONG_KEY) await deleteLogin(login.accessKey);
+    tabStorage.put("logout", message === WRONG_KEY ? {kind: "ended"} : {message});
+  }));
+}
+
+/** Restores the stored login when the page loads, and later reads the user's current rights. */
+export async function updateSession() {
+  if (session.me) session.me = await command("whoami");
+  else await (restoring ??= restore());
+}
+
+/** Ends the session on the node and in this browser. An access key stays valid. Returns whether the node has confirmed it. */
+async function endSession() {
+  const {accessKey, expiresMs} = session, user = me().name;
+  session.me = null;
+  await deleteLogin(accessKey);
+  const hasEnded = expiresMs === null || await command("user", "session", "end", user, accessKey).then(() => true, ({message}) => message === WRONG_KEY);
+  logouts.postMessage(accessKey);
+  return hasEnded;
+}
+
+export async function logOut() {
+  if (!await endSession()) tabStorage.put("logout", {kind: "unconfirmed"});
+  location.replace("/");
+}
+
+/** Why the login page is shown, if the user has not asked for it. @returns {LogoutReason | undefined} */
+export const takeLogoutReason = () => tabStorage.take("logout");
+
+/** Reloads, so that nothing of the user stays in memory. The next login returns to the same view. @returns {Promise<never>} */
+async function returnToLogin() {
+  await deleteLogin(session.accessKey);
+  tabStorage.put("logout", {kind: "ended"});
+  location.reload();
+  return new Promise(() => {});
+}
 
 /** Runs `trousseau ARGS… --json`. @param {string[]} args @returns {Promise<any>} */
 export async function command(...args) {
@@ -51,6 +146,7 @@ export async function command(...args) {
     if (!response.ok) throw new Error(await response.text());
     const reply = await response.json();
     if ("done" in reply) return reply.done;
+    if (reply.denied === WRONG_KEY && session.me) return returnToLogin();
     if (!reply.challenge || body.includes(reply.challenge)) throw new Error(reply.failed ?? reply.denied ?? body);
     challenge = reply.challenge;
   }

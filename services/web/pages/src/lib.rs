@@ -52,6 +52,8 @@ pub struct Settings {
     pub s3_host: Option<String>,
     /// The networks of the proxies whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<ipnet::IpNet>,
+    /// The name of the OpenID Connect provider, if there is one.
+    pub provider: Option<String>,
 }
 
 /// Takes the descriptors, and serves until the supervisor stops the process.
@@ -96,6 +98,7 @@ impl Handler for Pages {
             (&Method::POST, path) if path.starts_with(login::PREFIX) => {
                 Ok(login::post(&client, &head, body).await)
             }
+            (&Method::GET, "/login/options") => Ok(login::options(self.settings)),
             (&Method::GET, "/metrics") => client.metrics(&head.headers, request_id).await,
             (&Method::GET | &Method::HEAD, path) => Ok(files::file(path, &head.headers, &s3)),
             _ => Ok(with_body(StatusCode::METHOD_NOT_ALLOWED, TEXT, "use GET\n")),

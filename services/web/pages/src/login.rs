@@ -1,7 +1,7 @@
 //! Passes the requests below `/login/` to the `accounts` service ([`protocol::accounts`]).
 
 use crate::commands::Client;
-use crate::with_body;
+use crate::{Settings, with_body};
 use http::request::Parts;
 use http::{HeaderMap, StatusCode};
 use http_body_util::{BodyExt, Limited};
@@ -27,6 +27,12 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 const TEXT_BYTES_MAX: usize = 512;
 /// The maximum number of concurrent calls, which also bounds the queue of password hashes.
 static RUNNING: Semaphore = Semaphore::const_new(16);
+
+/// `GET /login/options`: what the login page offers. It does not start `accounts`.
+pub(crate) fn options(settings: &Settings) -> Response {
+    let options = json!({"provider": settings.provider});
+    with_body(StatusCode::OK, JSON, options.to_string())
+}
 
 /// `POST /login/ACTION`.
 pub(crate) async fn post(client: &Client<'_>, head: &Parts, body: Incoming) -> Response {

@@ -1,22 +1,64 @@
-// The login with an access key.
+// The login of a user, or with an access key.
 
-import {logIn} from "../session.js";
-import {field, form, h, notice, pageHeader, refresh, translator} from "../ui.js";
+import {hasPasskeys, passkeyProof, providerName, startSession, visitProvider} from "../logins.js";
+import {logIn, takeLogoutReason} from "../session.js";
+import {checkbox, errorMessage, field, fill, form, h, notice, pageHeader, refresh, stack, translator} from "../ui.js";
+import {otherWays, separator} from "./account/choices.js";
 
 const t = await translator("login");
 
-export default function () {
-  if (!isSecureContext) return [pageHeader(t("Log in")), notice("warn", t("Logging in requires HTTPS or localhost. Start the node with --https."))];
+/** @param {string | null} provider */
+function asUser(provider) {
+  const others = otherWays(
+    hasPasskeys() && [t("Log in with a passkey"), "key", async () => startSession("session", await passkeyProof()).then(refresh)],
+    provider && [t("Continue with {}", provider), "shield", () => visitProvider("login")],
+  );
   return [
-    pageHeader(t("Log in")),
     form(t("Log in"), {
       fields: [
-        field(t("Access key"), "key", {autocomplete: "username"}),
-        field(t("Secret key"), "secret", {type: "password", autocomplete: "current-password"}),
+        field(t("User name"), "user", {autocomplete: "username"}),
+        field(t("Password"), "password", {type: "password", autocomplete: "current-password"}),
       ],
-      run: ({key, secret}) => logIn(key, secret.trim()),
+      run: ({user, password}) => startSession("session", {method: "password", user, password}),
       finish: refresh,
     }),
-    h("small", {}, t("The secret key never leaves this tab. Operators can get the first key with "), h("code", {}, "trousseau first-key")),
+    others && [separator(), others],
+    h("small", {}, t("No account yet, or a forgotten password? Ask an operator for a link.")),
   ];
+}
+
+const withKey = () => [
+  form(t("Log in"), {
+    fields: [
+      field(t("Access key"), "key", {autocomplete: "username"}),
+      field(t("Secret key"), "secret", {type: "password", autocomplete: "current-password"}),
+      checkbox(t("Stay logged in on this device"), "stay"),
+    ],
+    run: ({key, secret, stay}) => logIn(key, secret.trim(), {stay: Boolean(stay)}),
+    finish: refresh,
+  }),
+  h("small", {}, t("The secret key never leaves this browser. Operators can get the first key with "), h("code", {}, "trousseau first-key")),
+];
+
+function reasonNotice() {
+  const {kind, message} = takeLogoutReason() ?? {};
+  if (kind === "ended") return notice("info", t("Your session has ended. Log in again to continue."));
+  if (kind === "unconfirmed") return notice("warn", t("You are logged out of this browser, but the node could not end the session. End it on your account page."));
+  return message && errorMessage(message);
+}
+
+export default async function () {
+  if (!isSecureContext) return [pageHeader(t("Log in")), notice("warn", t("Logging in requires HTTPS or localhost. Start the node with --https."))];
+  const provider = await providerName(), content = stack();
+  /** @type {[string, () => import("../ui/dom.js").Child][]} */
+  const ways = [[t("Account"), () => asUser(provider)], [t("Access key"), withKey]];
+  const buttons = ways.map(([label], index) => h("button", {type: "button", onclick: () => select(index)}, label));
+  /** @param {number} selected */
+  function select(selected) {
+    buttons.forEach((element, index) => { element.ariaPressed = String(index === selected); });
+    fill(content, ways[selected][1]());
+    localStorage.setItem("login", String(selected));
+  }
+  select(localStorage.getItem("login") === "1" ? 1 : 0);
+  return h("div", {class: "login"}, pageHeader(t("Log in")), reasonNotice(), h("div", {class: "segments"}, buttons), content);
 }

@@ -1,0 +1,187 @@
+"""Invitations, logins and the account page in Chromium."""
+
+import pytest
+from playwright.sync_api import expect
+
+from console import ConsoleUser, browser_profile, command, launch_chromium
+from home import Home, free_port
+from identity_provider import IdentityProvider
+from logins import PASSWORD, log_in, new_user
+
+PORT = free_port()
+CONSOLE = f"http://localhost:{PORT}"
+STORED_LOGIN = """async () => {
+  const result = request => new Promise(done => { request.onsuccess = () => done(request.result); });
+  if (!(await indexedDB.databases()).length) return null;
+  const database = await result(indexedDB.open("trousseau"));
+  const login = await result(database.transaction("session").objectStore("session").get("login"));
+  return login ? [login.commandKey.extractable, login.s3Key.extractable] : null;
+}"""
+
+
+@pytest.fixture(scope="module")
+def home(tmp_path_factory):
+    config = tmp_path_factory.mktemp("config") / "node.toml"
+    with IdentityProvider([CONSOLE]) as provider:
+        config.write_text(provider.section(name="Choir ID"))
+        with Home.start(web_domains=[], options=["--config", str(config), "--console", f"127.0.0.1:{PORT}"]) as home:
+            yield home
+
+
+@pytest.fixture(scope="module")
+def chromium():
+    with launch_chromium() as chromium:
+        yield chromium
+
+
+@pytest.fixture
+def user(chromium):
+    with browser_profile(chromium) as context:
+        yield ConsoleUser(context.new_page())
+
+
+def open_invitation(home, user, name, *options):
+    link = home.run_json("user", "invite", name, *options)["link"]
+    link = link.replace("127.0.0.1", "localhost")
+    user.page.goto(link)
+    user.sees("Choose how you will log in")
+    assert "token" not in user.page.url
+    return link
+
+
+def submit(scope, button, **fields):
+    for label, value in fields.items():
+        scope.get_by_label(label.replace("_", " "), exact=True).fill(value)
+    scope.get_by_role("button", name=button, exact=True).click()
+
+
+def open_account(user):
+    user.page.get_by_title("Account").click()
+    user.sees("How you log in")
+
+
+def log_out(user):
+    user.page.get_by_role("button", name="Log out").click()
+    user.sees("forgotten password")
+
+
+def test_user_accepts_stays_logged_in_and_manages_the_account(home, user):
+    page, link = user.page, open_invitation(home, user, "ana", "--quota", "50MB")
+    page.reload()
+    user.sees("Welcome, ana")
+    user.check_view("invitation")
+    submit(page, "Set the password", New_password=PASSWORD, Repeat_the_password="something else")
+    user.sees("The two passwords differ")
+    submit(page, "Set the password", Repeat_the_password=PASSWORD)
+    open_account(user)
+    page.reload()
+    user.sees("0 B of 47.7 MiB")
+    assert page.evaluate(STORED_LOGIN) == [False, False] and page.context.cookies() == []
+
+    access_key, secret_key = user.do("New key", Name="laptop", read=["Access key", "Secret key"])
+    home.client({"access_key": access_key, "secret_key": secret_key}).create_bucket(Bucket="anas")
+    phone = log_in(home, "ana", user_agent="Mozilla/5.0 (Android 15) Firefox/140.0")
+    page.reload()
+    user.sees("Firefox, Android")
+    user.check_view("account")
+    user.do("End", row="Firefox")
+    assert "denied" in command(home, phone, "whoami")
+    user.do("Delete", row="laptop")
+    user.sees("No keys yet")
+
+    user.click("Change the password")
+    submit(user.dialog, "Confirm", Current_password="not my password")
+    expect(user.dialog).to_contain_text("password is wrong")
+    user.check_view("confirmation")
+    submit(user.dialog, "Confirm", Current_password=PASSWORD)
+    submit(user.dialog, "Change the password", New_password="a better password", Repeat_the_password="a better password")
+    expect(user.dialog).to_have_count(0)
+
+    home.run_json("user", "session", "end", "ana", "--all")
+    page.evaluate("dispatchEvent(new Event('refresh'))")
+    user.sees("Your session has ended")
+    user.check_view("login")
+    submit(page, "Log in", User_name="ana", Password="a better password")
+    user.sees("How you log in")
+    other_tab = ConsoleUser(page.context.new_page())
+    other_tab.page.goto(f"{CONSOLE}/#view=account")
+    other_tab.sees("How you log in")
+    log_out(user)
+    other_tab.sees("forgotten password")
+    assert home.run_json("user", "session", "list", "ana") == [] and page.evaluate(STORED_LOGIN) is None
+    page.goto(link)
+    user.sees("This link no longer works")
+
+
+def test_passkey_logs_in_and_a_web_site_gets_nothing(home, user):
+    page, devtools = user.page, user.page.context.new_cdp_session(user.page)
+    devtools.send("WebAuthn.enable")
+    features = dict.fromkeys(["hasResidentKey", "hasUserVerification", "isUserVerified"], True)
+    devtools.send("WebAuthn.addVirtualAuthenticator", {"options": {"protocol": "ctap2", "transport": "internal", **features}})
+    open_invitation(home, user, "ben")
+    user.click("Create a passkey")
+    open_account(user)
+    user.click("Add a passkey")
+    submit(user.dialog, "Use a passkey")
+    submit(user.dialog, "Add a passkey")
+    expect(user.dialog).to_contain_text("already has a passkey")
+
+    # The same host name on another port: cookies would be shared, and passkeys are.
+    home.put("index.html", b"<!doctype html><title>Site</title>", "localhost", ContentType="text/html")
+    home.run_json("bucket", "website", "localhost", "--public")
+    page.goto(f"http://localhost:{home.web_port}/")
+    assert page.title() == "Site" and page.evaluate(STORED_LOGIN) is None
+    assert page.evaluate("[document.cookie, localStorage.length, sessionStorage.length]") == ["", 0, 0]
+    request = "url => fetch(url, {method: 'POST', headers: {'content-type': 'application/json'}, body: '{}'})"
+    assert page.evaluate(f"url => ({request})(url).then(() => 'read', () => 'blocked')", f"{CONSOLE}/login/challenge") == "blocked"
+
+    page.goto(CONSOLE)
+    log_out(user)
+    user.click("Log in with a passkey")
+    open_account(user)
+    user.sees("Passkey, used")
+
+
+def test_provider_logs_in_only_linked_users(home, user):
+    page = user.page
+    page.goto(f"{CONSOLE}/?state=planted&error=Call+this+number")
+    user.sees("was not started in this tab")
+    user.go("Continue")
+    user.click("Continue with Choir ID")
+    submit(page, "Continue", Account="cleo")
+    user.sees("no user has this identity")
+    open_invitation(home, user, "cleo")
+    user.click("Continue with Choir ID")
+    open_account(user)
+    assert "code" not in page.url
+    user.click("Set a password")
+    submit(user.dialog, "Log in at Choir ID")
+    submit(page, "Continue", Account="cleo")
+    user.click("Set a password")
+    submit(user.dialog, "Set a password", New_password=PASSWORD, Repeat_the_password=PASSWORD)
+    user.sees("Change the password")
+    log_out(user)
+    user.click("Continue with Choir ID")
+    open_account(user)
+    user.sees("You are logged in as cleo")
+
+
+def test_access_key_stays_only_on_request(home, user):
+    page = user.page
+    page.goto(CONSOLE)
+    user.log_in(home.ready)
+    expect(page.get_by_role("button", name="Log out")).to_be_visible()
+    page.reload()
+    page.get_by_label("Stay logged in").check()
+    submit(page, "Log in", Access_key=home.ready["access_key"], Secret_key=home.ready["secret_key"])
+    expect(page.get_by_role("button", name="Log out")).to_be_visible()
+    page.reload()
+    expect(page.get_by_role("button", name="Log out")).to_be_visible()
+
+    # A recovery link replaces the login of this browser.
+    new_user(home, "dan")
+    open_invitation(home, user, "dan")
+    user.sees("This replaces your password")
+    submit(page, "Set the password", New_password=PASSWORD, Repeat_the_password=PASSWORD)
+    open_account(user)
+    user.sees("You are logged in as dan")

@@ -1,0 +1,115 @@
+// Requests to the service `accounts` (docs/internals/logins.md), passkeys, and the visit to the OpenID
+// Connect provider.
+
+import {hex, hmac, logIn, session, tabStorage} from "./session.js";
+import {currentParameters, translator} from "./ui.js";
+
+const t = await translator("login");
+/** ES256, EdDSA and RS256. */
+const ALGORITHMS = [-7, -8, -257];
+/** Less than the lifetime of a ticket of `accounts`. */
+const CONFIRMATION_MS = 8 * 60_000;
+
+/** @param {string} action @param {unknown} [body] @returns {Promise<any>} */
+export async function post(action, body = {}) {
+  const headers = {"content-type": "application/json"};
+  const response = await fetch(`/login/${action}`, {method: "POST", headers, body: JSON.stringify(body)});
+  const reply = await response.json().catch(() => ({error: `${response.status} ${response.statusText}`}));
+  if (!response.ok) throw Object.assign(new Error(reply.error), {isDenied: response.status === 403});
+  return reply;
+}
+
+/** Whether the node has refused the credentials in a request. @param {unknown} error */
+export const isDenied = error => error instanceof Error && "isDenied" in error && error.isDenied;
+
+/** A request about the user's own account. @param {string} action @param {unknown} [body] */
+export async function postSigned(action, body = {}) {
+  const request = JSON.stringify(body), signature = hex(await hmac(session.commandKey, `${action} ${request}`));
+  return post(action, {access_key: session.accessKey, signature, request});
+}
+
+/** Logs in with the session that `action` returns. @param {string} action @param {unknown} body */
+export async function startSession(action, body) {
+  const {access_key, secret_key, expires_ms} = await post(action, body);
+  await logIn(access_key, secret_key, {stay: true, expiresMs: expires_ms});
+}
+
+/** Lets this session change the login methods for some minutes. @param {unknown} proof */
+export async function confirm(proof) {
+  const {confirmation} = await postSigned("confirm", proof);
+  tabStorage.put("confirmation", {confirmation, accessKey: session.accessKey, endMs: Date.now() + CONFIRMATION_MS});
+}
+
+export function isConfirmed() {
+  const stored = tabStorage.get("confirmation");
+  return stored?.accessKey === session.accessKey && Date.now() < stored.endMs;
+}
+
+/** @param {{add: unknown} | {remove: unknown}} change */
+export async function changeMethod(change) {
+  try {
+    await postSigned("change", {confirmation: tabStorage.get("confirmation")?.confirmation ?? "", ...change});
+  } catch (error) {
+    if (isDenied(error)) tabStorage.take("confirmation");
+    throw error;
+  }
+}
+
+/** The name of the OpenID Connect provider, if the node has one. @returns {Promise<string | null>} */
+export const providerName = async () => (await (await fetch("/login/options")).json()).provider;
+
+/** @typedef {"login" | "invitation" | "confirm" | "link"} Purpose */
+
+/** Leaves the console. The provider sends the user back to `views/callback.js`. @param {Purpose} purpose */
+export async function visitProvider(purpose) {
+  const {url, ticket, state} = await post("provider", {fresh: purpose === "confirm"});
+  tabStorage.put("flow", {purpose, ticket, state, back: currentParameters()});
+  location.assign(url);
+}
+
+/** Browsers refuse passkeys at an IP address. */
+export const hasPasskeys = () => "PublicKeyCredential" in window && !/^[\d.]+$|^\[/.test(location.hostname);
+
+/** @param {ArrayBuffer | null} buffer */
+const encode = buffer => btoa(String.fromCharCode(...new Uint8Array(buffer ?? new ArrayBuffer(0))))
+  .replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+/** @param {string} text */
+const decode = text => Uint8Array.from(atob(text.replaceAll("-", "+").replaceAll("_", "/")), char => char.charCodeAt(0));
+
+/** @param {(challenge: BufferSource) => Promise<Credential | null>} ask */
+async function askAuthenticator(ask) {
+  const {challenge} = await post("challenge");
+  try {
+    return /** @type {PublicKeyCredential} */ (await ask(decode(challenge)));
+  } catch (error) {
+    const name = error instanceof DOMException && error.name;
+    if (name === "InvalidStateError") throw new Error(t("This device already has a passkey for your account."));
+    if (name === "NotAllowedError") throw new Error(t("The browser has not provided a passkey. Passkeys need a trusted certificate, and a PIN or a fingerprint."));
+    throw error;
+  }
+}
+
+/** Creates a passkey, as a new login method. @param {string} user @param {string} [name] @param {string[]} [existing] Their ids. */
+export async function createPasskey(user, name = "", existing = []) {
+  const credential = await askAuthenticator(challenge => navigator.credentials.create({publicKey: {
+    challenge, rp: {name: "Trousseau"}, user: {id: new TextEncoder().encode(user), name: user, displayName: user},
+    pubKeyCredParams: ALGORITHMS.map(alg => ({type: "public-key", alg})),
+    authenticatorSelection: {residentKey: "required", requireResidentKey: true, userVerification: "required"},
+    excludeCredentials: existing.map(id => ({type: "public-key", id: decode(id)})),
+  }}));
+  const response = /** @type {AuthenticatorAttestationResponse} */ (credential.response);
+  return {method: "passkey", name, registration: {
+    client_data: encode(response.clientDataJSON), authenticator_data: encode(response.getAuthenticatorData()),
+    public_key: encode(response.getPublicKey()),
+  }};
+}
+
+/** Lets the user choose a passkey, and returns its proof. */
+export async function passkeyProof() {
+  const credential = await askAuthenticator(challenge => navigator.credentials.get({publicKey: {challenge, userVerification: "required"}}));
+  const response = /** @type {AuthenticatorAssertionResponse} */ (credential.response);
+  return {
+    method: "passkey", id: encode(credential.rawId), user_handle: encode(response.userHandle), client_data: encode(response.clientDataJSON),
+    authenticator_data: encode(response.authenticatorData), signature: encode(response.signature),
+  };
+}
