@@ -174,7 +174,7 @@ fn homes(
 ) -> (Vec<Value>, Vec<String>) {
     let (mut homes, mut lines) = (Vec::new(), Vec::new());
     let web_servers = Vec::from_iter(collected.node.members.iter().filter(|member| {
-        member.state != MemberState::Left && member.services.iter().any(|one| one == "web")
+        member.state != MemberState::Left && member.services.split(' ').any(|one| one == "web")
     }));
     for zone in BTreeSet::from_iter(nodes.iter().map(|row| text(row, "zone"))) {
         let here = || nodes.iter().filter(move |row| text(row, "zone") == zone);
