@@ -38,8 +38,8 @@ pub(super) struct Options {
     /// Restore a single --bucket under this name.
     #[arg(long = "as")]
     name: Option<String>,
-    /// Also restore access keys, rights, roles and certificates, which is the default only on a new
-    /// node. With --bucket: the keys with rights on it.
+    /// Also restore access keys, users, rights, roles and certificates, which is the default only
+    /// on a new node. With --bucket: the keys and users with rights on it.
     #[arg(long)]
     with_keys: bool,
     /// List the changes without making them.

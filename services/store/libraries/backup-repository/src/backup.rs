@@ -103,6 +103,7 @@ async fn copy_all(
     let keys = keys(node).await?;
     let kms_keys = node.get(KmsKeys).await?;
     let vault = vault(node).await?;
+    let users = crate::users::copy(node, &buckets).await?;
     // Take all snapshots up front, so that the buckets are consistent with each other.
     let mut taken = Vec::new();
     for bucket in buckets {
@@ -121,6 +122,7 @@ async fn copy_all(
         buckets: copies,
         vault,
         scope: None,
+        users,
     })
 }
 

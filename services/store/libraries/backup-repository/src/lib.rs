@@ -35,6 +35,7 @@ mod storage;
 mod targets;
 #[cfg(test)]
 mod tests;
+mod users;
 
 pub use arguments::{Arguments, read_passphrase};
 pub use command::{Report, back_up, check, delete, list, restore_from};

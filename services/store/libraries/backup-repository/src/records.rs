@@ -4,6 +4,7 @@ use crate::Result;
 use crate::files::decode;
 use crate::repository::Repository;
 use crate::secret::{Format, Id};
+use crate::users::UserCopies;
 use protocol::block::BlockRef;
 use protocol::metadata::{
     AccessKey, Bucket, Content, KmsKey, Notification, ObjectLock, Part, Quota, Rights,
@@ -25,27 +26,31 @@ pub(crate) struct Backup {
     /// Stored after `vault`. `None` in a backup written by release 0.2.
     #[serde(skip)]
     pub(crate) scope: Option<Scope>,
+    /// Stored after `scope`.
+    #[serde(skip)]
+    pub(crate) users: UserCopies,
 }
 
 impl Backup {
     pub(crate) fn decode(format: Format, bytes: &[u8]) -> Result<Self> {
-        let (backup, vault, scope): (Self, _, _) = match format {
+        let (backup, vault, scope, users): (Self, _, _, _) = match format {
             Format::Second => decode(bytes)?,
             Format::First => match decode(bytes) {
-                Ok((backup, vault)) => (backup, vault, None),
-                Err(_) => (decode(bytes)?, Vec::new(), None),
+                Ok((backup, vault)) => (backup, vault, None, UserCopies::default()),
+                Err(_) => (decode(bytes)?, Vec::new(), None, UserCopies::default()),
             },
         };
         Ok(Self {
             vault,
             scope,
+            users,
             ..backup
         })
     }
 
     /// The value to serialize into the record file.
     pub(crate) fn record(&self) -> impl Serialize {
-        (self, &self.vault, &self.scope)
+        (self, &self.vault, &self.scope, &self.users)
     }
 
     pub(crate) fn bucket_names(&self) -> impl Iterator<Item = &str> {

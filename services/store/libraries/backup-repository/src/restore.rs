@@ -1,15 +1,16 @@
 //! `trousseau restore`: restores the data that is missing on a node. It never replaces an object,
 //! and changes settings only on buckets and keys that it created itself.
 //!
-//! Restore order: keys, buckets and their settings, rights, objects, and finally lifecycle rules
-//! and quotas, which must not apply to a partly restored bucket. [`progress`] lets a rerun resume
-//! an interrupted restore.
+//! Restore order: keys, buckets and their settings, rights, users, objects, and finally lifecycle
+//! rules and quotas, which must not apply to a partly restored bucket. [`progress`] lets a rerun
+//! resume an interrupted restore.
 
 mod buckets;
 mod keys;
 mod objects;
 mod progress;
 mod repair;
+mod users;
 
 use crate::arguments::Arguments;
 use crate::node::Node;
@@ -43,7 +44,7 @@ pub(crate) struct RestoreResult {
 struct Restore<'a> {
     node: &'a Node,
     is_dry_run: bool,
-    /// Whether access keys, rights, roles and certificates are restored.
+    /// Whether access keys, users, rights, roles and certificates are restored.
     with_keys: bool,
     result: RestoreResult,
 }
@@ -93,6 +94,9 @@ pub(crate) async fn restore(
         destinations.extend(opened.await?);
     }
     restore.rights(&keys, &destinations, &rights).await?;
+    restore
+        .users(&backup.users, &destinations, is_full_restore)
+        .await?;
     progress.advance(Stage::Objects).await?;
 
     for destination in &destinations {

@@ -38,6 +38,13 @@ pub(super) fn select_keys<'a>(backup: &'a Backup, buckets: &[String]) -> Vec<&'a
         .collect()
 }
 
+/// The rights as a list of words.
+pub(super) fn describe(rights: Rights) -> String {
+    let held = [rights.read, rights.write, rights.owner];
+    let granted = ["read", "write", "owner"].into_iter().zip(held);
+    Vec::from_iter(granted.filter(|one| one.1).map(|one| one.0)).join(", ")
+}
+
 impl Restore<'_> {
     /// Adds the KMS keys and versions that are missing on the node. They grant no access, and
     /// encrypted objects depend on them.
@@ -99,6 +106,8 @@ impl Restore<'_> {
             names.insert(key.name);
             known.insert(key.access_key, rights.into_iter().collect());
         }
+        let users = crate::users::list(self.node).await?;
+        names.extend(users.into_iter().map(|user| user.name));
         for copy in copies {
             let mut key = copy.key.clone();
             let access_key = key.access_key.clone();
@@ -154,23 +163,16 @@ impl Restore<'_> {
                     .and_then(|known| known.get(bucket))
                     .copied()
                     .unwrap_or_default();
-                let rights = Rights {
-                    read: present.read || saved.read,
-                    write: present.write || saved.write,
-                    owner: present.owner || saved.owner,
-                };
+                let rights = present.union(*saved);
                 // A root key has all rights anyway.
                 if rights == present || key.root && !self.with_keys {
                     continue;
                 }
-                let held = [rights.read, rights.write, rights.owner];
-                let granted = ["read", "write", "owner"].into_iter().zip(held);
-                let granted: Vec<_> = granted.filter(|one| one.1).map(|one| one.0).collect();
                 let description = format!(
                     "give the key {} ({:?}) these rights on the bucket {bucket}: {}",
                     key.access_key,
                     key.name,
-                    granted.join(", ")
+                    describe(rights)
                 );
                 if !self.with_keys {
                     self.result.withheld.push(description);
