@@ -39,6 +39,8 @@ class Outside:
         """The names that the name server has been queried for."""
         self.texts = lambda name: []
         """Returns the TXT records of a name."""
+        self.other_hosts: set[str] = set()
+        """Names outside DOMAIN that have the same address."""
 
     def tls(self, host=f"*.{DOMAIN}", **validity):
         """The TLS context of a server with a certificate for this host."""
@@ -79,11 +81,11 @@ class Outside:
         name = ".".join(labels)
         self.queried_names.append(name)
         (kind,) = struct.unpack(">H", query[end + 1 : end + 3])
-        exists = name.lower().endswith(f".{DOMAIN}")
+        exists = name.lower().endswith(f".{DOMAIN}") or name.lower() in self.other_hosts
         values = [bytes([127, 0, 0, 1])] if exists and kind == 1 else []
         if kind == 16:
             values = [bytes([len(text)]) + text.encode() for text in self.texts(name.lower())]
-        header = query[:2] + struct.pack(">HHHHH", 0x8180 | (0 if exists else 3), 1, len(values), 0, 0)
+        header = query[:2] + struct.pack(">HHHHH", 0x8180 | (0 if exists or values else 3), 1, len(values), 0, 0)
         records = b"".join(struct.pack(">HHHIH", 0xC00C, kind, 1, 60, len(value)) + value for value in values)
         return header + query[12 : end + 5] + records
 

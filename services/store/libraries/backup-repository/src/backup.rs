@@ -13,7 +13,9 @@ use protocol::metadata::request::{
     Authorize, GetBucketSetting, GetKeyPolicy, GetNotification, GetUsage, GetVersioning, KmsKeys,
     ListVault, NoteBackup, SnapshotParts,
 };
-use protocol::metadata::{AccessKey, Bucket, Content, Part, Snapshot, VaultEntry, reply};
+use protocol::metadata::{
+    AccessKey, Bucket, Content, Part, RESERVED_NAMES_PREFIX, Snapshot, VaultEntry, reply,
+};
 use protocol::text::count;
 use s3_wire::dates;
 use std::time::{Duration, Instant};
@@ -149,7 +151,12 @@ async fn vault(node: &Node) -> Result<Vec<VaultEntry>> {
         };
         let reply::VaultEntries { entries, next } = node.get(page).await?;
         for VaultEntry { name, .. } in entries {
-            if !name.starts_with(OWN_ENTRIES) && !name.starts_with(protocol::import::VAULT_PREFIX) {
+            let skipped = [
+                OWN_ENTRIES,
+                RESERVED_NAMES_PREFIX,
+                protocol::import::VAULT_PREFIX,
+            ];
+            if !skipped.iter().any(|prefix| name.starts_with(prefix)) {
                 copies.extend(node.vault_entry(&name).await?);
             }
         }

@@ -146,7 +146,7 @@ async fn add(console: &Console, domain: &str, site: &str) -> Answer {
                 "the limit is {USER_DOMAINS_MAX} domains for each user; remove one first"
             ));
         }
-        None => Claim::new(user, domain)?,
+        None => Claim::new(console, user, domain).await?,
     };
     if claim.site != site.name {
         check_room(&site)?;

@@ -72,7 +72,7 @@ impl Restore<'_> {
             {
                 continue;
             }
-            let description = format!("add the certificate or role {:?}", copy.name);
+            let description = format!("add the certificate, role or domain {:?}", copy.name);
             if !self.with_keys {
                 self.result.withheld.push(description);
                 continue;

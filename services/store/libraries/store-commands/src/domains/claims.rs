@@ -1,6 +1,8 @@
-//! The claims of domains, in the vault as `domain/USER/DOMAIN`. An operator's have an empty user.
+//! The claims of domains, in the vault as `domain/USER/CREATED/DOMAIN`. The time at which the user
+//! was created keeps a restore from giving a claim to another user of the same name. Claims without
+//! a user are named `domain//DOMAIN`.
 
-use crate::{caller, random, vault};
+use crate::{caller, random, users, vault};
 use console::Console;
 use console::report::CommandError;
 use protocol::metadata::{VaultEntry, VaultSecret, request};
@@ -21,18 +23,31 @@ pub(super) struct Claim {
     /// cluster, or after the claim is removed.
     pub(super) proof: String,
     #[serde(skip)]
+    entry_name: String,
+    #[serde(skip)]
     revision: u64,
 }
 
-fn prefix_of(user: Option<&str>) -> String {
-    format!("{PREFIX}{}/", user.unwrap_or_default())
+async fn prefix_of(console: &Console, user: Option<&str>) -> Result<String, CommandError> {
+    Ok(match user {
+        Some(name) => format!(
+            "{PREFIX}{name}/{}/",
+            users::find(console, name).await?.created_ms
+        ),
+        None => format!("{PREFIX}/"),
+    })
 }
 
 impl Claim {
     /// A claim that has no site yet.
-    pub(super) fn new(user: Option<String>, domain: &str) -> Result<Self, CommandError> {
+    pub(super) async fn new(
+        console: &Console,
+        user: Option<String>,
+        domain: &str,
+    ) -> Result<Self, CommandError> {
         let token: [u8; 16] = random::bytes()?;
         Ok(Self {
+            entry_name: prefix_of(console, user.as_deref()).await? + domain,
             user,
             domain: domain.into(),
             site: String::new(),
@@ -46,7 +61,7 @@ impl Claim {
         console: &Console,
         user: Option<&str>,
     ) -> Result<Vec<Self>, CommandError> {
-        Self::select(console, &prefix_of(user), |_| true).await
+        Self::select(console, &prefix_of(console, user).await?, |_| true).await
     }
 
     /// The claims of all users that match `filter`.
@@ -62,8 +77,11 @@ impl Claim {
         console: &Console,
         filter: impl Fn(&Self) -> bool,
     ) -> Result<Vec<Self>, CommandError> {
-        let own = caller::confined_user().map(|user| prefix_of(Some(&user)));
-        Self::select(console, own.as_deref().unwrap_or(PREFIX), filter).await
+        let prefix = match caller::confined_user() {
+            Some(user) => prefix_of(console, Some(&user)).await?,
+            None => PREFIX.into(),
+        };
+        Self::select(console, &prefix, filter).await
     }
 
     async fn select(
@@ -72,28 +90,24 @@ impl Claim {
         filter: impl Fn(&Self) -> bool,
     ) -> Result<Vec<Self>, CommandError> {
         let mut found = Vec::new();
-        vault::each(
-            console,
-            prefix,
-            |VaultEntry {
-                 value, revision, ..
-             }| {
-                let claim = serde_json::from_slice::<Self>(&value).ok().filter(&filter);
-                found.extend(claim.map(|claim| Self { revision, ..claim }));
-            },
-        )
+        vault::each(console, prefix, |entry| {
+            let claim = serde_json::from_slice::<Self>(&entry.value)
+                .ok()
+                .filter(&filter);
+            found.extend(claim.map(|claim| Self {
+                entry_name: entry.name,
+                revision: entry.revision,
+                ..claim
+            }));
+        })
         .await?;
         Ok(found)
-    }
-
-    fn entry_name(&self) -> String {
-        prefix_of(self.user.as_deref()) + &self.domain
     }
 
     /// Stores the claim, unless it has changed since it was read.
     pub(super) async fn save(&self, console: &Console) -> Result<(), CommandError> {
         let entry = VaultEntry {
-            name: self.entry_name(),
+            name: self.entry_name.clone(),
             revision: self.revision,
             value: serde_json::json!(self).to_string().into_bytes(),
             due_ms: None,
@@ -103,14 +117,14 @@ impl Claim {
     }
 
     pub(super) async fn delete(&self, console: &Console) -> Result<(), CommandError> {
-        let (name, revision) = (self.entry_name(), self.revision);
+        let (name, revision) = (self.entry_name.clone(), self.revision);
         console
             .change(request::DeleteVaultEntry { name, revision })
             .await
     }
 }
 
-/// Deletes the claims of a user, so that a later user of this name cannot use their proofs.
+/// Deletes the claims of a user who is about to be deleted.
 pub(crate) async fn delete_claims_of(console: &Console, user: &str) -> Result<(), CommandError> {
     for claim in Claim::of_user(console, Some(user)).await? {
         claim.delete(console).await?;
