@@ -1,8 +1,8 @@
 """Logs users in over HTTP, as the web console does. The node needs `console_options()`.
 
-    alice = new_user(home, "alice", "--quota", "50MB")
-    home.client(alice).create_bucket(Bucket="photos")
-    command(home, alice, "whoami")
+alice = new_user(home, "alice", "--quota", "50MB")
+home.client(alice).create_bucket(Bucket="photos")
+command(home, alice, "whoami")
 """
 
 import hmac
@@ -43,7 +43,9 @@ def invite(home, name, *options):
 
 def new_user(home, name, *options, password=PASSWORD):
     """Invites a user, who sets a password. Returns the session: `access_key` and `secret_key`."""
-    return post(home, "invitation", invite(home, name, *options) | {"add": {"method": "password", "password": password}})
+    return post(
+        home, "invitation", invite(home, name, *options) | {"add": {"method": "password", "password": password}}
+    )
 
 
 def log_in(home, name, password=PASSWORD, **headers):

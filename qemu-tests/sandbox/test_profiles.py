@@ -20,6 +20,7 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
+import logins
 from authority import Authority
 from browser import browse
 from cable import CLIENT, DhcpCable
@@ -27,6 +28,7 @@ from console import console_options, fetch, scrape
 from crash_load import Load
 from guests import counter_in, install, probe_in
 from home import REPOSITORY, TARGET, TRIPLE, Home, free_port, wait_until
+from identity_provider import IdentityProvider
 from machine import Image, Machine, node_toml
 from multiplexed import Http2, Http3
 from outside import DOMAIN, Outside
@@ -123,7 +125,7 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, 
         assert home.stop(60) == 0
         reports += home.log() + exercise_public_homes(learner) + exercise_machine_daemons(learner, tmp_path)
         reports += exercise_volume(learner, tmp_path) + exercise_scheduled_backups(learner, tmp_path)
-        reports += exercise_setup(learner, tmp_path / "setup")
+        reports += exercise_setup(learner, tmp_path / "setup") + exercise_logins(learner, tmp_path)
         others = ["function", "script", "guest", "server", "container", "app-spawner"]  # For third-party programs.
         command = [learner / "examples/learn", *others, f"orchestrator={home.directory / 'calls'}"]
         done = subprocess.run(command, input=reports, capture_output=True, text=True, timeout=60)
@@ -263,6 +265,19 @@ def exercise_scheduled_backups(learner, directory):
         assert "refused" in wait_for_backup(home, "backup_problem")["backup_problem"]
         assert home.stop(60) == 0
         return home.log()
+
+
+def exercise_logins(learner, directory):
+    """Logins with a password, and a request to the provider. Returns the log."""
+    config = directory / "oidc.toml"
+    with IdentityProvider() as provider:
+        config.write_text(provider.section())
+        options = ["--config", str(config), *console_options()]
+        with Home.start(built=learner / "trousseau", inside=PRIORITY, options=options) as home:
+            assert logins.post_signed(home, logins.new_user(home, "ana"), "methods")["password"]
+            assert logins.post(home, "provider")["url"].startswith(provider.issuer)
+            assert home.stop(60) == 0
+            return home.log()
 
 
 def exercise_machine_daemons(learner, directory):

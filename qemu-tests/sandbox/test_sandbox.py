@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+import logins
 from console import console_options
 from guests import install
 from home import REPOSITORY, USERS, Home, free_port, is_alive, wait_until
@@ -29,8 +30,8 @@ PUBLIC = {"portmap", "names", "reach"}
 """These would use the network of the host on which the tests run, so they have their own test."""
 HELPERS = {"volume", "volume-mount"}
 """These run only for a replicated application, so they have their own test."""
-TRANSIENT = {"backup-writer", "accounts"}
-"""These run only during a scheduled backup or a login, so they have their own tests."""
+TRANSIENT = {"backup-writer"}
+"""It runs only during a scheduled backup, so it has its own test."""
 RUNNING = set(MANIFESTS) - PUBLIC - HELPERS - TRANSIENT
 SERVICES = sorted(name for name in RUNNING if MANIFESTS[name]["rank"] >= 4)
 FILTERED = sorted(RUNNING - {"init"})
@@ -41,7 +42,8 @@ PIDS = {}
 
 @pytest.fixture(scope="module", params=USERS)
 def home(request, tmp_path_factory):
-    """Runs all services. The webhook enables the resolver, and an import enables the importer."""
+    """Runs all services. The webhook enables the resolver, an import enables the importer, and a
+    challenge keeps accounts running for ten minutes."""
     webhooks = ["hook=http://hook.example.test/"]
     options = ["--nameserver", f"127.0.0.1:{free_port()}"]
     options += [word for flag in ("--https", "--http") for word in (flag, f"127.0.0.1:{free_port()}")]
@@ -59,6 +61,7 @@ def home(request, tmp_path_factory):
             old.put("key", bucket="imported")
             command = home._as_user(["--data", home.data, "import", "--all", "--read-through"])
             subprocess.run(command, env=os.environ | old.aws_variables, check=True, timeout=60)
+        logins.post(home, "challenge")
         yield home
 
 
@@ -322,6 +325,9 @@ REACH = [
     ("s3-frontend", "metadata:cluster", False),
     ("console", "metadata:keys", True),
     ("backup", "metadata:backup", True),
+    ("accounts", "outside:identity-provider", True),
+    ("accounts", "metadata:objects", False),
+    ("pages", "metadata:accounts", False),
     ("backup-writer", "outside:backup-store", True),
     ("backup-writer", "network", False),
     ("console", "outside:backup-store", False),

@@ -94,7 +94,9 @@ def test_user_accepts_stays_logged_in_and_manages_the_account(home, user):
     expect(user.dialog).to_contain_text("password is wrong")
     user.check_view("confirmation")
     submit(user.dialog, "Confirm", Current_password=PASSWORD)
-    submit(user.dialog, "Change the password", New_password="a better password", Repeat_the_password="a better password")
+    submit(
+        user.dialog, "Change the password", New_password="a better password", Repeat_the_password="a better password"
+    )
     expect(user.dialog).to_have_count(0)
 
     home.run_json("user", "session", "end", "ana", "--all")
@@ -117,7 +119,9 @@ def test_passkey_logs_in_and_a_web_site_gets_nothing(home, user):
     page, devtools = user.page, user.page.context.new_cdp_session(user.page)
     devtools.send("WebAuthn.enable")
     features = dict.fromkeys(["hasResidentKey", "hasUserVerification", "isUserVerified"], True)
-    devtools.send("WebAuthn.addVirtualAuthenticator", {"options": {"protocol": "ctap2", "transport": "internal", **features}})
+    devtools.send(
+        "WebAuthn.addVirtualAuthenticator", {"options": {"protocol": "ctap2", "transport": "internal", **features}}
+    )
     open_invitation(home, user, "ben")
     user.click("Create a passkey")
     open_account(user)
@@ -133,7 +137,10 @@ def test_passkey_logs_in_and_a_web_site_gets_nothing(home, user):
     assert page.title() == "Site" and page.evaluate(STORED_LOGIN) is None
     assert page.evaluate("[document.cookie, localStorage.length, sessionStorage.length]") == ["", 0, 0]
     request = "url => fetch(url, {method: 'POST', headers: {'content-type': 'application/json'}, body: '{}'})"
-    assert page.evaluate(f"url => ({request})(url).then(() => 'read', () => 'blocked')", f"{CONSOLE}/login/challenge") == "blocked"
+    assert (
+        page.evaluate(f"url => ({request})(url).then(() => 'read', () => 'blocked')", f"{CONSOLE}/login/challenge")
+        == "blocked"
+    )
 
     page.goto(CONSOLE)
     log_out(user)

@@ -107,19 +107,34 @@ class Passkey:
 
     def registration(self):
         client_data, data = self.data("create", 0x45)
-        der = self.key.public_key().public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
-        parts = {"client_data": client_data, "authenticator_data": data + bytes(16) + b"\0\x10" + self.id, "public_key": der}
+        der = self.key.public_key().public_bytes(
+            serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
+        )
+        parts = {
+            "client_data": client_data,
+            "authenticator_data": data + bytes(16) + b"\0\x10" + self.id,
+            "public_key": der,
+        }
         return {"method": "passkey", "registration": {name: encode(value) for name, value in parts.items()}}
 
     def proof(self, flags=5, **changes):
         client_data, data = self.data("get", flags, **changes)
         signature = self.key.sign(data + hashlib.sha256(client_data).digest(), *self.scheme)
-        parts = {"id": self.id, "user_handle": self.user.encode(), "client_data": client_data, "authenticator_data": data}
-        return {"method": "passkey", "signature": encode(signature)} | {name: encode(value) for name, value in parts.items()}
+        parts = {
+            "id": self.id,
+            "user_handle": self.user.encode(),
+            "client_data": client_data,
+            "authenticator_data": data,
+        }
+        return {"method": "passkey", "signature": encode(signature)} | {
+            name: encode(value) for name, value in parts.items()
+        }
 
 
 def test_service_runs_only_while_it_is_needed(home):
-    assert fetch(home, "/")[0] == 200 and json.loads(fetch(home, "/login/options")[1])["provider"].startswith("localhost")
+    assert fetch(home, "/")[0] == 200 and json.loads(fetch(home, "/login/options")[1])["provider"].startswith(
+        "localhost"
+    )
     assert home.services()["accounts"]["state"] == "idle"
     new_user(home, "first")
     wait_until(lambda: home.services()["accounts"]["state"] == "idle", 60, "the service exits")
@@ -253,7 +268,9 @@ def test_provider_creates_users_and_takes_over_none(home, provider, client):
         client.signed(local, "change", confirmation | {"add": client.visit(provider, "1:eve")})
     assert client.signed(local, "change", confirmation | {"add": client.visit(provider, "2:fay")})["provider"]
     assert client.post("session", client.visit(provider, "2:fay"))["user"] == "fay"
-    assert client.post("invitation", invite(home, "invited") | {"add": client.visit(provider, "3")})["user"] == "invited"
+    assert (
+        client.post("invitation", invite(home, "invited") | {"add": client.visit(provider, "3")})["user"] == "invited"
+    )
     with refused("403 this attempt"):
         client.confirm(session, client.visit(provider, "1"))
     assert client.confirm(session, client.visit(provider, "1", fresh=True))
@@ -279,5 +296,8 @@ def test_provider_may_be_down_and_rotate_its_keys(home, provider, client, algori
         client.post("session", proof)
     assert works(home, new_user(home, "meanwhile"))
     provider.start(algorithm=algorithm, name_in_token=False)
-    assert client.post("session", client.visit(provider, f"{algorithm}:new-{algorithm}"))["user"] == f"new-{algorithm.lower()}"
+    assert (
+        client.post("session", client.visit(provider, f"{algorithm}:new-{algorithm}"))["user"]
+        == f"new-{algorithm.lower()}"
+    )
     assert "/me" in provider.requests()
