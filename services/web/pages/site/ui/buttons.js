@@ -3,6 +3,7 @@
 import {classes, fill, h, styled} from "./dom.js";
 import {icon} from "./icons.js";
 import {messageOf, toast} from "./messages.js";
+import {translateMessage} from "./translation.js";
 
 /** @import {Child} from "./dom.js" */
 /**
@@ -25,7 +26,7 @@ export function button(label, run, look = {}) {
     try {
       await run();
     } catch (error) {
-      toast(messageOf(error), "bad");
+      toast(translateMessage(messageOf(error)), "bad");
     }
   };
   return h("button", {type: "button", onclick, ...attributesOf(label, look)}, contentOf(label, look));

@@ -2,6 +2,7 @@
 
 import {fill, h} from "./dom.js";
 import {icon} from "./icons.js";
+import {translateMessage} from "./translation.js";
 
 /** @import {Child, Children} from "./dom.js" */
 /** @typedef {"good" | "warn" | "bad" | "info" | "neutral"} Tone */
@@ -10,8 +11,11 @@ const TOAST_MS = 5000;
 export const TONE_ICONS = /** @type {const} */ ({good: "success", warn: "warning", bad: "error", info: "info", neutral: "info"});
 
 /** Renders a message from the node, in which commands are enclosed in backticks. @param {string} text */
-export const nodeMessage = text =>
-  h("span", {lang: "en"}, text.split("`").map((part, index) => index % 2 ? h("code", {}, part) : part));
+export function nodeMessage(text) {
+  const translated = translateMessage(text);
+  const parts = translated.split("`").map((part, index) => index % 2 ? h("code", {}, part) : part);
+  return h("span", translated === text ? {lang: "en"} : {}, parts);
+}
 
 /** A coloured box with a message, and optionally the buttons that act on it. @param {Tone} tone @param {Child} content @param {Children} actions */
 export const notice = (tone, content, ...actions) => h("div", {class: `notice tone-${tone}`},

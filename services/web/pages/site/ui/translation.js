@@ -13,9 +13,21 @@ export const language = () => root.lang;
 /** @param {string} name */
 const load = async name => files.set(name, files.get(name) ?? (await import(`../fr/${name}.js`)).default);
 
+/** @type {((text: string) => string) | undefined} */
+let nodeMessages;
+
+async function loadNodeMessages() {
+  const [{messageTranslator}, catalogue] = await Promise.all([import("./node-messages.js"), import("../fr/node-messages.js")]);
+  nodeMessages ??= messageTranslator(catalogue.default);
+}
+if (root.lang === "fr") await loadNodeMessages();
+
+/** Translates a finding, an error or another message of the node. @param {string} text */
+export const translateMessage = text => root.lang === "fr" && nodeMessages ? nodeMessages(text) : text;
+
 /** @param {"en" | "fr"} next */
 export async function setLanguage(next) {
-  if (next === "fr") await Promise.all([...files.keys()].map(load));
+  if (next === "fr") await Promise.all([...[...files.keys()].map(load), loadNodeMessages()]);
   root.lang = next;
   localStorage.setItem("language", next);
 }
