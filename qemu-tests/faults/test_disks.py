@@ -176,7 +176,7 @@ def test_restore_repairs_the_objects_of_a_lost_disk(disks, tmp_path):
         def counts(*command, status):
             result = home.trousseau(*command)
             assert result.returncode == status, result
-            facts = json.loads(result.stdout)
+            facts = json.loads(result.stdout or result.stderr)
             return facts["repaired"], facts["kept"], [loss["key"] for loss in facts["lost"]]
 
         assert counts(*restore, "--dry-run", status=1) == (3, 1, ["changed/0"]) and not home.blocks()

@@ -296,6 +296,15 @@ def test_password_protects_site_previews_and_objects(home, s3, site):
     assert (site.visit()[0], site.anonymous_status("page.html")) == (200, 200)
 
 
+def test_only_a_missing_right_gets_the_hint_on_rights(site):
+    site.deploy({"index.html": "first"})
+    site.key = site.new_key()
+    assert "The key needs --read" in site.run("list").stderr
+    site.key["secret_key"] = "wrong"
+    refusal = site.run("list").stderr
+    assert "403" in refusal and "The key needs" not in refusal
+
+
 def test_one_put_deploys_an_archive(home, s3, site, tmp_path):
     site.key = home.run_json("key", "create", "author", "--create-buckets")
     site.deploy({"index.html": "first"})
