@@ -161,6 +161,7 @@ pub(super) fn s3_frontend(&Facts { node, .. }: &Facts<'_>) -> s3_frontend::Setti
             ObjectOwnership::ObjectWriter => Some(Ownership::Writer),
         },
         webhooks: node.webhooks.names(),
+        has_identity_provider: node.oidc.is_some(),
         console: node
             .console
             .address()

@@ -49,6 +49,8 @@ pub struct Settings {
     pub ownership: Option<Ownership>,
     /// The names of the webhooks that a bucket's notification rules can refer to.
     pub webhooks: Vec<String>,
+    /// Whether the node has an OpenID Connect provider, whose ID tokens STS accepts.
+    pub has_identity_provider: bool,
     /// The web console, whose pages may send requests to every bucket (CORS).
     pub console: Option<ConsoleOrigins>,
     /// Where the node serves web sites, for the responses to deploys.
@@ -81,6 +83,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let handler = request::S3 {
         webhooks,
         ownership: settings.ownership,
+        has_identity_provider: settings.has_identity_provider,
         console: settings
             .console
             .map(|console| &*Box::leak(Box::new(console))),

@@ -136,6 +136,8 @@ pub(crate) struct S3 {
     pub(crate) ownership: Option<Ownership>,
     /// Where the web console is.
     pub(crate) console: Option<&'static console_origin::ConsoleOrigins>,
+    /// Whether STS accepts ID tokens.
+    pub(crate) has_identity_provider: bool,
     /// The access logs of all buckets.
     pub(crate) access_log: &'static AccessLog,
     /// Where the node serves web sites.
@@ -189,7 +191,7 @@ async fn respond(
     let is_preflight = head.method == Method::OPTIONS;
     let (mut response, record) = match ParsedRequest::new(&worker, head, peer) {
         Ok(parsed) if sts::is_request(&parsed) => {
-            Box::pin(sts::respond(&parsed, &mut body, request_id)).await
+            Box::pin(sts::respond(s3, &parsed, &mut body, request_id)).await
         }
         Ok(parsed) => {
             // Probes come every few seconds, so they are neither counted nor logged.

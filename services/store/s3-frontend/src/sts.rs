@@ -3,7 +3,7 @@
 //! credentials in later requests.
 
 use crate::body::frames::Frames;
-use crate::request::record;
+use crate::request::{S3, record};
 use http::{Method, StatusCode};
 use object_http::authentication::verify_sts_call;
 use object_http::credentials::Authorized;
@@ -15,9 +15,8 @@ use object_http::traffic::RequestRecord;
 use protocol::accounts::{
     self, Accounts, AccountsAnswer, AccountsCall, AccountsError, WebIdentityRequest,
 };
-use protocol::bus::BusError;
 use protocol::metadata::AccessKey;
-use runtime::{CallError, Link};
+use runtime::Link;
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::sigv4::parse_sts_signature;
 use s3_wire::sts::{
@@ -51,6 +50,7 @@ fn is_preflight(parsed: &ParsedRequest) -> bool {
 
 /// Responds to a request for which [`is_request`] holds.
 pub(crate) async fn respond(
+    s3: S3,
     parsed: &ParsedRequest,
     body: &mut Frames,
     request_id: &str,
@@ -58,7 +58,7 @@ pub(crate) async fn respond(
     let mut record = record(parsed);
     let mut response = match is_preflight(parsed) {
         true => preflight(),
-        false => match answer(parsed, body, request_id, &mut record).await {
+        false => match answer(s3, parsed, body, request_id, &mut record).await {
             Ok(document) => response::xml(document),
             Err(error) => refuse(&error, request_id),
         },
@@ -91,6 +91,7 @@ fn refuse(error: &StsError, request_id: &str) -> Response {
 
 /// Carries out a call, and notes its action and its caller in `record`.
 async fn answer(
+    s3: S3,
     parsed: &ParsedRequest,
     body: &mut Frames,
     request_id: &str,
@@ -113,6 +114,11 @@ async fn answer(
             let caller = Caller::of_signature(parsed, &body).await?;
             record.caller = Some(caller.identity().into_label());
             caller.issue(parsed, request, None, request_id)
+        }
+        // The bus would wait for `accounts` to start, which may not run on this node.
+        Call::AssumeRoleWithWebIdentity { .. } if !s3.has_identity_provider => {
+            let message = "This node has no OpenID Connect provider; see [oidc] in node.toml.";
+            Err(StsErrorCode::InvalidIdentityToken.with(message))
         }
         Call::AssumeRoleWithWebIdentity { token, session } => {
             let found = identify(parsed, token, session.duration_s()).await?;
@@ -211,10 +217,6 @@ async fn identify(
         Ok(Ok((Ok(AccountsAnswer::WebIdentity(found)), _))) => Ok(found),
         Ok(Ok((Ok(_), _))) => Err(S3Error::new(ErrorCode::InternalError).into()),
         Ok(Ok((Err(error), _))) => Err(to_sts_error(&error)),
-        Ok(Err(CallError::Bus(BusError::Unknown | BusError::Denied))) => {
-            let message = "This node has no OpenID Connect provider; see [oidc] in node.toml.";
-            Err(StsErrorCode::InvalidIdentityToken.with(message))
-        }
         Ok(Err(error)) => Err(unavailable(format!("accounts: {error}"))),
         Err(_) => Err(unavailable("accounts: timed out".into())),
     }

@@ -93,6 +93,7 @@ impl Harness {
             trusted_proxies: vec![],
             ownership: None,
             webhooks: WEBHOOKS.map(String::from).into(),
+            has_identity_provider: false,
             console: None,
             site_addresses: Default::default(),
         };
