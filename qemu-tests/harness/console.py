@@ -55,15 +55,23 @@ def send(home, body, signature):
     return json.loads(text)
 
 
-def sign(home, key, *args):
+def sign(home, key, *args, **input):
     """The body of a command, and its signature."""
-    fields = {"access_key": key["access_key"], "nonce": secrets.token_hex(), "words": args}
+    fields = {"access_key": key["access_key"], "nonce": secrets.token_hex(), "words": args, **input}
     body = json.dumps(fields | send(home, b"", "00")).encode()
     return body, hmac.digest(f"trousseau-console:{key['secret_key']}".encode(), body, "sha256").hex()
 
 
-def command(home, key, *args):
-    return send(home, *sign(home, key, *args))
+def command(home, key, *args, **input):
+    """The answer to a command. `input=TEXT` is the content of its file."""
+    return send(home, *sign(home, key, *args, **input))
+
+
+def result(home, key, *args, **input):
+    """The result of a command that must succeed."""
+    answer = command(home, key, *args, **input)
+    assert "done" in answer, answer
+    return answer["done"]
 
 
 @contextmanager

@@ -124,7 +124,7 @@ def test_refused_change_changes_nothing(home, file):
             assert result.returncode and reason in result.stderr, result
     assert "larger than" in home.ssh("config apply -", input="#" * 100_000).stderr
     assert "requires the admin role" in home.ssh("config show", key="inspect").stderr
-    assert "only on the node's host and over ssh" in str(command(home, home.ready, "config", "set", "s3.region=a"))
+    assert "is locked in the web console" in str(command(home, home.ready, "config", "unset", "ssh"))
     assert (file.read_text(), pids(home)) == (text, before)
 
 

@@ -16,8 +16,8 @@ use protocol::text::os_error;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use servers::{Catalog, Server, UPLOADED_PROJECTS};
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read};
-use std::os::unix::fs::DirBuilderExt;
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -45,7 +45,9 @@ pub(crate) fn run(mut arguments: impl Iterator<Item = String>) -> ExitCode {
     result.map_or_else(Error::show, |(text, facts)| {
         if let Some(file) = std::env::var_os(RESULT_FILE) {
             // The command has succeeded, even if the disk has no room for this.
-            let _ = fs::write(file, facts.to_string());
+            let mut options = File::options();
+            let file = options.write(true).create_new(true).mode(0o600).open(file);
+            let _ = file.and_then(|mut file| file.write_all(facts.to_string().as_bytes()));
         }
         eprintln!("{text}{SUCCEEDED}");
         ExitCode::SUCCESS
