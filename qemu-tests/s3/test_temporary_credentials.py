@@ -292,6 +292,17 @@ def test_site_deploy_uses_the_session_token(home, root, run, tmp_path):
     assert response.code == "AccessDenied"
 
 
+def test_import_uses_the_session_token_but_does_not_store_it(home, s3, root, run, bucket):
+    s3.put_object(Bucket=bucket, Key="k", Body=b"moved")
+    environment = variables(assume_role(home, root))
+    with Home.start() as new:
+        arguments = [program(), "--data", new.data, "import", f"s3://{bucket}"]
+        run(*arguments, "--read-through", fails=True, **environment)
+        assert new.run_json("bucket", "list") == []
+        run(*arguments, **environment)
+        assert new.get("k", bucket) == b"moved"
+
+
 def test_clients_assume_a_role(home, key, run, bucket, tmp_path):
     (tmp_path / ".aws").mkdir()
     (tmp_path / ".aws/config").write_text(
