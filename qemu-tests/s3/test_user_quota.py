@@ -104,7 +104,7 @@ def test_versions_parts_and_snapshots_count(home):
     upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
     s3.upload_part(**upload, PartNumber=1, Body=bytes_of(30_000))
     assert ana.fits(kept, "a", 40_000)
-    home.run_json("snapshot", "create", kept, "before")
+    home.run_json("snapshot", "create", kept, "--name", "before")
     s3.delete_object(Bucket=kept, Key="a")
     assert ana.used() == (90_000, 6)
     with refused("QuotaExceeded"):

@@ -7,8 +7,8 @@ import pytest
 
 from console import command
 from domains import hosting
-from guests import install, probe_in
-from home import free_port, wait_until
+from guests import HTTPD, image, install
+from home import wait_until
 from logins import new_user
 from outside import DOMAIN
 from samples import refused
@@ -132,9 +132,18 @@ def test_operators_names_stay_with_the_operator(world):
     assert [row["proof"] for row in home.run_json("domain", "list", "--site", "club.test")] == ["verified"] * 2
 
 
-def test_user_cannot_create_a_name_that_captures_a_host(world, tmp_path):
+def test_user_cannot_create_a_name_that_captures_a_host(world):
     home, ana = world.home, SiteOwner(world.home)
-    install(home, "wiki", probe_in(tmp_path), "--port", free_port(), "--site", "notes", "--idle", "1m", "--", "/probe")
+    program = image(home.directory / "wiki.tar", HTTPD)
+    install(home, "wiki", program, "--site", "notes")
+
+    def is_reserved():
+        answer = command(home, ana.session, "bucket", "create", "notes")
+        if "done" in answer:
+            ana.run("bucket", "delete", "notes")
+        return "done" not in answer
+
+    wait_until(is_reserved, 30, home.log)
     for name in ("www.bank.test", f"0123abcd--{ana.site}", "console", "www", "files", "notes"):
         with refused("InvalidBucketName", 400):
             ana.s3.create_bucket(Bucket=name)
