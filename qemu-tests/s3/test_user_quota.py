@@ -1,6 +1,7 @@
 """One quota covers all buckets of a user."""
 
 import itertools
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -113,6 +114,38 @@ def test_versions_parts_and_snapshots_count(home):
     home.run_json("snapshot", "delete", kept, "before")
     wait_until(lambda: ana.used() == (20_000, 3), 60, ana.used)
     assert ana.fits(kept, "b", 80_000)
+
+
+def test_users_own_snapshots_keep_nothing_for_free(home):
+    session = new_user(home, "cleo", "--quota", "100kB")
+    s3 = home.client(session)
+    s3.create_bucket(Bucket="cleos")
+    assert "done" in command(home, session, "snapshot", "create", "cleos", "--name", "empty")
+    # A snapshot also keeps the parts of later uploads.
+    upload = {"Bucket": "cleos", "Key": "k"}
+    upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
+    s3.upload_part(**upload, PartNumber=1, Body=bytes_of(90_000))
+    s3.abort_multipart_upload(**upload)
+    home.run_json("sweep")
+    assert home.run_json("user", "info", "cleo")["used_bytes"] == 90_000
+    # A restore adds versions, so it needs room.
+    assert "done" in command(home, session, "snapshot", "restore", "cleos", "empty")
+    s3.put_bucket_versioning(Bucket="cleos", VersioningConfiguration={"Status": "Enabled"})
+    markers = s3.delete_objects(Bucket="cleos", Delete={"Objects": [{"Key": str(key)} for key in range(510)]})
+    assert {error["Code"] for error in markers["Errors"]} == {"QuotaExceeded"}
+    home.run_json("bucket", "create", "cleos-other")
+    home.put("a", bucket="cleos-other")
+    home.run_json("bucket", "owner", "cleos-other", "cleo")
+    assert "quota of 1000 objects" in command(home, session, "snapshot", "restore", "cleos", "empty")["failed"]
+
+
+def test_deploy_over_the_quota_says_why(home, tmp_path):
+    ana = Account(home, "10kB", buckets=1)
+    (tmp_path / "index.html").write_bytes(bytes_of(50_000))
+    keys = {"AWS_ACCESS_KEY_ID": ana.key["access_key"], "AWS_SECRET_ACCESS_KEY": ana.key["secret_key"]}
+    deploy = [home.program, "site", "deploy", tmp_path, "--site", ana.buckets[0], "--endpoint", home.url]
+    result = subprocess.run(deploy, env=keys, capture_output=True, text=True, check=False)
+    assert result.returncode == 1 and "may store 10000 bytes" in result.stderr
 
 
 def test_numbers_of_objects_and_buckets_are_limited(home):

@@ -145,7 +145,7 @@ fn change<R: Rows>(changes: &mut Changes<'_, R>, change: &AnyChange) -> Result<O
             change: inner,
             witness,
             allowance,
-        } => user_quota::apply_metered(changes, inner.bucket(), allowance, |changes| {
+        } => user_quota::apply_metered(changes, inner, allowance, |changes| {
             let apply = |changes: &mut Changes<'_, R>| apply_with_witness(changes, inner, witness);
             match upload_quota::bucket_with_byte_quota(changes.rows, change)? {
                 Some(_) => upload_quota::apply_counted(changes, inner, apply),

@@ -8,10 +8,10 @@
 use super::Outcome;
 use super::changes::{self, Changes, scan_prefix};
 use super::registry::bucket_row;
-use super::rows::{self, BucketRow, ListedHead, ListedOlderVersion, PartHead};
+use super::rows::{self, BucketRow, ListedOlderVersion, ObjectHead, OlderVersion, PartHead};
 use super::store::Rows;
 use crate::Error;
-use protocol::metadata::{BucketId, Footprint, Reply};
+use protocol::metadata::{BucketId, Content, Footprint, Reply};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
@@ -155,16 +155,40 @@ fn weight(key: &[u8], value: &[u8]) -> Result<Footprint, Error> {
             ListedOlderVersion::Object(_) => Footprint::default(),
             ListedOlderVersion::Marker { .. } => one(0),
         },
-        Some(b'h') => match (rows::original(key).first(), rows::original_value(value)) {
-            (Some(b'o'), Some(value)) => one(rows::decode_listed::<ListedHead<'_>>(value)?.size),
-            (Some(b'v'), Some(value)) => match rows::decode_listed(value)? {
-                ListedOlderVersion::Object(head) => one(head.size),
-                ListedOlderVersion::Marker { .. } => one(0),
-            },
-            _ => Footprint::default(),
+        Some(b'h') => match rows::original_value(value) {
+            Some(value) => preserved_weight(&rows::original(key), value)?,
+            // The row records that a key did not exist. It stays even if the key is deleted again.
+            None => one(0),
         },
         _ => Footprint::default(),
     })
+}
+
+/// The weight of a row that a snapshot keeps. Bytes count in the row that holds them, because a
+/// snapshot also keeps the content and the parts of objects that are newer than itself.
+fn preserved_weight(key: &[u8], value: &[u8]) -> Result<Footprint, Error> {
+    let of_head = |head: ObjectHead| one(head.content.as_ref().map_or(0, content_bytes));
+    Ok(match key.first() {
+        Some(b'o') => of_head(rows::decode(value, "object")?),
+        Some(b'v') => match rows::decode(value, "version")? {
+            OlderVersion::Object(head) => of_head(head),
+            OlderVersion::Marker { .. } => one(0),
+        },
+        Some(b'c') => Footprint {
+            bytes: content_bytes(&rows::decode(value, "content")?),
+            objects: 0,
+        },
+        Some(b'p') => one(rows::decode::<PartHead>(value, "part")?.size),
+        _ => Footprint::default(),
+    })
+}
+
+fn content_bytes(content: &Content) -> u64 {
+    match content {
+        Content::Inline(bytes) => bytes.len() as u64,
+        Content::Blocks(blocks) => blocks.iter().map(|block| u64::from(block.length)).sum(),
+        Content::Parts { .. } | Content::Remote(_) => 0,
+    }
 }
 
 fn one(bytes: u64) -> Footprint {

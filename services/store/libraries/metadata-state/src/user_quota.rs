@@ -7,9 +7,9 @@ use super::changes::Changes;
 use super::footprints::{footprint, footprint_after};
 use super::registry::is_versioned;
 use super::store::Rows;
-use super::{AnyChange, Outcome, rows};
+use super::{AnyChange, Outcome, rows, snapshots};
 use crate::Error;
-use protocol::metadata::{BucketId, Change, Footprint, MetadataError};
+use protocol::metadata::{AttributeChange, BucketId, Change, Footprint, MetadataError};
 use serde::{Deserialize, Serialize};
 
 /// The quota of a bucket's owner, and what else counts towards it.
@@ -52,20 +52,27 @@ pub fn needs_allowance<R: Rows>(rows: &R, change: &Change) -> Result<bool, Error
             version: None,
             ..
         } => is_versioned(rows, *bucket)? && rows.get(&rows::object(*bucket, key))?.is_none(),
+        // These store no data, but a snapshot keeps the previous row.
+        Change::RenameObject { bucket, .. }
+        | Change::ChangeAttributes {
+            bucket,
+            change: AttributeChange::Tags(_) | AttributeChange::AccessList(_),
+            ..
+        } => snapshots::has_any(rows, *bucket)?,
         _ => false,
     })
 }
 
-/// Applies a change of `bucket` by calling `apply`. Refuses it if it makes the owner's footprint
+/// Applies `change` by calling `apply`. Refuses it if it makes the owner's footprint
 /// grow beyond the limit.
 pub(super) fn apply_metered<R: Rows>(
     changes: &mut Changes<'_, R>,
-    bucket: Option<BucketId>,
+    change: &Change,
     allowance: &Allowance,
     apply: impl FnOnce(&mut Changes<'_, R>) -> Result<Outcome, Error>,
 ) -> Result<Outcome, Error> {
     let outcome = apply(changes)?;
-    let (Ok(_), Some(bucket)) = (&outcome, bucket) else {
+    let (Ok(_), Some(bucket)) = (&outcome, change.bucket()) else {
         return Ok(outcome);
     };
     // `changes.rows` still has the state before the command.
@@ -75,7 +82,15 @@ pub(super) fn apply_metered<R: Rows>(
     }
     let before = others.plus(footprint(changes.rows, bucket)?);
     let after = others.plus(footprint_after(changes, bucket)?);
-    Ok(check(before, after, allowance.limit).and(outcome))
+    let limit = match change {
+        Change::PutObject { .. } | Change::PutPart { .. } => allowance.limit,
+        // Other changes store no data.
+        _ => Footprint {
+            bytes: u64::MAX,
+            ..allowance.limit
+        },
+    };
+    Ok(check(before, after, limit).and(outcome))
 }
 
 /// A write that adds nothing is allowed even over the limit, as with the quota of a bucket.

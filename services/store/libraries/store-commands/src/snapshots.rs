@@ -194,6 +194,7 @@ async fn restore(console: &Console, bucket: &str, name: &str, prefix: &str) -> A
             "this would damage the volume of {application}; use `trousseau restore {application} --at TIME`"
         )));
     }
+    crate::users::listing::check_room(console, &bucket).await?;
     let before = format!("before-restore-{}", time_as_name());
     let before = create_snapshot(console, &bucket, before, Some(BEFORE_RESTORE_MS)).await?;
     let start = Instant::now();

@@ -95,6 +95,37 @@ fn snapshots_keep_deleted_objects_in_the_quota() {
 }
 
 #[test]
+fn data_that_is_newer_than_a_snapshot_counts_while_it_is_kept() {
+    let (mut store, quota) = (store_with_bucket(), allowance(100, 100));
+    run(&mut store, take("empty")).unwrap();
+    // This many blocks are in a row of their own.
+    let many = Vec::from_iter(1..=20);
+    for change in [
+        large("a", &many),
+        delete("a"),
+        create_upload("b", "u"),
+        put_part("b", "u", 1, &[21, 22]),
+        abort("b", "u"),
+    ] {
+        assert!(fits(&mut store, &quota, change));
+    }
+    reclaim_all(&mut store);
+    assert_eq!(counts(&store).len(), 22);
+    assert_eq!(measured(&store), (22, 2));
+    check_invariants(&store);
+}
+
+#[test]
+fn renames_under_a_snapshot_need_room_for_rows_only() {
+    let (mut store, quota) = (store_with_bucket(), allowance(1, 4));
+    assert!(fits(&mut store, &quota, large("a", &[1])));
+    run(&mut store, take("before")).unwrap();
+    assert!(fits(&mut store, &quota, rename("a", "b")));
+    assert!(fits(&mut store, &quota, rename("b", "c")));
+    assert!(!fits(&mut store, &quota, rename("c", "d")));
+}
+
+#[test]
 fn empty_objects_uploads_and_markers_are_not_free() {
     let (mut store, quota) = (store_with_bucket(), allowance(1, 3));
     set_versioning(&mut store, Versioning::Enabled);

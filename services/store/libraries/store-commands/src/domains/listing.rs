@@ -145,12 +145,15 @@ pub(super) async fn targets(console: &Console) -> Vec<Target> {
     host.into_iter().chain(addresses).collect()
 }
 
-/// Which of the targets to use, as a line of text; empty if there is no choice.
+/// How to use the targets, as a line of text; empty if they need no explanation.
 pub(super) fn target_advice(targets: &[Target]) -> &'static str {
     match targets {
         [] => "Also point its A and AAAA records to the public addresses of this cluster.\n",
         [("CNAME", _), _, ..] => {
             "Create the address records only if the name cannot have a CNAME record, as at the top of a domain.\n"
+        }
+        [("CNAME", _)] => {
+            "If the name cannot have a CNAME record, as at the top of a domain, use an ALIAS record, or copy the addresses of its target.\n"
         }
         _ => "",
     }
