@@ -95,7 +95,7 @@ def browser_profile(chromium: Browser, **options: Any) -> Iterator[BrowserContex
         if LIVE_SITE:
             context.route(re.compile(r"^https?://[^/]+/([\w/-]+\.(js|css|svg))?(#.*)?$"), serve_from_source)
         yield context
-    assert errors == []
+    assert errors == [], errors
 
 
 def serve_from_source(route: Route) -> None:

@@ -1,9 +1,10 @@
 """The web console of a cluster that loses a home, and then its quorum."""
 
+import json
 from functools import partial
 
 from cluster import Cluster
-from console import command, result
+from console import command, fetch, result, sign
 from home import free_port, wait_until
 from logins import new_user
 from node_messages import translate
@@ -54,9 +55,14 @@ def test_lost_home_is_replaced_and_a_lost_quorum_is_visible():
         wait_until(lambda: (status := run("status")["cluster"])["safe"] and status["done"], 180, "the copies are complete")
         assert set(first.blocks()) <= set(cluster[3].blocks()) and cluster[3].get("kept") == kept
 
+        def quorum():
+            body, signature = sign(first, first.ready, "whoami")
+            status, text = fetch(first, "/command", body, x_signature=signature)
+            return json.loads(text).get("done", {}).get("quorum") if status == 200 else None
+
         for number in 1, 3:
             cluster[number].kill_tree()
-        wait_until(lambda: ask("whoami").get("done", {}).get("quorum") is False, 60, "the lease has expired")
+        wait_until(lambda: quorum() is False, 60, "the lease has expired")
         for key in first.ready, operator:
             assert result(first, key, "whoami")["role"] == "admin"
             overview = result(first, key, "overview")
@@ -66,4 +72,4 @@ def test_lost_home_is_replaced_and_a_lost_quorum_is_visible():
         for key, words in (first.ready, ["first-key"]), (first.ready, ["bucket", "list"]), (member, ["whoami"]):
             assert "cannot reach a majority" in command(first, key, *words)["failed"]
         cluster.restart(1)
-        wait_until(lambda: ask("whoami").get("done", {}).get("quorum"), 60, "the quorum is back")
+        wait_until(quorum, 60, "the quorum is back")

@@ -178,15 +178,7 @@ impl Command {
             _ => ("saved", format!("Applied, and saved in {file}.")),
         };
         if !is_dry_run {
-            let late = match entrance {
-                // `pages` finishes this request before it restarts.
-                Entrance::WebConsole
-                    if report.restarts.restarted.iter().any(|one| one == "pages") =>
-                {
-                    Vec::new()
-                }
-                _ => wait_until_ready(console, &before, &report.restarts).await,
-            };
+            let late = wait_until_ready(console, &before, &report.restarts).await;
             let warning =
                 |name| format!("Warning: {name} is not ready; see `trousseau logs {name}`.");
             report.notes.extend(late.iter().map(warning));

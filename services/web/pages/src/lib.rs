@@ -16,6 +16,7 @@ mod site;
 
 use http::{Method, Request, StatusCode};
 use hyper::body::{Bytes, Incoming};
+use manifests::ENCODED_SETTINGS;
 pub use object_http::Error;
 use object_http::client::{Client, Peer};
 use object_http::limits::ConnectionLimits;
@@ -27,6 +28,7 @@ use runtime::Given;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The text of this service's manifest.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
@@ -64,17 +66,27 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let listener = given.optional_listener("console")?;
     let (door, bus) = (given.channel("door")?, given.channel("bus")?);
     let pages = Pages {
-        settings: Box::leak(Box::new(settings)),
+        settings: Box::leak(Box::new(Mutex::new(Arc::new(settings)))),
     };
     let supervisor = given.finish()?;
     let pool = ThreadPool::start_with(1, LIMITS, &worker::Settings::default(), pages)?;
-    pool.serve(listener, (door, bus), &supervisor)
+    pool.serve_with_updates(listener, (door, bus), &supervisor, |mut given| {
+        let settings = given.parsed_with(ENCODED_SETTINGS, |text| serde_json::from_str(text))?;
+        *pages.settings() = Arc::new(settings);
+        Ok(())
+    })
 }
 
 /// The request handler, with the addresses of S3.
 #[derive(Clone, Copy)]
 struct Pages {
-    settings: &'static Settings,
+    settings: &'static Mutex<Arc<Settings>>,
+}
+
+impl Pages {
+    fn settings(self) -> MutexGuard<'static, Arc<Settings>> {
+        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Handler for Pages {
@@ -86,8 +98,9 @@ impl Handler for Pages {
         request_id: &str,
     ) -> Response {
         let (head, body) = request.into_parts();
-        let sender = Client::new(peer, &head.headers, &self.settings.trusted_proxies);
-        let s3 = files::s3_origin(self.settings, peer.uses_tls, &head.headers);
+        let settings = Arc::clone(&self.settings());
+        let sender = Client::new(peer, &head.headers, &settings.trusted_proxies);
+        let s3 = files::s3_origin(&settings, peer.uses_tls, &head.headers);
         let client = commands::Client {
             bus: &worker.bus,
             address: sender.address,
@@ -98,7 +111,7 @@ impl Handler for Pages {
             (&Method::POST, path) if path.starts_with(login::PREFIX) => {
                 Ok(login::post(&client, &head, body).await)
             }
-            (&Method::GET, "/login/options") => Ok(login::options(self.settings)),
+            (&Method::GET, "/login/options") => Ok(login::options(&settings)),
             (&Method::GET, "/metrics") => client.metrics(&head.headers, request_id).await,
             (&Method::GET | &Method::HEAD, path) => Ok(files::file(path, &head.headers, &s3)),
             _ => Ok(with_body(StatusCode::METHOD_NOT_ALLOWED, TEXT, "use GET\n")),
