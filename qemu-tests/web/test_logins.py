@@ -18,9 +18,9 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 import logins
 from console import command, fetch
 from home import Home, free_port, wait_until
-from identity_provider import IdentityProvider
+from identity_provider import CLIENT_ID, CLIENT_SECRET, IdentityProvider
 from logins import PASSWORD, LoginRefused, invite, new_user
-from outside import Outside
+from outside import DOMAIN, Outside, WebServer
 from variants import long
 
 ORIGIN = "https://console.example.test"
@@ -46,7 +46,7 @@ def home(outside, provider, tmp_path_factory):
     options = ["--config", str(config), "--console", f"127.0.0.1:{free_port()}", "--trusted-proxy", "127.0.0.1"]
     with Home.start(options=[*options, *outside.options]) as home:
         yield home
-        assert " ended: " not in home.log()
+        assert not home.services()["accounts"].get("denied")
 
 
 class Client:
@@ -301,3 +301,35 @@ def test_provider_may_be_down_and_rotate_its_keys(home, provider, client, algori
         == f"new-{algorithm.lower()}"
     )
     assert "/me" in provider.requests()
+
+
+def test_only_configured_servers_are_contacted(home, outside, client):
+    """It changes the configuration of the running node, so it is the last test."""
+    requested = []
+
+    def respond(request, _body):
+        requested.append(request.path)
+        endpoints = {"authorization_endpoint": f"{issuer}/auth", "token_endpoint": f"{issuer}/token"}
+        document = {"issuer": issuer, "jwks_uri": f"https://{keys_host}/keys", "keys": [], **endpoints}
+        return 200, {}, json.dumps(document).encode()
+
+    def configure(arguments, expected):
+        def result():
+            try:
+                return client.post("provider")["url"]
+            except LoginRefused as refusal:
+                return str(refusal)
+
+        home.run_json("config", *arguments)
+        wait_until(lambda: expected in result(), 30, result)
+
+    shown = home.trousseau("config", "show").stdout
+    assert CLIENT_ID in shown and CLIENT_SECRET not in shown
+    with WebServer("127.0.0.1", outside.tls(), respond) as server:
+        issuer, keys_host = f"https://id.{DOMAIN}:{server.server_port}", f"keys.{DOMAIN}:{server.server_port}"
+        configure(["set", f"oidc.issuer={issuer}/"], "check `oidc.issuer`")
+        configure(["set", f"oidc.issuer={issuer}"], f"is {keys_host} in `oidc.other_hosts`?")
+        assert "/keys" not in requested
+        configure(["set", f"oidc.other_hosts={keys_host}"], f"{issuer}/auth?")
+    configure(["unset", "oidc"], "no OpenID Connect provider")
+    assert works(home, new_user(home, "without"))

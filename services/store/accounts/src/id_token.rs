@@ -182,7 +182,7 @@ mod tests {
     }
 
     fn check(text: &str) -> Result<String, String> {
-        let key = |seed, purpose| {
+        let key = |seed: u8, purpose: &str| {
             let x = encode(key_pair(seed).public_key());
             json!({"kty": "OKP", "crv": "Ed25519", "kid": "k", "use": purpose, "x": x})
         };
@@ -243,7 +243,7 @@ mod tests {
 
         #[test]
         fn any_header_and_claims_are_refused(header: Vec<u8>, claims: Vec<u8>) {
-            assert!(check(&[encode(header), encode(claims), encode([0; 64])].join(".")).is_err());
+            assert!(check(&[encode(header), encode(claims), encode([0_u8; 64])].join(".")).is_err());
         }
     }
 }

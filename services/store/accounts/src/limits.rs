@@ -132,7 +132,7 @@ mod tests {
     fn attack_from_many_addresses_does_not_lock_the_user_out() {
         let mut limits = Limits::default();
         let counts = Vec::from_iter((0..100).map(|at| guesses(&mut limits, address(at), 0)));
-        assert_eq!(counts, [vec![5; 4], vec![1; 96]].concat());
+        assert_eq!(counts, [vec![5_usize; 4], vec![1; 96]].concat());
         assert_eq!(guesses(&mut limits, address(100), 0), 1);
         assert_eq!(limits.password_delay_ms("alice", address(100), 0), 60_000);
         assert_eq!(limits.end_ms(), 21 * 60_000);

@@ -99,7 +99,7 @@ pub(crate) mod testing {
 
     /// RFC 8410, 4.
     pub(crate) fn der(pair: &Ed25519KeyPair) -> Vec<u8> {
-        let prefix = [0x30, 42, 0x30, 5, 6, 3, 43, 101, 112, 3, 33, 0];
+        let prefix = [0x30_u8, 42, 0x30, 5, 6, 3, 43, 101, 112, 3, 33, 0];
         [&prefix[..], pair.public_key().as_ref()].concat()
     }
 }
@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn short_rsa_keys_are_refused() {
         assert_eq!(PublicKey::rsa(&[1; 128], &[1, 0, 1]), None);
-        let padded = [&[0][..], &[200; 256]].concat();
+        let padded = [&[0_u8][..], &[200; 256]].concat();
         let expected = PublicKey::Rsa(vec![200; 256], vec![1, 0, 1]);
         assert_eq!(PublicKey::rsa(&padded, &[1, 0, 1]), Some(expected));
     }

@@ -179,7 +179,7 @@ mod tests {
     }
 
     fn credential() -> Credential {
-        let rest = [&[0; 16][..], &[0, 2, 8, 9, 0xa5]].concat();
+        let rest = [&[0_u8; 16][..], &[0, 2, 8, 9, 0xa5]].concat();
         registration(&rest).verify(ORIGIN).unwrap().0
     }
 
@@ -245,7 +245,7 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn any_credential_data_is_parsed_or_refused(length in 0..40_u8, id in vec(any::<u8>(), 0..40)) {
-            let rest = [&[0; 17][..], &[length], &id].concat();
+            let rest = [&[0_u8; 17][..], &[length], &id].concat();
             let parsed = registration(&rest).verify(ORIGIN).ok().map(|(one, _)| one.id.0);
             let expected = id.get(..usize::from(length)).filter(|id| !id.is_empty());
             assert_eq!(parsed.as_deref(), expected);

@@ -21,6 +21,7 @@ import {deleteLogin, loadLogin, storeLogin} from "./stored-session.js";
 
 /** The node's answer to a key that has expired, was deleted, or belongs to a suspended user. */
 const WRONG_KEY = "the access key or the secret key is wrong";
+const EXPIRY_CHECK_MS = 30_000;
 const LOGGED_OUT = {accessKey: "", commandKey: null, s3Key: null, expiresMs: null, me: null};
 
 /** @type {import("./stored-session.js").Login & {me: Me | null}} */
@@ -47,6 +48,12 @@ export const tabStorage = {
 /** Tells the other tabs which access key has logged out. */
 const logouts = new BroadcastChannel("logout");
 logouts.onmessage = ({data}) => { if (data === session.accessKey) location.reload(); };
+// The back button must not show a page from before the logout.
+addEventListener("pageshow", ({persisted}) => { if (persisted && !session.me) location.reload(); });
+// The node decides whether the session has expired, because the browser's clock may be wrong.
+setInterval(() => {
+  if (session.me && Date.now() > (session.expiresMs ?? Infinity)) command("whoami").catch(() => {});
+}, EXPIRY_CHECK_MS);
 
 /** @param {string | BufferSource} data */
 const bytes = data => typeof data === "string" ? new TextEncoder().encode(data) : data;
@@ -117,6 +124,7 @@ async function endSession() {
   session.me = null;
   await deleteLogin(accessKey);
   const hasEnded = expiresMs === null || await command("user", "session", "end", user, accessKey).then(() => true, ({message}) => message === WRONG_KEY);
+  Object.assign(session, LOGGED_OUT);
   logouts.postMessage(accessKey);
   return hasEnded;
 }

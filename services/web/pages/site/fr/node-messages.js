@@ -452,6 +452,27 @@ export const FINDINGS = {
 
 /** Common errors, the rights of applications, and phrases from elsewhere that findings include. */
 export const ERRORS = {
+  "the user name or the password is wrong": "le nom d’utilisateur ou le mot de passe est incorrect",
+  "too many attempts; try again in {} s": "trop de tentatives ; réessayez dans {} s",
+  "a password needs {} to {} characters": "un mot de passe doit avoir de {} à {} caractères",
+  "this password is too easy to guess": "ce mot de passe est trop facile à deviner",
+  "this link has expired, or has already been used": "ce lien a expiré, ou a déjà servi",
+  "this attempt has expired; try again": "cette tentative a expiré ; réessayez",
+  "the confirmation has expired": "la confirmation a expiré",
+  "the session has ended; log in again": "la session est terminée ; reconnectez-vous",
+  "the account has just changed; try again": "le compte vient de changer ; réessayez",
+  "these credentials belong to another user": "ces identifiants appartiennent à un autre utilisateur",
+  "this is your only way to log in; add another first": "c’est votre seul moyen de connexion ; ajoutez-en d’abord un autre",
+  "this passkey is not registered here": "cette passkey n’est pas enregistrée ici",
+  "the passkey was used at another origin": "la passkey a été créée pour une autre adresse",
+  "the limit is {} passkeys": "la limite est de {} passkeys",
+  "the identity provider has failed: {}": "le fournisseur d’identité a échoué : {}",
+  "the identity provider has not asked you to log in again": "le fournisseur d’identité ne vous a pas demandé de vous reconnecter",
+  "this identity at the provider belongs to another user": "cette identité chez le fournisseur appartient à un autre utilisateur",
+  "{}; ask an operator for an invitation": "{*} ; demandez une invitation à un opérateur",
+  "no user has this identity": "aucun utilisateur n’a cette identité",
+  "the name at the provider is not a valid user name": "le nom chez le fournisseur n’est pas un nom d’utilisateur valide",
+  "the name belongs to another user": "ce nom appartient à un autre utilisateur",
   "If that is impossible, `trousseau cluster recover {}` shows how to continue with the other nodes, and what may be lost":
     "Si c’est impossible, `trousseau cluster recover {}` montre comment continuer avec les autres nœuds, et ce qui peut être perdu",
   ", none received in the last minute": ", aucun reçu depuis une minute",
