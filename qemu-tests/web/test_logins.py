@@ -179,6 +179,8 @@ def test_guessing_is_limited_and_locks_nobody_out(home, client):
     with ThreadPoolExecutor(8) as threads:
         known, unknown = (sorted(threads.map(guess, [name] * 8)) for name in ("ben", "nobody"))
     assert known == unknown == 5 * ["403 the user name or the password is wrong"] + 3 * ["429 too many attempts"]
+    service = home.services()["accounts"]
+    assert service["restarts"] == 0 and service["memory_kb"] < 19 * 1024, "the memory of each hash is released"
     with refused("429"):
         client.log_in("ben")
     assert works(home, Client(home).log_in("ben"))

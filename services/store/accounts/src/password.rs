@@ -1,7 +1,7 @@
 //! Password hashes: Argon2id (RFC 9106) of the normalized text.
 
 use crate::encoding::{Bytes, random};
-use argon2::{Algorithm, Argon2, Params, Version};
+use argon2::{Algorithm, Argon2, Block, Params, Version};
 use protocol::accounts::AccountsError;
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
@@ -12,6 +12,9 @@ const CHARACTERS_MAX: usize = 256;
 /// The cost that OWASP recommends as a minimum. More memory would not fit the smallest nodes.
 const MEMORY_KIB: u32 = 19 * 1024;
 const PASSES: u32 = 2;
+/// glibc always returns an allocation above 32 MiB to the kernel. It keeps smaller ones, and a few
+/// of them exceed the service's memory limit. The part that a hash does not touch costs nothing.
+const ALLOCATION_KIB: usize = 33 * 1024;
 
 /// A hash with its parameters, so that a later release can raise them.
 #[derive(Clone, Serialize, Deserialize)]
@@ -52,9 +55,11 @@ impl PasswordHash {
     fn compute(&self, password: &str) -> Result<[u8; 32], AccountsError> {
         let failed = |error: argon2::Error| AccountsError::Unavailable(format!("argon2: {error}"));
         let params = Params::new(self.memory_kib, self.passes, 1, None).map_err(failed)?;
-        let mut hash = [0; 32];
+        let mut memory = Vec::with_capacity(ALLOCATION_KIB);
+        memory.resize(params.block_count(), Block::default());
+        let (password, mut hash) = (normalize(password), [0; 32]);
         Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
-            .hash_password_into(normalize(password).as_bytes(), &self.salt.0, &mut hash)
+            .hash_password_into_with_memory(password.as_bytes(), &self.salt.0, &mut hash, memory)
             .map_err(failed)?;
         Ok(hash)
     }
