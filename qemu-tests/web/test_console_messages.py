@@ -55,6 +55,9 @@ def test_composed_messages_are_translated_and_names_are_kept():
             "data, dans la zone objects, ne répond pas, vu pour la dernière fois il y a 3 j (le service ne tourne pas).",
         "1.5 MiB written in the last 3 s are in zone a only. The other copies are being made.":
             "1,5 Mio écrits depuis 3 s sont dans la zone a seulement. Les autres copies sont en cours.",
+        "Losing zone a would lose data: 3 of 4 partitions are complete nowhere else.":
+            "La perte de la zone a ferait perdre des données : 3 partitions sur 4 ne sont complètes nulle part ailleurs.",
+        "key a was used 3 s ago": "key a was used 3 s ago",
         "Losing zone a or b would lose data.": "La perte de la zone a ou b ferait perdre des données.",
         "n2 is missing 3 blocks, about 2.0 KiB; the other nodes are copying them, about 5 min left.":
             "Il manque à n2 3 blocs, environ 2,0 Kio ; les autres nœuds les copient, encore environ 5 min.",
@@ -63,3 +66,9 @@ def test_composed_messages_are_translated_and_names_are_kept():
         "Something new. Set up a backup.\nIt has no backup.": "Something new. Mettez en place une sauvegarde.\nIl n’a aucune sauvegarde.",
     }
     assert translate(list(cases)) == list(cases.values())
+
+
+def test_no_pattern_hides_another():
+    entries = {english: french for english, french in catalogue()["default"].items() if len(english.replace("{}", "")) >= 10}
+    expected = [re.sub(r"\{(|\*|list)\}", "7", french).replace("{noun}", "objets") for french in entries.values()]
+    assert translate([english.replace("{}", "7") for english in entries]) == expected

@@ -224,7 +224,8 @@ mod tests {
     fn plan(text: &str, edit: Edit, is_owner: bool) -> Result<(bool, bool), String> {
         let flags = NodeConfig::parse("zone = 'a'").unwrap();
         let source = ConfigSource::new(Unused, text.into(), Platform::Host);
-        let plan = Plan::of_edit(&source.with_flags(flags, Vec::new()), text, &edit, is_owner)?;
+        let sender = if is_owner { Sender::Owner } else { Sender::Ssh };
+        let plan = Plan::of_edit(&source.with_flags(flags, Vec::new()), text, &edit, sender)?;
         Ok((plan.restarts_node, plan.can_lock_out))
     }
 

@@ -81,6 +81,30 @@ mod tests {
     use super::*;
 
     #[test]
+    fn console_is_also_at_its_url_and_in_the_domains() {
+        let console = ConsoleOrigins {
+            listen: "[::]:3909".parse().unwrap(),
+            url: Some("https://console.b.org".into()),
+            domains: vec!["a.org".into()],
+        };
+        for (origin, expected) in [
+            ("https://console.b.org", true),
+            ("https://a.org:3909", true),
+            ("https://attic.a.org:3909", true),
+            ("https://blog.a.org", false),
+            ("https://nota.org:3909", false),
+            ("http://console.b.org", false),
+        ] {
+            let (header, page) = (HeaderValue::from_static(origin), Uri::from_static(origin));
+            assert_eq!(
+                console.includes(&header, &page, "s3.a.org"),
+                expected,
+                "{origin}"
+            );
+        }
+    }
+
+    #[test]
     fn console_origin_needs_this_host_and_its_port() {
         let check = |page: &str| {
             is_console(

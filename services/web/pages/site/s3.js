@@ -46,7 +46,8 @@ export async function s3(method, resource, query = {}, body = undefined, extra =
   for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);
   await new Promise(done => { request.onloadend = done; request.send(body); });
   if (request.status === 0) throw new Error(t("Cannot reach the S3 endpoint at {}.", endpoint));
-  const xml = request.responseXML?.documentElement;
+  // Parsing an empty body would create an error page, whose styles violate the Content-Security-Policy.
+  const xml = request.responseText ? request.responseXML?.documentElement : undefined;
   if (request.status >= 300 || xml?.localName === "Error") {
     throw Object.assign(new Error(text(xml, "Message") ?? request.statusText), {code: text(xml, "Code")});
   }

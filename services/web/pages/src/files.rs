@@ -89,6 +89,25 @@ pub(crate) fn set_security_headers(response: &mut Response, s3: &str) {
 mod tests {
     use super::*;
 
+    #[test]
+    fn host_in_a_domain_gets_the_host_name_of_s3() {
+        let settings = serde_json::json!({
+            "s3": "[::]:3900", "https": "[::]:443", "domains": ["a.org"], "s3_host": "s3.a.org",
+            "trusted_proxies": [],
+        });
+        let settings: Settings = serde_json::from_value(settings).unwrap();
+        for (host, uses_tls, expected) in [
+            ("a.org:3909", true, "https://s3.a.org:443"),
+            ("Attic.A.org:3909", true, "https://s3.a.org:443"),
+            ("nota.org:3909", true, "https://nota.org:443"),
+            ("[2001:db8::1]:3909", true, "https://[2001:db8::1]:443"),
+            ("a.org:3909", false, "http://a.org:3900"),
+        ] {
+            let headers = HeaderMap::from_iter([(HOST, host.parse().unwrap())]);
+            assert_eq!(s3_origin(&settings, uses_tls, &headers), expected);
+        }
+    }
+
     proptest::proptest! {
         #[test]
         fn host_header_cannot_inject_html_or_csp(host in "[a:\\[\\];'\"<*& ,@]{0,6}") {

@@ -1,6 +1,7 @@
 //! `node replace`: revokes a lost node, and moves its share of the layout to another one.
 
 use crate::safety::advice::Advice;
+use crate::safety::has_unreachable_partitions;
 use crate::{applications, status};
 use console::Console;
 use console::cluster::{self, known_roster, unknown_node};
@@ -118,10 +119,15 @@ impl<'a> Plan<'a> {
                 Some("Several nodes can take its place. Choose one with --with.".into())
             }
             _ if stores(old) && !has_enough => Some(NO_SPARE.into()),
-            _ if stores(old) && layout.newest().copies < 2 => Some(format!(
-                "The layout keeps one copy of each block, so only {} has its data. Bring it back, or give that data up with `trousseau node revoke` and `trousseau layout remove`.",
-                old.name
-            )),
+            _ if old.standing == NodeStatus::Member
+                && stores(old)
+                && has_unreachable_partitions(health) =>
+            {
+                Some(format!(
+                    "Some data has no reachable copy, and {} may have it. Bring it back, or give that data up with `trousseau node revoke` and `trousseau layout remove`.",
+                    old.name
+                ))
+            }
             _ => None,
         };
         let mut plan = Self {

@@ -192,6 +192,12 @@ pub(crate) fn assess_single_node(
     }
 }
 
+/// Whether some blocks have no copy on a reachable node.
+pub(crate) fn has_unreachable_partitions(health: &Health) -> bool {
+    let mut layout = health.layout.iter();
+    layout.any(|layout| Copies::of(layout, |key| health.node(key)).unreachable > 0)
+}
+
 /// Assesses the state of a cluster whose only data is in the store.
 pub(crate) fn assess(safety: &Safety) -> Assessment {
     assess_with(safety, "data", None)

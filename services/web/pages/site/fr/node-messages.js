@@ -223,8 +223,7 @@ export const FINDINGS = {
   "{} is offline, or has no capacity": "{} est hors ligne, ou n’a pas de capacité",
   "Several nodes can take its place": "Plusieurs nœuds peuvent prendre sa place",
   "Choose one with --with": "Choisissez-en un avec --with",
-  "The layout keeps one copy of each block, so only {} has its data":
-    "La répartition ne garde qu’une copie de chaque bloc, donc seul {} a ses données",
+  "Some data has no reachable copy, and {} may have it": "Certaines données n’ont aucune copie joignable, et {} les a peut-être",
   "Bring it back, or give that data up with `trousseau node revoke` and `trousseau layout remove`":
     "Remettez-le en service, ou renoncez à ces données avec `trousseau node revoke` et `trousseau layout remove`",
   "Other changes of the layout are staged": "D’autres modifications de la répartition sont en attente",
@@ -478,7 +477,7 @@ export const ERRORS = {
   ", none received in the last minute": ", aucun reçu depuis une minute",
   ", about {} left": ", encore environ {*}",
   "it is no longer a member": "il n’est plus membre",
-  "the node is unreachable: {}": "le nœud est injoignable : {}",
+  "the node is unreachable: {}": "le nœud est injoignable : {*}",
   "the service is not running": "le service ne tourne pas",
   "the connection is closed": "la connexion est fermée",
   "the connection was closed before the response": "la connexion a été fermée avant la réponse",
@@ -587,6 +586,8 @@ export const COMPOSED = {
   "The certificate of {} expires in {}: {}": "Le certificat de {} expire dans {*} : {*}",
   "The drive {} ({}) of {} {}": "Le disque {} ({}) de {} {*}",
   "{}, about {}": "{*}, environ {*}",
+  "node {}: {}": "nœud {} : {*}",
+  "{} at {}: Connection refused": "{} à {} : connexion refusée",
   "1 block": "1 bloc",
   "{} blocks": "{} blocs",
   "1 damaged block": "1 bloc endommagé",
