@@ -135,6 +135,18 @@ def test_nodes_of_two_releases_join_each_other(old_program):
         check_that_imports_wait_for_the_upgrade(cluster[0])
         if commit_of(old_program) == RELEASE_0_1:
             check_that_release_0_1_gets_nothing_new(cluster)
+        else:
+            check_that_users_wait_for_the_upgrade(cluster[0])
+
+
+def check_that_users_wait_for_the_upgrade(home):
+    for command in ("user", "invite", "ana"), ("group", "create", "board"), ("bucket", "owner", "home", "--none"):
+        done = home.trousseau(*command)
+        assert done.returncode == 1 and "upgrade them first" in done.stderr, done.stderr
+    # Older commands read the users, too.
+    assert [row["who"] for row in home.run_json("explain", "home/0/100")] == ["everybody", "root"]
+    assert [row["name"] for row in home.run_json("bucket", "key", "list", "home")] == ["root"]
+    assert home.trousseau("backup", home.directory / "backup").returncode == 0
 
 
 def check_that_imports_wait_for_the_upgrade(home):
