@@ -31,6 +31,7 @@ mod snapshots;
 mod upload_quota;
 mod uploads;
 mod user_quota;
+mod users;
 mod vault;
 mod versions;
 
