@@ -286,6 +286,7 @@ PAGES = {
         copy=keys_from("key create"),
         files=provide_functions,
     ),
+    "docs/operations/users.md": Page(before={"user invite ana": "trousseau up"}),
     "docs/operations/sites.md": Page(
         before={
             "site deploy": "trousseau up\nmkdir public && echo one >public/index.html",

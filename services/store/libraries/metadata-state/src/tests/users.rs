@@ -239,7 +239,12 @@ fn invitation_works_once_and_ends_old_sessions() {
     change(&mut store, invite).unwrap();
     let failed = Err(MetadataError::PreconditionFailed);
     let mut accept = |at_ms, revision, byte| {
-        change_as(&mut store, at_ms, "", put_login("ana", revision, "1", Some(byte)))
+        change_as(
+            &mut store,
+            at_ms,
+            "",
+            put_login("ana", revision, "1", Some(byte)),
+        )
     };
     assert_eq!(accept(1_999, 0, 8), failed);
     assert_eq!(accept(2_000, 0, 7), failed);
@@ -261,7 +266,10 @@ fn names_and_identities_belong_to_one_holder() {
         let created = run(&mut store, Change::CreateKey { key });
         assert_eq!(created, Err(MetadataError::KeyExists));
     }
-    assert_eq!(create_user(&mut store, "ana"), Err(MetadataError::UserExists));
+    assert_eq!(
+        create_user(&mut store, "ana"),
+        Err(MetadataError::UserExists)
+    );
     create_user(&mut store, "ben").unwrap();
     change(&mut store, put_login("ana", 0, "1", None)).unwrap();
     let taken = change(&mut store, put_login("ben", 0, "1", None));
