@@ -50,6 +50,7 @@ pub(super) fn list(data: &Path) -> Result<Output, String> {
             "node": node, "addresses": Vec::from_iter(site.into_iter().chain(listeners)),
             "health": health(&states), "memory_kb": service.get("memory_kb"),
             "version": server.version, "sources": server.sources, "replicated": server.volume.is_some(),
+            "rights": server.right_list(),
             "containers": BTreeMap::from_iter(states.iter().map(|(name, state)| (name, state_name(state)))),
         })
     };

@@ -47,7 +47,7 @@ impl InstallOptions {
                 &plan.installation.server.name,
                 plan.installation.server.rights(),
             );
-            let list = Vec::from_iter(rights.lines().filter_map(|line| line.strip_prefix("  - ")));
+            let list = plan.installation.server.right_list();
             let text =
                 console::report::printable(&format!("{name} would be allowed to:\n{rights}"));
             return Ok((text, json!({"name": name, "rights": list})));

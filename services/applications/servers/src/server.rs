@@ -234,6 +234,13 @@ impl Server {
             + "It cannot access other files, or other devices on your network.\n"
     }
 
+    /// The items of the list in [`Self::rights`].
+    pub fn right_list(&self) -> Vec<String> {
+        let text = self.rights();
+        let items = text.lines().filter_map(|line| line.strip_prefix("  - "));
+        items.map(String::from).collect()
+    }
+
     /// # Errors
     /// The server would stop when idle, but no client could start it again.
     pub fn check_idle(&self) -> Result<(), &'static str> {
