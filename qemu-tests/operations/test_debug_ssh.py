@@ -63,6 +63,8 @@ def test_every_command_prints_text_and_json(home, command, key):
 @pytest.mark.parametrize("command", ["cluster recover lost --confirm", "cluster reconnect lost=127.0.0.1:9"])
 def test_disaster_recovery_needs_the_admin_role(home, command):
     assert "requires the admin role" in home.ssh(*command.split(), key="inspect").stderr
+    last = home.run_json("logs", "--audit")[-1]
+    assert (last["command"], last["result"]) == (command, "denied") and home.keys.fingerprint("inspect") in last["by"]
     assert 'unknown node "lost"' in home.ssh(*command.split(), key="admin").stderr
 
 

@@ -166,6 +166,7 @@ def test_no_key_has_more_rights_than_it_was_given(home):
         with refused("AccessDenied"):
             forbidden()
     assert done(home, limited, "whoami")["rights"] == [["dora-files", {"read": True, "write": False, "owner": False}]]
+    assert "is a key of user dora" in fails(home, "key", "allow", limited["access_key"], "--bucket", "x", "--write")
     assert done(home, session, "status")["node"]
     for words in "status", "user key create dora wider", "bucket key add dora-files wider", "user session list dora":
         assert "denied" in command(home, full, *words.split()), words
@@ -239,6 +240,8 @@ def test_only_owners_of_a_bucket_deploy_its_functions(home, stranger):
     with refused("AccessDenied"):
         home.client(stranger).put_object(Bucket=programs, Key="x")
     assert "cannot belong to a user" in fails(home, "bucket", "owner", programs, "finn")
+    for reserved in "functions-ben-files", "trousseau-app-db-volume":
+        assert "are reserved" in command(home, session, "bucket", "create", reserved)["failed"]
 
 
 def test_deleted_user_leaves_nothing_to_a_namesake(home):

@@ -253,6 +253,15 @@ pub(crate) async fn find(console: &Console, id_or_name: &str) -> Result<KeyRight
         return Ok(all.swap_remove(at));
     }
     all.retain(|(key, _)| key.name == id_or_name);
+    if all.is_empty()
+        && let Ok(found) = authorize(console, Some(id_or_name), None).await
+        && let Some(user) = found.user
+    {
+        let (kind, name) = (if user.is_session { "session" } else { "key" }, user.name);
+        return Err(CommandError::Failed(format!(
+            "{id_or_name} is a {kind} of user {name}; see `trousseau user {kind} list {name}`"
+        )));
+    }
     let failed =
         |why: &str| CommandError::Failed(format!("{why} {id_or_name}; see `trousseau key list`"));
     let found = all.pop().ok_or_else(|| failed("no access key"))?;

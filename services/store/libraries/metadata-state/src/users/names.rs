@@ -21,6 +21,10 @@ const OPERATOR_LABELS: [&str; 11] = [
     "www",
 ];
 
+/// The names of the buckets for replicated applications and for functions begin with these. A user
+/// who created one first could damage a volume, or block the functions of another user.
+const INTERNAL_PREFIXES: [&str; 2] = ["trousseau-app-", "functions-"];
+
 /// Checks the name of a bucket that a user creates.
 pub fn check_user_bucket_name<R: Rows>(
     rows: &R,
@@ -34,6 +38,8 @@ pub fn check_user_bucket_name<R: Rows>(
         "The name of a user's bucket must not contain two adjacent hyphens, because they mark the \
          previews of sites."
             .into()
+    } else if let Some(prefix) = INTERNAL_PREFIXES.iter().find(|one| name.starts_with(*one)) {
+        format!("Names that begin with {prefix} are reserved. Choose another name.")
     } else if OPERATOR_LABELS.contains(&name) || is_reserved_by_node(rows, name)? {
         format!("The name {name} is reserved for the cluster's own hosts. Choose another name.")
     } else {
