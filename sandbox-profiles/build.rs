@@ -2,6 +2,8 @@
 //!
 //! An invalid profile stops the build, with the file and the rule in the message.
 
+#[path = "build/architecture.rs"]
+mod architecture;
 #[path = "build/compile.rs"]
 mod compile;
 #[path = "build/emit.rs"]
@@ -9,6 +11,7 @@ mod emit;
 #[path = "build/format.rs"]
 mod format;
 
+use architecture::Architecture;
 use format::{Names, Profile};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -25,26 +28,24 @@ fn main() {
 fn generate() -> Result<(), String> {
     let crate_directory = PathBuf::from(env_var("CARGO_MANIFEST_DIR")?);
     let out_directory = PathBuf::from(env_var("OUT_DIR")?);
-    if env_var("CARGO_CFG_TARGET_ARCH")? != "x86_64" {
-        return Err(
-            "only x86_64 is supported: system call numbers differ on other architectures".into(),
-        );
-    }
+    let architecture = Architecture::named(&env_var("CARGO_CFG_TARGET_ARCH")?)?;
 
-    let calls = Names::read(&crate_directory.join("syscalls/x86_64.txt"))?;
+    let written_calls = Names::read(&crate_directory.join(Architecture::X86_64.table()))?;
+    let calls = Names::read(&crate_directory.join(architecture.table()))?;
     let operations = Names::read(&crate_directory.join("syscalls/io_uring.txt"))?;
     let mut profiles = BTreeMap::new();
     for path in json_files(&crate_directory)? {
         let profile = Profile::read(
             &path,
             &crate_directory.join("includes"),
-            &calls,
+            &written_calls,
             &operations,
         )?;
+        let profile = architecture.translate(profile, &calls)?;
         profiles.insert(profile.name.clone(), profile);
     }
     let mut source = emit::call_table(&calls);
-    source += &emit::profiles(&profiles, &calls, &operations)?;
+    source += &emit::profiles(&profiles, &calls, &operations, architecture)?;
     fs::write(out_directory.join("profiles.rs"), source).map_err(|error| error.to_string())
 }
 

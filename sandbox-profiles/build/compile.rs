@@ -1,6 +1,7 @@
 //! Compiles rules to BPF with seccompiler, and patches in USER_NOTIF, an action that seccompiler
 //! lacks.
 
+use crate::architecture::Architecture;
 use crate::format::{Condition, DefaultAction, Profile, Rule};
 use seccompiler::{BpfProgram, TargetArch};
 use serde::Serialize;
@@ -61,7 +62,10 @@ pub(crate) fn errno(rule: &Rule) -> Result<u32, String> {
 pub(crate) fn filters(
     profile: &Profile,
     all: &BTreeMap<String, Profile>,
+    architecture: Architecture,
 ) -> Result<Vec<BpfProgram>, String> {
+    let compile =
+        |rules: &[&Rule], matched, otherwise| compile(rules, matched, otherwise, architecture);
     let mut filters = Vec::new();
     for (_, number) in ERRNOS {
         let mut rules = Vec::new();
@@ -95,7 +99,10 @@ pub(crate) fn filters(
 
 /// The filter of learning mode. It traps every call except the child's report to the spawner, which
 /// is sent before the supervisor has the listener.
-pub(crate) fn learning_filter(report: u64) -> Result<BpfProgram, String> {
+pub(crate) fn learning_filter(
+    report: u64,
+    architecture: Architecture,
+) -> Result<BpfProgram, String> {
     let rule = Rule {
         syscall: "sendmsg".into(),
         args: vec![Condition {
@@ -110,12 +117,17 @@ pub(crate) fn learning_filter(report: u64) -> Result<BpfProgram, String> {
         include: String::new(),
         comment: String::new(),
     };
-    let mut program = compile(&[&rule], Action::Allow, Action::Trace(MARKER))?;
+    let mut program = compile(&[&rule], Action::Allow, Action::Trace(MARKER), architecture)?;
     patch(&mut program, 2)?;
     Ok(program)
 }
 
-fn compile(rules: &[&Rule], matched: Action, otherwise: Action) -> Result<BpfProgram, String> {
+fn compile(
+    rules: &[&Rule],
+    matched: Action,
+    otherwise: Action,
+    architecture: Architecture,
+) -> Result<BpfProgram, String> {
     let filter = rules
         .iter()
         .map(|rule| PlainRule {
@@ -132,7 +144,11 @@ fn compile(rules: &[&Rule], matched: Action, otherwise: Action) -> Result<BpfPro
         },
     )]);
     let json = serde_json::to_string(&file).map_err(|error| error.to_string())?;
-    let mut programs = seccompiler::compile_from_json(json.as_bytes(), TargetArch::x86_64)
+    let target = match architecture {
+        Architecture::X86_64 => TargetArch::x86_64,
+        Architecture::Aarch64 => TargetArch::aarch64,
+    };
+    let mut programs = seccompiler::compile_from_json(json.as_bytes(), target)
         .map_err(|error| error.to_string())?;
     programs
         .remove("filter")

@@ -1,5 +1,6 @@
 //! Writes the profiles as Rust source that the crate includes: constant tables only.
 
+use crate::architecture::Architecture;
 use crate::compile;
 use crate::format::{Capability, Condition, DefaultAction, Names, Op, Profile, Ring, Rule, Width};
 use seccompiler::BpfProgram;
@@ -19,10 +20,11 @@ pub(crate) fn profiles(
     all: &BTreeMap<String, Profile>,
     calls: &Names,
     operations: &Names,
+    architecture: Architecture,
 ) -> Result<String, String> {
     let mut list = String::new();
     for profile in all.values() {
-        let filters = compile::filters(profile, all)?;
+        let filters = compile::filters(profile, all, architecture)?;
         let mut programs = String::new();
         for program in &filters {
             let _ = write!(programs, "{}, ", instructions(program));
@@ -47,7 +49,8 @@ pub(crate) fn profiles(
             ring(profile.ring.as_ref(), operations)?,
         );
     }
-    let learning_filter = instructions(&compile::learning_filter(LEARNING_REPORT_FD)?);
+    let learning_filter =
+        instructions(&compile::learning_filter(LEARNING_REPORT_FD, architecture)?);
     Ok(format!(
         "pub(crate) static PROFILES: &[Profile] = &[\n{list}];\n\
          #[cfg(feature = \"learn\")]\n\

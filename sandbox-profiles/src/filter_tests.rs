@@ -12,7 +12,11 @@ use crate::profile::{
     Comparison, Condition, DefaultAction, Profile, Rule, generated, profile, profiles,
 };
 
-const ARCH_X86_64: u32 = 0xc000_003e;
+/// `AUDIT_ARCH_*` of this architecture, and of the 32-bit programs that its kernel can also run.
+#[cfg(target_arch = "x86_64")]
+const ARCH: (u32, u32) = (0xc000_003e, 0x4000_0003);
+#[cfg(target_arch = "aarch64")]
+const ARCH: (u32, u32) = (0xc000_00b7, 0x4000_0028);
 const KILL_PROCESS: u32 = 0x8000_0000;
 const ERRNO: u32 = 0x0005_0000;
 const USER_NOTIF: u32 = 0x7fc0_0000;
@@ -65,7 +69,7 @@ fn decide(profile: &Profile, number: u32, args: &[u64; 6]) -> u32 {
     let actions = profile
         .filters
         .iter()
-        .map(|filter| run(filter, ARCH_X86_64, number, args));
+        .map(|filter| run(filter, ARCH.0, number, args));
     actions.min_by_key(strictness).unwrap()
 }
 
@@ -209,12 +213,11 @@ fn start_calls_notify_the_supervisor() {
 
 #[test]
 fn other_architectures_are_killed_and_other_abis_denied() {
-    const ARCH_I386: u32 = 0x4000_0003;
     const X32_BIT: u32 = 0x4000_0000;
     for profile in profiles() {
         let filter = profile.filters.last().unwrap();
         assert_eq!(
-            run(filter, ARCH_I386, 1, &[0; 6]),
+            run(filter, ARCH.1, 1, &[0; 6]),
             KILL_PROCESS,
             "{}",
             profile.name

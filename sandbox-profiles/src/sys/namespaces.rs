@@ -17,7 +17,7 @@ pub(crate) fn unshare(kinds: UnshareFlags) -> Result<(), Errno> {
 pub(crate) fn enable_interface(socket: BorrowedFd<'_>, name: &str) -> Result<(), Errno> {
     let mut ifr_name = [0; libc::IFNAMSIZ];
     for (slot, byte) in ifr_name.iter_mut().zip(name.bytes()) {
-        *slot = byte.cast_signed();
+        *slot = libc::c_char::from_ne_bytes([byte]);
     }
     let request = libc::ifreq {
         ifr_name,
