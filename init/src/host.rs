@@ -66,6 +66,9 @@ pub(crate) fn cgroups(name: &str, root: bool, disk: Option<String>) -> (Cgroups,
     for (kind, path, what) in wanted {
         match directory(path, name, is_v2) {
             Ok(directory) => opened.push(((*kind).to_owned(), directory)),
+            Err(_) if is_v2 && lacks_memory_controller() => missing.push(format!(
+                "{what}: the memory controller is disabled (boot with cgroup_enable=memory)"
+            )),
             Err(errno) => missing.push(format!("{what}: {path}: {}", os_error(&errno))),
         }
     }
@@ -78,6 +81,12 @@ pub(crate) fn cgroups(name: &str, root: bool, disk: Option<String>) -> (Cgroups,
         opened.push(("cgroup:blkio".into(), directory));
     }
     (Cgroups::new(opened, disk), missing)
+}
+
+/// v2: whether the kernel offers no memory controller, as on Raspberry Pi OS by default.
+fn lacks_memory_controller() -> bool {
+    let controllers = std::fs::read_to_string("/sys/fs/cgroup/cgroup.controllers");
+    controllers.is_ok_and(|all| !all.split_whitespace().any(|one| one == "memory"))
 }
 
 /// Whether the host has swap, and none of these cgroups can limit it.

@@ -15,7 +15,8 @@ const HEADERS_BYTES_MAX: usize = 4_096;
 /// RUSTFLAGS is set. qemu-tests/operations/test_packages.py checks that they match.
 pub(crate) const NOT_STATIC: &str = r#"this program is dynamically linked, and its sandboxed processes could not start. Build it in a checkout with RUSTFLAGS unset, or install it with
   RUSTFLAGS='-C target-feature=+crt-static -C relro-level=partial -C link-arg=-Wl,-z,now --cfg getrandom_backend="linux_getrandom"' \
-    cargo install --locked --target x86_64-unknown-linux-gnu --git ADDRESS trousseau"#;
+    cargo install --locked --target host-tuple --git ADDRESS trousseau
+On aarch64, add -C relocation-model=static to the flags."#;
 
 /// Whether `program` needs a dynamic loader, which its program header PT_INTERP names (elf(5)).
 ///

@@ -74,6 +74,11 @@ impl Options {
             let report = format!("{}: no errors\n", path.display());
             return Ok((report, json!({"valid": true, "node_warnings": advice})));
         }
+        if cfg!(not(target_arch = "x86_64")) {
+            return Err(
+                "the appliance is for x86-64 only; run this command on such a computer".into(),
+            );
+        }
         let mut kernel = match &self.kernel {
             Some(directory) => Kernel::read(directory),
             None => Kernel::build(),

@@ -14,7 +14,10 @@ const FUNCTION: &str =
 /// The cargo configuration for linking a static program.
 const CARGO_CONFIG: &str = include_str!("../../../../.cargo/config.toml");
 
+#[cfg(target_arch = "x86_64")]
 const TARGET: &str = "target/x86_64-unknown-linux-gnu/release";
+#[cfg(target_arch = "aarch64")]
+const TARGET: &str = "target/aarch64-unknown-linux-gnu/release";
 const SERVICE_DEPENDENCIES: &str = r#" # descriptors by name, readiness, heartbeats and the log
 http-body-util = "0.1"
 hyper = { version = "1", features = ["http1", "server"] }

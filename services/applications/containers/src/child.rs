@@ -1,6 +1,7 @@
 //! A process in a container, as seen by the application's init.
 
 use crate::launch::{Exec, LAUNCH, Launch};
+use nix::libc::SYS_rt_sigtimedwait;
 use nix::sched::{CloneFlags, setns, unshare};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use std::fs::{self, File};
@@ -9,9 +10,6 @@ use std::os::fd::OwnedFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::Command;
 use tokio::sync::{oneshot, watch};
-
-/// The syscall number of rt_sigtimedwait(2) on x86-64.
-const SIGTIMEDWAIT: &str = "128 ";
 
 /// A running or exited process.
 #[derive(Clone)]
@@ -116,7 +114,7 @@ impl Child {
         let call = || fs::read_to_string(format!("/proc/{}/syscall", self.pid.as_raw_nonzero()));
         is_in_mask("SigCgt:")
             || is_in_mask("SigBlk:")
-            || call().is_ok_and(|call| call.starts_with(SIGTIMEDWAIT))
+            || call().is_ok_and(|call| call.starts_with(&format!("{SYS_rt_sigtimedwait} ")))
     }
 }
 

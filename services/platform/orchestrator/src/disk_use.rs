@@ -83,8 +83,9 @@ impl DiskUse {
             return Ok(());
         }
         let stat = statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?;
-        self.used_bytes +=
-            (stat.st_blocks.unsigned_abs() * 512 / stat.st_nlink.max(1)).max(FILE_BYTES_MIN);
+        #[allow(clippy::useless_conversion, reason = "it has 32 bits on aarch64")]
+        let links = u64::from(stat.st_nlink).max(1);
+        self.used_bytes += (stat.st_blocks.unsigned_abs() * 512 / links).max(FILE_BYTES_MIN);
         if FileType::from_raw_mode(stat.st_mode).is_dir() {
             let child = directory(parent, name)?;
             self.open.push(child);

@@ -3,12 +3,13 @@
 //!
 //! Each MD5 step depends on the previous one, so one stream leaves a core half idle. Eight streams
 //! in the lanes of vector registers take about twice as long as one. They use AVX2 if the CPU has
-//! it, and otherwise SSE2, which every x86-64 CPU has. This crate does no I/O.
+//! it, and otherwise 128-bit vectors: SSE2 on x86-64, NEON on aarch64. This crate does no I/O.
 //!
 //! Source: RFC 1321.
 #![deny(unsafe_code)]
 
 mod rounds;
+#[cfg(target_arch = "x86_64")]
 mod sys;
 
 pub use rounds::LANES;

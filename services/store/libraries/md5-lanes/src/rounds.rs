@@ -1,13 +1,14 @@
 //! The compression function of MD5 (RFC 1321, 3.4), for one word or for a vector of words.
 #![allow(clippy::indexing_slicing, reason = "no index depends on the data")]
 
+#[cfg(target_arch = "x86_64")]
 use crate::sys::with_avx2;
 use std::array::from_fn;
 use std::ops::{BitAnd, BitOr, BitXor, Not};
 use wide::u32x4;
 
 pub(crate) const BLOCK_BYTES: usize = 64;
-/// The maximum number of streams that are hashed at once: one AVX2 vector, or two SSE2 vectors.
+/// The maximum number of streams that are hashed at once: one AVX2 vector, or two of 128 bits.
 pub const LANES: usize = 8;
 pub(crate) type Block = [u8; BLOCK_BYTES];
 pub(crate) type State = [u32; 4];
@@ -143,16 +144,21 @@ pub(crate) fn compress_lanes(streams: &mut [(&mut State, &[Block])]) {
     let states = from_fn(|lane| *streams[lane % streams.len()].0);
     let blocks = from_fn(|lane| &streams[lane % streams.len()].1[..count]);
     let states = with_avx2(states, blocks).unwrap_or_else(|| match streams.len() {
-        ..=4 => with_sse2::<1>(states, blocks),
-        _ => with_sse2::<2>(states, blocks),
+        ..=4 => with_128_bits::<1>(states, blocks),
+        _ => with_128_bits::<2>(states, blocks),
     });
     for ((state, blocks), new) in streams.iter_mut().zip(states) {
         (**state, *blocks) = (new, &blocks[count..]);
     }
 }
 
+#[cfg(not(target_arch = "x86_64"))]
+fn with_avx2(_: [State; LANES], _: [&[Block]; LANES]) -> Option<[State; LANES]> {
+    None
+}
+
 /// Advances the first `4 * N` states. All streams have the same number of blocks.
-pub(crate) fn with_sse2<const N: usize>(
+pub(crate) fn with_128_bits<const N: usize>(
     mut states: [State; LANES],
     blocks: [&[Block]; LANES],
 ) -> [State; LANES] {
@@ -191,10 +197,13 @@ mod tests {
             for (state, blocks) in expected.iter_mut().zip(blocks) {
                 compress_one(state, blocks);
             }
-            prop_assert_eq!(&with_sse2::<1>(states, blocks)[..4], &expected[..4]);
-            prop_assert_eq!(with_sse2::<2>(states, blocks), expected);
-            let expected = is_x86_feature_detected!("avx2").then_some(expected);
-            prop_assert_eq!(with_avx2(states, blocks), expected);
+            prop_assert_eq!(&with_128_bits::<1>(states, blocks)[..4], &expected[..4]);
+            prop_assert_eq!(with_128_bits::<2>(states, blocks), expected);
+            #[cfg(target_arch = "x86_64")]
+            {
+                let expected = is_x86_feature_detected!("avx2").then_some(expected);
+                prop_assert_eq!(with_avx2(states, blocks), expected);
+            }
         }
     }
 }

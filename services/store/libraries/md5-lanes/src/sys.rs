@@ -11,7 +11,7 @@ use std::array::from_fn;
 use std::ops::{BitAnd, BitOr, BitXor, Not};
 use wide::bytemuck::cast;
 
-/// As [`crate::rounds::with_sse2`]. `None` if the CPU has no AVX2.
+/// As [`crate::rounds::with_128_bits`]. `None` if the CPU has no AVX2.
 pub(crate) fn with_avx2(
     states: [State; LANES],
     blocks: [&[Block]; LANES],
