@@ -184,7 +184,7 @@ def test_invalid_deployment_creates_nothing(home, probe):
     for args, error in [
         (["Wrong", probe], "a name must begin"),
         (["wrong", "/bin/sh"], "link it statically"),
-        (["wrong", "/etc/passwd"], "not a Linux x86-64 executable"),
+        (["wrong", "/etc/passwd"], "not a Linux executable for x86-64 or aarch64"),
         (["wrong", probe, "--every", "often"], "such as 5m"),
         (["wrong", probe, "--memory", "1"], "8 to 512"),
         (["wrong", probe, "--wirte"], "not an option"),

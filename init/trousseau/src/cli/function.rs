@@ -16,7 +16,7 @@ use s3_client::Bucket;
 use s3_wire::settings::{notification_to_xml, parse_notification};
 use s3_wire::xml::Tagging;
 use serde_json::json;
-use servers::{Catalog, Server, State};
+use servers::{Architecture, Catalog, Server, State};
 use std::io::Read;
 use std::path::Path;
 use store_commands::LimitOptions;
@@ -109,25 +109,30 @@ fn read_program(
         .take(u64::from(PROGRAM_BYTES_MAX) + 1)
         .read_to_end(&mut bytes)?;
     if bytes.len() > PROGRAM_BYTES_MAX as usize {
-        Err(format!(
+        return Err(format!(
             "larger than {} MiB; strip or minify it",
             PROGRAM_BYTES_MAX >> 20
         )
-        .into())
-    } else if language.is_some() {
-        Ok(bytes)
-    } else if !bytes.starts_with(b"\x7fELF\x02")
-        || bytes.get(18..20) != Some(&object::elf::EM_X86_64.0.to_le_bytes())
-    {
-        Err(
-            "not a Linux x86-64 executable; the name of a script ends with .py, .js, .mjs or .cjs"
-                .into(),
-        )
-    } else if static_program::needs_loader(&bytes) {
-        Err("dynamically linked; the sandbox has no libraries, so link it statically".into())
-    } else {
-        Ok(bytes)
+        .into());
     }
+    if language.is_some() {
+        return Ok(bytes);
+    }
+    let architecture = Architecture::of_program(&bytes).ok_or(
+        "not a Linux executable for x86-64 or aarch64; the name of a script ends with .py, .js, .mjs or .cjs",
+    )?;
+    if static_program::needs_loader(&bytes) {
+        return Err(
+            "dynamically linked; the sandbox has no libraries, so link it statically".into(),
+        );
+    }
+    if architecture != Architecture::HOST {
+        crate::output::warn(&format!(
+            "this program runs only on {architecture} nodes, and this computer is {}",
+            Architecture::HOST
+        ));
+    }
+    Ok(bytes)
 }
 
 fn check_runtime(data: &Path, language: Language) -> Result<(), String> {

@@ -28,6 +28,7 @@ impl Plan {
         };
         let mut installation = options.install(&name, installed).map_err(Error::Usage)?;
         installation.server.sources = sources.recorded.clone();
+        installation.server.architecture = servers::Architecture::HOST;
         let (has_image, is_compose) = (sources.has_image(), sources.compose.is_some());
         let warning =
             installation.choose_sandbox(has_image, is_compose, node_runs_as_root(data))?;

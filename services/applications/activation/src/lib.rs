@@ -71,7 +71,11 @@ pub fn function(given: Given) -> Result<(), Error> {
         &[CString::new(function.name)?],
         &environment,
     );
-    Err(format!("not a static Linux x86-64 executable: {errno}").into())
+    let host = std::env::consts::ARCH;
+    Err(
+        format!("not a static Linux executable for {host}, the architecture of this node: {errno}")
+            .into(),
+    )
 }
 
 /// Executes the command of an installed server. The standard input is its listener. Returns only on

@@ -7,7 +7,7 @@ use crate::reader::Reader;
 use crate::scalars::{self, HOST_NAME_BYTES_MAX, bytes, milliseconds, number};
 use crate::variables::{is_site_variable, site_port};
 use crate::yaml::{Value, is_listed};
-use container_spec::{Condition, Port, Restart};
+use container_spec::{Architecture, Condition, Port, Restart};
 
 const CAPABILITIES_GRANTED: &str =
     "CHOWN DAC_OVERRIDE FOWNER FSETID KILL SETGID SETUID SETPCAP NET_BIND_SERVICE SYS_CHROOT";
@@ -38,10 +38,13 @@ pub(crate) fn build(reader: &mut Reader<'_>, _: &Value) -> Outcome {
 pub(crate) fn platform(_: &mut Reader<'_>, value: &Value) -> Outcome {
     let platform = value.text()?;
     let mut parts = platform.split('/').take(2);
-    if parts.all(|part| is_listed(part, "linux amd64 x86_64")) {
+    if parts.all(|part| part == "linux" || Architecture::HOST.matches(part)) {
         return Ok(());
     }
-    Err(unsupported(format!("`{platform}`; only linux/amd64 runs")))
+    let host = Architecture::HOST.image_name();
+    Err(unsupported(format!(
+        "`{platform}`; only linux/{host} runs on this node"
+    )))
 }
 
 /// `entrypoint` and `command`.

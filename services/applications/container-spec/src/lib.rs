@@ -4,6 +4,10 @@
 //! backups, so a new field needs a default, and no field changes its meaning.
 #![forbid(unsafe_code)]
 
+mod architecture;
+
+pub use architecture::Architecture;
+
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

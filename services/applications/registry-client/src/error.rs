@@ -51,7 +51,7 @@ pub enum Error {
     },
     #[error("the registry's response is invalid: {0}")]
     Response(String),
-    #[error("there is no image for linux/amd64, only for: {0}")]
+    #[error("there is no image for linux/{host}, only for: {0}", host = container_spec::Architecture::HOST.image_name())]
     Platform(String),
     #[error("the image is not supported: {0}")]
     Unsupported(String),

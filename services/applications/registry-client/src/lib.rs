@@ -48,7 +48,7 @@ pub enum Event {
     Warning(String),
 }
 
-/// Writes the image for linux/amd64 to `to`, as an uncompressed tar archive in the OCI layout.
+/// Writes the image for this platform to `to`, as an uncompressed tar archive in the OCI layout.
 /// Returns the digest of that image's manifest, even if the reference names an index.
 ///
 /// `authorities`: CAs in PEM that are trusted in addition to Mozilla's.

@@ -2,6 +2,7 @@
 //! specification.
 
 use crate::error::{Error, printable};
+use container_spec::Architecture;
 use ring::digest::{Context, SHA256};
 use serde::Deserialize;
 use std::fmt;
@@ -86,7 +87,7 @@ struct Platform {
 
 impl Platform {
     fn is_supported(&self) -> bool {
-        matches!(&*self.os, "" | "linux") && matches!(&*self.architecture, "" | "amd64")
+        matches!(&*self.os, "" | "linux") && Architecture::HOST.matches(&self.architecture)
     }
 
     fn name(&self) -> String {
@@ -96,7 +97,7 @@ impl Platform {
 
 /// A parsed index or manifest.
 pub(crate) enum Manifest {
-    /// The index's entry for linux/amd64.
+    /// The index's entry for this platform.
     Index(Descriptor),
     Image(Image),
 }

@@ -67,7 +67,7 @@ impl<'a> Puller<'a> {
         Ok(digest)
     }
 
-    /// The manifest for linux/amd64, as bytes and parsed.
+    /// The manifest for this platform, as bytes and parsed.
     fn find_image(&mut self) -> Result<(Vec<u8>, Image), Error> {
         let reference = self.registry.reference;
         let mut content = match &reference.digest {

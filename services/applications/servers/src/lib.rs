@@ -22,6 +22,7 @@ mod tree;
 
 pub use archives::{compose_file_in, image_names};
 pub use blueprint::Blueprint;
+pub use container_spec::Architecture;
 pub use folder::{Secrets, UPLOADED_PROJECTS};
 pub use images::ImageJob;
 pub use installed::{Catalog, Change, replace};

@@ -210,6 +210,9 @@ impl Options {
         saved: Server,
         installed: &[Server],
     ) -> Result<Installation, String> {
+        saved
+            .check_architecture()
+            .map_err(|why| format!("cannot restore {name} here: {why}"))?;
         let (next, start) = (next_version(name, installed)?, saved.start.clone());
         let server = match is_installed(name, installed) {
             true => Server {
@@ -217,6 +220,7 @@ impl Options {
                 has_no_image: saved.has_no_image,
                 start: saved.start,
                 sources: saved.sources,
+                architecture: saved.architecture,
                 containers: saved.containers,
                 ..next
             },

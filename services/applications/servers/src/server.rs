@@ -1,7 +1,7 @@
 //! One installed server: everything that the operator has chosen for it.
 
 use crate::Listen;
-use container_spec::PublishedPort;
+use container_spec::{Architecture, PublishedPort};
 use file_trees::Owners;
 use protocol::applications::VolumeSpec;
 use protocol::functions::Language;
@@ -64,6 +64,9 @@ pub struct Server {
     /// What it was installed from: absolute paths, or an image in a registry.
     #[serde(default)]
     pub sources: Vec<String>,
+    /// The architecture of the node on which it was installed, and so of its programs.
+    #[serde(default)]
+    pub architecture: Architecture,
     /// Set if this is not a server but the runtime for functions in this language.
     #[serde(default)]
     pub runtime: Option<Language>,
@@ -174,6 +177,20 @@ impl Server {
         let is_valid =
             crate::options::is_server_name(&self.name) && REPLICATED_USERS.contains(&self.user);
         is_valid && self.volume.is_some() && self.folder.is_none() && self.runtime.is_none()
+    }
+
+    /// Checks that this node can execute its programs.
+    ///
+    /// # Errors
+    /// It was installed on a node of another architecture.
+    pub fn check_architecture(&self) -> Result<(), String> {
+        let (own, host) = (self.architecture, Architecture::HOST);
+        match own == host {
+            true => Ok(()),
+            false => Err(format!(
+                "its programs are for {own}, and this node is {host}"
+            )),
+        }
     }
 
     /// The site whose certificates its TLS listeners use, if it has any.

@@ -60,7 +60,7 @@ pub(in crate::cli) struct Function {
 pub(in crate::cli) struct DeployOptions {
     #[command(flatten)]
     pub(super) function: Function,
-    /// A Python or JavaScript file, or a statically linked program for Linux on x86-64.
+    /// A Python or JavaScript file, or a statically linked program for Linux on the nodes' architecture.
     pub(super) program: PathBuf,
     /// Let it read the objects of its bucket.
     #[arg(long)]

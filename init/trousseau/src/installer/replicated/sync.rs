@@ -129,6 +129,7 @@ impl Installer<'_> {
     }
 
     fn install_copy(&self, server: &Server, previous: Option<&Server>) -> Result<(), String> {
+        server.check_architecture()?;
         check_node(self.data)?;
         let is_replicated =
             |name: &&String| self.find(name).is_ok_and(|used| used.volume.is_some());

@@ -4,6 +4,7 @@
 use super::absolute;
 use super::digest::{Digest, Verifier};
 use super::tar_limit::HeaderLimit;
+use container_spec::Architecture;
 use serde_json::Value;
 use std::fs::File;
 use std::io::{self, BufReader, Error, Read, Seek, SeekFrom};
@@ -28,8 +29,9 @@ impl Image {
             return Ok(None);
         };
         let config = document(file, &config)?;
-        if !matches!(text(&config, "/architecture"), "" | "amd64") {
-            return Err(Error::other("the image is not built for amd64"));
+        if !Architecture::HOST.matches(text(&config, "/architecture")) {
+            let host = Architecture::HOST.image_name();
+            return Err(Error::other(format!("the image is not built for {host}")));
         }
         let digests = list(&config, "/rootfs/diff_ids");
         if !digests.is_empty() && digests.len() != layers.len() {
@@ -142,7 +144,7 @@ fn member_names(file: &File, name: Option<&str>) -> io::Result<Option<(String, V
     for depth in 0..INDEXES_MAX {
         let fits = |one: &&Value| {
             is_named(one, name.filter(|_| depth == 0))
-                && matches!(text(one, "/platform/architecture"), "" | "amd64")
+                && Architecture::HOST.matches(text(one, "/platform/architecture"))
         };
         let Some(next) = list(&found, "/manifests").iter().find(fits) else {
             break;
@@ -152,7 +154,10 @@ fn member_names(file: &File, name: Option<&str>) -> io::Result<Option<(String, V
     let layers = list(&found, "/layers").iter();
     let layers: Vec<_> = layers.map(|one| blob(one, "/digest")).collect();
     match layers.is_empty() {
-        true => Err(Error::other("it has no image for amd64")),
+        true => Err(Error::other(format!(
+            "it has no image for {}",
+            Architecture::HOST.image_name()
+        ))),
         false => Ok(Some((blob(&found, "/config/digest"), layers))),
     }
 }
