@@ -7,6 +7,17 @@ cd "$(dirname "$0")"
 prefix=${PREFIX:-/usr/local} root=${DESTDIR:-}
 config=$root/etc/trousseau/node.toml
 
+# The field e_machine of the ELF header. With DESTDIR, the files may be for another computer.
+case $(od -An -j18 -N1 -tu1 trousseau | tr -d ' ') in
+62) machine=x86_64 ;;
+183) machine=aarch64 ;;
+*) machine=$(uname -m) ;;
+esac
+if [ -z "$root" ] && [ "$machine" != "$(uname -m)" ]; then
+    echo "this archive is for $machine, but this computer is $(uname -m); nothing was installed" >&2
+    exit 1
+fi
+
 install -D -m 755 trousseau "$root$prefix/bin/trousseau"
 mkdir -p "$root/etc/systemd/system" "$root$prefix/share/doc/trousseau"
 for unit in trousseau*.service trousseau*.timer; do
