@@ -91,7 +91,7 @@ class Cluster:
             f"{home.name} gets a role",
         )
 
-    def apply_layout(self, copies):
+    def apply_layout(self, copies, within=MEMBERSHIP_TIMEOUT):
         """Applies a layout with `copies` replicas of each block on all nodes."""
         first = self.homes[0]
         for home in self.homes:
@@ -106,9 +106,7 @@ class Cluster:
             assert result.returncode == 0, result.stderr
         # Until the move is done, each block also needs a replica on the first node, and that node
         # is the only voter in each shard.
-        wait_until(
-            lambda: first.run_json("status")["cluster"]["done"], MEMBERSHIP_TIMEOUT, "blocks and voters are in place"
-        )
+        wait_until(lambda: first.run_json("status")["cluster"]["done"], within, "blocks and voters are in place")
 
     def wait_until_replicated(self, within=REPLICATION_TIMEOUT):
         wait_until(lambda: not any(home.pending_copies() for home in self.homes), within, "no replica is missing")

@@ -120,11 +120,14 @@ def archive(files):
     return buffer.getvalue()
 
 
-def image(path, script, *layers, as_docker=False, name=None, **kwargs):
+def image(path, script, *layers, as_docker=False, name=None, arm64_busybox=None, **kwargs):
     """Writes an image with BusyBox that runs a script, with /srv as a volume. `kwargs` overrides
-    fields of its configuration."""
-    [package] = packages("busybox-static")
-    base = subprocess.run(["dpkg-deb", "--fsys-tarfile", package], capture_output=True, check=True).stdout
+    fields of its configuration. With the path `arm64_busybox`, the image is for arm64."""
+    if arm64_busybox:
+        architecture, base = "arm64", archive({"bin/busybox": arm64_busybox.read_bytes()})
+    else:
+        architecture, [package] = "amd64", packages("busybox-static")
+        base = subprocess.run(["dpkg-deb", "--fsys-tarfile", package], capture_output=True, check=True).stdout
     files, oci = {}, "application/vnd.oci.image"
 
     def blob(content, kind):
@@ -136,7 +139,7 @@ def image(path, script, *layers, as_docker=False, name=None, **kwargs):
 
     start = {"Entrypoint": ["busybox", "sh", "-c"], "Cmd": [script], "Env": ["WORD=image"]}
     start |= {"ExposedPorts": {"8080/tcp": {}}, "Volumes": {"/srv": {}}} | kwargs
-    config = blob({"architecture": "amd64", "os": "linux", "config": start}, "config.v1+json")
+    config = blob({"architecture": architecture, "os": "linux", "config": start}, "config.v1+json")
     layers = [
         blob(base, "layer.v1.tar"),
         *(blob(gzip.compress(archive(layer)), "layer.v1.tar+gzip") for layer in layers),
@@ -163,16 +166,16 @@ def get(address, path="", body=None):
         return response.read().decode()
 
 
-def compiled(source, directory):
+def compiled(source, directory, compiler="cc"):
     """Compiles a C file into a static executable."""
     program = directory / source.stem
-    subprocess.run(["cc", "-static", "-O2", "-Wall", "-Wextra", "-Werror", "-o", program, source], check=True)
+    subprocess.run([compiler, "-static", "-O2", "-Wall", "-Wextra", "-Werror", "-o", program, source], check=True)
     return program
 
 
-def probe_in(directory):
+def probe_in(directory, compiler="cc"):
     """Builds a function that performs the action named in the query string."""
-    return compiled(REPOSITORY / "benches/src/probe.c", directory)
+    return compiled(REPOSITORY / "benches/src/probe.c", directory, compiler)
 
 
 def at_free_port(manifest):
