@@ -141,6 +141,7 @@ def test_users_own_snapshots_keep_nothing_for_free(home):
 
 def test_deploy_over_the_quota_says_why(home, tmp_path):
     ana = Account(home, "10kB", buckets=1)
+    home.run_json("bucket", "website", ana.buckets[0], "--public")
     (tmp_path / "index.html").write_bytes(bytes_of(50_000))
     keys = {"AWS_ACCESS_KEY_ID": ana.key["access_key"], "AWS_SECRET_ACCESS_KEY": ana.key["secret_key"]}
     deploy = [home.program, "site", "deploy", tmp_path, "--site", ana.buckets[0], "--endpoint", home.url]
