@@ -286,7 +286,10 @@ PAGES = {
         copy=keys_from("key create"),
         files=provide_functions,
     ),
-    "docs/operations/users.md": Page(before={"user invite ana": "trousseau up"}),
+    "docs/operations/users.md": Page(
+        before={"user invite ana": "trousseau up"},
+        skip={"www.example.net": "needs a name server and a CA; test_domains.py emulates them"},
+    ),
     "docs/operations/sites.md": Page(
         before={
             "site deploy": "trousseau up\nmkdir public && echo one >public/index.html",
