@@ -49,9 +49,12 @@ class Hosting:
 def hosting(options: Sequence[str] = ()) -> Iterator[Hosting]:
     """Starts the node with a web console, and with these further options."""
     https, http = free_port(), free_port()
-    listeners = ["--https", f"127.0.0.1:{https}", "--http", f"127.0.0.1:{http}", *console_options()]
-    with Outside() as outside, Authority(outside, http, https) as authority:
-        with Home.start(options=[*listeners, "--domain", DOMAIN, *outside.options, *authority.options, *options]) as home:
-            world = Hosting(home, outside, authority, https)
-            outside.texts = lambda name: world.texts.get(name, [])
-            yield world
+    own = ["--https", f"127.0.0.1:{https}", "--http", f"127.0.0.1:{http}", "--domain", DOMAIN, *console_options()]
+    with (
+        Outside() as outside,
+        Authority(outside, http, https) as authority,
+        Home.start(options=[*own, *outside.options, *authority.options, *options]) as home,
+    ):
+        world = Hosting(home, outside, authority, https)
+        outside.texts = lambda name: world.texts.get(name, [])
+        yield world

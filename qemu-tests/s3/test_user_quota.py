@@ -82,7 +82,8 @@ def test_only_the_operator_changes_the_quota(home):
     s3.create_bucket(Bucket="bens")
     s3.put_object(Bucket="bens", Key="a", Body=bytes_of(9_000))
     me = command(home, session, "whoami")["done"]["user"]
-    assert [me[field] for field in ("used_bytes", "quota_bytes", "used_objects", "quota_objects")] == [9_000, 10_000, 1, 1_000]
+    assert (me["used_bytes"], me["quota_bytes"]) == (9_000, 10_000)
+    assert (me["used_objects"], me["quota_objects"]) == (1, 1_000)
     for words in (["user", "quota", "ben", "1GB"], ["bucket", "owner", "bens", "--none"]):
         assert "denied" in command(home, session, *words)
     home.run_json("user", "quota", "ben", "1kB")

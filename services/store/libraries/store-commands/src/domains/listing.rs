@@ -16,7 +16,7 @@ const LISTED_MAX: usize = 1_000;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// List all domains of this site, whoever has attached them.
+    /// List all domains of this site, including those that others have attached.
     #[arg(long, value_name = "BUCKET")]
     site: Option<String>,
     /// List only the domains that contain this text.
