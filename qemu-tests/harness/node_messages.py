@@ -11,11 +11,11 @@ from typing import Any
 from console import SITE
 
 TOKEN = re.compile(r"""//[^\n]*|'(?:\\.|[^'\\])'|"((?:\\.|[^"\\])*)\"""", re.DOTALL)
-# The end of a sentence, as in `ui/node-messages.js`. A value before or after one is a sentence, too.
+# The end of a sentence, as in `ui/node-messages.js`. An adjacent value is a sentence, too.
 BOUNDARY = re.compile(r"(?<=[.?])(?: +|(?=\{\}))|\s*\n\s*|^\{\} (?=[A-Z][a-z])")
 # What precedes the subject of an alert, a text that is searched for, or the example of a command.
 IDENTIFIER = re.compile(
-    r'(subject:|SUBJECT: &str =|[Ll]evel(::\w+)?,|mentions\(&\[[^\]]*|contains\(|add = \w+\()\s*(format!\()?\s*$'
+    r"(subject:|SUBJECT: &str =|[Ll]evel(::\w+)?,|mentions\(&\[[^\]]*|contains\(|add = \w+\()\s*(format!\()?\s*$"
 )
 
 
@@ -37,7 +37,7 @@ def sentences(files: Iterable[Path]) -> set[str]:
 
 
 def evaluate(expression: str, argument: object = None) -> Any:
-    """The value of a JavaScript expression that uses the catalogue, the translator and `argument`."""
+    """The value of a JavaScript expression. It can use the imports below, and `argument`."""
     script = f"""
         import * as catalogue from "{SITE}/fr/node-messages.js";
         import {{messageTranslator}} from "{SITE}/ui/node-messages.js";

@@ -17,7 +17,8 @@ UPLOAD = """async () => {
   await command("bucket", "create", "blog");
   await command("bucket", "website", "blog", "--public");
   await s3("PUT", "blog/index.html", {}, "hello");
-  const [me, site, {link}] = [await command("whoami"), await command("bucket", "info", "blog"), await command("user", "invite", "ada")];
+  const [me, site] = [await command("whoami"), await command("bucket", "info", "blog")];
+  const {link} = await command("user", "invite", "ada");
   return {s3: me.s3_url, site: site.site_url, console: link.split("/#")[0]};
 }"""
 
@@ -45,15 +46,19 @@ def nginx(directory, port, upstreams):
     """Runs nginx with the configuration of the manual. `upstreams` replaces its ports."""
     (package,) = [file for file in packages("nginx") if file.name.startswith("nginx_")]
     subprocess.run(["dpkg-deb", "-x", package, directory], check=True)
-    certificate = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=proxy -keyout tls.key -out tls.crt"
+    certificate = "req -x509 -newkey rsa:2048 -nodes -subj /CN=proxy -keyout tls.key -out tls.crt"
     subprocess.run(["openssl", *certificate.split()], cwd=directory, check=True, capture_output=True)
     s3, console = re.findall(r"```nginx\n(.*?)```", (REPOSITORY / "docs/operations/proxy.md").read_text(), re.DOTALL)
     sites = console.replace("console.example.org;", "*.example.org;").replace("3909", "3902")
     servers = re.sub(r"/etc/ssl/\S+\.(crt|key)", rf"{directory}/tls.\1", s3 + console + sites)
-    servers = re.sub(r":(390\d)", lambda match: f":{upstreams[int(match[1])]}", servers).replace(" 443 ", f" 127.0.0.1:{port} ")
-    paths = "".join(f"{kind}_temp_path {directory}/{kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-    settings = f"daemon off; master_process off; pid {directory}/pid; events {{}} http {{ access_log off; {paths} {servers} }}"
-    (directory / "nginx.conf").write_text(settings)
+    servers = re.sub(r":(390\d)", lambda match: f":{upstreams[int(match[1])]}", servers).replace(
+        " 443 ", f" 127.0.0.1:{port} "
+    )
+    paths = "".join(
+        f"{kind}_temp_path {directory}/{kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+    )
+    settings = f"daemon off; master_process off; pid {directory}/pid; events {{}}"
+    (directory / "nginx.conf").write_text(f"{settings} http {{ access_log off; {paths} {servers} }}")
     with subprocess.Popen([directory / "usr/sbin/nginx", "-e", "stderr", "-c", directory / "nginx.conf"]) as process:
         try:
             wait_until((directory / "pid").exists, 30, "nginx listens")
@@ -64,13 +69,19 @@ def nginx(directory, port, upstreams):
 
 def test_behind_nginx(chromium, tmp_path):
     port, console = free_port(), free_port()
-    urls = {name: f"https://{host}.example.org:{port}" for name, host in {"s3": "s3", "console": "console", "web": "*"}.items()}
+    urls = {
+        name: f"https://{host}.example.org:{port}"
+        for name, host in {"s3": "s3", "console": "console", "web": "*"}.items()
+    }
     options = ["--console", f"127.0.0.1:{console}", "--trusted-proxy", "127.0.0.1"]
     with (
         Home.start(web_domains=["example.org"], options=options) as home,
         nginx(tmp_path, port, {3900: home.port, 3902: home.web_port, 3909: console}),
     ):
-        assert "its own host name" in home.trousseau("config", "set", f"s3.url={urls['s3']}", f"console.url={urls['s3']}/").stderr
+        assert (
+            "its own host name"
+            in home.trousseau("config", "set", f"s3.url={urls['s3']}", f"console.url={urls['s3']}/").stderr
+        )
         home.run_json("config", "set", *(f"{name}.url={url}" for name, url in urls.items()))
         links = publish_site(chromium, home, urls["console"])
         assert links == {"s3": urls["s3"], "console": urls["console"], "site": urls["web"].replace("*", "blog")}

@@ -25,7 +25,9 @@ def test_lost_home_is_replaced_and_a_lost_quorum_is_visible():
         cluster.apply_layout(3)
         first.put("kept", kept := b"x" * 100_000)
         run, ask = partial(result, first, first.ready), partial(command, first, first.ready)
-        overview = wait_until(lambda: (found := run("overview"))["state"] == "safe" and found, 60, "the cluster is safe")
+        overview = wait_until(
+            lambda: (found := run("overview"))["state"] == "safe" and found, 60, "the cluster is safe"
+        )
         outcomes = {zone["zone"]: (zone["if_lost"]["data"], zone["if_lost"]["store"]) for zone in overview["homes"]}
         assert outcomes == dict.fromkeys(["z0", "z1", "z2"], ("safe", "works"))
         assert {link["to"]: link["round_trip_ms"] > 0 for link in overview["links"]} == {"n1": True, "n2": True}
@@ -52,7 +54,9 @@ def test_lost_home_is_replaced_and_a_lost_quorum_is_visible():
         run("layout", "revert")
         run("layout", "assign", "n3")  # as after an interrupted replacement
         assert run(*words, "--yes")["applied"] and run(*words, "--yes")["steps"] == []
-        wait_until(lambda: (status := run("status")["cluster"])["safe"] and status["done"], 180, "the copies are complete")
+        wait_until(
+            lambda: (status := run("status")["cluster"])["safe"] and status["done"], 180, "the copies are complete"
+        )
         assert set(first.blocks()) <= set(cluster[3].blocks()) and cluster[3].get("kept") == kept
 
         def quorum():

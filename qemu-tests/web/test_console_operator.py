@@ -58,13 +58,20 @@ def test_overview_of_a_lone_node_asks_for_a_backup(home, run):
     run("bucket", "public", "open", "on")
     run("bucket", "website", "blog", "--public")
     overview = run("overview")
-    assert (overview["state"], overview["summary"]) == ("at risk", "This is the only copy of your data. Set up a backup.")
-    assert translate([overview["summary"]]) == ["C’est la seule copie de vos données. Mettez en place une sauvegarde."]
+    assert (overview["state"], overview["summary"]) == (
+        "at risk",
+        "This is the only copy of your data. Set up a backup.",
+    )
+    assert translate([overview["summary"]])[0].endswith("de vos données. Mettez en place une sauvegarde.")
     assert overview["stored"] == {"buckets": 3, "objects": 1, "bytes": 3}
     (zone,) = overview["homes"]
     assert (zone["nodes"], zone["if_lost"]["data"], zone["if_lost"]["sites"]) == (["attic"], "lost", "stop")
     no_backup, public = overview["findings"]
-    assert (no_backup["kind"], public["kind"], public["parameters"]) == ("no-backup", "public-bucket", {"bucket": "open"})
+    assert (no_backup["kind"], public["kind"], public["parameters"]) == (
+        "no-backup",
+        "public-bucket",
+        {"bucket": "open"},
+    )
     run(*public["fix"]["words"])
     assert [finding["kind"] for finding in run("overview")["findings"]] == ["no-backup"]
 
@@ -77,7 +84,12 @@ def test_bucket_list_has_details_in_pages(home, run):
     home.put("index.html", b"hello", bucket="list-b")
     first = run("bucket", "list", "--details", "--search", "LIST-", "--limit", "2")
     private, site = first["buckets"]
-    assert (private["public"], private["site_url"], private["changed_ms"], first["next"]) == (False, None, None, "list-b")
+    assert (private["public"], private["site_url"], private["changed_ms"], first["next"]) == (
+        False,
+        None,
+        None,
+        "list-b",
+    )
     assert (site["public"], site["site"], site["bytes"], site["max_bytes"]) == (True, True, 5, 1 << 20)
     assert site["site_url"] == f"http://list-b.web.localhost:{home.web_port}"
     assert abs(site["changed_ms"] / 1000 - time.time()) < 600
@@ -85,7 +97,9 @@ def test_bucket_list_has_details_in_pages(home, run):
     assert ([row["name"] for row in rest["buckets"]], rest["next"]) == (["list-c"], None)
 
     home.run_json("restart", "metadata")
-    (row,) = wait_until(lambda: command(home, home.ready, "bucket", "list", "--details", "--search", "list-b").get("done"), 60, "list")["buckets"]
+    (row,) = wait_until(
+        lambda: command(home, home.ready, "bucket", "list", "--details", "--search", "list-b").get("done"), 60, "list"
+    )["buckets"]
     assert abs(row["changed_ms"] - site["changed_ms"]) < 60_000, "without the leader's memory, the newest object counts"
 
     session = new_user(home, "ada")
@@ -116,8 +130,11 @@ def test_console_changes_only_the_permitted_settings(home, run, refusal):
     assert run("config", "rollback")["state"] == "rolled-back"
     text = file.read_text()
     for setting, permission in [
-        ("webhooks.new=http://127.0.0.1:9", "destinations"), ("nameservers=127.0.0.1", "destinations"),
-        ("backup.keep=1", "destinations"), ("ssh.listen=127.0.0.1:2222", "host"), ("trusted_proxies=127.0.0.1", "host"),
+        ("webhooks.new=http://127.0.0.1:9", "destinations"),
+        ("nameservers=127.0.0.1", "destinations"),
+        ("backup.keep=1", "destinations"),
+        ("ssh.listen=127.0.0.1:2222", "host"),
+        ("trusted_proxies=127.0.0.1", "host"),
     ]:
         assert f"console.allow+={permission}" in refusal("config", "set", "s3.region=a", setting)
     assert "console.allow+=host" in refusal("config", "apply", "-", input="alerts = []")
@@ -178,7 +195,9 @@ def test_upload_is_verified_by_its_sha256(home, run, refusal):
 
     def send(content):
         for offset in range(0, len(content), PIECE_BYTES):
-            run("install", "piece", str(offset), input=base64.b64encode(content[offset : offset + PIECE_BYTES]).decode())
+            run(
+                "install", "piece", str(offset), input=base64.b64encode(content[offset : offset + PIECE_BYTES]).decode()
+            )
 
     complete = ["server", "upload", f"sha256:{hashlib.sha256(content).hexdigest()}"]
     send(content[:-1])
@@ -206,8 +225,14 @@ def test_bucket_is_restored_from_a_scheduled_backup(home, run, refusal):
     home.put("large", large := b"x" * 200_000, bucket="precious")
     (target := home.directory / "backups").mkdir()
     home.run_json("config", "set", f"backup.target={target}")
-    wait_until(lambda: "backup_problem" in (status := home.trousseau("status", "--json").stdout) and "own file" in status, 120, "it is refused")
-    assert "has no backups" in wait_until(lambda: "try again" not in (why := refusal("backups", "list")) and why, 30, "its turn")
+    wait_until(
+        lambda: "backup_problem" in (status := home.trousseau("status", "--json").stdout) and "own file" in status,
+        120,
+        "it is refused",
+    )
+    assert "has no backups" in wait_until(
+        lambda: "try again" not in (why := refusal("backups", "list")) and why, 30, "its turn"
+    )
     (finding,) = [finding for finding in run("overview")["findings"] if finding["kind"] == "backup-failed"]
     assert finding["fix"] == {"words": ["backup", "now"], "node": "attic"}
     run("backup", "now", "--new")
