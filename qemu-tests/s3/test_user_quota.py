@@ -129,15 +129,25 @@ def test_users_own_snapshots_keep_nothing_for_free(home):
     s3.abort_multipart_upload(**upload)
     home.run_json("sweep")
     assert home.run_json("user", "info", "cleo")["used_bytes"] == 90_000
-    # A restore adds versions, so it needs room.
-    assert "done" in command(home, session, "snapshot", "restore", "cleos", "empty")
+    # Each key that has changed since a snapshot counts, too.
     s3.put_bucket_versioning(Bucket="cleos", VersioningConfiguration={"Status": "Enabled"})
     markers = s3.delete_objects(Bucket="cleos", Delete={"Objects": [{"Key": str(key)} for key in range(510)]})
     assert {error["Code"] for error in markers["Errors"]} == {"QuotaExceeded"}
-    home.run_json("bucket", "create", "cleos-other")
-    home.put("a", bucket="cleos-other")
-    home.run_json("bucket", "owner", "cleos-other", "cleo")
-    assert "quota of 1000 objects" in command(home, session, "snapshot", "restore", "cleos", "empty")["failed"]
+
+
+def test_snapshot_restore_stays_within_the_quota(home):
+    session = new_user(home, "dana", "--quota", "100kB")
+    s3 = home.client(session)
+    s3.create_bucket(Bucket="danas")
+    s3.put_object(Bucket="danas", Key="a", Body=bytes_of(60_000))
+    assert "done" in command(home, session, "snapshot", "create", "danas", "--name", "full")
+    s3.delete_object(Bucket="danas", Key="a")
+    failed = command(home, session, "snapshot", "restore", "danas", "full")["failed"]
+    assert "may store 100000 bytes" in failed and "restore is incomplete" in failed
+    assert home.run_json("user", "info", "dana")["used_bytes"] == 60_000
+    home.run_json("user", "quota", "dana", "120kB")
+    assert command(home, session, "snapshot", "restore", "danas", "full")["done"]["changed"] == 1
+    assert home.run_json("user", "info", "dana")["used_bytes"] == 120_000
 
 
 def test_deploy_over_the_quota_says_why(home, tmp_path):

@@ -81,6 +81,7 @@ pub fn is_scanning_change(change: &AnyChange) -> bool {
             | AnyChange::Reclaim
             | AnyChange::Users { .. }
             | AnyChange::Revert { .. }
+            | AnyChange::MeteredRevert { .. }
             | AnyChange::CountUploads { .. }
             | AnyChange::MeterBucket { .. }
             | AnyChange::Counted {
@@ -158,6 +159,15 @@ fn change<R: Rows>(changes: &mut Changes<'_, R>, change: &AnyChange) -> Result<O
             snapshot,
             key,
         } => restoring::revert(changes, *bucket, *snapshot, key),
+        AnyChange::MeteredRevert {
+            bucket,
+            snapshot,
+            key,
+            allowance,
+        } => {
+            let outcome = restoring::revert(changes, *bucket, *snapshot, key)?;
+            user_quota::enforce(changes, *bucket, allowance, allowance.limit, outcome)
+        }
     }
 }
 

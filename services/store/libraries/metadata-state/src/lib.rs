@@ -210,6 +210,14 @@ pub enum AnyChange {
         witness: Vec<Epoch>,
         allowance: Allowance,
     },
+    /// As [`AnyChange::Revert`], within the quota of the bucket's owner.
+    /// [`AnyChange::MeterBucket`] must precede it. Since release 0.3.
+    MeteredRevert {
+        bucket: BucketId,
+        snapshot: u64,
+        key: String,
+        allowance: Allowance,
+    },
 }
 
 impl AnyChange {
@@ -220,7 +228,8 @@ impl AnyChange {
             | Self::Counted { .. }
             | Self::Users { .. }
             | Self::MeterBucket { .. }
-            | Self::Metered { .. } => FORMAT_MAX,
+            | Self::Metered { .. }
+            | Self::MeteredRevert { .. } => FORMAT_MAX,
             Self::Client(change) | Self::Witnessed { change, .. }
                 if is_fenced(change) || matches!(change, Change::Import { .. }) =>
             {

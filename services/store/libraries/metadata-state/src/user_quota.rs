@@ -24,13 +24,28 @@ pub struct Allowance {
 }
 
 impl AnyChange {
-    /// Converts a client's change to [`AnyChange::Metered`] if there is an allowance. Returns other
-    /// changes unmodified.
+    /// Converts a client's change or a revert to its metered form, if there is an allowance.
+    /// Returns other changes unmodified.
     #[must_use]
     pub fn metered(self, allowance: Option<Allowance>) -> Self {
         let (change, witness, allowance) = match (self, allowance) {
             (Self::Client(change), Some(allowance)) => (change, Vec::new(), allowance),
             (Self::Witnessed { change, witness }, Some(allowance)) => (change, witness, allowance),
+            (
+                Self::Revert {
+                    bucket,
+                    snapshot,
+                    key,
+                },
+                Some(allowance),
+            ) => {
+                return Self::MeteredRevert {
+                    bucket,
+                    snapshot,
+                    key,
+                    allowance,
+                };
+            }
             (other, _) => return other,
         };
         Self::Metered {
@@ -72,16 +87,9 @@ pub(super) fn apply_metered<R: Rows>(
     apply: impl FnOnce(&mut Changes<'_, R>) -> Result<Outcome, Error>,
 ) -> Result<Outcome, Error> {
     let outcome = apply(changes)?;
-    let (Ok(_), Some(bucket)) = (&outcome, change.bucket()) else {
+    let Some(bucket) = change.bucket() else {
         return Ok(outcome);
     };
-    // `changes.rows` still has the state before the command.
-    let mut others = allowance.elsewhere;
-    for neighbour in &allowance.neighbours {
-        others = others.plus(footprint(changes.rows, *neighbour)?);
-    }
-    let before = others.plus(footprint(changes.rows, bucket)?);
-    let after = others.plus(footprint_after(changes, bucket)?);
     let limit = match change {
         Change::PutObject { .. } | Change::PutPart { .. } => allowance.limit,
         // Other changes store no data.
@@ -90,6 +98,28 @@ pub(super) fn apply_metered<R: Rows>(
             ..allowance.limit
         },
     };
+    enforce(changes, bucket, allowance, limit, outcome)
+}
+
+/// The `outcome` of a command whose changes are complete, or a refusal if they make the owner's
+/// footprint grow beyond `limit`.
+pub(super) fn enforce<R: Rows>(
+    changes: &mut Changes<'_, R>,
+    bucket: BucketId,
+    allowance: &Allowance,
+    limit: Footprint,
+    outcome: Outcome,
+) -> Result<Outcome, Error> {
+    if outcome.is_err() {
+        return Ok(outcome);
+    }
+    // `changes.rows` still has the state before the command.
+    let mut others = allowance.elsewhere;
+    for neighbour in &allowance.neighbours {
+        others = others.plus(footprint(changes.rows, *neighbour)?);
+    }
+    let before = others.plus(footprint(changes.rows, bucket)?);
+    let after = others.plus(footprint_after(changes, bucket)?);
     Ok(check(before, after, limit).and(outcome))
 }
 

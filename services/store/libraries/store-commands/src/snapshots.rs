@@ -194,7 +194,6 @@ async fn restore(console: &Console, bucket: &str, name: &str, prefix: &str) -> A
             "this would damage the volume of {application}; use `trousseau restore {application} --at TIME`"
         )));
     }
-    crate::users::listing::check_room(console, &bucket).await?;
     let before = format!("before-restore-{}", time_as_name());
     let before = create_snapshot(console, &bucket, before, Some(BEFORE_RESTORE_MS)).await?;
     let start = Instant::now();
@@ -206,7 +205,13 @@ async fn restore(console: &Console, bucket: &str, name: &str, prefix: &str) -> A
             prefix: prefix.into(),
             after,
         };
-        let Reverted { changed, next } = buckets::change(console, &bucket.name, change).await?;
+        let reverted = buckets::change(console, &bucket.name, change).await;
+        let Reverted { changed, next } = reverted.map_err(|error| {
+            CommandError::Failed(format!(
+                "{error}\nThe restore is incomplete; repeat the command to continue. Snapshot {} keeps the previous state for 7 days.",
+                before.name
+            ))
+        })?;
         total += changed;
         after = next;
         if after.is_none() {

@@ -269,7 +269,11 @@ impl Service {
                 snapshot,
                 prefix,
                 after,
-            } => snapshots::revert(&self.proposer, (bucket, snapshot), prefix, after).await?,
+            } => {
+                let allowance = self.revert_allowance(bucket).await?;
+                let target = (bucket, snapshot);
+                snapshots::revert(&self.proposer, target, prefix, after, allowance).await?
+            }
             Operation::Sweep { grace_ms } => self.pass_requests.run_pass(grace_ms).await?,
             Operation::CreateBucket {
                 name,

@@ -2,7 +2,7 @@
 //! separate command, so that clients never wait for the whole bucket.
 
 use crate::proposer::{Failure, Proposer};
-use metadata_state::AnyChange;
+use metadata_state::{Allowance, AnyChange};
 use protocol::metadata::{BucketId, Reply};
 
 /// The maximum number of keys per call. Their commands share log syncs.
@@ -14,6 +14,7 @@ pub(crate) async fn revert(
     target: (BucketId, u64),
     prefix: String,
     after: Option<String>,
+    allowance: Option<Allowance>,
 ) -> Result<Reply, Failure> {
     let (bucket, snapshot) = target;
     let group = proposer.shard(bucket);
@@ -29,7 +30,7 @@ pub(crate) async fn revert(
             snapshot,
             key: key.clone(),
         };
-        proposer.propose_locally(group, change)
+        proposer.propose_locally(group, change.metered(allowance.clone()))
     });
     let replies = futures_util::future::try_join_all(reverted).await?;
     let changed = replies.iter().filter(|reply| **reply != Reply::Done);

@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 impl Service {
-    /// The limit for a change of this bucket; `None` if no user's quota applies. Restores and
-    /// imports belong to the operator, and are not limited.
+    /// The limit for a change of this bucket; `None` if no user's quota applies. Restores of
+    /// backups and imports belong to the operator, and are not limited.
     pub(crate) async fn allowance(
         &self,
         scope: &str,
@@ -28,22 +28,42 @@ impl Service {
         }
         // The caller has checked the revision of this copy, and checks it again before it proposes.
         let registry = self.proposer.registry().rows();
-        let Some((quota_bytes, owned)) = metadata_state::quota_of_owner(registry, bucket)? else {
+        let Some(quota) = metadata_state::quota_of_owner(registry, bucket)? else {
             return Ok(None);
         };
-        let group = self.proposer.shard(bucket);
-        if !metadata_state::needs_allowance(group.rows(), change)? {
-            return Ok(None);
+        match metadata_state::needs_allowance(self.proposer.shard(bucket).rows(), change)? {
+            true => self.measure(bucket, quota).await.map(Some),
+            false => Ok(None),
         }
+    }
+
+    /// The limit for reverting this bucket to a snapshot; `None` if no user's quota applies.
+    pub(crate) async fn revert_allowance(
+        &self,
+        bucket: BucketId,
+    ) -> Result<Option<Allowance>, Failure> {
+        match metadata_state::quota_of_owner(self.proposer.registry().rows(), bucket)? {
+            Some(quota) => self.measure(bucket, quota).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// The allowance of a bucket whose owner has this quota and these buckets.
+    async fn measure(
+        &self,
+        bucket: BucketId,
+        (quota_bytes, owned): (u64, Vec<BucketId>),
+    ) -> Result<Allowance, Failure> {
+        let group = self.proposer.shard(bucket);
         let is_here = |id: &BucketId| self.proposer.shard(*id).number() == group.number();
         let (mut neighbours, remote): (Vec<_>, Vec<_>) = owned.into_iter().partition(is_here);
         Box::pin(self.meter(group, &neighbours)).await?;
         neighbours.retain(|id| *id != bucket);
-        Ok(Some(Allowance {
+        Ok(Allowance {
             limit: Footprint::limit_of(quota_bytes),
             neighbours,
             elsewhere: Box::pin(self.ask_shards(&remote)).await?,
-        }))
+        })
     }
 
     /// The shard of these buckets, if they all have the same one.

@@ -116,6 +116,30 @@ fn data_that_is_newer_than_a_snapshot_counts_while_it_is_kept() {
 }
 
 #[test]
+fn revert_needs_room_for_the_restored_bytes() {
+    let mut store = store_with_bucket();
+    assert!(fits(&mut store, &allowance(2, 100), large("a", &[1, 2])));
+    let Ok(Reply::Snapshot(snapshot)) = run(&mut store, take("before")) else {
+        panic!("no snapshot")
+    };
+    run(&mut store, delete("a")).unwrap();
+    let revert = |blocks_max| {
+        let change = AnyChange::Revert {
+            bucket: BUCKET,
+            snapshot: snapshot.number,
+            key: "a".into(),
+        };
+        change.metered(Some(allowance(blocks_max, 100)))
+    };
+    let refused = run(&mut store, revert(3));
+    assert!(matches!(refused, Err(MetadataError::QuotaExceeded(_))));
+    assert_eq!(measured(&store), (2, 1));
+    run(&mut store, revert(4)).unwrap();
+    assert_eq!(measured(&store), (4, 2));
+    check_invariants(&store);
+}
+
+#[test]
 fn renames_under_a_snapshot_need_room_for_rows_only() {
     let (mut store, quota) = (store_with_bucket(), allowance(1, 4));
     assert!(fits(&mut store, &quota, large("a", &[1])));

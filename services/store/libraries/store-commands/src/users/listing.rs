@@ -2,13 +2,12 @@
 
 use super::groups::with_group_name;
 use super::{find, sessions_and_keys};
-use crate::caller;
 use command_syntax::number;
 use console::report::{Answer, CommandError, Report, insert};
 use console::{Console, optional_with_timeout};
 use futures_util::{StreamExt, stream};
 use protocol::metadata::reply::Users;
-use protocol::metadata::{Bucket, Footprint, PAGE_MAX, User, request};
+use protocol::metadata::{Footprint, PAGE_MAX, User, request};
 use protocol::roles::Role;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -45,31 +44,6 @@ pub(super) async fn footprint(console: &Console, user: &User) -> Option<Footprin
         console.read(request::GetFootprint { buckets }),
     )
     .await
-}
-
-/// Refuses a user's command that adds objects to a bucket without storing data, if the bucket's
-/// owner has too many already. Metadata does not limit such commands, because operators use them.
-pub(crate) async fn check_room(console: &Console, bucket: &Bucket) -> Result<(), CommandError> {
-    let Some(owner) = caller::confined_user().and(bucket.owning_user()) else {
-        return Ok(());
-    };
-    let owner = find(console, owner).await?;
-    let Some(limit) = owner.quota_bytes.map(Footprint::limit_of) else {
-        return Ok(());
-    };
-    let buckets = Vec::from_iter(owner.buckets.iter().map(|(_, id)| *id));
-    match console
-        .read(request::GetFootprint { buckets })
-        .await?
-        .objects
-        < limit.objects
-    {
-        true => Ok(()),
-        false => Err(CommandError::Failed(format!(
-            "the bucket's owner has reached the quota of {} objects; delete older versions or snapshots first",
-            limit.objects
-        ))),
-    }
 }
 
 fn state(user: &User) -> &'static str {
