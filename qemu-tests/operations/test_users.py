@@ -297,6 +297,20 @@ def test_restore_brings_back_users_but_no_session(tmp_path):
         assert (ida["buckets"], joe["quota_bytes"], joe["groups"]) == (["ida-files"], 2_000_000, ["board"])
 
 
+def test_restore_gives_no_objects_to_a_user_who_has_reused_the_name(home, tmp_path):
+    session, backup = user_with_bucket(home, "kim"), tmp_path / "backup"
+    home.run_json("backup", backup)
+    home.client(session).delete_object(Bucket="kim-files", Key="a")
+    wait_until(lambda: "done" in command(home, session, "bucket", "delete", "kim-files"), 60, home.log)
+    other = home.client(new_user(home, "lou"))
+    other.create_bucket(Bucket="kim-files")
+    result = home.trousseau("restore", backup, "--bucket", "kim-files")
+    assert result.returncode != 0 and "use --as" in result.stdout + result.stderr
+    assert other.list_objects_v2(Bucket="kim-files")["KeyCount"] == 0
+    home.run_json("restore", backup, "--bucket", "kim-files", "--as", "kim-again", "--with-keys")
+    assert read(home, session, "kim-again") == b"hello"
+
+
 def test_suspension_ends_all_access_on_all_nodes():
     with Cluster() as cluster:
         first = cluster.add("z0", console=f"127.0.0.1:{free_port()}")

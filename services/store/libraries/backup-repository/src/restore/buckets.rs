@@ -20,6 +20,14 @@ const GRANTS: [SettingKind; 3] = [
     SettingKind::Functions,
 ];
 
+/// Whether another user has reused the name of the saved bucket, and would receive its objects.
+fn is_taken_by_user(known: &Bucket, saved: &Bucket) -> bool {
+    known.name == saved.name
+        && known.created_ms != saved.created_ms
+        && known.owning_user().is_some()
+        && known.owner != saved.owner
+}
+
 impl Restore<'_> {
     /// Finds or creates the destination bucket `name`. `None` if another bucket has taken the name.
     pub(super) async fn open_bucket<'a>(
@@ -44,6 +52,7 @@ impl Restore<'_> {
             bucket.owner.clear();
         }
         let found = match existing.get(name) {
+            Some(known) if !is_created_by_restore && is_taken_by_user(known, &copy.bucket) => None,
             Some(known) => Some(known.clone()),
             None => self.create_bucket(bucket, copy.lock.is_some()).await?,
         };
