@@ -119,6 +119,17 @@ def test_only_a_new_proof_takes_a_domain_over(world):
     assert "holds another proof" in seller.error("domain", "verify", domain)
 
 
+def test_shared_site_does_not_give_its_domain_away(world):
+    ana, ben, domain = SiteOwner(world.home), SiteOwner(world.home), "shared.test"
+    world.create_records(ana.add(domain))
+    ana.run("domain", "verify", domain)
+    ana.run("bucket", "share", ana.site, "--user", ben.name, "--owner")
+    ben.run("domain", "add", domain, "--site", ana.site)
+    assert ben.run("domain", "add", domain, "--site", ben.site)["proof"] == "pending"
+    assert "holds another proof" in ben.error("domain", "verify", domain)
+    assert (aliases(world, ana.site), aliases(world, ben.site)) == ([domain], [])
+
+
 def test_operators_names_stay_with_the_operator(world):
     home, ana = world.home, SiteOwner(world.home)
     for own in (DOMAIN, f"s3.{DOMAIN}", f"shop.{DOMAIN}", f"a.files.{DOMAIN}"):

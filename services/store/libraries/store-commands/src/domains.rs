@@ -152,6 +152,8 @@ async fn add(console: &Console, domain: &str, site: &str) -> Answer {
         check_room(&site)?;
         let holder = holder_of(console, domain).await?;
         if let Some(holder) = holder.filter(|one| one.name == claim.site && one.name != domain)
+            // Otherwise the right `owner` on a shared site would replace the proof.
+            && (holder.owner == site.owner || caller::confined_user().is_none())
             && may_manage(console, &holder.name).await?
         {
             detach(console, domain, &holder).await?;
