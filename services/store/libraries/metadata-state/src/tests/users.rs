@@ -183,6 +183,34 @@ fn limited_key_stays_within_its_limit_and_its_bucket() {
 }
 
 #[test]
+fn expired_keys_leave_room_in_their_bucket() {
+    let mut store = store_with_ana();
+    for user in ["ben", "cleo"] {
+        create_user(&mut store, user).unwrap();
+    }
+    let mut create = |at_ms: u64, user: &str, number: u32| {
+        let id = format!("{user}-{number}");
+        let create = UserChange::CreateUserKey {
+            user: user.into(),
+            label: id.clone(),
+            lifetime_ms: Some(1_000),
+            limit: Some(KeyLimit {
+                bucket: Some("own".into()),
+                rights: READ,
+            }),
+        };
+        change_as(&mut store, at_ms, &id, create)
+    };
+    for number in 0..100 {
+        create(1_000, "ben", number).unwrap();
+        create(1_000, "cleo", number).unwrap();
+    }
+    let refused = create(1_999, "ana", 0);
+    assert!(matches!(refused, Err(MetadataError::Refused(_))));
+    create(2_000, "ana", 0).unwrap();
+}
+
+#[test]
 fn only_sessions_have_the_role_and_they_expire() {
     let mut store = store_with_ana();
     log_in(&mut store, 1_000, "session", 0).unwrap();

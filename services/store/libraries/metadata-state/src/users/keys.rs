@@ -94,7 +94,9 @@ pub(super) fn insert<R: Rows>(changes: &mut Changes<'_, R>, key: &UserKey) -> Ch
         return Ok(Err(MetadataError::KeyExists));
     }
     if let Some(bucket) = only_bucket(key) {
-        let others = key_suffixes(changes.rows, user_rows::key_by_bucket(bucket, ""))?;
+        // Nobody can list or delete an expired key, so it must not occupy a place.
+        let others = of_bucket(changes.rows, bucket)?;
+        let others = remove_expired(changes, others);
         if others.len() >= BUCKET_KEYS_MAX {
             return refuse(format!(
                 "the limit is {BUCKET_KEYS_MAX} keys for the bucket {bucket}"
@@ -115,17 +117,13 @@ pub(super) fn remove<R: Rows>(changes: &mut Changes<'_, R>, key: &UserKey) {
     changes.delete(user_rows::user_key(&key.access_key));
 }
 
-/// Removes the expired keys and sessions of a user, and returns the others, the oldest first.
-fn remove_expired<R: Rows>(
-    changes: &mut Changes<'_, R>,
-    user: &str,
-) -> Result<Vec<UserKey>, Error> {
-    let mut keys = of_user(changes.rows, user)?;
+/// Removes those of `keys` that have expired, and returns the others.
+fn remove_expired<R: Rows>(changes: &mut Changes<'_, R>, mut keys: Vec<UserKey>) -> Vec<UserKey> {
     let at_ms = changes.at_ms;
     for key in keys.extract_if(.., |key| key.has_expired(at_ms)) {
         remove(changes, &key);
     }
-    Ok(keys)
+    keys
 }
 
 fn new_key(user: &str, at_ms: u64, lifetime_ms: Option<u64>, fresh: &FreshKey) -> UserKey {
@@ -161,7 +159,8 @@ pub(super) fn create<R: Rows>(
         limit,
         ..new_key(user, changes.at_ms, lifetime_ms, fresh)
     };
-    let mut others = remove_expired(changes, user)?;
+    let all = of_user(changes.rows, user)?;
+    let mut others = remove_expired(changes, all);
     others.retain(|other| other.session.is_none());
     let is_same = |other: &UserKey| other.label == label && only_bucket(other) == only_bucket(&key);
     if others.iter().any(is_same) {
@@ -197,7 +196,8 @@ pub(super) fn create_session<R: Rows>(
     if logins::stored(changes.rows, user)?.revision != login_revision {
         return Ok(Err(MetadataError::PreconditionFailed));
     }
-    let mut sessions = remove_expired(changes, user)?;
+    let all = of_user(changes.rows, user)?;
+    let mut sessions = remove_expired(changes, all);
     sessions.retain(|key| key.session.is_some());
     for oldest in sessions.iter().rev().skip(USER_SESSIONS_MAX - 1) {
         remove(changes, oldest);

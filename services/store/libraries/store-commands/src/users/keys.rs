@@ -2,11 +2,11 @@
 
 use super::{change, sessions_and_keys};
 use crate::buckets::sharing::RightsOptions;
-use crate::{access_keys, buckets, key_uses};
+use crate::{access_keys, buckets, caller, key_uses};
 use command_syntax::{Audience, admin, admin_unaudited, duration_ms};
 use console::Console;
 use console::report::{Answer, CommandError, Report, done};
-use protocol::metadata::{KeyLimit, MetadataError, Rights, UserKey, request};
+use protocol::metadata::{KeyLimit, MetadataError, Rights, UserKey, request, user_id};
 use serde_json::{Value, json};
 
 #[derive(clap::Subcommand)]
@@ -81,6 +81,9 @@ pub(crate) async fn create(
 ) -> Answer {
     access_keys::check_name(name)?;
     let bucket = limit.as_ref().and_then(|limit| limit.bucket.clone());
+    if let Some(bucket) = &bucket {
+        check_has_rights(console, bucket).await?;
+    }
     let create = request::CreateUserKey {
         user: user.into(),
         label: name.into(),
@@ -105,6 +108,18 @@ pub(crate) async fn create(
     let mut fields = to_json(&key);
     console::report::insert(&mut fields, "secret_key", key.secret_key.0);
     done(sentence, fields)
+}
+
+/// Keeps users from filling the key list of a bucket on which they have no right.
+async fn check_has_rights(console: &Console, bucket: &str) -> Result<(), CommandError> {
+    let Some(user) = caller::confined_user() else {
+        return Ok(());
+    };
+    let found = access_keys::authorize(console, Some(&user_id(&user)), Some(bucket)).await?;
+    match found.rights == Rights::default() {
+        true => Err(buckets::unknown(bucket)),
+        false => Ok(()),
+    }
 }
 
 fn to_json(key: &UserKey) -> Value {
