@@ -103,9 +103,9 @@ async fn verify(
         Some(Role::Admin) => challenges::ADMIN_COMMANDS_MAX,
         _ => challenges::COMMANDS_MAX,
     };
-    let used_signatures = CHALLENGES.with_borrow_mut(|all| {
-        all.mark_used(&command.challenge, &key.access_key, signature, limit)
-    });
+    let account = challenges::account_of(&key.access_key, found.user.as_ref());
+    let used_signatures = CHALLENGES
+        .with_borrow_mut(|all| all.mark_used(&command.challenge, &account, signature, limit));
     if let Err(why) = used_signatures {
         return Ok(Err(why));
     }

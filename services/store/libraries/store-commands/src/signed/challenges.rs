@@ -1,6 +1,7 @@
 //! Replay protection: a signed command includes a recent challenge from this process, and each
 //! signature is accepted once. Client clocks are irrelevant.
 
+use protocol::metadata::{KeyUser, user_id};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A challenge is handed out for this long, and is accepted for twice as long.
@@ -10,6 +11,15 @@ pub(super) const COMMANDS_MAX: usize = 600;
 /// The same for an administrator, who uploads files in pieces of 23 KB.
 pub(super) const ADMIN_COMMANDS_MAX: usize = 20_000;
 
+/// The name under which the commands of a key are counted. The access keys of a user share one,
+/// because the user can create new ones at will.
+pub(super) fn account_of(access_key: &str, user: Option<&KeyUser>) -> String {
+    match user {
+        Some(user) if !user.is_session => user_id(&user.name),
+        _ => access_key.into(),
+    }
+}
+
 /// The valid challenges, the oldest first.
 #[derive(Default)]
 pub(super) struct Challenges(Vec<Challenge>);
@@ -17,7 +27,7 @@ pub(super) struct Challenges(Vec<Challenge>);
 struct Challenge {
     text: String,
     created_ms: u64,
-    /// Signatures by access key.
+    /// Signatures by [`account_of`] their key.
     used_signatures: BTreeMap<String, BTreeSet<Vec<u8>>>,
 }
 
@@ -47,13 +57,13 @@ impl Challenges {
     pub(super) fn mark_used(
         &mut self,
         challenge: &str,
-        access_key: &str,
+        account: &str,
         signature: Vec<u8>,
         limit: usize,
     ) -> Result<(), &'static str> {
         let found = self.0.iter_mut().find(|one| one.text == challenge);
         let found = found.ok_or("the command has expired; try again")?;
-        let used_signatures = found.used_signatures.entry(access_key.into()).or_default();
+        let used_signatures = found.used_signatures.entry(account.into()).or_default();
         if used_signatures.len() >= limit {
             return Err("this key has sent too many commands: wait for two minutes");
         }
@@ -79,6 +89,23 @@ mod tests {
         assert_eq!(all.mark_used("a", "key", vec![2], COMMANDS_MAX), Ok(()));
         all.current(120_000, "d".into());
         assert!(all.mark_used("a", "key", vec![3], COMMANDS_MAX).is_err() && all.is_valid("c"));
+    }
+
+    #[test]
+    fn keys_of_a_user_share_a_limit_that_spares_the_sessions() {
+        let account = |access_key: &str, is_session: bool| {
+            let user = KeyUser {
+                name: "ana".into(),
+                role: None,
+                is_session,
+                expires_ms: None,
+                ceiling: None,
+            };
+            account_of(access_key, Some(&user))
+        };
+        assert_eq!(account("A", false), account("B", false));
+        assert_ne!(account("A", false), account("C", true));
+        assert_ne!(account_of("A", None), account_of("B", None));
     }
 
     #[test]
