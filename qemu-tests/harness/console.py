@@ -23,7 +23,7 @@ from home import REPOSITORY, free_port
 PICTURES = os.environ.get("PICTURES")
 """A directory for screenshots of each view that a test checks."""
 LIVE_SITE = os.environ.get("LIVE_SITE")
-"""If set, Chromium gets the console's files from the source tree, so a change needs no build."""
+"""If set, Chromium gets scripts and style sheets from the source tree, without a build."""
 SITE = REPOSITORY / "services/web/pages/site"
 expect.set_options(timeout=60_000)
 
@@ -93,24 +93,14 @@ def browser_profile(chromium: Browser, **options: Any) -> Iterator[BrowserContex
         context.on("dialog", lambda dialog: errors.append(dialog.message))
         context.on("dialog", lambda dialog: dialog.dismiss())
         if LIVE_SITE:
-            context.route(re.compile(r"^https?://[^/]+/([\w/-]+\.(js|css|svg))?(#.*)?$"), serve_from_source)
+            context.route(re.compile(r"^https?://[^/]+/[\w/-]+\.(js|css|svg)$"), serve_from_source)
         yield context
     assert errors == [], errors
 
 
 def serve_from_source(route: Route) -> None:
     path = SITE / urlsplit(route.request.url).path[1:]
-    if path.is_file():
-        return route.fulfill(path=path)
-    if path != SITE:
-        return route.fallback()
-    # The node's page has the headers, and the addresses in its first tag.
-    response = route.fetch()
-    tag = re.search("<html .*data-s3.*>", response.text())
-    if not tag:
-        return route.fulfill(response=response)
-    page = re.sub("<html .*>", tag[0], (SITE / "index.html").read_text())
-    return route.fulfill(response=response, body=page)
+    return route.fulfill(path=path) if path.is_file() else route.fallback()
 
 
 class ConsoleUser:
@@ -153,7 +143,7 @@ class ConsoleUser:
     def fill(self, **fields):
         """Fills in the dialog. `True` checks a checkbox or a radio button."""
         for label, value in fields.items():
-            control = self.dialog.get_by_label(label)
+            control = self.dialog.get_by_label(label).first
             if isinstance(value, bool):
                 control.set_checked(value)
             elif control.evaluate("control => control.localName") == "select":
@@ -176,7 +166,48 @@ class ConsoleUser:
         return values
 
     def upload(self, name, body, kind="text/plain"):
-        self.main.get_by_label("Drop files").set_input_files({"name": name, "mimeType": kind, "buffer": body})
+        self.click("Upload")
+        self.choose("Upload files", {"name": name, "mimeType": kind, "buffer": body})
+
+    def upload_file(self, path):
+        """Much faster than `upload` for a large file."""
+        self.click("Upload")
+        self.choose("Upload files", path)
+
+    def choose(self, button, files):
+        """Clicks a button that opens the browser's file dialog, and selects files or a folder."""
+        with self.page.expect_file_chooser() as chooser:
+            self.click(button)
+        chooser.value.set_files(files)
+
+    def drop(self, files):
+        """Drops text files, given by name, on the page's drop zone."""
+        transfer = self.page.evaluate_handle(
+            """files => {
+              const transfer = new DataTransfer();
+              for (const [name, text] of Object.entries(files)) transfer.items.add(new File([text], name));
+              return transfer;
+            }""",
+            files,
+        )
+        self.main.locator(".drop").dispatch_event("drop", {"dataTransfer": transfer})
+
+    def search(self, text):
+        self.main.get_by_role("searchbox").fill(text)
+        self.settle()
+
+    def lists(self, *names):
+        """Asserts the names in the page's list."""
+        expect(self.main.locator(".data-table .identity-name")).to_have_text(list(names))
+
+    def fails(self, action, message, row=None, **fields):
+        """Like `do`, for an action that must show this error."""
+        self.click(action, row)
+        self.fill(**fields)
+        self.dialog.locator("[type=submit]").click()
+        expect(self.dialog.get_by_role("alert")).to_contain_text(message)
+        self.page.keyboard.press("Escape")
+        self.settle()
 
     def sees(self, text):
         expect(self.main).to_contain_text(text)
@@ -194,7 +225,7 @@ def check_view(page, name):
         page.set_viewport_size({"width": width, "height": 800})
         page.emulate_media(color_scheme=scheme)
         if PICTURES:
-            is_whole = not page.locator("dialog, .data-table[aria-busy] tr:nth-child(20)").count()
+            is_whole = not page.locator("dialog, .queue, .data-selection:visible, .data-table tr:nth-child(20)").count()
             page.screenshot(path=Path(PICTURES) / f"{name}-{width}-{scheme}.png", full_page=is_whole)
         assert page.evaluate("document.documentElement.scrollWidth") <= width
         violations = page.evaluate("axe.run({iframes: false, preload: false})")["violations"]

@@ -23,6 +23,7 @@ clock falls behind."""
 SLOW_FILES = [
     "test_soak.py", "test_failover.py", "test_volumes.py",
     "test_cluster_status.py", "test_node_failures.py", "test_garbage.py", "test_console.py",
+    "test_console_users.py",
     "test_year.py", "test_two_releases.py", "test_functions.py", "test_own_services.py", "test_examples.py",
     "test_hour_of_faults.py", "test_servers.py", "test_real_applications.py",
     "test_publish.py", "test_https.py", "test_hostile.py",

@@ -44,8 +44,9 @@ def test_owner_creates_shares_undeletes_and_publishes(home, log_in):
     owner = log_in(home, home.run_json("key", "create", "choir", "--create-buckets"))
     owner.do("New bucket", Name="scores")
     assert owner.command == "aws s3 mb s3://scores"
-    expect(owner.page.get_by_role("navigation").get_by_role("link")).to_have_text(["Buckets"])
-    owner.go("scores", "Settings")
+    expect(owner.page.get_by_role("navigation", name="Pages").get_by_role("link")).to_have_text(["Buckets", "Sites"])
+    owner.sees("This bucket is empty")
+    owner.go("Settings")
     owner.do("Enable versioning")
     owner.go("Files")
     owner.upload(MARKUP, b"<script>alert(2)</script>", "text/html")
@@ -63,36 +64,39 @@ def test_owner_creates_shares_undeletes_and_publishes(home, log_in):
     owner.do("Undelete")
     first = home.get(MARKUP, "scores")
     home.put(MARKUP, b"second", "scores")
-    owner.go("Files", MARKUP)
+    owner.go("Current", MARKUP)
     owner.do("Restore")
     assert home.get(MARKUP, "scores") == first
 
-    owner.go("Files")
-    files = owner.page.evaluate_handle(
-        "() => { const all = new DataTransfer(); all.items.add(new File(['hello'], 'index.html')); return all; }"
-    )
-    owner.main.locator(".drop").dispatch_event("drop", {"dataTransfer": files})
+    owner.go("scores")
+    owner.drop({"index.html": "hello"})
     expect(owner.main.get_by_role("link", name="index.html")).to_be_visible()
-    owner.check_view("files")
-    owner.go("Settings")
-    owner.do("Publish")
+    owner.go("Site")
+    owner.do("Turn into a site")
     owner.sees(f"http://scores.web.localhost:{home.web_port}")
     assert home.visit("scores.web.localhost")[2] == b"hello"
+    owner.go("Buckets")
+    expect(owner.main.get_by_role("row").nth(1)).to_contain_text("PublicSite")
+    owner.go("scores", "Sharing")
     owner.do("Make private")
     assert home.visit("scores.web.localhost")[0] == 403
 
-    access, secret = owner.do("Grant access", Name="friend", read=["Access key", "Secret key"])
-    owner.check_view("settings")
+    access, secret = owner.do("New key", Name="friend", read=["Access key", "Secret key"])
     friend = log_in(home, {"access_key": access, "secret_key": secret})
     friend.go("scores", "index.html")
-    expect(friend.main.get_by_role("button")).to_have_text(["Share link"])
+    expect(friend.main.get_by_role("button").filter(has_text=re.compile("."))).to_have_text(["Download", "Share link"])
+    expect(friend.main.get_by_role("button", name="More actions")).to_have_count(0)
     owner.do("Revoke", row="friend")
-    friend.go("Files")
-    friend.sees("the access key or the secret key is wrong")
-    assert owner.page.context.storage_state() == {"cookies": [], "origins": []}
+    friend.go("scores")
+    friend.sees("Your session has ended")
+    stored = owner.page.context.storage_state()
+    assert stored["cookies"] == []
+    assert [origin["localStorage"] for origin in stored["origins"]] == [[{"name": "login", "value": "1"}]], "the form"
+    owner.page.reload()
+    owner.sees("Log in")
 
 
-def test_large_upload_resumes_after_a_lost_connection(home, bucket, log_in):
+def test_large_upload_resumes_after_a_lost_connection(home, bucket, log_in, tmp_path):
     user, body, sent = log_in(home), bytes_of(17 * MIB), []
 
     def drop_third_part(route):
@@ -101,10 +105,12 @@ def test_large_upload_resumes_after_a_lost_connection(home, bucket, log_in):
 
     user.go("Buckets", bucket)
     user.page.route(re.compile("partNumber"), drop_third_part)
-    user.upload("film", body)
-    user.sees("Select the files again")
+    (tmp_path / "film").write_bytes(body)
+    user.upload_file(tmp_path / "film")
+    expect(user.page.get_by_role("complementary", name="Uploads")).to_contain_text("1 file was not uploadedfilm")
     body = body[:9 * MIB] + b"changed" + body[9 * MIB:]
-    user.upload("film", body)
+    (tmp_path / "film").write_bytes(body)
+    user.upload_file(tmp_path / "film")
     expect(user.main.get_by_role("link", name="film")).to_be_visible()
     assert sent == ["1", "2", "3", "2", "3"] and home.get("film", bucket) == body
 
@@ -119,19 +125,22 @@ def test_operator_inspects_usage_logs_and_capabilities(home, log_in, report):
     report(f"login and first view: {loaded} bytes; pages: {home.services()['pages']['memory_kb']} KiB")
     assert 10_000 < loaded < 200_000
     operator.go("Buckets")
-    expect(operator.main.get_by_role("row").nth(1)).to_contain_text("videos20 MiB")
+    expect(operator.main.get_by_role("row").nth(1)).to_contain_text(re.compile("videos.*20.MiB"))
     operator.check_view("buckets")
-    operator.go("videos", "films/", "Settings")
+    operator.go("videos", "films", "Settings")
     operator.do("Set quota", Size="1GB")
     assert home.run_json("bucket", "info", "videos")["max_bytes"] == 10**9
     operator.do("Set lifecycle", **{"until files": "30"})
+    operator.check_view("settings")
     kept, added = home.s3.get_bucket_lifecycle_configuration(Bucket="videos")["Rules"]
     assert kept == other and added["Expiration"] == {"Days": 30}
     operator.go("Keys")
     operator.do("New key", Name=MARKUP, read=["Secret key"])
     operator.do("Grant access", row=MARKUP, Bucket="videos")
-    operator.sees("videos:r--")
+    operator.sees("videos (Read)")
     operator.check_view("keys")
+    operator.search("VIDEOS")
+    operator.lists(MARKUP)
     operator.go("Logs")
     expect(operator.main.get_by_role("row").filter(has_text="bucket quota videos")).to_contain_text("key root")
     operator.go("Requests")

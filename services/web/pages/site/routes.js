@@ -22,13 +22,21 @@ export function routes() {
   /** @type {(Route | false)[]} */
   const all = [
     isOperator && {view: "status", label: t("Status"), icon: "gauge"},
+    !isOperator && session.me.session && {view: "home", label: t("Home"), icon: "home"},
 
     {view: "buckets", label: t("Buckets"), icon: "bucket", group: storage},
     {view: "files", parent: "buckets"},
     {view: "object", parent: "buckets"},
+    {view: "sharing", parent: "buckets"},
+    {view: "snapshots", parent: "buckets"},
     {view: "settings", parent: "buckets"},
+    {view: "sites", label: t("Sites"), icon: "globe", group: storage},
+    {view: "site", parent: "sites"},
 
-    isAdmin() && {view: "keys", label: t("Keys"), icon: "key", group: access},
+    isAdmin() && {view: "users", label: t("Users"), icon: "users", group: access},
+    isAdmin() && {view: "user", parent: "users"},
+    isAdmin() && {view: "group", parent: "users"},
+    (isAdmin() || session.me.session) && {view: "keys", label: t("Keys"), icon: "key", group: access},
 
     isOperator && {view: "cluster", label: t("Cluster"), icon: "cluster", group: system},
     isOperator && {view: "processes", label: t("Processes"), icon: "process", group: system},

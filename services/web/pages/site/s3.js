@@ -1,71 +1,121 @@
-// @ts-nocheck
 // Requests to S3, signed with Signature Version 4.
 
+import {hex, hmac, hmacKey, me, session, sha256} from "./session.js";
 import {t} from "./ui/translation.js";
-import {hex, hmac, hmacKey, session, sha256} from "./session.js";
 
-export const endpoint = document.documentElement.dataset.s3;
+/** @typedef {Record<string, string | number | undefined>} Query Undefined values are left out. */
+/** @typedef {{accessKey: string, s3Key: CryptoKey | null}} Signer */
+
+export const endpoint = document.documentElement.dataset.s3 ?? "";
 const ALGORITHM = "AWS4-HMAC-SHA256";
 
-const encode = text => encodeURIComponent(text).replace(/[!'()*]/g, char => `%${char.charCodeAt(0).toString(16).toUpperCase()}`);
-const queryOf = query => Object.keys(query).filter(name => query[name] !== undefined).sort()
-  .map(name => `${name}=${encode(query[name])}`).join("&");
-const now = () => new Date().toISOString().replace(/[-:]|\.\d+/g, "");
-const scopeOf = time => `${time.slice(0, 8)}/${session.me.region}/s3/aws4_request`;
-export const base64 = buffer => btoa(String.fromCharCode(...new Uint8Array(buffer)));
+/** An error response. `code` is S3's, such as `NoSuchKey`. */
+export class S3Error extends Error {
+  /** @param {string} message @param {number} status @param {string} code */
+  constructor(message, status, code) {
+    super(message);
+    this.status = status;
+    this.code = code;
+  }
+}
 
-/** The URL-encoded path of `BUCKET/KEY`. */
+/** A handler for `catch` that turns the error with this code into `null`. @param {string} code */
+export const ignore = code => (/** @type {unknown} */ error) => {
+  if (error instanceof S3Error && error.code === code) return null;
+  throw error;
+};
+
+/** @param {string | number} text */
+const encode = text => encodeURIComponent(text).replace(/[!'()*]/g, char => `%${char.charCodeAt(0).toString(16).toUpperCase()}`);
+/** @param {Query} query */
+const queryOf = query => Object.keys(query).filter(name => query[name] !== undefined).sort()
+  .map(name => `${name}=${encode(query[name] ?? "")}`).join("&");
+/** @param {number} ms */
+const timestamp = ms => new Date(ms).toISOString().replace(/[-:]|\.\d+/g, "");
+/** @param {string} time */
+const scopeOf = time => `${time.slice(0, 8)}/${me().region}/s3/aws4_request`;
+/** @param {ArrayBuffer | Uint8Array} buffer */
+export const base64 = buffer => btoa(Array.from(new Uint8Array(buffer), byte => String.fromCharCode(byte)).join(""));
+
+/** The URL-encoded path of `BUCKET/KEY`. @param {string} resource */
 export function pathOf(resource) {
   const parts = resource.split("/");
   if (parts.includes(".") || parts.includes("..")) throw new Error(t("Browsers cannot access an object with this key. Use an S3 client."));
   return `/${parts.map(encode).join("/")}`;
 }
 
-async function signature(time, method, resource, query, headers, payload) {
+/**
+ * @param {Signer} signer @param {string} time @param {string} method @param {string} resource @param {Query} query
+ * @param {Record<string, string>} headers @param {string} payload
+ */
+async function signature(signer, time, method, resource, query, headers, payload) {
   const names = Object.keys(headers).sort();
   const lines = names.map(name => `${name}:${headers[name]}`);
   const canonical = [method, pathOf(resource), queryOf(query), ...lines, "", names.join(";"), payload].join("\n");
-  let key = session.s3Key;
+  let key = signer.s3Key;
   for (const part of scopeOf(time).split("/")) key = await hmacKey(await hmac(key, part));
   return hex(await hmac(key, [ALGORITHM, time, scopeOf(time), hex(await sha256(canonical))].join("\n")));
 }
 
-/** Sends a request. Returns the headers and the XML of the response; an error has S3's `code`. */
-export async function s3(method, resource, query = {}, body = undefined, extra = {}) {
-  const time = now(), hash = await sha256(body ?? "");
+/**
+ * Sends a request.
+ * @param {string} method @param {string} resource @param {Query} [query] @param {string | ArrayBuffer} [body]
+ * @param {Record<string, string>} [extra] More headers.
+ * @param {{signal?: AbortSignal, onProgress?: (sentBytes: number) => void}} [options]
+ */
+export async function s3(method, resource, query = {}, body = undefined, extra = {}, {signal, onProgress} = {}) {
+  const time = timestamp(Date.now()), hash = await sha256(body ?? "");
+  /** @type {Record<string, string>} */
   const headers = {...extra, host: new URL(endpoint).host, "x-amz-date": time, "x-amz-content-sha256": hex(hash)};
-  if (method === "PUT" && body !== undefined) headers["x-amz-checksum-sha256"] = base64(hash);
-  const digest = await signature(time, method, resource, query, headers, hex(hash));
+  if (body !== undefined && !(method === "POST" && query.uploadId)) headers["x-amz-checksum-sha256"] = base64(hash);
+  const digest = await signature(session, time, method, resource, query, headers, hex(hash));
   headers.authorization = `${ALGORITHM} Credential=${session.accessKey}/${scopeOf(time)},`
     + `SignedHeaders=${Object.keys(headers).sort().join(";")},Signature=${digest}`;
   delete headers.host;
   headers["cache-control"] = "no-cache";
-  // Unlike fetch, XMLHttpRequest parses XML without DOMParser, which the Content-Security-Policy forbids.
-  const request = new XMLHttpRequest();
+  // Unlike fetch, XMLHttpRequest reports the progress of an upload, and parses XML without DOMParser,
+  // which the Content-Security-Policy forbids.
+  const request = new XMLHttpRequest(), abort = () => request.abort();
   request.open(method, `${endpoint}${pathOf(resource)}?${queryOf(query)}`);
   for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);
-  await new Promise(done => { request.onloadend = done; request.send(body); });
+  if (onProgress) request.upload.addEventListener("progress", event => onProgress(event.loaded));
+  signal?.throwIfAborted();
+  signal?.addEventListener("abort", abort);
+  await new Promise(done => { request.addEventListener("loadend", done); request.send(body); });
+  signal?.removeEventListener("abort", abort);
+  signal?.throwIfAborted();
   if (request.status === 0) throw new Error(t("Cannot reach the S3 endpoint at {}.", endpoint));
   // Parsing an empty body would create an error page, whose styles violate the Content-Security-Policy.
   const xml = request.responseText ? request.responseXML?.documentElement : undefined;
   if (request.status >= 300 || xml?.localName === "Error") {
-    throw Object.assign(new Error(text(xml, "Message") ?? request.statusText), {code: text(xml, "Code")});
+    throw new S3Error(text(xml, "Message") || request.statusText || `HTTP ${request.status}`, request.status, text(xml, "Code"));
   }
-  return {xml, header: name => request.getResponseHeader(name)};
+  return {xml, body: request.responseText, header: (/** @type {string} */ name) => request.getResponseHeader(name) ?? ""};
 }
 
-/** A presigned URL that lets anyone download an object for a limited time. */
-export async function presign(resource, seconds, extra = {}, origin = endpoint) {
-  const time = now();
+/**
+ * A presigned URL that lets anyone download an object for a limited time.
+ * @param {string} resource @param {number} seconds @param {Query} [extra]
+ * @param {{origin?: string, signer?: Signer, fromMs?: number}} [options]
+ */
+export async function presign(resource, seconds, extra = {}, {origin = endpoint, signer = session, fromMs = Date.now()} = {}) {
+  const time = timestamp(fromMs);
   const query = {
-    ...extra, "X-Amz-Algorithm": ALGORITHM, "X-Amz-Credential": `${session.accessKey}/${scopeOf(time)}`,
+    ...extra, "X-Amz-Algorithm": ALGORITHM, "X-Amz-Credential": `${signer.accessKey}/${scopeOf(time)}`,
     "X-Amz-Date": time, "X-Amz-Expires": seconds, "X-Amz-SignedHeaders": "host",
   };
-  const digest = await signature(time, "GET", resource, query, {host: new URL(origin).host}, "UNSIGNED-PAYLOAD");
+  const digest = await signature(signer, time, "GET", resource, query, {host: new URL(origin).host}, "UNSIGNED-PAYLOAD");
   return `${origin}${pathOf(resource)}?${queryOf(query)}&X-Amz-Signature=${digest}`;
 }
 
-export const all = (xml, selector) => [...xml.querySelectorAll(selector)];
-export const text = (xml, selector) => xml?.querySelector(selector)?.textContent;
-/** Decodes a name in a listing with `encoding-type=url`, which supports names that XML cannot carry. */
-export const decodedText = (xml, selector) => decodeURIComponent((text(xml, selector) ?? "").replaceAll("+", " "));
+/** @param {Element | undefined} xml @param {string} selector */
+export const all = (xml, selector) => [...xml?.querySelectorAll(selector) ?? []];
+/** The text of the first matching element, or "". @param {Element | undefined} xml @param {string} selector */
+export const text = (xml, selector) => xml?.querySelector(selector)?.textContent ?? "";
+/**
+ * Decodes a name in a listing with `encoding-type=url`, which supports names that XML cannot carry.
+ * @param {Element | undefined} xml @param {string} selector
+ */
+export const decodedText = (xml, selector) => decodeURIComponent(text(xml, selector).replaceAll("+", " "));
+/** @param {string} value */
+export const escapeXml = value => value.replace(/[<>&\r\n]/g, char => `&#${char.charCodeAt(0)};`);

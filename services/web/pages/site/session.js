@@ -17,6 +17,22 @@ import {deleteLogin, loadLogin, storeLogin} from "./stored-session.js";
  * @property {boolean} create_buckets
  * @property {[bucket: string, rights: Rights][]} rights
  * @property {string | null} public_s3
+ * @property {string | null} s3_url The address of S3 for other people and programs.
+ * @property {boolean} session Whether a user is logged in, and not an access key.
+ * @property {User | null} user
+ */
+/**
+ * A row of `user list`.
+ * @typedef {object} User
+ * @property {string} name
+ * @property {"active" | "invited" | "suspended" | "never logged in"} state
+ * @property {boolean} suspended
+ * @property {Me["role"]} role
+ * @property {number | null} quota_bytes
+ * @property {number | null} used_bytes Null if a shard does not respond.
+ * @property {string[]} buckets
+ * @property {string[]} groups
+ * @property {number | null} last_login_ms
  */
 
 /** The node's answer to a key that has expired, was deleted, or belongs to a suspended user. */
@@ -146,9 +162,12 @@ async function returnToLogin() {
 }
 
 /** Runs `trousseau ARGS… --json`. @param {string[]} args @returns {Promise<any>} */
-export async function command(...args) {
+export const command = (...args) => commandWithFile(undefined, ...args);
+
+/** Like `command`, with the content of the file that it names. @param {string | undefined} input @param {string[]} args @returns {Promise<any>} */
+export async function commandWithFile(input, ...args) {
   for (;;) {
-    const body = JSON.stringify({access_key: session.accessKey, challenge, nonce: crypto.randomUUID(), words: args});
+    const body = JSON.stringify({access_key: session.accessKey, challenge, nonce: crypto.randomUUID(), words: args, input});
     const headers = {"x-signature": hex(await hmac(session.commandKey, body))};
     const response = await fetch("/command", {method: "POST", headers, body});
     if (!response.ok) throw new Error(await response.text());

@@ -17,6 +17,7 @@ export default {
   "Continue": "Continuer",
   "Copied": "Copié",
   "Copy": "Copier",
+  "Create": "Créer",
   "Delete": "Supprimer",
   "Done": "Terminé",
   "Home": "Accueil",

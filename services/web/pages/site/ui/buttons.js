@@ -9,7 +9,7 @@ import {translateMessage} from "./translation.js";
 /**
  * @typedef {object} Look
  * @property {import("./icons.js").IconName} [icon]
- * @property {"primary" | "danger" | "quiet"} [kind] A page has at most one primary button.
+ * @property {"primary" | "danger" | "quiet" | "plain"} [kind] A page has at most one primary button.
  * @property {boolean} [iconOnly] The label is only a tooltip, and the name for screen readers.
  * @property {boolean} [small]
  */

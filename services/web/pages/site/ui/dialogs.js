@@ -34,6 +34,7 @@ export function openDialog(title, content, {danger, wide} = {}) {
 /**
  * @typedef {object} ActionOptions
  * @property {string} [title] The title of the dialog, if it differs from the label.
+ * @property {string} [submit] The label of the button that submits, if it differs.
  * @property {Child} [description] What will happen.
  * @property {() => Child} [fields]
  * @property {FormOptions["args"]} [args]
@@ -46,7 +47,7 @@ export function openDialog(title, content, {danger, wide} = {}) {
  */
 
 /** Opens a `form` in a dialog. @param {string} label @param {ActionOptions} options */
-export function openAction(label, {title = label, description, fields, args, run, result, after = refresh, danger, confirm, wide}) {
+export function openAction(label, {title = label, submit = label, description, fields, args, run, result, after = refresh, danger, confirm, wide}) {
   const content = h("div", {class: "stack", "aria-live": "polite"}), close = () => dialog.close();
   /** @type {FormOptions["finish"]} */
   const finish = async (output, values) => {
@@ -64,7 +65,7 @@ export function openAction(label, {title = label, description, fields, args, run
     {pattern: confirm.replace(/[$()*+./?[\\\]^{|}]/g, "\\$&"), title: confirm});
   const cancel = button(t("Cancel"), close);
   fill(content, description && h("div", {class: "description"}, description),
-    form(label, {fields: [fields?.(), confirmation], args, run, finish, danger, buttons: cancel}));
+    form(submit, {fields: [fields?.(), confirmation], args, run, finish, danger, buttons: cancel}));
   const dialog = openDialog(title, content, {danger, wide});
   const first = content.querySelector("input, select, textarea") ?? (danger ? cancel : content.querySelector("[type=submit]"));
   if (first instanceof HTMLElement) first.focus();

@@ -54,7 +54,10 @@ export function styled(element, properties) {
 let lastId = 0;
 export const uniqueId = () => `id-${++lastId}`;
 
-/** Loads `styles/NAME.css`. A page awaits this at its top level. @param {string} name @returns {Promise<unknown>} */
-export const stylesheet = name => new Promise(done => {
+/** @type {Record<string, Promise<unknown>>} */
+const stylesheets = {};
+
+/** Loads `styles/NAME.css` once. A page awaits this at its top level. @param {string} name */
+export const stylesheet = name => stylesheets[name] ??= new Promise(done => {
   document.head.append(h("link", {rel: "stylesheet", href: `/styles/${name}.css`, onload: done, onerror: done}));
 });

@@ -18,7 +18,7 @@ const PATHS = {
   arrow: "M5 12h14M13 6l6 6-6 6",
   audio: `M9 17.5V6l10-2v11.5${circle(6.5, 17.5, 2.5)}${circle(16.5, 15.5, 2.5)}`,
   bell: "M5 17q1.5-2 1.5-7a5.5 5.5 0 0 1 11 0q0 5 1.5 7zM10 20.5h4",
-  bucket: "M4 6.5a8 3 0 1 0 16 0a8 3 0 1 0-16 0l2 12q1 2.5 6 2.5t6-2.5l2-12",
+  bucket: "M4 6a8 2.8 0 1 0 16 0a8 2.8 0 1 0-16 0l2 12.5q1 2.5 6 2.5t6-2.5L20 6M12 12.5q9 5.5 10 2q.3-1-2.6-3",
   camera: `M3 9q0-2 2-2h2.5L9 4.5h6L16.5 7H19q2 0 2 2v8q0 2-2 2H5q-2 0-2-2z${circle(12, 12.5, 3)}`,
   check: "M5 12.5l4.5 4.5L19 7",
   clock: `${RING}M12 7v5l3 2`,
@@ -81,9 +81,7 @@ const PATHS = {
 /** A decorative icon in the colour of the text. @param {IconName} name */
 export const icon = name => svg("svg", {class: "icon", viewBox: "0 0 24 24", "aria-hidden": true}, svg("path", {d: PATHS[name]}));
 
-/** The logo: a ring with three keys. */
+/** The logo: a ring with two keys. */
 export const logo = () => svg("svg", {class: "logo", viewBox: "0 0 32 32", "aria-hidden": true},
-  svg("path", {d: circle(16, 8.5, 6)}),
-  [-42, 0, 42].map(angle => svg("path", {
-    class: "logo-key", transform: `rotate(${angle} 16 8.5)`, d: `${circle(16, 16.6, 1.9)}M16 18.5V30M16 29.5h2.8M16 26h2`,
-  })));
+  svg("path", {d: circle(12, 8.5, 6.5)}),
+  [-52, 8].map(angle => svg("path", {class: "logo-key", transform: `rotate(${angle} 12 8.5)`, d: `${circle(12, 15.9, 3.1)}M12 19.1v10.4h3.2M12 26.3h2.4`})));

@@ -1,41 +1,58 @@
-// @ts-nocheck
-// The buckets that the key can access. Operators see all buckets, sorted by size.
+// The buckets that the user can see, with their access, usage and last change.
 
-import {action, field, fill, h, link, number, row, size, t, table} from "../elements.js";
-import {all, s3, text} from "../s3.js";
-import {command, isAdmin, may, mayManage, session} from "../session.js";
+import {me} from "../session.js";
+import {badge, emblem, emptyState, h, identity, meter, number, pageHeader, relativeTime, row, size, stat, stats, stylesheet, translator} from "../ui.js";
+import {dataTable} from "../ui/data-table.js";
+import {accessBadge, fileCount} from "./bucket/header.js";
+import {bucketLink, listBuckets, mayCreateBuckets, newBucketButton} from "./bucket/list.js";
 
-const ROWS_MAX = 200;
+const t = await translator("buckets");
+await stylesheet("buckets");
+
+/** @import {Bucket} from "./bucket/list.js" */
 
 export default async function () {
-  const {role, create_buckets} = session.me;
-  const buckets = role
-    ? (await command("bucket", "list")).sort((a, b) => b.bytes - a.bytes)
-    : all((await s3("GET", "")).xml, "Bucket").map(bucket => ({name: text(bucket, "Name")}));
-  const total = buckets.reduce((sum, bucket) => sum + bucket.bytes, 0), list = h("div", {});
-  const usage = bucket => [size(bucket.bytes), h("meter", {value: bucket.bytes / (total || 1), "aria-label": bucket.name}), number(bucket.objects)];
-  const show = search => {
-    const found = buckets.filter(bucket => bucket.name.includes(search));
-    fill(list,
-      table([t("Name"), ...role ? [t("Size"), t("Share of total"), t("Objects")] : []],
-        found.slice(0, ROWS_MAX).map(bucket => [name(bucket.name), ...role ? usage(bucket) : []])),
-      found.length > ROWS_MAX && t("{} more. Use the search to find them.", number(found.length - ROWS_MAX)));
-  };
-  show("");
-  const creation = create_buckets
-    ? {args: ({name}) => ["aws", "s3", "mb", `s3://${name}`], run: ({name}) => s3("PUT", name)}
-    : isAdmin() && {args: ({name}) => ["trousseau", "bucket", "create", name]};
-  const fields = () => field(t("Name"), "name", {pattern: "[a-z0-9.\\-]{3,63}", title: "a-z 0-9 . -"});
+  const first = await listBuckets(), isComplete = !first.next, isOperator = Boolean(me().role);
+  const total = first.rows.reduce((sum, bucket) => sum + (bucket.bytes ?? 0), 0);
+  const count = (/** @type {(bucket: Bucket) => unknown} */ test) => number(first.rows.filter(test).length);
   return [
-    h("h1", {}, t("Buckets")),
-    h("section", {class: "card"},
-      row(creation && action(t("New bucket"), {fields, ...creation}),
-        h("input", {type: "search", placeholder: t("Search"), "aria-label": t("Search"), oninput: event => show(event.target.value)})),
-      list),
+    pageHeader(t("Buckets"), {description: t("A bucket holds files. It has its own members, quota and settings."), actions: newBucketButton("primary")}),
+    isOperator && isComplete && first.rows.length > 0 && stats(
+      stat(t("Stored"), size(total)), stat(t("Files"), number(first.rows.reduce((sum, bucket) => sum + (bucket.objects ?? 0), 0))),
+      stat(t("Public buckets"), count(bucket => bucket.public && !bucket.site_password)), stat(t("Sites"), count(bucket => bucket.site))),
+    await dataTable({
+      label: t("Buckets"), search: t("Search buckets"), load: search => search ? listBuckets(search) : first,
+      sortBy: isOperator && isComplete ? 2 : undefined,
+      columns: [
+        {label: t("Name"), cell: nameCell, sort: bucket => bucket.name},
+        {label: t("Access"), width: "11rem", hideOn: "phone", cell: badges, sort: bucket => Number(bucket.public ?? 0)},
+        {label: t("Size"), width: "min(12rem, 30vw)", cell: usage, sort: bucket => bucket.bytes ?? 0},
+        {label: t("Last change"), width: "10rem", hideOn: "tablet", cell: lastChange, sort: bucket => bucket.changed_ms ?? 0},
+      ],
+      empty: mayCreateBuckets()
+        ? emptyState("bucket", t("No buckets yet"), t("Create one for each purpose, such as photos or backups. Then upload files here, or with any S3 application."))
+        : emptyState("bucket", t("No buckets yet"), t("Buckets appear here when their owners share them with you.")),
+    }),
   ];
 }
 
-function name(bucket) {
-  if (may(bucket, "read") || may(bucket, "write")) return link(bucket, "files", {bucket});
-  return mayManage(bucket) ? link(bucket, "settings", {bucket}) : bucket;
+/** @param {Bucket} bucket */
+const badges = bucket => bucket.public !== undefined && row(accessBadge({...bucket, public: bucket.public}), bucket.site && badge(t("Site"), "info", "globe"));
+
+/** @param {Bucket} bucket */
+const lastChange = ({changed_ms}) => h("span", {class: "hint"}, changed_ms ? relativeTime(changed_ms) : "–");
+
+/** @param {Bucket} bucket */
+function nameCell(bucket) {
+  const {name, user, objects, site} = bucket;
+  const details = [objects !== undefined && fileCount(objects), user && user !== me().name && t("owned by {}", user)].filter(Boolean).join(" · ");
+  const isOpen = bucket.public && !bucket.site_password;
+  return identity(emblem(site ? "globe" : "bucket"), bucketLink(name), [isOpen && h("span", {class: "only-on-phone warn"}, `${t("Public")} · `), details]);
+}
+
+/** @param {Bucket} bucket */
+function usage({name, bytes, max_bytes}) {
+  if (bytes === undefined) return "";
+  if (max_bytes === null || max_bytes === undefined) return size(bytes);
+  return h("div", {class: "usage"}, h("span", {}, size(bytes), h("small", {class: "hide-on-phone"}, ` / ${size(max_bytes)}`)), meter(t("Quota of {}", name), bytes, max_bytes));
 }

@@ -1,95 +1,108 @@
-// @ts-nocheck
-// One folder of a bucket: its files or its deleted files, and uploads.
+// One folder of a bucket: its files, or its deleted files.
 
-import {action, announce, date, errorMessage, field, fill, h, link, refresh, size, t, table, tabs, viewUrl} from "../elements.js";
-import {all, decodedText, s3, text} from "../s3.js";
-import {may, mayManage} from "../session.js";
-import {droppedFiles, upload} from "../upload.js";
+import {may} from "../session.js";
+import {
+  button, card, commandLine, emptyState, h, icon, identity, link, linkButton, menu, notice, relativeTime, shellCommand, size, stylesheet, tabs,
+  translator, viewUrl,
+} from "../ui.js";
+import {dataTable} from "../ui/data-table.js";
+import {bucketHeader, bucketInfo} from "./bucket/header.js";
+import {deleteButton, downloadButton, moveButton, newFolderButton, renameButton, undeleteButton} from "./files/actions.js";
+import {chooseFiles, dropZone} from "./files/choose.js";
+import {baseName, listFolder, parentOf, searchFolder} from "./files/listing.js";
+import {enqueue} from "./files/queue.js";
+import {shareButton} from "./files/share.js";
+import {thumbnail} from "./files/thumbnail.js";
 
-const PAGE_SIZE = 200;
+const t = await translator("files");
+await stylesheet("files");
 
-/** The title and tabs that all bucket views share. */
-export function heading(bucket, path, current) {
-  const folders = path.split("/"), name = folders.pop(), prefix = path.slice(0, path.length - name.length);
-  const prefixUpTo = index => `${folders.slice(0, index + 1).join("/")}/`;
+/** @import {Entry, Place} from "./files/listing.js" */
+
+/** @param {import("../ui/navigation.js").ViewParameters} parameters */
+export default async function ({bucket, prefix = "", deleted}) {
+  const place = {bucket, prefix, deleted: Boolean(deleted)}, canUpload = !deleted && may(bucket, "write");
+  const receive = (/** @type {import("./files/choose.js").Chosen[]} */ files) => enqueue(bucket, prefix, files);
+  const [info, list] = await Promise.all([
+    bucketInfo(bucket),
+    may(bucket, "read") ? fileTable(place) : card({}, emptyState("lock", t("You cannot see the files in this bucket"), canUpload && t("You can upload files to it."))),
+  ]);
+  const actions = canUpload && [
+    newFolderButton(bucket, prefix),
+    menu(t("Upload"), () => [
+      button(t("Upload files"), () => chooseFiles({multiple: true}, receive), {icon: "file"}),
+      button(t("Upload a folder"), () => chooseFiles({webkitdirectory: true}, receive), {icon: "folder"}),
+    ], {icon: "upload", kind: "primary"}),
+  ];
+  const filter = (info?.versioned ?? true) && may(bucket, "read") && tabs(t("Show"), [
+    [t("Current"), viewUrl("files", {bucket, prefix}), !deleted], [t("Deleted"), viewUrl("files", {bucket, prefix, deleted: 1}), Boolean(deleted)],
+  ], "segments");
   return [
-    h("h1", {}, link(bucket, "files", {bucket}),
-      folders.map((folder, index) => [" / ", link(folder || "/", "files", {bucket, prefix: prefixUpTo(index)})]), name && ` / ${name}`),
-    tabs(bucket, [
-      [t("Files"), viewUrl("files", {bucket, prefix}), current === "files"],
-      may(bucket, "read") && [t("Deleted"), viewUrl("files", {bucket, prefix, deleted: 1}), current === "deleted"],
-      mayManage(bucket) && [t("Settings"), viewUrl("settings", {bucket}), current === "settings"],
-    ].filter(Boolean)),
+    bucketHeader(bucket, info, "files", actions),
+    info?.website && !prefix && !deleted && notice("info", t("This bucket is a site. Files that you publish on its Site tab are not listed here.")),
+    (prefix || filter) && h("div", {class: "path-bar"}, path(place), filter),
+    canUpload ? dropZone(t("Drop to upload to {}", baseName(prefix || bucket)), receive, list) : list,
   ];
 }
 
-export default async function (parameters) {
-  const {bucket, prefix = "", deleted} = parameters;
-  return [
-    heading(bucket, prefix, deleted ? "deleted" : "files"),
-    !deleted && may(bucket, "write") && uploads(bucket, prefix),
-    may(bucket, "read") && h("section", {class: "card"}, await listing(parameters).catch(errorMessage)),
-  ];
+/** @param {Place} place */
+function path({bucket, prefix, deleted}) {
+  const folders = [...prefix.matchAll(/[^/]*\//g)].map(match => prefix.slice(0, match.index + match[0].length));
+  return h("nav", {class: "path", "aria-label": t("Folders")}, ["", ...folders].map(folder => [
+    folder && icon("right"),
+    h("a", {href: viewUrl("files", {bucket, prefix: folder, deleted: deleted ? 1 : ""}), "aria-current": folder === prefix && "page"},
+      folder ? baseName(folder) : t("All files")),
+  ]));
 }
 
-async function listing({after, ...params}) {
-  const {bucket, prefix = "", deleted} = params;
-  const kind = deleted ? {versions: "", "key-marker": after} : {"list-type": 2, "continuation-token": after};
-  const {xml} = await s3("GET", bucket, {...kind, prefix, delimiter: "/", "encoding-type": "url", "max-keys": PAGE_SIZE});
-  const folders = all(xml, "CommonPrefixes").map(entry => decodedText(entry, "Prefix"))
-    .map(folder => [link(folder.slice(prefix.length), "files", {...params, prefix: folder}), "", ""]);
-  const entries = deleted ? all(xml, "DeleteMarker").filter(entry => text(entry, "IsLatest") === "true") : all(xml, "Contents");
-  const files = entries.map(entry => {
-    const key = decodedText(entry, "Key");
-    return [
-      link(key.slice(prefix.length) || "/", "object", {bucket, key}), date(text(entry, "LastModified")),
-      deleted ? may(bucket, "write") && undelete(bucket, key, text(entry, "VersionId")) : size(text(entry, "Size")),
-    ];
-  });
-  const next = deleted ? decodedText(xml, "NextKeyMarker") : text(xml, "NextContinuationToken");
-  return [
-    deleted && h("p", {}, t("Deleted files can be restored only if versioning is enabled.")),
-    table([t("Name"), t("Time"), deleted ? t("Actions") : t("Size")], [...folders, ...files]),
-    next && link(t("Next page"), "files", {...params, after: next}),
+/** @param {Place} place */
+function fileTable(place) {
+  const {bucket, prefix, deleted} = place, canWrite = may(bucket, "write");
+  /** @type {import("../ui/data-table.js").Column<Entry>[]} */
+  const columns = [
+    {label: t("Name"), cell: entry => nameCell(place, entry), sort: entry => `${entry.isFolder ? 0 : 1} ${entry.key}`},
+    {
+      label: deleted ? t("Deleted") : t("Modified"), width: "10rem", hideOn: "phone",
+      cell: entry => !entry.isFolder && h("span", {class: "hint"}, relativeTime(entry.modifiedMs)), sort: entry => entry.modifiedMs,
+    },
   ];
-}
-
-/** Removes a delete marker. */
-const undelete = (bucket, key, versionId) => action(t("Undelete"), {
-  args: () => ["aws", "s3api", "delete-object", "--bucket", bucket, "--key", key, "--version-id", versionId],
-  async run() {
-    // An upload may have replaced the `null` version in the meantime, and must not be deleted.
-    const {xml} = await s3("GET", bucket, {versions: "", prefix: key, "max-keys": 1, "encoding-type": "url"});
-    if (text(xml, "DeleteMarker VersionId") === versionId) await s3("DELETE", `${bucket}/${key}`, {versionId});
-  },
-});
-
-function uploads(bucket, prefix) {
-  const states = h("div", {});
-  async function send(files) {
-    const state = states.appendChild(h("div", {})), confirmLeave = event => event.preventDefault();
-    addEventListener("beforeunload", confirmLeave);
-    try {
-      for (const [index, [name, file]] of files.entries()) {
-        const bar = h("progress", {max: file.size || 1, value: 0, "aria-label": name});
-        fill(state, `${name} (${index + 1}/${files.length})`, bar);
-        await upload(bucket, prefix + name, file, bytes => { bar.value = bytes; });
-      }
-      state.remove();
-      announce(t("Uploaded: {}", files.length));
-      if (states.isConnected && !states.querySelector("progress")) refresh();
-    } catch (error) {
-      state.querySelector("progress").replaceWith(errorMessage(error), t("Select the files again to retry. Large uploads resume where they stopped."));
-      if (!state.isConnected) document.querySelector("main").prepend(state);
-    }
-    removeEventListener("beforeunload", confirmLeave);
+  if (deleted) {
+    columns.push({label: t("Actions"), kind: "actions", width: "7rem", cell: entry => canWrite && !entry.isFolder && undeleteButton(bucket, entry)});
+  } else {
+    columns.push(
+      {label: t("Size"), kind: "number", width: "7rem", hideOn: "phone", cell: entry => !entry.isFolder && size(entry.bytes), sort: entry => entry.bytes},
+      {label: t("Actions"), kind: "actions", cell: entry => menu(t("Actions for {}", baseName(entry.key)), () => [
+        downloadButton(bucket, prefix, [entry]), !entry.isFolder && shareButton(bucket, entry.key),
+        canWrite && [renameButton(bucket, entry), moveButton(bucket, prefix, [entry]), deleteButton(bucket, prefix, [entry])],
+      ])});
   }
-  const onchange = ({target}) => {
-    send([...target.files].map(file => [file.name, file]));
-    target.value = "";
-  };
-  return h("section", {class: "drop", ondrop: async event => send(await droppedFiles(event.dataTransfer))},
-    field(t("Drop files or folders here, or select files. Existing files with the same name are overwritten."), "files",
-      {type: "file", multiple: true, required: false, onchange}),
-    h("small", {}, h("code", {}, `aws s3 cp FILE s3://${bucket}/${prefix}`)), states);
+  return dataTable({
+    label: t("Files"), columns, search: prefix ? t("Search this folder") : t("Search this bucket"), empty: empty(place),
+    load: search => search ? searchFolder(place, search) : listFolder(place),
+    selection: deleted ? undefined : {
+      name: entry => baseName(entry.key),
+      actions: entries => [downloadButton(bucket, prefix, entries), canWrite && [moveButton(bucket, prefix, entries), deleteButton(bucket, prefix, entries)]],
+    },
+  });
+}
+
+/** @param {Place} place @param {Entry} entry */
+function nameCell({bucket, prefix, deleted}, entry) {
+  const {key, isFolder} = entry, folder = parentOf(key).slice(prefix.length);
+  const name = isFolder ? link(baseName(key), "files", {bucket, prefix: key, deleted: deleted ? 1 : ""}) : link(baseName(key), "object", {bucket, key});
+  name.title = key;
+  const details = folder || (!isFolder && h("span", {class: "only-on-phone"}, !deleted && `${size(entry.bytes)} · `, relativeTime(entry.modifiedMs)));
+  return identity(thumbnail(bucket, entry), name, details);
+}
+
+/** @param {Place} place */
+function empty({bucket, prefix, deleted}) {
+  if (deleted) return emptyState("trash", t("No deleted files here"), t("Deleted files can be restored only if versioning is enabled."));
+  const title = prefix ? t("This folder is empty") : t("This bucket is empty");
+  if (!may(bucket, "write")) return emptyState("folder", title);
+  return h("div", {class: "empty-folder"},
+    emptyState("upload", title, t("Drop files or whole folders here. To keep a folder of your computer in sync, connect an application."),
+      button(t("Choose files"), () => chooseFiles({multiple: true}, files => enqueue(bucket, prefix, files))),
+      linkButton(t("Connect an application"), viewUrl("sharing", {bucket}), {kind: "quiet"})),
+    commandLine(shellCommand(["aws", "s3", "cp", "FILE", `s3://${bucket}/${prefix}`])));
 }

@@ -1,82 +1,99 @@
-// @ts-nocheck
-// One object: its preview, links to it, its versions, and who can read it.
+// One object: its preview, its versions, and who can read it.
 
-import {action, copyField, date, dropdown, errorMessage, h, nodeMessage, row, section, size, t, table} from "../elements.js";
-import {all, decodedText, endpoint, pathOf, presign, s3, text} from "../s3.js";
-import {command, may, mayManage, session} from "../session.js";
-import {heading} from "./files.js";
+import {S3Error, all, decodedText, pathOf, presign, s3, text} from "../s3.js";
+import {command, may, mayManage} from "../session.js";
+import {
+  action, badge, button, card, copyable, date, deferred, emptyState, facts, h, hint, link, linkButton, menu, navigate, nodeMessage, pageHeader, row,
+  size, stack, stylesheet, table, translator,
+} from "../ui.js";
+import {deleteButton, downloadButton, renameButton} from "./files/actions.js";
+import {baseName, parentOf} from "./files/listing.js";
+import {downloadFile} from "./files/operations.js";
+import {shareButton} from "./files/share.js";
+import {kindOf} from "./files/thumbnail.js";
 
-const HOUR_S = 3600, TEXT_BYTES_MAX = 1 << 20;
+const t = await translator("files");
+await stylesheet("files");
 
+const HOUR_S = 3600, TEXT_BYTES_MAX = 1 << 20, VERSIONS_MAX = 100;
+
+/** @param {import("../ui/navigation.js").ViewParameters} parameters */
 export default async function ({bucket, key}) {
+  const resource = `${bucket}/${key}`, prefix = parentOf(key);
+  const head = await s3("HEAD", resource).catch(error => {
+    if (error instanceof S3Error && error.status === 404) return null;
+    throw error;
+  });
+  const folders = [...prefix.matchAll(/[^/]*\//g)].map(match => prefix.slice(0, match.index + match[0].length));
+  const parents = [link(t("Buckets"), "buckets"), link(bucket, "files", {bucket}), ...folders.map(folder => link(baseName(folder), "files", {bucket, prefix: folder}))];
+  const history = card({title: t("Versions"), flush: true}, deferred(versions(bucket, key)));
+  if (!head) {
+    return [pageHeader(baseName(key), {parents}), card({}, emptyState("trash", t("This file does not exist"), t("It may have been moved or deleted."))), history];
+  }
+  const type = head.header("content-type");
+  const entry = {key, bytes: Number(head.header("content-length")), modifiedMs: Date.parse(head.header("last-modified")), etag: head.header("etag")};
+  const actions = [
+    downloadButton(bucket, prefix, [entry]), shareButton(bucket, key, "primary"),
+    may(bucket, "write") && menu(t("More actions"), () => [
+      renameButton(bucket, entry, renamed => navigate("object", {bucket, key: renamed})),
+      deleteButton(bucket, prefix, [entry], () => navigate("files", {bucket, prefix})),
+    ]),
+  ];
   return [
-    heading(bucket, key),
-    h("section", {class: "card"}, await current(bucket, `${bucket}/${key}`).catch(errorMessage)),
-    mayManage(bucket) && section(t("Who can read this?"), await readers(`${bucket}/${key}`).catch(errorMessage)),
-    section(t("Versions"), await versions(bucket, key).catch(errorMessage)),
+    pageHeader(baseName(key), {parents, actions}),
+    h("div", {class: "object"},
+      h("div", {class: "preview"}, await preview(resource, type, entry.bytes)),
+      stack(card({title: t("Details")}, facts([
+        [t("Size"), size(entry.bytes)], [t("Type"), type], [t("Modified"), date(entry.modifiedMs)], [t("Address"), copyable(`s3://${resource}`)],
+      ])), history)),
+    mayManage(bucket) && card({title: t("Who can read this?"), description: t("A share link has the permissions of the key that created it."), flush: true},
+      deferred(readers(resource))),
   ];
 }
 
-const download = async (resource, versionId) => h("a", {
-  href: await presign(resource, HOUR_S, {versionId, "response-content-disposition": "attachment"}), target: "_blank",
-}, t("Download"));
-
-async function current(bucket, resource) {
-  const {header} = await s3("HEAD", resource), type = header("content-type") ?? "", bytes = Number(header("content-length"));
-  const origin = session.me.public_s3 ?? endpoint;
-  const expiries = [[168 * HOUR_S, t("Week")], [24 * HOUR_S, t("Day")], [HOUR_S, t("Hour")]];
-  return [
-    row(
-      await download(resource),
-      action(t("Share link"), {
-        description: t("Anyone with the link can read the file until the link expires or your key is deleted."),
-        fields: () => dropdown(t("Expires after one"), "seconds", expiries),
-        args: ({seconds}) => ["aws", "s3", "presign", `s3://${resource}`, "--expires-in", seconds],
-        run: ({seconds}) => presign(resource, seconds, {}, origin),
-        result: url => [
-          copyField(t("Link"), url),
-          /\/\/(127\.|localhost)/.test(origin) && h("p", {class: "warn"}, t("This address works on this computer only.")),
-        ],
-      }),
-      may(bucket, "write") && action(t("Delete"), {
-        description: t("Deleted files can be restored only if versioning is enabled."),
-        args: () => ["aws", "s3", "rm", `s3://${resource}`],
-        run: () => s3("DELETE", resource).then(() => document.querySelector("main nav a").click()),
-      })),
-    h("p", {}, h("small", {}, `${size(bytes)} · ${type} · ${date(header("last-modified"))}`)),
-    await preview(resource, type, bytes),
-  ];
-}
-
-/** The content is loaded from the S3 origin, and cannot run scripts. */
+/** The content is loaded from the S3 origin, and cannot run scripts. @param {string} resource @param {string} type @param {number} bytes */
 async function preview(resource, type, bytes) {
-  const [kind] = type.split("/"), src = await presign(resource, HOUR_S), title = t("Preview");
-  if (kind === "image") return h("img", {src, alt: title});
-  if (kind === "video" || kind === "audio") return h(kind, {src, controls: true, preload: "metadata"});
-  const asText = {"response-content-type": "text/plain; charset=utf-8", "response-content-disposition": "inline"};
-  return /^text\/|[/+](json|xml)\b/.test(type) && bytes <= TEXT_BYTES_MAX
-    && h("iframe", {sandbox: "", title, src: await presign(resource, HOUR_S, asText)});
+  const byName = kindOf(resource), [kind] = /octet-stream|^$/.test(type) ? [byName] : type.split("/");
+  const src = await presign(resource, HOUR_S), title = t("Preview");
+  const inline = (/** @type {string} */ as) => presign(resource, HOUR_S, {"response-content-type": as, "response-content-disposition": "inline"});
+  const none = emptyState(byName, t("No preview for this file"), t("Download it to open it."));
+  const onerror = (/** @type {{target: Element}} */ {target}) => target.replaceWith(none);
+  if (kind === "image") return h("img", {src, alt: title, onerror});
+  if (kind === "video" || kind === "audio") return h(kind, {src, controls: true, preload: "metadata", onerror});
+  if (type === "application/pdf" || /\.pdf$/i.test(resource)) {
+    return emptyState("text", t("PDF document"), null, linkButton(t("Open in a new tab"), await inline("application/pdf"), {icon: "external"}));
+  }
+  const isText = /^text\/|[/+](json|xml|javascript)\b/.test(type) || byName === "code" || /\.(txt|md|csv|log)$/i.test(resource);
+  return isText && bytes <= TEXT_BYTES_MAX ? h("iframe", {sandbox: "", title, src: await inline("text/plain; charset=utf-8")}) : none;
 }
 
+/** @param {string} resource */
 async function readers(resource) {
-  const labels = {yes: t("yes"), no: t("no"), sometimes: t("sometimes")};
-  const rows = (await command("explain", resource))
-    .map(entry => [entry.access_key ? entry.who : h("em", {}, t("everyone")), labels[entry.can_read], nodeMessage(entry.because)]);
-  return [table([t("User"), t("Can read"), t("Rule")], rows), h("small", {}, t("A share link has the permissions of the key that created it."))];
+  const labels = {yes: badge(t("Yes"), "good"), no: badge(t("No")), sometimes: badge(t("Sometimes"), "warn")};
+  /** @type {{who: string, access_key: string | null, can_read: keyof typeof labels, because: string}[]} */
+  const entries = await command("explain", resource);
+  return table([t("Who"), t("Can read"), t("Rule")], entries.map(entry =>
+    [entry.who === "everybody" && !entry.access_key ? h("em", {}, t("Everyone")) : entry.who, labels[entry.can_read].cloneNode(true), nodeMessage(entry.because)]));
 }
 
+/** @param {string} bucket @param {string} key */
 async function versions(bucket, key) {
-  const resource = `${bucket}/${key}`, {xml} = await s3("GET", bucket, {versions: "", prefix: key, "encoding-type": "url"});
-  const cells = async entry => {
-    const id = text(entry, "VersionId"), time = date(text(entry, "LastModified")), source = `${pathOf(resource)}?versionId=${id}`;
+  const resource = `${bucket}/${key}`, {xml} = await s3("GET", bucket, {versions: "", prefix: key, "encoding-type": "url", "max-keys": VERSIONS_MAX});
+  /** @param {Element} entry */
+  const cells = entry => {
+    const id = text(entry, "VersionId"), time = date(text(entry, "LastModified")).slice(0, 16);
     if (entry.localName === "DeleteMarker") return [time, t("Deleted"), ""];
-    const restore = text(entry, "IsLatest") !== "true" && may(bucket, "write") && action(t("Restore"), {
-      description: t("The current version will be lost unless versioning is enabled."),
+    const restore = () => action(t("Restore"), {
+      icon: "history", iconOnly: true, kind: "quiet", small: true, description: t("The current version will be lost unless versioning is enabled."),
       args: () => ["aws", "s3api", "copy-object", "--bucket", bucket, "--key", key, "--copy-source", `${resource}?versionId=${id}`],
-      run: () => s3("PUT", resource, {}, undefined, {"x-amz-copy-source": source}),
+      run: () => s3("PUT", resource, {}, undefined, {"x-amz-copy-source": `${pathOf(resource)}?versionId=${id}`}),
     });
-    return [time, size(text(entry, "Size")), row(await download(resource, id), restore)];
+    const download = button(t("Download this version"), () => downloadFile(bucket, key, id), {icon: "download", iconOnly: true, kind: "quiet", small: true});
+    return [time, size(Number(text(entry, "Size"))), text(entry, "IsLatest") === "true" ? badge(t("Current")) : row(download, may(bucket, "write") && restore())];
   };
   const entries = all(xml, "Version, DeleteMarker").filter(entry => decodedText(entry, "Key") === key);
-  return table([t("Time"), t("Size"), t("Actions")], await Promise.all(entries.map(cells)));
+  return [
+    table([t("Time"), t("Size"), t("Actions")], entries.map(cells)),
+    entries.length === VERSIONS_MAX && h("div", {class: "no-rows"}, hint(t("These are the newest {} versions.", VERSIONS_MAX))),
+  ];
 }

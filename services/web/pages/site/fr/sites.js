@@ -1,0 +1,110 @@
+// The French strings of sites and domains. Translated by a model.
+
+export default {
+  "A preview": "Un aperçu",
+  "Add a domain": "Ajouter un domaine",
+  "Address": "Adresse",
+  "All visitors get the files of this deploy at once. The current one is kept.":
+    "Tous les visiteurs reçoivent aussitôt les fichiers de ce déploiement. Le déploiement actuel est conservé.",
+  "All visitors get the new files at once. You can roll back.":
+    "Tous les visiteurs reçoivent aussitôt les nouveaux fichiers. Vous pourrez revenir en arrière.",
+  "Also point the A and AAAA records to the public addresses of this cluster. Your operator knows them.":
+    "Faites aussi pointer les enregistrements A et AAAA vers les adresses publiques de ce cluster. Votre opérateur les connaît.",
+  "Anyone on the internet will be able to read all files in this bucket.":
+    "N’importe qui sur Internet pourra lire tous les fichiers de ce bucket.",
+  "Anyone on the internet will be able to see the site.": "N’importe qui sur Internet pourra voir le site.",
+  "Anyone on the internet will be able to see the site. Its name is part of its address.":
+    "N’importe qui sur Internet pourra voir le site. Son nom fait partie de son adresse.",
+  "As a site, its files would be public at {}.": "En tant que site, ses fichiers seraient publics à l’adresse {}.",
+  "Browsers ask for it, and accept any user name.": "Les navigateurs le demandent, et acceptent n’importe quel nom d’utilisateur.",
+  "Choose a folder": "Choisir un dossier",
+  "Choose an archive": "Choisir une archive",
+  "Contents": "Contenu",
+  "Create site": "Créer le site",
+  "Create the A and AAAA records only if the name cannot have a CNAME record, as at the top of a domain.":
+    "Ne créez les enregistrements A et AAAA que si le nom ne peut pas avoir de CNAME, comme à la racine d’un domaine.",
+  "Create these records where you manage the domain's DNS": "Créez ces enregistrements là où vous gérez le DNS du domaine",
+  "DNS records": "Enregistrements DNS",
+  "Deploys": "Déploiements",
+  "Domain": "Domaine",
+  "Domains": "Domaines",
+  "Drop a folder to publish a new site": "Déposez un dossier pour publier un nouveau site",
+  "Drop a folder to publish a new version": "Déposez un dossier pour publier une nouvelle version",
+  "Drop a folder to publish it": "Déposez un dossier pour le publier",
+  "Drop a folder to publish your first site": "Déposez un dossier pour publier votre premier site",
+  "Drop to publish": "Déposez pour publier",
+  "Getting a certificate": "Certificat en cours",
+  "It has its own address for 7 days. The live site stays as it is.":
+    "Il a sa propre adresse pendant 7 jours. Le site en ligne ne change pas.",
+  "Its files and deploys are kept.": "Ses fichiers et ses déploiements sont conservés.",
+  "Last change": "Modifié",
+  "Live": "En ligne",
+  "Make live": "Mettre en ligne",
+  "Make public": "Rendre public",
+  "New records can take up to an hour to appear. You can leave this page and come back.":
+    "Les nouveaux enregistrements peuvent mettre une heure à apparaître. Vous pouvez quitter cette page et revenir plus tard.",
+  "New site": "Nouveau site",
+  "No certificate": "Pas de certificat",
+  "No sites yet": "Aucun site pour l’instant",
+  "Nothing is published yet.": "Rien n’est encore publié.",
+  "Open": "Ouvrir",
+  "Open site": "Ouvrir le site",
+  "Order the certificate": "Demander le certificat",
+  "Password": "Mot de passe",
+  "Preview": "Aperçu",
+  "Publish": "Publier",
+  "Publish a folder as a website, with rollbacks and your own domain.":
+    "Publiez un dossier comme site web, avec retour en arrière et votre propre domaine.",
+  "Publish as": "Publier comme",
+  "Publish to {}": "Publier sur {}",
+  "Published": "Publié",
+  "Remove password": "Retirer le mot de passe",
+  "Remove {}": "Retirer {}",
+  "Roll back": "Rétablir",
+  "Search by name or domain": "Rechercher par nom ou domaine",
+  "Secured": "Sécurisé",
+  "Serve this site under your own name, with a free certificate.": "Servez ce site sous votre propre nom, avec un certificat gratuit.",
+  "Set password": "Définir le mot de passe",
+  "Sites appear here when their owners share them with you.":
+    "Les sites apparaissent ici quand leurs propriétaires les partagent avec vous.",
+  "State": "État",
+  "Take the site offline": "Mettre le site hors ligne",
+  "The bucket is private, so visitors get an error.": "Le bucket est privé : les visiteurs reçoivent une erreur.",
+  "The certificate is valid until {}.": "Le certificat est valide jusqu’au {}.",
+  "The console can publish at most {}. For a larger site, use the command.":
+    "La console peut publier au plus {}. Pour un site plus grand, utilisez la commande.",
+  "The files stay public over S3 until you make the bucket private, under Sharing.":
+    "Les fichiers restent publics par S3 tant que vous ne rendez pas le bucket privé, dans Partage.",
+  "The last 10 are kept. They share unchanged files.": "Les 10 derniers sont conservés. Ils partagent les fichiers inchangés.",
+  "The live site": "Le site en ligne",
+  "The preview is ready.": "L’aperçu est prêt.",
+  "The site already has these files.": "Le site a déjà ces fichiers.",
+  "The site serves the files of the bucket. After you publish a folder, it serves only that folder.":
+    "Le site sert les fichiers du bucket. Dès que vous publiez un dossier, il ne sert plus que ce dossier.",
+  "The site will no longer be served under this name. Adding it again needs a new proof.":
+    "Le site ne sera plus servi sous ce nom. Pour l’ajouter de nouveau, il faudra une nouvelle preuve.",
+  "This bucket is not a site": "Ce bucket n’est pas un site",
+  "This node does not serve websites. Start it with --web or --https.":
+    "Ce nœud ne sert aucun site web. Démarrez-le avec --web ou --https.",
+  "Turn into a site": "En faire un site",
+  "Type": "Type",
+  "Unpublish": "Dépublier",
+  "Upload": "Envoi",
+  "Use the folder that contains index.html, or a zip or tar archive of it.":
+    "Utilisez le dossier qui contient index.html, ou une archive zip ou tar de ce dossier.",
+  "Value": "Valeur",
+  "Verified": "Vérifié",
+  "Verify": "Vérifier",
+  "Verify the domain": "Vérifiez le domaine",
+  "Visitors need a password.": "Les visiteurs ont besoin d’un mot de passe.",
+  "Visitors need no password.": "Les visiteurs n’ont pas besoin de mot de passe.",
+  "Waiting for DNS": "En attente du DNS",
+  "You need a domain of your own, and access to its DNS records.":
+    "Il vous faut votre propre domaine, et l’accès à ses enregistrements DNS.",
+  "Your site is live.": "Votre site est en ligne.",
+  "expires": "expire",
+  "{} file": "{} fichier",
+  "{} files": "{} fichiers",
+  "{} hidden file is left out.": "{} fichier caché est ignoré.",
+  "{} hidden files are left out.": "{} fichiers cachés sont ignorés.",
+};
