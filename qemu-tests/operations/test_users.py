@@ -21,9 +21,9 @@ def home():
 
 
 @pytest.fixture(scope="module")
-def stranger(home):
+def outsider(home):
     """The session of a user who owns nothing."""
-    return new_user(home, "stranger")
+    return new_user(home, "outsider")
 
 
 def done(home, key, *words):
@@ -81,7 +81,7 @@ def test_invitation_names_the_console_and_its_limits(home):
     assert "already exists" in fails(home, "key", "create", "invited")
 
 
-def test_bucket_outlives_the_session_that_created_it(home, stranger):
+def test_bucket_outlives_the_session_that_created_it(home, outsider):
     first = new_user(home, "ana", "--quota", "1MB")
     s3 = home.client(first)
     for bucket in "ana-files", "ana-logs":
@@ -104,7 +104,7 @@ def test_bucket_outlives_the_session_that_created_it(home, stranger):
         ("ana-files", "ana"),
         ("ana-logs", "ana"),
     ]
-    assert (buckets_of(home, stranger), done(home, stranger, "bucket", "list")) == ([], [])
+    assert (buckets_of(home, outsider), done(home, outsider, "bucket", "list")) == ([], [])
     assert [key["name"] for key in home.run_json("key", "list")] == ["root"]
 
     home.run_json("restart", "s3-frontend")  # It delivers the access log when it stops.
@@ -195,7 +195,7 @@ def test_key_expires_although_it_is_cached(home):
     assert done(home, session, "user", "key", "list", "hana") == []
 
 
-def test_users_run_commands_only_on_what_is_theirs(home, stranger):
+def test_users_run_commands_only_on_what_is_theirs(home, outsider):
     session = user_with_bucket(home, "eli")
     own = [
         "user info eli",
@@ -208,7 +208,7 @@ def test_users_run_commands_only_on_what_is_theirs(home, stranger):
         "snapshot delete eli-files monday",
     ]
     for words in own:
-        assert "denied" in command(home, stranger, *words.split()), words
+        assert "denied" in command(home, outsider, *words.split()), words
         done(home, session, *words.split())
     for words in (
         "user quota eli none",
@@ -229,19 +229,19 @@ def test_users_run_commands_only_on_what_is_theirs(home, stranger):
 
     assert {("user role eli admin", "denied"), ("user key create eli phone", "done")} <= set(audited("eli"))
     for _ in range(25):
-        command(home, stranger, "sweep")
-    assert audited("stranger").count(("sweep", "denied")) <= 20, "10 in each of at most two minutes"
+        command(home, outsider, "sweep")
+    assert audited("outsider").count(("sweep", "denied")) <= 20, "10 in each of at most two minutes"
 
 
-def test_only_owners_of_a_bucket_deploy_its_functions(home, stranger):
+def test_only_owners_of_a_bucket_deploy_its_functions(home, outsider):
     session = user_with_bucket(home, "finn")
     programs = home.run_json("function", "allow", "finn-files")["programs"]
     home.client(session).put_object(Bucket=programs, Key="x")
-    done(home, session, "bucket", "share", "finn-files", "--user", "stranger", "--owner")
-    home.client(stranger).put_object(Bucket=programs, Key="x")
-    done(home, session, "bucket", "unshare", "finn-files", "--user", "stranger")
+    done(home, session, "bucket", "share", "finn-files", "--user", "outsider", "--owner")
+    home.client(outsider).put_object(Bucket=programs, Key="x")
+    done(home, session, "bucket", "unshare", "finn-files", "--user", "outsider")
     with refused("AccessDenied"):
-        home.client(stranger).put_object(Bucket=programs, Key="x")
+        home.client(outsider).put_object(Bucket=programs, Key="x")
     assert "cannot belong to a user" in fails(home, "bucket", "owner", programs, "finn")
     for reserved in "functions-ben-files", "trousseau-app-db-volume":
         assert "are reserved" in command(home, session, "bucket", "create", reserved)["failed"]

@@ -109,12 +109,12 @@ async fn set_members(console: &Console, members: &Members, is_member: bool) -> A
         let with_names = |error| with_group_name(group, with_user_name(user, error));
         console.change(change).await.map_err(with_names)?;
     }
-    let (verb, field) = match is_member {
+    let (relation, field) = match is_member {
         true => ("includes", "added"),
         false => ("does not include", "removed"),
     };
     done(
-        format!("Group {group} now {verb} {}.", users.join(", ")),
+        format!("Group {group} now {relation} {}.", users.join(", ")),
         json!({"group": group, field: users}),
     )
 }
