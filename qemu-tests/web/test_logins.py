@@ -192,14 +192,14 @@ def test_guessing_is_limited_and_locks_nobody_out(home, client):
 
 
 def test_change_needs_the_session_and_a_fresh_proof(home, client):
-    other, session, stranger = new_user(home, "cleo"), client.log_in("cleo"), new_user(home, "dan")
+    other, session, second_user = new_user(home, "cleo"), client.log_in("cleo"), new_user(home, "dan")
     add = {"add": {"method": "password", "password": "another long password"}}
     for forged in session | {"secret_key": "x"}, home.run_json("user", "key", "create", "cleo", "laptop"):
         with refused("403 the session has ended"):
             client.signed(forged, "methods")
     with refused("403 .*another user"):
         client.confirm(session, {"method": "password", "user": "dan", "password": PASSWORD})
-    for confirmation in {"confirmation": ""}, client.confirm(stranger), client.confirm(other):
+    for confirmation in {"confirmation": ""}, client.confirm(second_user), client.confirm(other):
         with refused("403 the confirmation"):
             client.signed(session, "change", confirmation | add)
     confirmation = client.confirm(session)

@@ -130,9 +130,9 @@ impl Service {
         let saved = self.registry.save(&mut account, None).await;
         saved.map_err(to_error)?;
         let (user, address) = (&account.user, request.address);
-        let verb = if is_added { "set" } else { "removed" };
+        let change = if is_added { "set" } else { "removed" };
         runtime::info!(
-            "{user} {verb} a login method from {address} ({})",
+            "{user} {change} a login method from {address} ({})",
             method.as_str()
         );
         // The method that was replaced or removed may have been stolen.

@@ -1,7 +1,7 @@
 //! Rate limits for failed logins.
 //!
 //! Failures are counted per address, per user, and per user and network. A user's own count never
-//! refuses a login: it only withdraws the free retries of each network. So strangers cannot lock
+//! refuses a login: it only withdraws the free retries of each network. So attackers cannot lock
 //! a user out, and each of their networks gets one guess a minute.
 
 use protocol::addresses::subscriber;
