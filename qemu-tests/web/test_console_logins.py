@@ -78,7 +78,7 @@ def test_user_accepts_stays_logged_in_and_manages_the_account(home, user):
     user.sees("0 B of 47.7 MiB")
     assert page.evaluate(STORED_LOGIN) == [False, False] and page.context.cookies() == []
 
-    access_key, secret_key = user.do("New key", Name="laptop", read=["Access key", "Secret key"])
+    access_key, secret_key = user.do("New key", Name="laptop", Everything=True, read=["Access key", "Secret key"])
     home.client({"access_key": access_key, "secret_key": secret_key}).create_bucket(Bucket="anas")
     phone = log_in(home, "ana", user_agent="Mozilla/5.0 (Android 15) Firefox/140.0")
     page.reload()

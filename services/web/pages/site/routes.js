@@ -37,12 +37,12 @@ export function routes() {
     isAdmin() && {view: "user", parent: "users"},
     isAdmin() && {view: "group", parent: "users"},
     (isAdmin() || session.me.session) && {view: "keys", label: t("Keys"), icon: "key", group: access},
+    session.expiresMs !== null && {view: "account", label: t("Account"), icon: "user", group: access},
 
     isOperator && {view: "cluster", label: t("Cluster"), icon: "cluster", group: system},
     isOperator && {view: "processes", label: t("Processes"), icon: "process", group: system},
     isOperator && {view: "logs", label: t("Logs"), icon: "list", group: system},
 
-    session.expiresMs !== null && {view: "account"},
     ...entrances,
   ];
   return all.filter(route => route !== false);

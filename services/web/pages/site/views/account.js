@@ -1,21 +1,16 @@
 // The user's own account: quota, login methods, sessions and access keys.
 
 import {postSigned, providerName} from "../logins.js";
-import {endpoint} from "../s3.js";
 import {command, me} from "../session.js";
-import {
-  action, badge, card, copyField, copyable, dropdown, emblem, emptyState, field, hint, identity, meter, notice, pageHeader, relativeTime,
-  row, size, stat, stats, table, translator,
-} from "../ui.js";
+import {action, badge, card, emblem, emptyState, hint, identity, meter, pageHeader, relativeTime, row, size, stat, stats, table, translator} from "../ui.js";
 import {methodsCard} from "./account/methods.js";
+import {deleteUserKeyButton, keyName, lastUse, newUserKeyButton, scope, userKeys} from "./keys/user-keys.js";
 
 const t = await translator("account");
 
-/** @typedef {{name: string, role: string | null, quota_bytes: number | null, used_bytes: number | null, buckets: string[], groups: string[]}} User */
 /** @typedef {{session: string, method: string, address: string, browser: string, created_ms: number, expires_ms: number, current: boolean}} Session */
-/** @typedef {{name: string, access_key: string, bucket: string | null, write: boolean, expires_ms: number | null}} Key */
 
-/** @param {User} user */
+/** @param {import("../session.js").User} user */
 function usage({quota_bytes: quota, used_bytes: used, buckets, groups}) {
   const amount = used === null ? t("Unknown") : size(used);
   return stats(
@@ -43,45 +38,19 @@ function sessionsCard(user, sessions, provider) {
     table([t("Device"), t("Started"), t("Expires"), t("Actions")], rows));
 }
 
-/** @param {string} user */
-const createKey = user => action(t("New key"), {
-  icon: "plus",
-  fields: () => [
-    field(t("Name"), "name", {placeholder: "laptop"}),
-    dropdown(t("Bucket"), "bucket", [["", t("All my buckets")], ...me().rights.map(([name]) => /** @type {[string, string]} */ ([name, name]))]),
-    dropdown(t("Access"), "rights", [["", t("Everything that I may do")], ["--read --write", t("Read and write")], ["--read", t("Read only")]]),
-    dropdown(t("Expires"), "duration", [["", t("Never")], ["1d", t("In a day")], ["30d", t("In a month")], ["365d", t("In a year")]]),
-  ],
-  args: ({name, bucket, rights, duration}) =>
-    ["trousseau", "user", "key", "create", user, name, bucket && ["--bucket", bucket], rights.split(" "), duration && ["--for", duration]],
-  result: key => [
-    notice("warn", t("The secret key will not be shown again.")),
-    copyField(t("Endpoint"), me().public_s3 ?? endpoint ?? ""), copyField(t("Access key"), key.access_key), copyField(t("Secret key"), key.secret_key),
-  ],
-});
-
-/** @param {string} user @param {Key[]} keys */
-function keysCard(user, keys) {
-  const rows = keys.map(key => [
-    identity(emblem("key", "neutral"), key.name, `${key.bucket ?? t("All my buckets")} · ${key.write ? t("Read and write") : t("Read only")}`),
-    copyable(key.access_key), key.expires_ms === null ? t("Never") : relativeTime(key.expires_ms),
-    action(t("Delete"), {
-      title: t("Delete the key {}", key.name), danger: true, description: t("Programs that use this key lose their access at once."),
-      args: () => ["trousseau", "user", "key", "delete", user, key.access_key],
-    }),
-  ]);
-  return card({title: t("Access keys"), description: t("For programs such as rclone. A key never has more rights than you."), actions: createKey(user), flush: true},
-    table([t("Name"), t("Access key"), t("Expires"), t("Actions")], rows,
-      emptyState("key", t("No keys yet"), t("Create one for each device, so that you can delete it if the device is lost."))));
-}
+/** @param {import("./keys/user-keys.js").UserKey[]} keys */
+const keysCard = keys => card(
+  {title: t("Access keys"), description: t("For programs such as rclone. A key never has more rights than you."), actions: newUserKeyButton(), flush: true},
+  table([t("Name"), t("Permissions"), t("Last use"), t("Actions")], keys.map(key => [keyName(key), scope(key), lastUse(key), deleteUserKeyButton(key)]),
+    emptyState("key", t("No keys yet"), t("Create one for each device, so that you can delete it if the device is lost."))));
 
 export default async function () {
   const {name} = me();
   const [user, sessions, keys, methods, provider] = await Promise.all([
-    command("user", "info", name), command("user", "session", "list", name), command("user", "key", "list", name), postSigned("methods"), providerName(),
+    command("user", "info", name), command("user", "session", "list", name), userKeys(name), postSigned("methods"), providerName(),
   ]);
   return [
     pageHeader(t("Account"), {description: t("You are logged in as {}.", name), badges: user.role && row(badge(user.role, "info", "shield"))}),
-    usage(user), methodsCard(name, methods, provider), sessionsCard(name, sessions, provider), keysCard(name, keys),
+    usage(user), methodsCard(name, methods, provider), sessionsCard(name, sessions, provider), keysCard(keys),
   ];
 }
