@@ -218,7 +218,7 @@ def test_users_run_commands_only_on_what_is_theirs(home, outsider):
         "bucket quota eli-files",
     ):
         assert "denied" in command(home, session, *words.split()), words
-    foreign = command(home, stranger, "user", "key", "create", "stranger", "x", "--bucket", "eli-files")
+    foreign = command(home, outsider, "user", "key", "create", "outsider", "x", "--bucket", "eli-files")
     assert "no bucket eli-files" in foreign["failed"]
     done(home, session, "user", "key", "create", "eli", "x", "--bucket", "eli-files")
     assert "reserved" in command(home, session, "snapshot", "delete", "eli-files", "backup-1")["failed"]
