@@ -150,7 +150,7 @@ impl Signer {
             return Ok(SignedAnswer::Denied(self.denial().into()));
         }
         if let Ok(parsed) = &parsed
-            && let Err(why) = limits::check(console, &parsed.path).await
+            && let Err(why) = limits::check(console, parsed, signed.input.is_some()).await
         {
             console.audit_denial(&name, &arguments);
             return Ok(SignedAnswer::Denied(why));
