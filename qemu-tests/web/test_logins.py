@@ -279,6 +279,16 @@ def test_provider_creates_users_and_takes_over_none(home, provider, client):
     assert provider.requests().count("/jwks") == 1
 
 
+def test_replaced_identity_loses_its_sessions(home, provider, client):
+    own = new_user(home, "ines")
+    confirmation = client.confirm(own)
+    client.signed(own, "change", confirmation | {"add": client.visit(provider, "stolen")})
+    thief = client.post("session", client.visit(provider, "stolen"))
+    assert works(home, thief)
+    client.signed(own, "change", confirmation | {"add": client.visit(provider, "fresh")})
+    assert works(home, own) and not works(home, thief)
+
+
 def test_code_works_only_once_and_in_its_own_flow(provider, client):
     own, stolen = client.visit(provider, "4:gil"), client.visit(provider, "1")
     with refused("403 this attempt"):

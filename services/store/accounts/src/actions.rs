@@ -122,6 +122,7 @@ impl Service {
         if !is_confirmed {
             return Err(AccountsError::Denied("the confirmation has expired".into()));
         }
+        let identity = account.openid.clone();
         let (method, is_added) = match (change.add, change.remove) {
             (Some(new), None) => (self.add_method(&mut account, new, request).await?, true),
             (None, Some(old)) => (self.remove_method(&mut account, old)?, false),
@@ -136,7 +137,8 @@ impl Service {
             method.as_str()
         );
         // The method that was replaced or removed may have been stolen.
-        if !is_added || method == Method::Password {
+        let replaces_identity = identity.is_some() && identity != account.openid;
+        if !is_added || method == Method::Password || replaces_identity {
             let others = Sessions::AllExcept(session.into());
             self.end_sessions(&account, others).await?;
         }
