@@ -104,7 +104,9 @@ impl Service {
         let signature = hex::decode(&signed.signature).unwrap_or_default();
         hmac::verify(&key, message.as_bytes(), &signature).map_err(|_| ended())?;
         let account = self.registry.account(&session.user).await?;
-        account.ok_or_else(ended)
+        // A recovery between the two reads has ended the session, which must not get the new revision.
+        let session = self.registry.session(&signed.access_key).await?;
+        session.and(account).ok_or_else(ended)
     }
 }
 

@@ -12,7 +12,11 @@ const RELEASED_FLAGS: &str = "--yes --internet --activate --notify";
 const RELEASED_OPTIONS: &str = "--at --name --port --listen --use --bucket --memory --disk --disk-rate --cpu --processes --wait --site --folder --stop --keep --env";
 
 /// Checks that `console.allow` permits the command. `has_input`: it comes with a file.
-pub(crate) async fn check(console: &Console, parsed: &Parsed, has_input: bool) -> Result<(), String> {
+pub(crate) async fn check(
+    console: &Console,
+    parsed: &Parsed,
+    has_input: bool,
+) -> Result<(), String> {
     if !has_input && is_released_server_command(parsed) && machine(console).await.is_some() {
         return Ok(());
     }
@@ -60,8 +64,8 @@ fn is_released_server_command(parsed: &Parsed) -> bool {
     };
     while let Some(word) = words.next().filter(|word| *word != "--") {
         let is_in = |list: &str| list.split(' ').any(|one| one == word);
-        let is_known =
-            is_in(RELEASED_FLAGS) || (is_in(RELEASED_OPTIONS) && words.next().is_some_and(is_value));
+        let is_known = is_in(RELEASED_FLAGS)
+            || (is_in(RELEASED_OPTIONS) && words.next().is_some_and(is_value));
         if !is_known {
             return false;
         }
