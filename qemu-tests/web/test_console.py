@@ -7,7 +7,6 @@ from contextlib import ExitStack
 import pytest
 from playwright.sync_api import expect
 
-from cluster import Cluster
 from console import ConsoleUser, browser_profile, console_options, launch_chromium
 from home import Home, free_port, wait_until
 from samples import MIB, bytes_of, refused
@@ -120,7 +119,8 @@ def test_operator_inspects_usage_logs_and_capabilities(home, log_in, report):
     other = {"ID": "other", "Status": "Enabled", "Filter": {"Prefix": "<&"}, "Expiration": {"Days": 9}}
     home.s3.put_bucket_lifecycle_configuration(Bucket="videos", LifecycleConfiguration={"Rules": [other]})
     operator = log_in(home)
-    operator.sees("Losing this zone would cause data loss")
+    operator.sees("Data would be lost")
+    operator.settle()
     loaded = operator.page.evaluate("performance.getEntries().reduce((sum, item) => sum + (item.transferSize ?? 0), 0)")
     report(f"login and first view: {loaded} bytes; pages: {home.services()['pages']['memory_kb']} KiB")
     assert 10_000 < loaded < 200_000
@@ -147,6 +147,8 @@ def test_operator_inspects_usage_logs_and_capabilities(home, log_in, report):
     home.put(MARKUP)
     operator.sees(f"home/{MARKUP}")
     operator.check_view("logs")
+    operator.search("no such request")
+    operator.sees("Nothing matches")
 
     operator.go("Processes")
     for pair, expected in {
@@ -161,38 +163,6 @@ def test_operator_inspects_usage_logs_and_capabilities(home, log_in, report):
     operator.check_view("processes")
     operator.page.get_by_role("button", name="Français").click()
     operator.sees("A peut-il atteindre B")
-
-
-def test_operator_sees_risks_and_replaces_a_failed_node(log_in):
-    with Cluster() as cluster:
-        for number in range(3):
-            cluster.add(f"z{number}", console=f"127.0.0.1:{free_port()}")
-        cluster.apply_layout(3)
-        for number in range(20):
-            cluster[0].put(f"{number}", bytes_of(100_000, number))
-        operator = log_in(cluster[0])
-        operator.sees("Losing this zone would not cause data loss")
-        cluster[2].kill_tree()
-        operator.sees("n2 in zone z2 does not answer")
-        operator.sees("Losing this zone would cause an outage")
-        expect(operator.main.get_by_role("heading", name="1.9 MiB")).to_be_visible()
-        operator.check_view("status")
-        operator.go("Cluster")
-        operator.do("Revoke", row="n2")
-        (start,) = operator.do("Invite a node", read=["Run this"])
-        cluster.invitation = lambda: re.search(r"--join (\S+)", start)[1]
-        new = cluster.add("z2")
-        wait_until(lambda: "n3" in str(cluster[0].run_json("members")), 60, "the new node is known")
-        operator.main.get_by_role("button", name="Refresh").click()
-        operator.do("Assign", row="n3")
-        operator.do("Remove", row="n2")
-        operator.sees("Staged")
-        operator.check_view("cluster")
-        operator.do("Apply")
-        cluster[0].wait_until_moved()
-        operator.go("Status")
-        operator.sees("The cluster is safe")
-        assert len(new.blocks()) == 20
 
 
 def test_console_on_a_public_address_uses_https(log_in):

@@ -15,7 +15,7 @@ def test_every_string_has_a_french_translation():
     missing, count = [], 0
     for file in SITE.rglob("*.js"):
         source = file.read_text()
-        names = ["legacy"] if "elements.js" in source else TRANSLATOR.findall(source)
+        names = TRANSLATOR.findall(source)
         french = {text: value for name in ["common", *names] for text, value in strings_of(name).items()}
         for text in re.findall(r'\bt\("([^"]+)"', source):
             count += 1

@@ -21,7 +21,7 @@ export function routes() {
   const storage = t("Storage"), access = t("Access"), system = t("System");
   /** @type {(Route | false)[]} */
   const all = [
-    isOperator && {view: "status", label: t("Status"), icon: "gauge"},
+    isOperator && {view: "overview", label: t("Overview"), icon: "gauge"},
     !isOperator && session.me.session && {view: "home", label: t("Home"), icon: "home"},
 
     {view: "buckets", label: t("Buckets"), icon: "bucket", group: storage},
@@ -39,6 +39,9 @@ export function routes() {
     (isAdmin() || session.me.session) && {view: "keys", label: t("Keys"), icon: "key", group: access},
     session.expiresMs !== null && {view: "account", label: t("Account"), icon: "user", group: access},
 
+    isOperator && {view: "applications", label: t("Applications"), icon: "apps", group: system},
+    isOperator && {view: "application", parent: "applications"},
+    isAdmin() && {view: "install", parent: "applications"},
     isOperator && {view: "cluster", label: t("Cluster"), icon: "cluster", group: system},
     isOperator && {view: "processes", label: t("Processes"), icon: "process", group: system},
     isOperator && {view: "logs", label: t("Logs"), icon: "list", group: system},

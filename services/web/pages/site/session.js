@@ -13,6 +13,9 @@ import {deleteLogin, loadLogin, storeLogin} from "./stored-session.js";
  * @property {string} region
  * @property {"admin" | "inspect" | null} role
  * @property {boolean} root
+ * @property {boolean} quorum Without it, only commands of the role `inspect` run.
+ * @property {boolean} appliance
+ * @property {string[]} allow The permissions of `console.allow`.
  * @property {boolean} has_policy
  * @property {boolean} create_buckets
  * @property {[bucket: string, rights: Rights][]} rights

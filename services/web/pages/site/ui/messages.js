@@ -43,25 +43,3 @@ export function deferred(content) {
   });
   return box;
 }
-
-/**
- * Renders the result of `load`, and reloads it periodically while it is on the page and not in use.
- * @param {number} seconds @param {() => Promise<Child>} load
- */
-export async function live(seconds, load) {
-  const box = h("div", {class: "stack"}, await load());
-  const isInUse = () => {
-    const selection = getSelection();
-    return box.contains(document.activeElement) || (selection?.isCollapsed === false && box.contains(selection.anchorNode));
-  };
-  const poll = async () => {
-    if (!box.isConnected) return;
-    if (!document.hidden && !isInUse()) {
-      const content = await load().catch(errorMessage);
-      if (!isInUse()) fill(box, content);
-    }
-    setTimeout(poll, seconds * 1000);
-  };
-  setTimeout(poll, seconds * 1000);
-  return box;
-}

@@ -1,0 +1,37 @@
+// The French strings of the page of processes. Translated by a model.
+
+export default {
+  "A line is a call that a manifest allows. All other calls are impossible.":
+    "Un trait est un appel qu’un manifeste autorise. Tous les autres sont impossibles.",
+  "Actions for {}": "Actions pour {}",
+  "Can A reach B?": "A peut-il atteindre B ?",
+  "Can call": "Peut appeler",
+  "Check": "Vérifier",
+  "Check by name": "Vérifier par nom",
+  "Declared": "Déclaré",
+  "Descriptors": "Descripteurs",
+  "Each service of {} runs in its own sandbox.": "Chaque service de {} s’exécute dans son propre bac à sable.",
+  "From": "De",
+  "Idle": "En veille",
+  "It can reach only": "Il ne peut atteindre que",
+  "Its clients wait until it is ready again.": "Ses clients attendent qu’il soit de nouveau prêt.",
+  "Memory": "Mémoire",
+  "None": "Aucun",
+  "Open descriptors": "Descripteurs ouverts",
+  "Process": "Processus",
+  "Restart": "Redémarrer",
+  "Restarts": "Redémarrages",
+  "Running": "En marche",
+  "Sandboxes": "Bacs à sable",
+  "See its log": "Voir son journal",
+  "Select a process to see its capabilities. Then select a second one to check whether the first can reach it.":
+    "Sélectionnez un processus pour voir ses capacités, puis un second pour vérifier si le premier peut l’atteindre.",
+  "Select a second process to check whether {} can reach it.": "Sélectionnez un second processus pour vérifier si {} peut l’atteindre.",
+  "State": "État",
+  "System calls": "Appels système",
+  "To": "Vers",
+  "Undeclared": "Non déclarés",
+  "What each process holds, compared with its manifest.": "Ce que détient chaque processus, comparé à son manifeste.",
+  "{} can never reach {}": "{} ne peut jamais atteindre {}",
+  "{} can reach {}": "{} peut atteindre {}",
+};

@@ -1,0 +1,105 @@
+// Installs an application, or a new version of one: the source, the review of its rights, the installation.
+
+import {command, commandWithFile} from "../session.js";
+import {card, checkbox, choices, emptyState, field, fill, flatten, form, h, hint, link, navigate, pageHeader, stack, textArea, toast, translator} from "../ui.js";
+import {follow} from "./applications/jobs.js";
+import {rightList} from "./applications/model.js";
+import {allows, howToAllow, runInstead} from "./overview/model.js";
+
+const t = await translator("applications");
+
+/** @import {Values} from "../ui/forms.js" */
+
+/** A signed command has at most 32 KiB, with its other fields. */
+const COMPOSE_BYTES_MAX = 28 * 1024;
+const OPTIONAL = {required: false}, NUMBER = {...OPTIONAL, type: "number", min: 1};
+
+/** `name`: the application to change. @param {import("../ui/navigation.js").ViewParameters} parameters */
+export default async function ({name}) {
+  const header = pageHeader(name ? t("Change {}", name) : t("Install an application"), {
+    parents: [link(t("Applications"), "applications"), name && link(name, "application", {name})].filter(Boolean),
+    description: name && t("Give its image or Compose file again. Its data stays, and empty options keep their values."),
+  });
+  if (!allows("applications")) {
+    return [header, card({title: t("The console may not install applications yet"), icon: "lock", description: t("This protects the node if a key is stolen.")},
+      runInstead("trousseau install compose.yaml --site NAME"), howToAllow("applications"))];
+  }
+  const {copies, zones} = await command("placement"), review = h("div", {class: "stack", "aria-live": "polite", tabindex: -1});
+  const reset = () => fill(review, emptyState("shield", t("Nothing is installed before you agree"), t("The review lists everything that the application will be allowed to do.")));
+  const source = form(t("Review its rights"), {
+    fields: fields(name, copies >= 3 && zones >= 3),
+    run: values => run(values, "--dry-run"),
+    finish(job, values) {
+      fill(review, confirmation(job, values, source));
+      source.querySelector("[type=submit]")?.classList.remove("primary");
+      review.focus();
+    },
+  });
+  // A review is valid only for what was reviewed.
+  source.addEventListener("input", () => {
+    reset();
+    source.querySelector("[type=submit]")?.classList.add("primary");
+  });
+  reset();
+  return [header, h("div", {class: "columns"}, card({title: t("1. Describe it")}, source), card({title: t("2. Review and install")}, review))];
+}
+
+/** @param {string | undefined} name @param {boolean} canReplicate */
+const fields = (name, canReplicate) => [
+  textArea(t("Compose file or image"), "source", "", {rows: 7, wrap: "off", placeholder: "nginx:latest"},
+    t("Paste the text of a Compose file, or type the name of an image.")),
+  h("div", {class: "field-pair"},
+    field(t("Name"), "name", {value: name, readonly: Boolean(name), placeholder: "wiki"}),
+    field(t("Site (optional)"), "site", OPTIONAL, t("Serves it to all visitors as the site with this name."))),
+  !name && canReplicate && choices(t("Its data"), "storage", [
+    ["--replicated", t("Replicated"), t("It restarts in another home if this one fails.")],
+    ["--local", t("On this node only"), t("Faster, but it needs its own backups.")],
+  ]),
+  checkbox(t("Let it connect to the internet"), "internet", {value: "--internet"}),
+  h("details", {}, h("summary", {}, t("More options")), stack(
+    textArea(t("Environment variables"), "env", "", {...OPTIONAL, rows: 3, placeholder: "NAME=value"}, t("One on each line.")),
+    h("div", {class: "field-pair"},
+      field(t("Listen at"), "listen", {...OPTIONAL, placeholder: "0.0.0.0:8080"}), field(t("Its main port"), "port", NUMBER),
+      field(t("Memory limit, in MiB"), "memory", {...NUMBER, placeholder: 512}), field(t("Disk limit, in MiB"), "disk", {...NUMBER, placeholder: 10240}),
+      field(t("A bucket that it may use"), "bucket", OPTIONAL), field(t("An application that it may use"), "use", OPTIONAL)))),
+];
+
+/** The name of an image is one word. @param {Values} values */
+const isImage = ({source}) => /^\w\S*$/.test(source);
+
+/** @param {Values} values */
+function options(values) {
+  const variables = values.env.split("\n").filter(line => line.trim());
+  const named = ["name", "site", "listen", "port", "memory", "disk", "bucket", "use"].map(name => values[name] && `--${name}=${values[name]}`);
+  return flatten([named, values.storage, values.internet, variables.map(line => `--env=${line.trim()}`)]).map(String);
+}
+
+/** @param {Values} values @param {string} flag */
+function run(values, flag) {
+  if (isImage(values)) return command("server", "install", values.source, ...options(values), flag);
+  if (new Blob([JSON.stringify(values)]).size > COMPOSE_BYTES_MAX) {
+    throw new Error(t("The console accepts Compose files of at most 28 KiB. Remove its comments, or use `trousseau install`."));
+  }
+  return commandWithFile(`${values.source}\n`, "server", "install", ...options(values), flag);
+}
+
+/** @param {import("./applications/jobs.js").Job} job @param {Values} values @param {HTMLElement} source The form, which is locked during the installation. */
+function confirmation({result: {name, rights}, output = []}, values, source) {
+  const progress = h("div", {class: "stack"}), warnings = output.slice(0, Math.max(0, output.findIndex(line => line.endsWith("would be allowed to:"))));
+  return [
+    h("h3", {}, t("{} will be allowed to:", name)), rightList(rights),
+    hint(t("It cannot access other files, or other devices on your network.")),
+    warnings.length > 0 && h("pre", {class: "output", lang: "en", tabindex: 0}, warnings.join("\n")),
+    form(t("Install"), {
+      fields: progress, args: () => ["trousseau", "install", isImage(values) ? values.source : "compose.yaml", options(values)],
+      async run() {
+        source.inert = true;
+        return run(values, "--yes").then(started => follow(started, progress)).finally(() => { source.inert = false; });
+      },
+      finish() {
+        toast(t("{} is installed", name));
+        if (progress.isConnected) navigate("application", {name});
+      },
+    }),
+  ];
+}

@@ -1,0 +1,68 @@
+// The operator's first page: whether the data is safe, what to do, the map of the homes, and the traffic.
+
+import {me} from "../session.js";
+import {deferred, emblem, h, nodeMessage, number, pageHeader, plural, refresh, relativeTime, size, stat, stats, stylesheet, translator} from "../ui.js";
+import {watch} from "../ui/watch.js";
+import {activity} from "./overview/activity.js";
+import {findingList} from "./overview/findings.js";
+import {homeMap} from "./overview/map.js";
+import {isMember, loadOverview, quorumNotice} from "./overview/model.js";
+
+const t = await translator("overview");
+await stylesheet("overview");
+
+/** @import {Overview} from "./overview/model.js" */
+
+/** @param {import("../ui/navigation.js").ViewParameters} parameters */
+export default async function ({period}) {
+  let hadQuorum = me().quorum;
+  const state = await watch(4, loadOverview, (overview, redraw) => {
+    // The buttons depend on the quorum, which a refresh reads again.
+    const hasQuorum = !overview.findings.some(({kind}) => kind === "no-quorum");
+    if (hasQuorum && !hadQuorum && document.querySelector(".verdict")) refresh();
+    hadQuorum = hasQuorum && me().quorum;
+    const findings = overview.findings.filter(({kind}) => kind !== "application-placed");
+    const problems = findings.filter(({level}) => level !== "note"), notes = findings.filter(({level}) => level === "note");
+    return [
+      verdict(overview, problems.length > 0 && findingList(problems, hasQuorum)),
+      homeMap(overview, redraw),
+      figures(overview),
+      notes.length > 0 && h("section", {class: "card flush"},
+        h("div", {class: "card-header"}, h("h2", {}, t("Worth a look"))), findingList(notes, hasQuorum)),
+    ];
+  });
+  return [pageHeader(t("Overview")), quorumNotice(), state, deferred(activity(period))];
+}
+
+/** @param {Overview} overview @returns {[import("../ui/messages.js").Tone, string]} */
+function headline({state, standalone}) {
+  if (state === "safe") return ["good", standalone ? t("This node is healthy") : t("Your data is safe")];
+  if (state === "catching up") return ["info", t("The cluster is catching up")];
+  if (state === "degraded") return ["warn", standalone ? t("This node needs attention") : t("The cluster needs attention")];
+  if (state === "at risk") return ["bad", t("One failure could lose data")];
+  if (state === "out of reach") return ["bad", t("Some data is unavailable")];
+  return ["neutral", t("The state is not known yet")];
+}
+
+/** @param {Overview} overview @param {import("../ui/dom.js").Child} problems */
+function verdict(overview, problems) {
+  const [tone, title] = headline(overview), {summary, findings} = overview;
+  const isRepeated = findings.some(finding => finding.level !== "note" && summary.startsWith(finding.what));
+  const text = summary.startsWith("Any one zone may be lost") && tone === "good"
+    ? t("Any one home can fail: no file would be lost, and the store would keep working.") : nodeMessage(summary);
+  return h("section", {class: `card flush verdict tone-${tone}`},
+    h("div", {class: "verdict-header"}, emblem(tone === "good" ? "shield" : tone === "warn" || tone === "bad" ? "warning" : "refresh", tone),
+      h("div", {}, h("h2", {"aria-live": "polite"}, title), !isRepeated && h("p", {}, text))),
+    problems);
+}
+
+/** @param {Overview} overview */
+function figures({stored, copies, nodes, last_backup_ms: backupMs, findings}) {
+  const members = nodes.filter(isMember), online = members.filter(node => node.online), small = (/** @type {string} */ text) => h("small", {}, text);
+  const versions = [...new Set(online.map(node => node.version).filter(Boolean))];
+  return stats(
+    stat(t("Stored"), stored ? size(stored.bytes) : "–", stored && small(plural(stored.objects, t("{} file"), t("{} files")))),
+    stat(t("Copies"), copies ? number(copies) : "–", small(t("of each file"))),
+    stat(t("Nodes online"), t("{} of {}", online.length, members.length), small(t("Version {}", versions.join(", ")))),
+    stat(t("Last backup"), backupMs ? relativeTime(backupMs) : findings.some(({kind}) => kind === "no-backup") ? t("Never") : "–"));
+}
