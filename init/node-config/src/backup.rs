@@ -1,6 +1,6 @@
 //! `[backup]`: the backups that the node makes on a schedule.
 
-use crate::{S3_KEY_BYTES_MAX, Secret, Violation, dns};
+use crate::{NodeConfig, S3_KEY_BYTES_MAX, Secret, Violation, dns};
 use manifests::Destination;
 use protocol::drives::BACKUP_MOUNT_POINT;
 use serde::Deserialize;
@@ -177,6 +177,18 @@ impl Backup {
     }
 }
 
+impl NodeConfig {
+    /// Refuses backups that a thief could collect. A stolen machine that its TPM unlocks writes
+    /// them to any drive with the right label, and to any server that it does not authenticate.
+    pub(crate) fn exposed_backup(&self) -> Option<Violation> {
+        let backup = self.backup.as_ref()?;
+        let has_tls = backup.endpoint().is_some_and(|url| url.starts_with("https://"));
+        let message = "passphrase in [backup]: with `tpm` in [disk], backups to a drive or over http need one, because a thief of the machine could collect them";
+        (self.disk.tpm == Some(true) && backup.passphrase.is_none() && !has_tls)
+            .then(|| ("backup", "passphrase", message.into()))
+    }
+}
+
 fn is_line(text: &str) -> bool {
     (1..=TEXT_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control)
 }
@@ -237,6 +249,22 @@ mod tests {
                 "{error}"
             );
             assert!(!error.contains("7654321"), "{error}");
+        }
+    }
+
+    #[test]
+    fn tpm_needs_backups_that_a_thief_cannot_collect() {
+        let drive = "target = '/disks/backup'";
+        for (backup, is_accepted) in [
+            (drive.to_owned(), false),
+            (format!("{drive}\npassphrase = 'x'"), true),
+            (BUCKET.replace("https", "http"), false),
+            (BUCKET.to_owned(), true),
+        ] {
+            let text = format!("[disk]\nencrypt = true\ntpm = true\n[backup]\n{backup}");
+            assert_eq!(NodeConfig::parse(&text).is_ok(), is_accepted, "{backup}");
+            assert_eq!(NodeConfig::salvage(&text).backup.is_some(), is_accepted);
+            assert!(NodeConfig::parse(&text.replace("tpm = true", "")).is_ok());
         }
     }
 

@@ -384,6 +384,9 @@ impl NodeConfig {
                 config = config.overridden_by(valid);
             }
         }
+        if config.exposed_backup().is_some() {
+            config.backup = None;
+        }
         config
     }
 
@@ -439,6 +442,7 @@ impl NodeConfig {
             .or_else(|| self.https.validation_error())
             .or_else(|| self.dns.as_ref()?.validation_error(&self.https))
             .or_else(|| self.backup.as_ref()?.validation_error())
+            .or_else(|| self.exposed_backup())
             .or_else(|| self.oidc.as_ref()?.validation_error())
             .or_else(|| self.shared_address())
             .or_else(|| self.shared_console_origin())
