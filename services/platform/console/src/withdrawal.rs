@@ -48,6 +48,10 @@ impl Watcher {
         if pending.is_none_or(|system| system.digest != digest) {
             return Ok(true);
         }
+        let reports_earlier_system = matches!(*console.rollout.borrow(), State::Withdrawn);
+        if reports_earlier_system {
+            console.rollout.send_replace(State::Idle);
+        }
         let stopped = console.read(request::Schedule).await?.stopped;
         self.was_clear |= stopped.is_none();
         if stopped.is_none() || !self.was_clear {
@@ -105,6 +109,18 @@ mod tests {
             }
             assert_eq!(mock.withdrawn.take(), [[1; 32]]);
             assert!(text(&console, &["status"]).await.contains("was withdrawn"));
+        });
+    }
+
+    #[test]
+    fn next_system_ends_the_report_of_a_withdrawal() {
+        run(async {
+            let (mock, mut watcher) = (appliance_with_pending_system(), Watcher::default());
+            let console = console(&mock);
+            console.rollout.send_replace(State::Withdrawn);
+            console.rolled_out.send_replace([1; 32]);
+            assert_eq!(watcher.check(&console).await.ok(), Some(false));
+            assert!(!text(&console, &["status"]).await.contains("was withdrawn"));
         });
     }
 
