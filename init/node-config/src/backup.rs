@@ -182,7 +182,9 @@ impl NodeConfig {
     /// them to any drive with the right label, and to any server that it does not authenticate.
     pub(crate) fn exposed_backup(&self) -> Option<Violation> {
         let backup = self.backup.as_ref()?;
-        let has_tls = backup.endpoint().is_some_and(|url| url.starts_with("https://"));
+        let has_tls = backup
+            .endpoint()
+            .is_some_and(|url| url.starts_with("https://"));
         let message = "passphrase in [backup]: with `tpm` in [disk], backups to a drive or over http need one, because a thief of the machine could collect them";
         (self.disk.tpm == Some(true) && backup.passphrase.is_none() && !has_tls)
             .then(|| ("backup", "passphrase", message.into()))

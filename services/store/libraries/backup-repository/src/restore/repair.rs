@@ -12,7 +12,8 @@ use protocol::metadata::{Bucket, Content, Snapshot, StoredVersion};
 use std::cell::RefCell;
 
 const CHANGED: &str = "it is unreadable, and has changed since the backup; if its disk or node will not return, delete it and restore again to get the earlier content";
-const STILL_UNREADABLE: &str = "it cannot be repaired in place; delete this version and restore again";
+const STILL_UNREADABLE: &str =
+    "it cannot be repaired in place; delete this version and restore again";
 
 /// The blocks that a version has lost, each with its position in the version.
 pub(super) type LostBlocks = Vec<(usize, BlockRef)>;
