@@ -195,6 +195,7 @@ def test_lone_node_shows_its_risks_and_fixes_one(home, log_in):
 
 
 def test_risky_setting_is_undone_unless_confirmed(home, log_in):
+    home.run_json("config", "set", "s3.hosts=localhost")
     operator, saved = log_in(home), home.data / "config.toml"
     operator.go("Cluster", "Configuration")
     operator.preview("Change: Address of S3", **{"s3.url": "nonsense"})

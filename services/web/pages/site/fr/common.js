@@ -41,6 +41,7 @@ export default {
   "Select {}": "Sélectionner {}",
   "Sites": "Sites",
   "Size": "Taille",
+  "Status": "État",
   "Storage": "Stockage",
   "Switch between light and dark": "Basculer entre clair et sombre",
   "System": "Système",

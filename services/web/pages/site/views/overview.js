@@ -1,7 +1,6 @@
 // The operator's first page: whether the data is safe, what to do, the map of the homes, and the traffic.
 
-import {me} from "../session.js";
-import {deferred, emblem, h, nodeMessage, number, pageHeader, plural, refresh, relativeTime, size, stat, stats, stylesheet, translator} from "../ui.js";
+import {deferred, emblem, h, nodeMessage, number, pageHeader, plural, relativeTime, size, stat, stats, stylesheet, translator} from "../ui.js";
 import {watch} from "../ui/watch.js";
 import {activity} from "./overview/activity.js";
 import {findingList} from "./overview/findings.js";
@@ -15,23 +14,19 @@ await stylesheet("overview");
 
 /** @param {import("../ui/navigation.js").ViewParameters} parameters */
 export default async function ({period}) {
-  let hadQuorum = me().quorum;
   const state = await watch(4, loadOverview, (overview, redraw) => {
-    // The buttons depend on the quorum, which a refresh reads again.
-    const hasQuorum = !overview.findings.some(({kind}) => kind === "no-quorum");
-    if (hasQuorum && !hadQuorum && document.querySelector(".verdict")) refresh();
-    hadQuorum = hasQuorum && me().quorum;
     const findings = overview.findings.filter(({kind}) => kind !== "application-placed");
     const problems = findings.filter(({level}) => level !== "note"), notes = findings.filter(({level}) => level === "note");
     return [
-      verdict(overview, problems.length > 0 && findingList(problems, hasQuorum)),
+      verdict(overview, problems.length > 0 && findingList(problems)),
+      quorumNotice(),
       homeMap(overview, redraw),
       figures(overview),
       notes.length > 0 && h("section", {class: "card flush"},
-        h("div", {class: "card-header"}, h("h2", {}, t("Worth a look"))), findingList(notes, hasQuorum)),
+        h("div", {class: "card-header"}, h("h2", {}, t("Worth a look"))), findingList(notes)),
     ];
   });
-  return [pageHeader(t("Overview")), quorumNotice(), state, deferred(activity(period))];
+  return [pageHeader(t("Overview")), state, deferred(activity(period))];
 }
 
 /** @param {Overview} overview @returns {[import("../ui/messages.js").Tone, string]} */

@@ -18,11 +18,11 @@ const ICONS = [
   [/^public/, "globe"], [/^clock/, "clock"],
 ];
 
-/** @param {Finding[]} findings @param {boolean} [hasQuorum] */
-export function findingList(findings, hasQuorum = true) {
+/** @param {Finding[]} findings */
+export function findingList(findings) {
   // An offline node is usually the cause of the other findings.
   const sorted = findings.toSorted((a, b) => Number(b.kind === "node-offline") - Number(a.kind === "node-offline"));
-  const items = sorted.map(finding => item(finding, hasQuorum && canChange())), rest = items.slice(SHOWN_MAX);
+  const items = sorted.map(item), rest = items.slice(SHOWN_MAX);
   return [
     h("ul", {class: "findings"}, items.slice(0, SHOWN_MAX)),
     rest.length > 0 && h("details", {class: "more-findings"},
@@ -30,15 +30,15 @@ export function findingList(findings, hasQuorum = true) {
   ];
 }
 
-/** @param {Finding} finding @param {boolean} mayFix */
-function item(finding, mayFix) {
+/** @param {Finding} finding */
+function item(finding) {
   const {level, kind, what} = finding, tone = level === "note" || level === "not known yet" ? "neutral" : level === "degraded" ? "warn" : "bad";
   const advice = finding.do && h("p", {class: "advice"}, nodeMessage(finding.do)), isOffline = kind === "node-offline";
   const title = isOffline ? h("strong", {}, t("{} in {} does not answer.", finding.parameters.node, finding.parameters.zone)) : nodeMessage(what);
   return h("li", {}, emblem(ICONS.find(([kinds]) => kinds.test(kind))?.[1] ?? "info", tone),
     h("div", {}, h("p", {}, title), isOffline || finding.do.includes("`")
       ? h("details", {}, h("summary", {}, t("What to do")), isOffline && h("p", {class: "advice"}, nodeMessage(what)), advice) : advice),
-    (mayFix && fixButton(finding)) || pageLink(finding));
+    (canChange() && fixButton(finding)) || pageLink(finding));
 }
 
 /** @param {Finding} finding */

@@ -54,8 +54,13 @@ await stylesheet("system");
  * @property {Finding[]} findings
  */
 
-/** @returns {Promise<Overview>} */
-export const loadOverview = () => command("overview");
+/** Also updates the session, so that buttons disappear with the quorum, and return with it. */
+export async function loadOverview() {
+  /** @type {Overview} */
+  const overview = await command("overview");
+  me().quorum = !overview.findings.some(({kind}) => kind === "no-quorum");
+  return overview;
+}
 
 /** Whether the user can run commands that change something. Without a quorum, nobody can. */
 export const canChange = () => isAdmin() && me().quorum;
