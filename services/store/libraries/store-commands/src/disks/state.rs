@@ -307,7 +307,7 @@ impl Disks {
         let is_full = own.free_bytes < BLOCK_BYTES_MAX;
         let [free, all] = [own.free_bytes, own.capacity_bytes].map(format_bytes);
         (is_full || own.free_bytes < own.capacity_bytes / FREE_DIVISOR).then(|| Finding {
-kind: Kind::new("data-directory-full"),
+            kind: Kind::new("data-directory-full"),
             level: if is_full { Level::Degraded } else { Level::Note },
             subject: "room of the data directory".into(),
             message: format!("The disk of the data directory has {free} free of {all}. Metadata and small objects cannot use the extra disks."),
@@ -389,6 +389,7 @@ mod tests {
 
             let mut assessment = Assessment::default();
             assessment.findings.push(Finding {
+                kind: Kind::new("unreadable-blocks"),
                 level: Level::Unavailable,
                 subject: UNREADABLE_BLOCKS.into(),
                 message: String::new(),
