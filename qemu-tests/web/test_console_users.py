@@ -140,6 +140,51 @@ def test_files_are_uploaded_found_moved_downloaded_and_deleted(home, open_tab, t
     ana.sees("No buckets yet")
 
 
+def test_file_actions_keep_data_and_report_what_they_did_not_do(home, open_tab):
+    session = new_user(home, "gil")
+    gil, s3, bucket = open_tab(session), home.client(session), {"Bucket": "vault"}
+    odd = "a+b %2F é? "
+    s3.create_bucket(**bucket)
+    for key, body in {"from/": b"", f"from/{odd}": b"odd", "to/": b"kept"}.items():
+        s3.put_object(**bucket, Key=key, Body=body, ServerSideEncryption="aws:kms")
+    s3.put_bucket_versioning(**bucket, VersioningConfiguration={"Status": "Enabled"})
+    gil.go("Buckets", "vault")
+    gil.fails("New folder", "already exists", Name="to")
+    gil.fails("Move", "reserved for sites", row="from", Destination=".trousseau-site")
+    gil.do("Rename", row="from", **{"New name": "to"})
+    assert keys_of(s3.list_objects_v2(**bucket)) == ["to/", f"to/{odd}"]
+    assert s3.get_object(**bucket, Key="to/")["Body"].read() == b"kept"
+    assert s3.head_object(**bucket, Key=f"to/{odd}")["ServerSideEncryption"] == "aws:kms"
+
+    s3.put_object(**bucket, Key="twice")
+    version = s3.put_object(**bucket, Key="never")["VersionId"]
+    for key in ("twice", "twice", "never"):
+        s3.delete_object(**bucket, Key=key)
+    s3.delete_object(**bucket, Key="never", VersionId=version)
+    gil.go("Deleted")
+    gil.fails("Undelete", "No older version", row="never")
+    gil.do("Undelete", row="twice")
+    assert "twice" in keys_of(s3.list_objects_v2(**bucket))
+
+    gil.go("Current")
+    gil.page.route(re.compile("renameObject"), lambda _: None)  # never answered
+    gil.click("Rename", row="twice")
+    gil.fill(**{"New name": "other"})
+    with gil.page.expect_request(re.compile("renameObject")):
+        submit(gil)
+    gil.page.keyboard.press("Escape")
+    expect(gil.page.locator("#toasts")).to_contain_text("Stopped")
+
+    # S3 accepts the creation of a bucket that its owner already has, even if it refuses HeadBucket.
+    denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::vault"}
+    s3.put_bucket_policy(**bucket, Policy=json.dumps({"Statement": [denial]}))
+    gil.go("Buckets")
+    gil.fails("New bucket", "already exists", Name="vault")
+
+    gil.page.evaluate("location.hash = 'view=sharing&bucket=a;b'")
+    gil.sees("rclone lsf 'trousseau:a;b'")
+
+
 def test_owner_shares_by_group_key_link_and_policy(home, open_tab, tmp_path):
     session, friend = new_user(home, "ben"), home.client(new_user(home, "cleo"))
     home.run_json("group", "create", "band")

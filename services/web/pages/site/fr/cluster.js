@@ -222,6 +222,7 @@ export default {
   "This change could lock you out. The node undoes it after 3 minutes, unless you confirm it in the console at its new address.":
     "Cette modification pourrait vous couper l’accès. Le nœud l’annule après 3 minutes, sauf si vous la confirmez dans la console à sa nouvelle adresse.",
   "This changes nothing.": "Cela ne change rien.",
+  "The upload was cancelled.": "L’envoi a été annulé.",
   "This file is not a system.": "Ce fichier n’est pas un système.",
   "This node is alone": "Ce nœud est seul",
   "To restore everything, including keys and users, run this on a new node:":

@@ -50,6 +50,7 @@ export default {
   "New name": "Nouveau nom",
   "No": "Non",
   "No deleted files here": "Aucun fichier supprimé ici",
+  "No older version of this file exists.": "Il n’existe aucune ancienne version de ce fichier.",
   "No preview for this file": "Pas d’aperçu pour ce fichier",
   "One day": "Un jour",
   "One hour": "Une heure",
@@ -71,8 +72,10 @@ export default {
   "Show": "Afficher",
   "Skip": "Ignorer",
   "Sometimes": "Parfois",
+  "Stopped. A part of the work may be done.": "Interrompu. Une partie du travail a peut-être été faite.",
   "The current version will be lost unless versioning is enabled.":
     "La version actuelle sera perdue, sauf si la gestion des versions est activée.",
+  "The folder {} is reserved for sites.": "Le dossier {} est réservé aux sites.",
   "The quota is used up. Older versions and snapshots count, too.":
     "Le quota est épuisé. Les anciennes versions et les instantanés comptent aussi.",
   "These are the newest {} versions.": "Voici les {} versions les plus récentes.",
@@ -108,6 +111,7 @@ export default {
   "{} item": "{} élément",
   "{} items": "{} éléments",
   "“{}”": "« {} »",
+  "“{}” already exists.": "« {} » existe déjà.",
   "“{}” already exists, or “{}” has just changed. It was not moved.":
     "« {} » existe déjà, ou « {} » vient de changer. Il n’a pas été déplacé.",
 };

@@ -4,7 +4,8 @@ import {command} from "../session.js";
 import {commandLine} from "./copy.js";
 import {classes, fill, flatten, h, uniqueId} from "./dom.js";
 import {shellCommand} from "./format.js";
-import {errorMessage} from "./messages.js";
+import {errorMessage, messageOf, toast} from "./messages.js";
+import {translateMessage} from "./translation.js";
 
 /** @import {Attributes, Child} from "./dom.js" */
 /** @typedef {Record<string, string>} Values The fields by name. Only passwords keep their outer spaces. */
@@ -84,7 +85,8 @@ export function form(label, {fields, args, run, finish, danger, buttons}) {
       const given = values(), result = await (run ? run(given) : command(...words().slice(1)));
       await finish?.(result, given);
     } catch (failure) {
-      fill(error, errorMessage(failure));
+      if (element.isConnected) fill(error, errorMessage(failure));
+      else toast(translateMessage(messageOf(failure)), "bad"); // its dialog was closed in the meantime
     }
     submit.ariaDisabled = null;
   });

@@ -1,6 +1,6 @@
 // One object: its preview, its versions, and who can read it.
 
-import {S3Error, all, decodedText, pathOf, presign, s3, text} from "../s3.js";
+import {S3Error, all, decodedText, presign, s3, text} from "../s3.js";
 import {command, may, mayManage} from "../session.js";
 import {
   action, badge, button, card, copyable, date, deferred, emptyState, facts, h, hint, link, linkButton, menu, navigate, nodeMessage, pageHeader, row,
@@ -8,7 +8,7 @@ import {
 } from "../ui.js";
 import {deleteButton, downloadButton, renameButton} from "./files/actions.js";
 import {baseName, parentOf} from "./files/listing.js";
-import {downloadFile} from "./files/operations.js";
+import {copyObject, downloadFile} from "./files/operations.js";
 import {shareButton} from "./files/share.js";
 import {kindOf} from "./files/thumbnail.js";
 
@@ -86,7 +86,7 @@ async function versions(bucket, key) {
     const restore = () => action(t("Restore"), {
       icon: "history", iconOnly: true, kind: "quiet", small: true, description: t("The current version will be lost unless versioning is enabled."),
       args: () => ["aws", "s3api", "copy-object", "--bucket", bucket, "--key", key, "--copy-source", `${resource}?versionId=${id}`],
-      run: () => s3("PUT", resource, {}, undefined, {"x-amz-copy-source": `${pathOf(resource)}?versionId=${id}`}),
+      run: () => copyObject(resource, resource, {versionId: id}),
     });
     const download = button(t("Download this version"), () => downloadFile(bucket, key, id), {icon: "download", iconOnly: true, kind: "quiet", small: true});
     return [time, size(Number(text(entry, "Size"))), text(entry, "IsLatest") === "true" ? badge(t("Current")) : row(download, may(bucket, "write") && restore())];

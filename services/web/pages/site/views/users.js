@@ -28,7 +28,10 @@ const inviteButton = () => action(t("Invite a user"), {
   args: values => ["trousseau", invitation(values)],
   async run(values) {
     // For an existing user, the command would make a link that takes over their account.
-    if (await command("user", "info", values.name).catch(() => null)) throw new Error(t("A user named {} already exists.", values.name));
+    const existing = await command("user", "info", values.name).catch(error => {
+      if (!error.message.startsWith(`no user ${values.name};`)) throw error;
+    });
+    if (existing) throw new Error(t("A user named {} already exists.", values.name));
     return command(...invitation(values));
   },
   result: invitationResult,

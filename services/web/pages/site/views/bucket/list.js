@@ -50,7 +50,8 @@ const creation = name => me().create_buckets ? ["aws", "s3", "mb", `s3://${name}
 export async function createBucket(name) {
   if (!me().create_buckets) return command(...creation(name).slice(1));
   const exists = await s3("HEAD", name).then(() => true, error => {
-    if (error instanceof S3Error) return false; // the creation reports why a name is not available
+    // A new site is made public, so doubt must not count as absence. The creation reports an invalid name.
+    if (error instanceof S3Error && [400, 403, 404].includes(error.status)) return error.status === 403;
     throw error;
   });
   if (exists) throw new Error(t("A bucket named “{}” already exists.", name));

@@ -62,7 +62,7 @@ async function upload(file, progress) {
   const bytes = new Uint8Array(await file.arrayBuffer());
   Object.assign(progress, {hidden: false, max: bytes.length, value: 0});
   for (let offset = 0; offset < bytes.length; offset += PIECE_BYTES) {
-    if (!progress.isConnected) throw new Error("cancelled");
+    if (!progress.isConnected) throw new Error(t("The upload was cancelled."));
     await commandWithFile(btoa(String.fromCharCode(...bytes.subarray(offset, offset + PIECE_BYTES))), "install", "piece", String(offset));
     progress.value = offset;
   }

@@ -1,8 +1,8 @@
 // The dialogs that act on files and folders.
 
-import {s3, text} from "../../s3.js";
+import {all, decodedText, s3, text} from "../../s3.js";
 import {action, button, field, fill, h, icon, openAction, plural, refresh, translator} from "../../ui.js";
-import {baseName, listFolder, parentOf} from "./listing.js";
+import {baseName, checkWritable, listFolder, parentOf} from "./listing.js";
 import {deleteEntries, downloadArchive, downloadFile, moveEntries} from "./operations.js";
 
 const t = await translator("files");
@@ -30,7 +30,7 @@ export const longAction = (label, options, work) => button(label, () => {
       await work(values, {signal: controller.signal, report: progress => fill(line, progress)});
     } catch (error) {
       refresh(); // a part of the work may be done
-      throw error;
+      throw error === controller.signal.reason ? new Error(t("Stopped. A part of the work may be done.")) : error;
     } finally {
       state.hidden = true;
     }
@@ -127,16 +127,26 @@ export const newFolderButton = (bucket, prefix) => action(t("New folder"), {
   icon: "folderPlus", submit: t("Create"),
   fields: () => field(t("Name"), "name", {pattern: NAME_PATTERN, title: t("A name cannot contain a slash.")}),
   args: ({name}) => ["aws", "s3api", "put-object", "--bucket", bucket, "--key", `${prefix}${name}/`],
-  run: ({name}) => s3("PUT", `${bucket}/${prefix}${nonEmpty(name)}/`, {}, ""),
+  run({name}) {
+    const key = `${prefix}${nonEmpty(name)}/`;
+    checkWritable(key);
+    return s3("PUT", `${bucket}/${key}`, {}, "", {"if-none-match": "*"}).catch(error => {
+      throw error.status === 412 ? new Error(t("“{}” already exists.", name)) : error;
+    });
+  },
 });
 
-/** Removes a delete marker. @param {string} bucket @param {Entry} entry */
+/** Removes the delete markers that hide a file. @param {string} bucket @param {Entry} entry */
 export const undeleteButton = (bucket, {key, versionId}) => action(t("Undelete"), {
   title: t("Undelete {}", t("“{}”", baseName(key))),
   args: () => ["aws", "s3api", "delete-object", "--bucket", bucket, "--key", key, "--version-id", versionId],
   async run() {
     // An upload may have replaced the `null` version in the meantime, and must not be deleted.
-    const {xml} = await s3("GET", bucket, {versions: "", prefix: key, "max-keys": 1, "encoding-type": "url"});
-    if (text(xml, "DeleteMarker VersionId") === versionId) await s3("DELETE", `${bucket}/${key}`, {versionId});
+    const {xml} = await s3("GET", bucket, {versions: "", prefix: key, "encoding-type": "url"});
+    const history = all(xml, "Version, DeleteMarker").filter(entry => decodedText(entry, "Key") === key);
+    const newest = history.findIndex(entry => entry.localName === "Version");
+    if (newest < 0) throw new Error(t("No older version of this file exists."));
+    if (newest === 0) throw new Error(t("“{}” already exists.", baseName(key)));
+    for (const marker of history.slice(0, newest)) await s3("DELETE", `${bucket}/${key}`, {versionId: text(marker, "VersionId")});
   },
 });

@@ -23,6 +23,11 @@ const FIRST_PAGE_KEYS = 200, PAGE_KEYS = 1000;
 /** A search reads this many names before it asks whether to go on. */
 const SCAN_KEYS = 20_000;
 
+/** Refuses a key among the deploys, where a file would be hidden, and deleted with old deploys. @param {string} key */
+export function checkWritable(key) {
+  if (key.startsWith(SITE_PREFIX)) throw new Error(t("The folder {} is reserved for sites.", SITE_PREFIX));
+}
+
 /** @param {string} key */
 export const baseName = key => key.replace(/\/$/, "").split("/").at(-1) || "/";
 /** The folder of a key, with its slash. @param {string} key */

@@ -2,7 +2,7 @@
 
 import {S3Error, all, decodedText, escapeXml, pathOf, presign, s3, text} from "../../s3.js";
 import {h, number, size, translator} from "../../ui.js";
-import {baseName, forEachLimited, objectsOf} from "./listing.js";
+import {baseName, checkWritable, forEachLimited, objectsOf} from "./listing.js";
 import {ZIP_BYTES_MAX, ZIP_FILES_MAX, zip} from "./zip.js";
 
 const t = await translator("files");
@@ -11,6 +11,7 @@ const t = await translator("files");
 /** @typedef {{signal: AbortSignal, report: (text: string) => void}} Progress */
 
 const PARALLEL_REQUESTS = 4;
+const ENCRYPTION_HEADERS = ["x-amz-server-side-encryption", "x-amz-server-side-encryption-aws-kms-key-id"];
 
 /** @param {string} bucket @param {{key: string, versionId?: string}[]} objects At most 1,000. @param {AbortSignal} signal */
 async function deleteBatch(bucket, objects, signal) {
@@ -42,6 +43,17 @@ export async function emptyBucket(bucket, {signal, report}) {
 }
 
 /**
+ * Copies an object on the node. Without the source's encryption headers, the copy would get the bucket's default.
+ * @param {string} from @param {string} to @param {{versionId?: string, headers?: Record<string, string>}} options
+ */
+export async function copyObject(from, to, {versionId, headers}) {
+  const {header} = await s3("HEAD", from, {versionId});
+  const encryption = Object.fromEntries(ENCRYPTION_HEADERS.filter(header).map(name => [name, header(name)]));
+  const source = pathOf(from) + (versionId ? `?versionId=${versionId}` : "");
+  return s3("PUT", to, {}, undefined, {...headers, ...encryption, "x-amz-copy-source": source});
+}
+
+/**
  * Gives each entry the key that `target` returns. It never replaces a file. If it is interrupted, each
  * file is in at least one of the two places.
  * @param {string} bucket @param {Entry[]} entries @param {(entry: Entry) => string} target @param {Progress} progress
@@ -51,12 +63,12 @@ export async function moveEntries(bucket, entries, target, {signal, report}) {
   // If a folder and its target overlapped, the listing could return a file again after its move.
   const overlaps = (/** @type {Entry} */ folder) => folder.key.startsWith(target(folder)) || moves.some(entry => target(entry).startsWith(folder.key));
   if (folders.some(overlaps)) throw new Error(t("A folder cannot be moved into itself."));
+  for (const entry of moves) checkWritable(target(entry));
   let count = 0, canRename = true;
+  const remove = (/** @type {Entry} */ {key, etag}) => s3("DELETE", `${bucket}/${key}`, {}, undefined, {"if-match": etag ?? "*"});
   /** @param {Entry} object @param {string} key */
   async function move(object, key) {
-    const from = `${bucket}/${object.key}`, to = `${bucket}/${key}`;
-    /** @type {Record<string, string>} Two folders may merge. */
-    const condition = key.endsWith("/") && !object.bytes ? {} : {"if-none-match": "*"};
+    const from = `${bucket}/${object.key}`, to = `${bucket}/${key}`, condition = {"if-none-match": "*"};
     try {
       if (canRename) return await s3("PUT", to, {renameObject: ""}, undefined, {...condition, "x-amz-rename-source": pathOf(from)}, {signal});
     } catch (error) {
@@ -65,15 +77,17 @@ export async function moveEntries(bucket, entries, target, {signal, report}) {
       canRename = false;
     }
     signal.throwIfAborted();
-    await s3("PUT", to, {}, undefined, {...condition, "x-amz-copy-source": pathOf(from), "x-amz-copy-source-if-match": object.etag ?? "*"});
-    return s3("DELETE", from, {}, undefined, {"if-match": object.etag ?? "*"});
+    await copyObject(from, to, {headers: {...condition, "x-amz-copy-source-if-match": object.etag ?? "*"}});
+    return remove(object);
   }
   for await (const objects of objectsOf(bucket, moves, signal)) {
     await forEachLimited(objects, PARALLEL_REQUESTS, async object => {
       const folder = folders.find(entry => object.key.startsWith(entry.key));
       const key = folder ? target(folder) + object.key.slice(folder.key.length) : target(object);
       await move(object, key).catch(error => {
-        throw error.status === 412 ? new Error(t("“{}” already exists, or “{}” has just changed. It was not moved.", key, object.key)) : error;
+        if (error.status !== 412) throw error;
+        if (key.endsWith("/") && !object.bytes) return remove(object); // two folders merge
+        throw new Error(t("“{}” already exists, or “{}” has just changed. It was not moved.", key, object.key));
       });
       report(t("Moved so far: {}", number(++count)));
     });

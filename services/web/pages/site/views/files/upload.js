@@ -2,6 +2,7 @@
 
 import {S3Error, all, base64, s3, text} from "../../s3.js";
 import {sha256} from "../../session.js";
+import {checkWritable} from "./listing.js";
 
 const PART_BYTES = 8 << 20, PARTS_MAX = 10_000;
 
@@ -11,6 +12,7 @@ const PART_BYTES = 8 << 20, PARTS_MAX = 10_000;
  * @param {{replace: boolean, signal: AbortSignal, onProgress: (sentBytes: number) => void}} options
  */
 export async function upload(bucket, key, file, {replace, signal, onProgress}) {
+  checkWritable(key);
   const resource = `${bucket}/${key}`, type = {"content-type": file.type || "application/octet-stream"};
   /** @type {Record<string, string>} */
   const condition = replace ? {} : {"if-none-match": "*"};

@@ -2,7 +2,7 @@
 
 import {endpoint} from "../../s3.js";
 import {me} from "../../session.js";
-import {badge, card, codeBlock, copyField, fill, h, hint, notice, stylesheet, translator} from "../../ui.js";
+import {badge, card, codeBlock, copyField, fill, h, hint, notice, shellCommand, stylesheet, translator} from "../../ui.js";
 
 const t = await translator("keys");
 await stylesheet("buckets");
@@ -31,13 +31,15 @@ export function rightsBadge({read, write, owner}) {
 /** Buttons that switch between the configurations of common clients. @param {NewKey} key @param {string} bucket */
 function configurations({access_key, secret_key}, bucket) {
   const url = publicEndpoint(), {region} = me();
+  // The bucket's name can come from a link that somebody has sent.
+  const quoted = (/** @type {string} */ word) => shellCommand([word]), address = quoted(`s3://${bucket}`);
   const clients = [
-    ["rclone", t("Add this to the file that “rclone config file” names."), `rclone lsf trousseau:${bucket}`,
+    ["rclone", t("Add this to the file that “rclone config file” names."), `rclone lsf ${quoted(`trousseau:${bucket}`)}`,
       `[trousseau]\ntype = s3\nprovider = Other\nendpoint = ${url}\nregion = ${region}\naccess_key_id = ${access_key}\nsecret_access_key = ${secret_key}\nno_check_bucket = true`],
-    ["aws-cli", t("Add this to ~/.aws/config."), `aws --profile trousseau s3 ls s3://${bucket}`,
+    ["aws-cli", t("Add this to ~/.aws/config."), `aws --profile trousseau s3 ls ${address}`,
       `[profile trousseau]\nendpoint_url = ${url}\nregion = ${region}\naws_access_key_id = ${access_key}\naws_secret_access_key = ${secret_key}`],
-    [t("Environment"), t("Most programs that use an AWS SDK read these variables."), `aws s3 ls s3://${bucket}`,
-      `export AWS_ENDPOINT_URL=${url}\nexport AWS_DEFAULT_REGION=${region}\nexport AWS_ACCESS_KEY_ID=${access_key}\nexport AWS_SECRET_ACCESS_KEY=${secret_key}`],
+    [t("Environment"), t("Most programs that use an AWS SDK read these variables."), `aws s3 ls ${address}`,
+      `export AWS_ENDPOINT_URL=${quoted(url)}\nexport AWS_DEFAULT_REGION=${quoted(region)}\nexport AWS_ACCESS_KEY_ID=${access_key}\nexport AWS_SECRET_ACCESS_KEY=${secret_key}`],
   ];
   const content = h("div", {class: "configuration"}), buttons = clients.map(([name], index) => h("button", {type: "button", onclick: () => show(index)}, name));
   /** @param {number} chosen */
