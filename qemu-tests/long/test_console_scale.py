@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from playwright.sync_api import expect
 
-from console import ConsoleUser, browser_profile, console_options, launch_chromium
+from console import ConsoleUser, browser_profile, command, console_options, launch_chromium
 from home import Home
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
@@ -102,7 +102,7 @@ def test_bucket_with_very_many_objects(home, operator, report):
 
 def test_five_thousand_users(home, operator, report):
     with ThreadPoolExecutor(4) as pool:
-        list(pool.map(lambda number: home.run_json("user", "invite", f"member{number:04}"), range(USERS)))
+        list(pool.map(lambda n: command(home, home.ready, "user", "invite", f"member{n:04}")["done"], range(USERS)))
     started = time.monotonic()
     operator.go("Users")
     report(f"{USERS} users: first page in {time.monotonic() - started:.2f} s")
