@@ -574,10 +574,26 @@ export const ERRORS = {
   "connect to these hosts: {}": "se connecter à ces hôtes : {}",
   "connect to any web server on the internet and send it any data (no UDP)":
     "se connecter à n’importe quel serveur web sur Internet et lui envoyer n’importe quelles données (sans UDP)",
+  "the user is suspended": "l’utilisateur est suspendu",
+  "the user owns the bucket": "le bucket appartient à l’utilisateur",
+  "the bucket is shared with the user": "le bucket est partagé avec l’utilisateur",
+  "the bucket is shared with the group {}": "le bucket est partagé avec le groupe {}",
+  "it is a root key": "c’est une clé root",
+  "the key has the right to read the bucket": "la clé a le droit de lire le bucket",
+  "the object's access control list allows it": "la liste de contrôle d’accès de l’objet l’autorise",
+  "no rule allows it": "aucune règle ne l’autorise",
+  "{} has no TXT record yet": "{} n’a pas encore d’enregistrement TXT",
+  "the TXT record of {} holds another proof": "l’enregistrement TXT de {} contient une autre preuve",
+  "the TXT record of {} is not a proof": "l’enregistrement TXT de {} n’est pas une preuve",
+  "Name servers can take an hour to see a change": "Les serveurs de noms peuvent mettre une heure à voir un changement",
 };
 
 /** Texts that the node assembles from several pieces, and units. */
 export const COMPOSED = {
+  "Create one with the value {}": "Créez-en un avec la valeur {list}",
+  "Change it to the value {}": "Donnez-lui la valeur {list}",
+  "statement {} of the bucket's policy allows it": "l’instruction {} de la politique du bucket l’autorise",
+  "statement {} of the bucket's policy denies it": "l’instruction {} de la politique du bucket l’interdit",
   "If it never comes back: `trousseau node revoke {}`; then {}": "S’il ne revient jamais : `trousseau node revoke {}` ; puis {*}",
   "The clock of {} shows {}, {} ahead of the expected time": "L’horloge de {} indique {}, soit {*} d’avance sur l’heure attendue",
   "The clock of {} shows {}, {} behind the expected time": "L’horloge de {} indique {}, soit {*} de retard sur l’heure attendue",

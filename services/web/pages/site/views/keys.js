@@ -1,10 +1,10 @@
 // A user's own keys, and for administrators the keys that belong to no user.
 
 import {command, isAdmin, me, session} from "../session.js";
-import {action, badge, checkbox, choices, emptyState, field, h, menu, pageHeader, relativeTime, row, tabs, translator, viewUrl} from "../ui.js";
+import {action, badge, checkbox, choices, emblem, emptyState, field, h, identity, menu, pageHeader, relativeTime, row, tabs, translator, viewUrl} from "../ui.js";
 import {dataTable, matching} from "../ui/data-table.js";
 import {connectionCard, newKeyResult, rightChoices} from "./keys/connect.js";
-import {deleteKeyButton, deleteUserKeyButton, expiry, keyName, lastUse, newUserKeyButton, scope, userKeys} from "./keys/user-keys.js";
+import {deleteKeyButton, deleteUserKeyButton, expiry, lastUse, newUserKeyButton, scope, userKeys} from "./keys/user-keys.js";
 import {roleChoices, roleName} from "./users/roles.js";
 
 const t = await translator("keys");
@@ -34,6 +34,10 @@ export default async function ({all}) {
   ];
 }
 
+/** A phone has no room for the column of the last use. @param {{name: string, access_key: string, last_used_ms: number | null}} key */
+const nameCell = key => identity(emblem("key", "neutral"), key.name,
+  [h("span", {class: "hide-on-phone"}, key.access_key), h("span", {class: "only-on-phone"}, t("Last use"), " · ", lastUse(key))]);
+
 const empty = () => emptyState("key", t("No keys yet"), t("Create a key to connect a backup program, a sync client or a script. You can delete it at any time."));
 
 async function ownKeys() {
@@ -41,7 +45,7 @@ async function ownKeys() {
     label: t("Keys"), search: t("Search keys"), empty: empty(), sortBy: 0,
     load: matching(await userKeys(me().name), key => `${key.name} ${key.access_key} ${key.bucket ?? ""}`),
     columns: [
-      {label: t("Name"), cell: keyName, sort: key => key.name},
+      {label: t("Name"), cell: nameCell, sort: key => key.name},
       {label: t("Permissions"), hideOn: "phone", cell: scope},
       {label: t("Last use"), width: "9rem", hideOn: "phone", cell: lastUse, sort: key => key.last_used_ms ?? 0},
       {label: t("Expires"), width: "9rem", hideOn: "tablet", cell: expiry},
@@ -60,7 +64,7 @@ async function page(search, ...position) {
 const clusterKeys = () => dataTable({
   label: t("Keys"), search: t("Search by name, key or bucket"), empty: empty(), load: search => page(search),
   columns: [
-    {label: t("Name"), cell: keyName, sort: key => key.name},
+    {label: t("Name"), cell: nameCell, sort: key => key.name},
     {label: t("Permissions"), hideOn: "phone", cell: permissions},
     {label: t("Last use"), width: "9rem", hideOn: "phone", cell: lastUse, sort: key => key.last_used_ms ?? 0},
     {label: t("Created"), width: "9rem", hideOn: "tablet", cell: key => h("span", {class: "hint"}, relativeTime(key.created_ms)), sort: key => key.created_ms},

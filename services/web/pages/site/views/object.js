@@ -72,8 +72,9 @@ async function readers(resource) {
   const labels = {yes: badge(t("Yes"), "good"), no: badge(t("No")), sometimes: badge(t("Sometimes"), "warn")};
   /** @type {{who: string, access_key: string | null, can_read: keyof typeof labels, because: string}[]} */
   const entries = await command("explain", resource);
+  const rules = (/** @type {string} */ because) => because.split("; ").map((rule, index) => [index > 0 && "; ", nodeMessage(rule)]);
   return table([t("Who"), t("Can read"), t("Rule")], entries.map(entry =>
-    [entry.who === "everybody" && !entry.access_key ? h("em", {}, t("Everyone")) : entry.who, labels[entry.can_read].cloneNode(true), nodeMessage(entry.because)]));
+    [entry.who === "everybody" && !entry.access_key ? h("em", {}, t("Everyone")) : entry.who, labels[entry.can_read].cloneNode(true), rules(entry.because)]));
 }
 
 /** @param {string} bucket @param {string} key */
