@@ -13,10 +13,12 @@ import hashlib
 import json
 import os
 import secrets
+import signal
 import subprocess
 import tempfile
 import urllib.error
 import urllib.request
+from contextlib import contextmanager
 from pathlib import Path
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
@@ -71,6 +73,15 @@ class IdentityProvider:
     def stop(self):
         self._process.kill()
         self._process.wait()
+
+    @contextmanager
+    def hanging(self):
+        """Meanwhile, connections succeed and get no response."""
+        self._process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self._process.send_signal(signal.SIGCONT)
 
     def requests(self):
         """The paths that were requested since the start, among the other lines of its log."""

@@ -86,3 +86,18 @@ def test_clients_exchange_the_token(home, provider, run, tmp_path):
     store = minio.Minio(endpoint=home.url.removeprefix("http://"), secure=False, credentials=credentials)
     store.make_bucket(bucket_name="of-dave")
     assert [one.name for one in store.list_buckets()] == ["of-dave"]
+
+
+def test_failed_fetch_keeps_the_known_keys(home, provider):
+    """The provider gets a new key, so this is the last test."""
+    token = provider.id_token("id-kept:kept")
+    exchange(home, token)
+    forged = f"{token.rpartition('.')[0]}.{'A' * 342}"
+    provider.stop()
+    try:
+        time.sleep(3)  # Younger keys are not fetched again.
+        with refused("IDPCommunicationError"):
+            exchange(home, forged)
+        assert exchange(home, token)["SubjectFromWebIdentityToken"] == "id-kept"
+    finally:
+        provider.start()

@@ -7,7 +7,7 @@ import itertools
 import json
 import os
 import struct
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import contextmanager
 from functools import partial
 
@@ -313,6 +313,14 @@ def test_provider_may_be_down_and_rotate_its_keys(home, provider, client, algori
         == f"new-{algorithm.lower()}"
     )
     assert "/me" in provider.requests()
+
+
+def test_hanging_provider_gets_only_half_of_the_login_slots(provider, client):
+    proof = client.visit(provider, "1")
+    with ThreadPoolExecutor(9) as threads, provider.hanging():
+        calls = [threads.submit(client.post, "session", proof) for _ in range(9)]
+        with refused("503 .*waiting for the identity provider"):
+            next(as_completed(calls)).result()
 
 
 def test_only_configured_servers_are_contacted(home, outside, client):

@@ -159,7 +159,11 @@ impl Service {
             return Err(expired());
         }
         let identity = self.provider()?.finish(flow, &callback.code).await;
-        identity.inspect_err(|error| self.count_failure(request.address, &error.to_string()))
+        identity.inspect_err(|error| {
+            if !matches!(error, AccountsError::Unavailable(_)) {
+                self.count_failure(request.address, &error.to_string());
+            }
+        })
     }
 
     /// The user who has this identity, or a new user. A name never selects an existing user,

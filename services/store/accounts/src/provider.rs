@@ -15,9 +15,10 @@ use rustls_pki_types::ServerName;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 /// The provider's endpoints and keys are fetched again after this time, so a withdrawn key stops
@@ -26,6 +27,11 @@ pub(crate) const CACHE_DURATION: Duration = Duration::from_secs(600);
 /// A failure, or a token with an unknown key, causes a new fetch at most this often.
 const REFETCH_INTERVAL: Duration = Duration::from_secs(3);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of calls that wait for the provider. It is half of the logins that `pages`
+/// runs at once, so that a provider that hangs leaves room for passwords and passkeys.
+const WAITING_CALLS_MAX: usize = 8;
+/// A further call fails after this time.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
 const RESPONSE_BYTES_MAX: usize = 256 * 1024;
 /// For a confirmation, the user must have authenticated at the provider within this time.
 const FRESH_LOGIN_S: u64 = 300;
@@ -34,8 +40,11 @@ pub(crate) struct Provider {
     pub(crate) settings: ProviderSettings,
     bus: Bus,
     tls: Tls,
-    /// The last fetch, with the time at which it ended.
-    cache: Mutex<Option<(Instant, Result<Rc<Discovery>, String>)>>,
+    /// The last successful discovery, with the time at which it ended.
+    cache: RefCell<Option<(Instant, Rc<Discovery>)>>,
+    /// The time and the error of the last discovery, if it failed. Locked during a discovery.
+    failure: Mutex<Option<(Instant, String)>>,
+    waiting_calls: Semaphore,
 }
 
 struct Discovery {
@@ -92,7 +101,9 @@ impl Provider {
             settings,
             bus,
             tls,
-            cache: Mutex::new(None),
+            cache: RefCell::new(None),
+            failure: Mutex::new(None),
+            waiting_calls: Semaphore::new(WAITING_CALLS_MAX),
         }
     }
 
@@ -157,8 +168,10 @@ impl Provider {
                 None
             }
         };
+        let turn = self.turn().await?;
         let tokens = self.fetch(&endpoints.token_endpoint, authorization, form(&fields));
         let tokens: Tokens = tokens.await.map_err(AccountsError::Provider)?;
+        drop(turn);
         let claims = self.claims(&tokens.id_token, Duration::ZERO).await?;
         if claims.text("nonce") != Some(flow.derive("nonce").as_str()) {
             let why = "the token is from another login";
@@ -200,6 +213,7 @@ impl Provider {
         let (url, token) = url
             .zip(identity.access_token.as_ref())
             .ok_or_else(missing)?;
+        let _turn = self.turn().await?;
         let info = self.fetch(url, Some(format!("Bearer {token}")), String::new());
         let info: Value = info.await.map_err(AccountsError::Provider)?;
         let text = |name: &str| info.get(name).and_then(Value::as_str);
@@ -226,18 +240,46 @@ impl Provider {
         )
     }
 
+    /// Anybody can cause a fetch with a forged token, so a fetch that fails or hangs does not
+    /// affect the calls that the cache can serve.
     async fn discovery(&self, age_max: Duration) -> Result<Rc<Discovery>, AccountsError> {
-        let mut cache = self.cache.lock().await;
-        let result = match &*cache {
-            Some((at, Ok(discovery))) if at.elapsed() < age_max => Ok(discovery.clone()),
-            Some((at, Err(why))) if at.elapsed() < REFETCH_INTERVAL => Err(why.clone()),
-            _ => {
-                let fetched = self.discover().await.map(Rc::new);
-                *cache = Some((Instant::now(), fetched.clone()));
-                fetched
+        if let Some(discovery) = self.cached(age_max) {
+            return Ok(discovery);
+        }
+        let _turn = self.turn().await?;
+        let mut failure = self.failure.lock().await;
+        if let Some(discovery) = self.cached(age_max) {
+            return Ok(discovery);
+        }
+        if let Some((at, why)) = &*failure
+            && at.elapsed() < REFETCH_INTERVAL
+        {
+            return Err(AccountsError::Provider(why.clone()));
+        }
+        match self.discover().await.map(Rc::new) {
+            Ok(discovery) => {
+                *failure = None;
+                *self.cache.borrow_mut() = Some((Instant::now(), discovery.clone()));
+                Ok(discovery)
             }
-        };
-        result.map_err(AccountsError::Provider)
+            Err(why) => {
+                *failure = Some((Instant::now(), why.clone()));
+                Err(AccountsError::Provider(why))
+            }
+        }
+    }
+
+    fn cached(&self, age_max: Duration) -> Option<Rc<Discovery>> {
+        let (at, discovery) = self.cache.borrow().clone()?;
+        (at.elapsed() < age_max).then_some(discovery)
+    }
+
+    /// The permission to wait for the provider.
+    async fn turn(&self) -> Result<SemaphorePermit<'_>, AccountsError> {
+        let turn = timeout(QUEUE_TIMEOUT, self.waiting_calls.acquire()).await;
+        let why = "too many logins are waiting for the identity provider; try again";
+        let turn = turn.ok().and_then(Result::ok);
+        turn.ok_or_else(|| AccountsError::Unavailable(why.into()))
     }
 
     async fn discover(&self) -> Result<Discovery, String> {
