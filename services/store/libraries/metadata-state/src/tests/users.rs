@@ -276,12 +276,32 @@ fn invitation_works_once_and_ends_old_sessions() {
     };
     assert_eq!(accept(1_999, 0, 8), failed);
     assert_eq!(accept(2_000, 0, 7), failed);
-    assert_eq!(accept(1_999, 1, 7), failed);
     assert!(accept(1_999, 0, 7).is_ok());
     assert_eq!(accept(1_999, 1, 7), failed);
     assert_eq!(rights(&store, "old", "own"), MISSING);
     assert_eq!(log_in(&mut store, 2_000, "racing", 0), failed);
     assert!(log_in(&mut store, 2_000, "new", 1).is_ok());
+}
+
+#[test]
+fn only_a_recovery_may_have_an_old_revision() {
+    let mut store = store_with_ana();
+    let invite = UserChange::InviteUser {
+        user: "ana".into(),
+        hash: [7; 32],
+        lifetime_ms: 1_000,
+    };
+    change(&mut store, invite).unwrap();
+    let mut put = |revision, invitation| {
+        let login = put_login("ana", revision, "1", invitation);
+        change_as(&mut store, 1_500, "", login)
+    };
+    let failed = Err(MetadataError::PreconditionFailed);
+    assert!(put(0, None).is_ok());
+    assert_eq!(put(0, None), failed);
+    assert_eq!(put(0, Some(8)), failed);
+    assert!(put(0, Some(7)).is_ok());
+    assert_eq!(put(1, None), failed);
 }
 
 #[test]

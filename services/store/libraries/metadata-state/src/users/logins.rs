@@ -36,7 +36,9 @@ pub(super) fn put<R: Rows>(
     invitation: Option<[u8; 32]>,
 ) -> Result<Outcome, Error> {
     let mut row = accepted!(active_user_row(changes.rows, user));
-    if stored(changes.rows, user)?.revision != revision {
+    // An invitation works once and replaces everything, so it needs no revision. Otherwise logins
+    // with a stolen passkey, which raise the revision, could prevent a recovery.
+    if invitation.is_none() && stored(changes.rows, user)?.revision != revision {
         return Ok(Err(MetadataError::PreconditionFailed));
     }
     if let Some(hash) = invitation {
