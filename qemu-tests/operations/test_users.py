@@ -112,6 +112,20 @@ def test_bucket_outlives_the_session_that_created_it(home, outsider):
     assert b":user/ana " in home.get(log["Key"], bucket="ana-logs")
 
 
+def test_explain_hides_strangers_from_a_user(home, outsider):
+    owner = user_with_bucket(home, "nosy")
+    statement = {
+        "Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::nosy-files/*",
+        "Condition": {"StringLike": {"aws:username": "out*"}},
+    }
+    policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    home.client(owner).put_bucket_policy(Bucket="nosy-files", Policy=policy)
+    assert "user outsider" in [row["who"] for row in home.run_json("explain", "nosy-files/a")]
+    rows = done(home, owner, "explain", "nosy-files/a")
+    assert [row["who"] for row in rows] == ["everybody", "root", "user nosy", "others"]
+    assert not any(row["access_key"] for row in rows)
+
+
 def test_rights_follow_shares_and_groups(home):
     owner, member = user_with_bucket(home, "ben"), new_user(home, "cleo")
     key = done(home, member, "user", "key", "create", "cleo", "laptop")

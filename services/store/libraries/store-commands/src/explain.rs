@@ -46,9 +46,19 @@ pub(crate) fn object_path(path: &str) -> Result<(String, String), &'static str> 
 }
 
 /// `explain`. The row `everybody` also covers unlisted users and keys.
+///
+/// A user without a role writes the bucket's policy and ACLs, which can match every caller. So
+/// these never decide whom such a user sees, and the row `others` stands for those who are hidden.
 pub(crate) async fn explain(console: &Console, bucket: &str, key: &str) -> Answer {
     let (bucket, _) = buckets::find(console, bucket).await?;
     let mut object = read(console, &bucket, key).await?;
+    let is_confined = crate::caller::confined_user().is_some();
+    let without_documents = Object {
+        tags: object.tags.clone(),
+        list: None,
+        policy: None,
+        ..object
+    };
     let anonymous = authorize(console, None, Some(&bucket.name)).await?;
     let policy = anonymous.documents.bucket_policy.as_deref();
     object.policy = policy.map(|text| parse(text, PolicyOwner::Bucket(&bucket.name)));
@@ -56,11 +66,15 @@ pub(crate) async fn explain(console: &Console, bucket: &str, key: &str) -> Answe
     let mut rows = vec![row("everybody", None, &anonymous_rules)];
     for (key, _) in access_keys::all_keys(console).await? {
         let caller = authorize(console, Some(&key.access_key), Some(&bucket.name)).await?;
+        if is_confined && rules(&caller, &without_documents).is_empty() {
+            continue;
+        }
         let key_rules = rules(&caller, &object);
         // Omit a key whose rules equal the `everybody` row: it adds nothing, and a bucket owner
         // need not see it.
         if key_rules != anonymous_rules {
-            rows.push(row(&key.name, Some(&key.access_key), &key_rules));
+            let access_key = (!is_confined).then_some(key.access_key.as_str());
+            rows.push(row(&key.name, access_key, &key_rules));
         }
     }
     let shares = buckets::sharing::shares(console, &bucket.name).await?;
@@ -69,6 +83,9 @@ pub(crate) async fn explain(console: &Console, bucket: &str, key: &str) -> Answe
     let visit = |user: &User| {
         caller.key = Some(key_of(user));
         let mut user_rules = share_rules(user, &bucket, &shares);
+        if is_confined && user_rules.is_empty() {
+            return;
+        }
         user_rules.extend(rules(&caller, &object));
         if user_rules == anonymous_rules {
             return;
@@ -81,6 +98,14 @@ pub(crate) async fn explain(console: &Console, bucket: &str, key: &str) -> Answe
         rows.push(row);
     };
     users::listing::each(console, visit).await?;
+    if is_confined && (object.policy.is_some() || object.list.is_some()) {
+        let rule = Rule {
+            allows: true,
+            is_certain: false,
+            text: "a policy or an ACL may apply to users and keys that only operators see".into(),
+        };
+        rows.push(row("others", None, &[rule]));
+    }
     Ok(Report::Table(&["who", "can_read", "because"], rows))
 }
 
