@@ -96,6 +96,7 @@ impl Init {
             }
             ConfigCall::Confirm => {
                 self.require_trial()?;
+                self.check_trial_access(sender)?;
                 if !self.ready || !self.daemons.is_settled() {
                     return Err(STILL_APPLYING.into());
                 }
@@ -104,6 +105,7 @@ impl Init {
             }
             ConfigCall::RollBack => {
                 self.require_trial()?;
+                self.check_trial_access(sender)?;
                 self.roll_back("an operator requested it")?
             }
         };
@@ -161,6 +163,17 @@ impl Init {
             }
             None => Err("no change is waiting for a confirmation".into()),
         }
+    }
+
+    /// The web console may confirm or roll back only a change of keys that it may change.
+    fn check_trial_access(&self, sender: Sender<'_>) -> Result<(), String> {
+        let Sender::Web(allowed) = sender else {
+            return Ok(());
+        };
+        let source = self.source()?;
+        let saved = Document::parse(&source.file.read()?).unwrap_or_default();
+        let running = Document::parse(&source.text).unwrap_or_default();
+        web_limits::check_changes(&saved.changes_to(&running), allowed, source.platform)
     }
 
     fn show(&self, sender: Sender<'_>) -> Result<ConfigReport, String> {
