@@ -460,6 +460,8 @@ export const ERRORS = {
   "the confirmation has expired": "la confirmation a expiré",
   "the session has ended; log in again": "la session est terminée ; reconnectez-vous",
   "the account has just changed; try again": "le compte vient de changer ; réessayez",
+  "too many logins are waiting for the identity provider; try again":
+    "trop de connexions attendent le fournisseur d’identité ; réessayez",
   "these credentials belong to another user": "ces identifiants appartiennent à un autre utilisateur",
   "this is your only way to log in; add another first": "c’est votre seul moyen de connexion ; ajoutez-en d’abord un autre",
   "this passkey is not registered here": "cette passkey n’est pas enregistrée ici",
