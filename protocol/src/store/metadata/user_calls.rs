@@ -158,9 +158,9 @@ requests!(
             /// The user's name.
             user: String,
         },
-        /// Replaces the login data of a user. `PreconditionFailed` if `revision` is not the current
-        /// one, or if `invitation` does not match an unexpired invitation. `UserExists` if another
-        /// user has the identity. `Refused` if the user is suspended.
+        /// Replaces the login data of a user. `PreconditionFailed` if `invitation` does not match
+        /// an unexpired invitation or, without one, if `revision` is not the current one.
+        /// `UserExists` if another user has the identity. `Refused` if the user is suspended.
         #[reply(Login)]
         PutLogin {
             /// The user's name.

@@ -16,10 +16,10 @@ pub(crate) fn overdue(times: Option<BackupTimes>, now_ms: u64) -> Option<Finding
     let limit_ms = interval_ms.saturating_mul(2).saturating_add(GRACE_MS);
     let kind = Kind::new("backup-overdue");
     (age_ms > limit_ms).then(|| Finding {
-kind: match crate::scheduled_backups::is_configured() {
-true => kind.fixed_by(&["backup", "now"]),
-false => kind,
-},
+        kind: match crate::scheduled_backups::is_configured() {
+            true => kind.fixed_by(&["backup", "now"]),
+            false => kind,
+        },
         level: Level::Note,
         subject: "backup".into(),
         message: format!(

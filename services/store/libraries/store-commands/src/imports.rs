@@ -28,7 +28,7 @@ pub(crate) async fn findings(console: &Console) -> Result<Vec<Finding>, CommandE
             format!(" Clients read from that store through node {node}: keep both running.")
         });
         Finding {
-kind: Kind::new("import"),
+            kind: Kind::new("import"),
             level: Level::Note,
             subject: "import".into(),
             message: format!("The import of {buckets} from {endpoint} is unfinished.{}", through.unwrap_or_default()),

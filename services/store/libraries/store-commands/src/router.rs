@@ -63,7 +63,7 @@ pub(crate) fn findings(ports: &[PortMapping], tests: &[Test]) -> Vec<Finding> {
     }
     if ports.iter().any(|port| port.was_forgotten) {
         found.push(Finding {
-kind: Kind::new("port-forwarding"),
+            kind: Kind::new("port-forwarding"),
             level: Level::Note,
             subject: "forgotten ports".into(),
             message: "The router lost its port forwarding within the last hour, and the node has restored it.".into(),

@@ -150,7 +150,7 @@ impl Servers {
 fn isolation_findings(server: &Server) -> impl Iterator<Item = Finding> {
     let (name, node) = (&server.installed.name, &server.node);
     let loopback = server.installed.loopback_clients.then(|| Finding {
-kind: Kind::new("server-loopback").with("application", name).with("node", node),
+        kind: Kind::new("server-loopback").with("application", name).with("node", node),
         level: Level::Note,
         subject: format!("clients of server {name} on {node}"),
         message: format!(
@@ -161,7 +161,7 @@ kind: Kind::new("server-loopback").with("application", name).with("node", node),
         ),
     });
     let folder = server.installed.refused_folder.as_ref().map(|why| Finding {
-kind: Kind::new("server-folder").with("application", name).with("node", node),
+        kind: Kind::new("server-folder").with("application", name).with("node", node),
         level: Level::Note,
         subject: format!("folder of server {name} on {node}"),
         message: format!("The server {name} on {node} runs without its folder {why}."),

@@ -204,7 +204,7 @@ impl Record {
     /// The finding for a run that may hang.
     pub(super) fn stalled_finding(&self, node: &str, now_ms: u64) -> Option<Finding> {
         self.is_stalled(now_ms).then(|| Finding {
-kind: Kind::new("backup-stalled").with("node", node),
+            kind: Kind::new("backup-stalled").with("node", node),
             level: Level::Note,
             subject: format!("scheduled backup on {node}"),
             message: format!("The scheduled backup on {node} has been running for more than a day."),
