@@ -116,7 +116,8 @@ def test_large_upload_resumes_after_a_lost_connection(home, bucket, log_in, tmp_
 
 def test_operator_inspects_usage_logs_and_capabilities(home, log_in, report):
     home.put("films/large", bytes_of(20 * MIB), "videos")
-    other = {"ID": "other", "Status": "Enabled", "Filter": {"Prefix": "<&"}, "Expiration": {"Days": 9}}
+    # The console's own rule, after somebody has added a filter.
+    other = {"ID": "console", "Status": "Enabled", "Filter": {"Prefix": "<&"}, "Expiration": {"Days": 9}}
     home.s3.put_bucket_lifecycle_configuration(Bucket="videos", LifecycleConfiguration={"Rules": [other]})
     operator = log_in(home)
     operator.sees("Data would be lost")
@@ -134,6 +135,7 @@ def test_operator_inspects_usage_logs_and_capabilities(home, log_in, report):
     operator.check_view("settings")
     kept, added = home.s3.get_bucket_lifecycle_configuration(Bucket="videos")["Rules"]
     assert kept == other and added["Expiration"] == {"Days": 30}
+    operator.sees("Deleted after 30 days")
     operator.go("Keys")
     operator.do("New key", Name=MARKUP, read=["Secret key"])
     operator.do("Grant access", row=MARKUP, Bucket="videos")

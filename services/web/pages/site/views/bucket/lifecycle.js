@@ -5,12 +5,27 @@ import {action, card, facts, field, plural, translator} from "../../ui.js";
 
 const t = await translator("bucket-settings");
 
-const RULE = "console";
+const RULE = "console", RULE_PATTERN = /^console(-\d+)?$/;
+
+/**
+ * Whether the form shows all of this rule. One that got a filter or another setting elsewhere counts as another rule.
+ * @param {Element} rule
+ */
+const isManaged = rule => RULE_PATTERN.test(text(rule, "ID")) && text(rule, "Status") === "Enabled"
+  && all(rule, "*").every(part => part.childElementCount > 0 || !part.textContent || part.matches("ID, Status, Expiration > Days, NoncurrentVersionExpiration > NoncurrentDays"));
+
+/** @param {Element[]} rules */
+function unusedId(rules) {
+  const used = new Set(rules.map(rule => text(rule, "ID")));
+  let id = RULE;
+  for (let count = 2; used.has(id); count++) id = `${RULE}-${count}`;
+  return id;
+}
 
 /** @param {string} bucket */
 async function rulesOf(bucket) {
   const rules = all((await s3("GET", bucket, {lifecycle: ""}).catch(ignore("NoSuchLifecycleConfiguration")))?.xml, "Rule");
-  const managed = rules.find(rule => text(rule, "ID") === RULE);
+  const managed = rules.find(isManaged);
   return {managed, others: rules.filter(rule => rule !== managed)};
 }
 
@@ -24,8 +39,9 @@ export async function lifecycleCard(bucket) {
   /** @param {import("../../ui/forms.js").Values} days */
   async function run(days) {
     const set = limits.map(([outer, name]) => days[name] && `<${outer}><${name}>${Number(days[name])}</${name}></${outer}>`).join("");
-    const rules = (await rulesOf(bucket)).others.map(rule => rule.outerHTML).join("")
-      + (set && `<Rule><ID>${RULE}</ID><Filter></Filter><Status>Enabled</Status>${set}</Rule>`);
+    const kept = (await rulesOf(bucket)).others;
+    const rules = kept.map(rule => rule.outerHTML).join("")
+      + (set && `<Rule><ID>${unusedId(kept)}</ID><Filter></Filter><Status>Enabled</Status>${set}</Rule>`);
     if (rules) await s3("PUT", bucket, {lifecycle: ""}, `<LifecycleConfiguration>${rules}</LifecycleConfiguration>`);
     else await s3("DELETE", bucket, {lifecycle: ""});
   }
