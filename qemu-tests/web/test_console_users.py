@@ -117,10 +117,13 @@ def test_files_are_uploaded_found_moved_downloaded_and_deleted(home, open_tab, t
     moved = ["archive/", "archive/Rome/Plan é.txt", "archive/Rome/days/1 <&>.txt", "archive/notes.txt"]
     assert stored() == [*moved, "plan.svg"]
 
+    for key in ("archive/a\\b.txt", "archive/a_b.txt"):
+        s3.put_object(Bucket="papers", Key=key, Body=key.encode())
     with ana.page.expect_download() as download:
         ana.do("Download", row="archive")
     with zipfile.ZipFile(io.BytesIO(download.value.path().read_bytes())) as archive:
-        assert sorted(archive.namelist()) == moved and archive.testzip() is None
+        assert sorted(archive.namelist()) == sorted([*moved, "archive/a_b.txt", "archive/a_b (2).txt"])
+        assert archive.testzip() is None and archive.read("archive/a_b (2).txt") == b"archive/a\\b.txt"
         assert archive.read("archive/Rome/Plan é.txt") == b"plan"
     ana.do("Delete", row="archive")
     assert stored() == ["plan.svg"]

@@ -31,16 +31,36 @@ const dosTime = time => [
   ...u16(Math.max(0, time.getFullYear() - 1980) << 9 | (time.getMonth() + 1) << 5 | time.getDate()),
 ];
 
-/** @param {{path: string, blob: Blob, modifiedMs: number}[]} files */
+/** @typedef {{path: string, blob: Blob, modifiedMs: number}} Member */
+
+/** A name must not lead out of the folder into which the archive is unpacked. @param {string} path */
+const safeName = path => path.replaceAll("\\", "_").replace(/\/+/g, "/").replace(/^\//, "").replace(/(^|\/)\.\.(?=\/|$)/g, "$1__");
+
+/** The members by their names. A file gets a number if another file or a folder has its name. @param {Member[]} files */
+function byUniqueName(files) {
+  const wanted = files.map(file => ({file, name: safeName(file.path)})).filter(({name}) => name);
+  const folders = new Set(wanted.flatMap(({name}) => [...name.matchAll(/\//g)].map(({index}) => name.slice(0, index))));
+  // Files whose path is already safe have the first claim to it.
+  const members = new Map(wanted.filter(({file, name}) => name === file.path && !folders.has(name)).map(({file, name}) => [name, file]));
+  let count = 1;
+  for (const {file, name} of wanted) {
+    if (members.get(name) === file) continue;
+    let unique = name;
+    while (!name.endsWith("/") && (members.has(unique) || folders.has(unique))) unique = name.replace(/(\.[^./]+)?$/, ` (${++count})$&`);
+    members.set(unique, file);
+  }
+  return members;
+}
+
+/** @param {Member[]} files */
 export async function zip(files) {
   /** @type {BlobPart[]} */
   const parts = [];
   /** @type {BlobPart[]} */
   const directory = [];
   let offset = 0;
-  for (const {path, blob, modifiedMs} of files) {
-    // A name must not lead out of the folder into which the archive is unpacked.
-    const name = new TextEncoder().encode(path.replaceAll("\\", "_").replace(/^\/+/, "").replace(/(^|\/)\.\.(?=\/|$)/g, "$1__"));
+  for (const [path, {blob, modifiedMs}] of byUniqueName(files)) {
+    const name = new TextEncoder().encode(path);
     const shared = [
       ...u16(VERSION), ...u16(UTF8_NAMES), ...u16(0), ...dosTime(new Date(modifiedMs)),
       ...u32(await crc32(blob)), ...u32(blob.size), ...u32(blob.size), ...u16(name.length), ...u16(0),
@@ -51,6 +71,6 @@ export async function zip(files) {
     offset += header.length + blob.size;
   }
   const index = new Blob(directory);
-  const end = Uint8Array.of(...u32(0x06054b50), ...u32(0), ...u16(files.length), ...u16(files.length), ...u32(index.size), ...u32(offset), ...u16(0));
+  const end = Uint8Array.of(...u32(0x06054b50), ...u32(0), ...u16(directory.length), ...u16(directory.length), ...u32(index.size), ...u32(offset), ...u16(0));
   return new Blob([...parts, index, end], {type: "application/zip"});
 }
