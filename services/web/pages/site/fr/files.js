@@ -56,6 +56,7 @@ export default {
   "One hour": "Une heure",
   "One week": "Une semaine",
   "Open in a new tab": "Ouvrir dans un nouvel onglet",
+  "Other users and keys": "Autres utilisateurs et clés",
   "PDF document": "Document PDF",
   "Parent folder": "Dossier parent",
   "Preview": "Aperçu",

@@ -73,8 +73,13 @@ async function readers(resource) {
   /** @type {{who: string, access_key: string | null, can_read: keyof typeof labels, because: string}[]} */
   const entries = await command("explain", resource);
   const rules = (/** @type {string} */ because) => because.split("; ").map((rule, index) => [index > 0 && "; ", nodeMessage(rule)]);
-  return table([t("Who"), t("Can read"), t("Rule")], entries.map(entry =>
-    [entry.who === "everybody" && !entry.access_key ? h("em", {}, t("Everyone")) : entry.who, labels[entry.can_read].cloneNode(true), rules(entry.because)]));
+  // A key can have any name, and its ID may be hidden, so the position also identifies the fixed rows.
+  const who = (/** @type {typeof entries[number]} */ entry, /** @type {number} */ index) => {
+    if (index === 0) return h("em", {}, t("Everyone"));
+    return index === entries.length - 1 && entry.who === "others" && !entry.access_key ? h("em", {}, t("Other users and keys")) : entry.who;
+  };
+  return table([t("Who"), t("Can read"), t("Rule")], entries.map((entry, index) =>
+    [who(entry, index), labels[entry.can_read].cloneNode(true), rules(entry.because)]));
 }
 
 /** @param {string} bucket @param {string} key */
