@@ -26,6 +26,8 @@ export default {
   "Method": "Moyen",
   "No keys yet": "Aucune clé pour l’instant",
   "No limit": "Sans limite",
+  "None of your ways to log in works at this address. Use the address of your passkey, or ask an operator for a link.":
+    "Aucun de vos moyens de connexion ne fonctionne à cette adresse. Utilisez l’adresse de votre passkey, ou demandez un lien à un opérateur.",
   "Not set": "Non défini",
   "Only at {}": "Seulement sur {}",
   "Optional, for example the name of this device.": "Facultatif, par exemple le nom de cet appareil.",

@@ -1,7 +1,7 @@
 // The user's password, passkeys and account at the provider. Each change needs a fresh login.
 
 import {changeMethod, confirm, createPasskey, hasPasskeys, isConfirmed, passkeyProof, visitProvider} from "../../logins.js";
-import {badge, button, card, emblem, field, form, hint, identity, openAction, openDialog, relativeTime, row, stack, table, translator} from "../../ui.js";
+import {badge, button, card, emblem, field, form, hint, identity, notice, openAction, openDialog, relativeTime, row, stack, table, translator} from "../../ui.js";
 import {newPassword, newPasswordFields, otherWays, separator, userField} from "./choices.js";
 
 const t = await translator("account");
@@ -25,7 +25,8 @@ function whenConfirmed(user, methods, provider, next) {
       fields: [userField(user), field(t("Current password"), "password", {type: "password", autocomplete: "current-password", autofocus: true})],
       run: ({password}) => confirm({method: "password", user, password}), finish,
     }),
-    methods.password && others && separator(), others));
+    methods.password && others && separator(), others,
+    !methods.password && !others && notice("warn", t("None of your ways to log in works at this address. Use the address of your passkey, or ask an operator for a link."))));
   return dialog;
 }
 
@@ -34,7 +35,8 @@ export function methodsCard(user, methods, provider) {
   /** @param {string} label @param {import("../../ui/dialogs.js").ActionOptions} options @param {import("../../ui/buttons.js").Look} [look] */
   const change = (label, options, look) => button(label, () => whenConfirmed(user, methods, provider, () => openAction(label, options)), look);
   const endsOthers = t("Your other sessions will end.");
-  const hasSeveral = Number(methods.password) + Number(methods.provider) + methods.passkeys.length > 1;
+  // A linked account is no way to log in once the node has no provider.
+  const hasSeveral = Number(methods.password) + Number(methods.provider && Boolean(provider)) + methods.passkeys.length > 1;
   /** @param {string} name @param {unknown} remove */
   const removal = (name, remove) => hasSeveral && change(t("Remove"),
     {title: t("Remove “{}”", name), danger: true, description: [t("You will no longer be able to log in this way."), " ", endsOthers], run: () => changeMethod({remove})},
