@@ -584,6 +584,8 @@ export const ERRORS = {
   "the key has the right to read the bucket": "la clé a le droit de lire le bucket",
   "the object's access control list allows it": "la liste de contrôle d’accès de l’objet l’autorise",
   "no rule allows it": "aucune règle ne l’autorise",
+  "a policy or an ACL may apply to users and keys that only operators see":
+    "une politique ou une ACL peut s’appliquer à des utilisateurs et à des clés que seuls les opérateurs voient",
   "{} has no TXT record yet": "{} n’a pas encore d’enregistrement TXT",
   "the TXT record of {} holds another proof": "l’enregistrement TXT de {} contient une autre preuve",
   "the TXT record of {} is not a proof": "l’enregistrement TXT de {} n’est pas une preuve",
