@@ -2,11 +2,13 @@
 
 import hashlib
 import http.client
+import json
 import os
 import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 
 import pytest
 
@@ -25,6 +27,8 @@ pytestmark = [
 ]
 
 SIZES = (0, 100, 40_000, 300_000, 3 * MIB)
+SPREAD_TIMEOUT = 90
+"""Seconds until a change has taken effect on both nodes."""
 CHECKSUMS = ("CRC32", "SHA1", "SHA256")
 
 
@@ -59,6 +63,17 @@ def visit(node, bucket, path):
         connection.request("GET", path, headers={"Host": f"{bucket}.localhost"})
         response = connection.getresponse()
         return response.status, response.read()
+
+
+def wait_for_status(node, bucket, path, status):
+    """Returns the body."""
+    def responds():
+        responses.append(visit(node, bucket, path))
+        return responses[-1][0] == status
+
+    responses = []
+    wait_until(responds, SPREAD_TIMEOUT, lambda: f"{status} from {node.name} for {path}: {responses[-1]}")
+    return responses[-1][1]
 
 
 def refusal(node, *args):
@@ -100,9 +115,11 @@ def check_objects(node, objects):
 
 def check_site(pc, pi):
     pi.put("index.html", b"<h1>Hello</h1>", bucket="site", ContentType="text/html")
+    statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::site/*"}
+    pi.s3.put_bucket_policy(Bucket="site", Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
     pi.s3.put_bucket_website(Bucket="site", WebsiteConfiguration={"IndexDocument": {"Suffix": "index.html"}})
     for node in (pi, pc):
-        wait_until(lambda node=node: visit(node, "site", "/") == (200, b"<h1>Hello</h1>"), TIMEOUT, node.log)
+        assert wait_for_status(node, "site", "/", 200) == b"<h1>Hello</h1>"
 
 
 def check_functions(pc, pi):
@@ -111,10 +128,11 @@ def check_functions(pc, pi):
         result = pi.trousseau("function", "deploy", name, f"probe-{name}")
         assert result.returncode == 0, result
         assert ("runs only on x86-64 nodes" in result.stderr) == (runs is pc)
-        wait_until(lambda n=name, node=runs: visit(node, n, f"/{n}") == (200, b"hello"), TIMEOUT, runs.log)
-        wait_until(lambda n=name, node=other: visit(node, n, f"/{n}")[0] == 502, TIMEOUT, other.log)
+        assert wait_for_status(runs, name, f"/{name}", 200) == b"hello"
+        wait_for_status(other, name, f"/{name}", 502)
         reason = f"not a static Linux executable for {machine}"
-        wait_until(lambda n=name, text=reason: text in pc.trousseau("function", "logs", n).stdout, TIMEOUT, reason)
+        logs = partial(pc.trousseau, "function", "logs", name)
+        wait_until(lambda logs=logs, reason=reason: reason in logs().stdout, SPREAD_TIMEOUT, logs)
 
 
 def check_applications(pc, pi, files):
@@ -131,7 +149,8 @@ def check_applications(pc, pi, files):
         (pi, pc, "wiki", "its programs are for x86-64, and this node is aarch64"),
     ]:
         note = f"{name}: {reason}"
-        wait_until(lambda node=node, note=note: note in status_text(node), TIMEOUT, note)
+        status = partial(status_text, node)
+        wait_until(lambda status=status, note=note: note in status(), SPREAD_TIMEOUT, status)
         state = state_of(other, name)
         assert (state["node"], state["can_restart_on"]) == (other.name, []), state
         assert node.name in refusal(other, "move", name, node.name)
