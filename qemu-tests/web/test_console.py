@@ -142,7 +142,7 @@ def test_operator_inspects_usage_logs_and_capabilities(home, log_in, report):
     operator.sees("videos (Read)")
     operator.check_view("keys")
     operator.search("VIDEOS")
-    operator.lists(MARKUP)
+    operator.lists(MARKUP, "root")
     operator.go("Logs")
     expect(operator.main.get_by_role("row").filter(has_text="bucket quota videos")).to_contain_text("key root")
     operator.go("Requests")

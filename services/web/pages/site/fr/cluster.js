@@ -104,7 +104,7 @@ export default {
   "Homes": "Foyers",
   "Host names of S3": "Noms d’hôte de S3",
   "How to": "Comment",
-  "If {} is only switched off or disconnected, bring it back instead: it catches up by itself.":
+  "If {} is only switched off or disconnected, bring it back instead: it catches up automatically.":
     "Si {} est seulement éteint ou déconnecté, remettez-le plutôt en service : il rattrape son retard tout seul.",
   "In use": "En service",
   "Install the new release": "Installer la nouvelle version",
@@ -113,8 +113,6 @@ export default {
   "Invite a home": "Inviter un foyer",
   "Invite friends to keep copies in their homes. With three homes, any one can fail without loss or downtime.":
     "Invitez des amis à garder des copies chez eux. Avec trois foyers, l’un d’eux peut tomber en panne sans perte ni interruption.",
-  "It admits one node, until {}. Send it privately: that node will have access to your data.":
-    "Elle admet un seul nœud, jusqu’au {}. Envoyez-la en privé : ce nœud aura accès à vos données.",
   "It gets no more alerts. Its webhook stays, because buckets may send events to it.":
     "Il ne reçoit plus d’alertes. Son webhook reste, car des buckets peuvent lui envoyer des événements.",
   "Keep the change": "Garder la modification",
@@ -138,6 +136,7 @@ export default {
   "Moving data. Waiting for: {}.": "Déplacement des données. En attente : {}.",
   "Name of the home": "Nom du foyer",
   "Name servers": "Serveurs de noms",
+  "Needed if you have forwarded a port on your router by hand.": "Nécessaire si vous avez redirigé un port à la main sur votre box.",
   "Network": "Réseau",
   "New node": "Nouveau nœud",
   "Next backup": "Prochaine sauvegarde",
@@ -156,6 +155,7 @@ export default {
   "Passphrase (optional)": "Phrase secrète (facultative)",
   "Prepares a change of the layout. Nothing moves until you apply it.":
     "Prépare une modification de la répartition. Rien ne bouge avant que vous l’appliquiez.",
+  "Public address of this node (optional)": "Adresse publique de ce nœud (facultative)",
   "Read the changelog, and make a backup first: an earlier release may refuse data that the new one has written.":
     "Lisez les notes de version, et faites d’abord une sauvegarde : une ancienne version peut refuser les données écrites par la nouvelle.",
   "Ready to take over: {}.": "Prêt à prendre le relais : {}.",
@@ -204,6 +204,10 @@ export default {
   "The data moves in the background, and stays available.": "Les données se déplacent en arrière-plan, et restent disponibles.",
   "The disk is empty, so no data is lost.": "Le disque est vide : aucune donnée n’est perdue.",
   "The file is empty.": "Le fichier est vide.",
+  "The invitation admits one node, until {}. Send it privately: that node will have access to your data.":
+    "L’invitation admet un seul nœud, jusqu’au {}. Envoyez-la en privé : ce nœud aura accès à vos données.",
+  "The new node must be able to connect to {}. A private address works only within your network.":
+    "Le nouveau nœud doit pouvoir se connecter à {}. Une adresse privée ne fonctionne que dans votre réseau.",
   "The node has not come back at this address.": "Le nœud n’est pas revenu à cette adresse.",
   "The node leaves the cluster. It can join again with a new invitation.":
     "Le nœud quitte le cluster. Il peut revenir avec une nouvelle invitation.",

@@ -23,7 +23,7 @@ export default async function ({period}) {
       homeMap(overview, redraw),
       figures(overview),
       notes.length > 0 && h("section", {class: "card flush"},
-        h("div", {class: "card-header"}, h("h2", {}, t("Worth a look"))), findingList(notes)),
+        h("div", {class: "card-header"}, h("h2", {}, t("Recommendations"))), findingList(notes)),
     ];
   });
   return [pageHeader(t("Overview")), state, deferred(activity(period))];

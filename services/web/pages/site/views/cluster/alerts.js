@@ -1,4 +1,4 @@
-// Who is told about problems.
+// The receivers of alerts, and what was sent to them.
 
 import {command, me} from "../../session.js";
 import {button, card, emblem, emptyState, field, h, identity, table, translator} from "../../ui.js";

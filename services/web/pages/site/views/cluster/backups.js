@@ -6,7 +6,7 @@ import {
 } from "../../ui.js";
 import {watch} from "../../ui/watch.js";
 import {openJob} from "../applications/jobs.js";
-import {allows, canChange, commandButton} from "../overview/model.js";
+import {allows, canChange, commandButton, pause} from "../overview/model.js";
 import {openChange, openInstead} from "./change.js";
 
 const t = await translator("cluster");
@@ -22,7 +22,7 @@ const t = await translator("cluster");
  */
 /** @typedef {{backup: string, at_ms: number, versions: number, bytes: number, buckets: string[]}} Backup */
 
-const APPLIANCE_DRIVE = "/disks/backup", OPTIONAL = {required: false};
+const APPLIANCE_DRIVE = "/disks/backup", LIST_ATTEMPTS = 10, OPTIONAL = {required: false};
 
 export default function () {
   /** @returns {Promise<Status>} */
@@ -102,10 +102,14 @@ async function openSchedule() {
   });
 }
 
+/** One process at a time uses the target. @param {number} [attempts] @returns {Promise<Backup[]>} */
+const readTarget = (attempts = LIST_ATTEMPTS) => command("backups", "list").catch(error =>
+  attempts > 1 && error.message.includes("try again") ? pause(2).then(() => readTarget(attempts - 1)) : Promise.reject(error));
+
 /** @param {boolean} hasSucceeded Otherwise the target may be empty, or have the backups of other nodes. */
 async function list(hasSucceeded) {
   /** @type {Backup[]} */
-  const backups = await command("backups", "list").catch(error => hasSucceeded ? Promise.reject(error) : []);
+  const backups = await readTarget().catch(error => hasSucceeded ? Promise.reject(error) : []);
   if (!backups.length) return null;
   return card({title: t("Restore"), description: t("A restore adds missing files to a bucket, and replaces nothing."), flush: true},
     table([t("Backup"), t("Buckets"), t("Files"), t("Size"), t("Actions")], backups.toSorted((a, b) => b.at_ms - a.at_ms).map(backup => [

@@ -3,7 +3,7 @@
 import {command} from "../../session.js";
 import {dropdown, field, fill, form, h, hint, nodeMessage, notice, openDialog, refresh, steps, toast, translator} from "../../ui.js";
 import {watch} from "../../ui/watch.js";
-import {homeField, instructions} from "./invite.js";
+import {instructions, invitationFields} from "./invite.js";
 
 const t = await translator("cluster");
 
@@ -32,13 +32,13 @@ export async function openReplacement(name) {
     ]);
   };
   const dialog = openDialog(t("Replace {}", name), h("div", {class: "stack"},
-    hint(t("If {} is only switched off or disconnected, bring it back instead: it catches up by itself.", name)),
+    hint(t("If {} is only switched off or disconnected, bring it back instead: it catches up automatically.", name)),
     h("div", {"aria-live": "polite"}, await watch(2, () => command("node", "replace", name), render))), {danger: true});
 }
 
 function invitation() {
   const box = h("div", {class: "stack", "data-key": "invitation"}, form(t("Create the invitation"), {
-    fields: homeField(), args: () => ["trousseau", "invite"],
+    fields: invitationFields(), args: ({address}) => ["trousseau", "invite", address && ["--address", address]],
     finish(result, {zone}) {
       fill(box, instructions(result, zone), h("p", {class: "waiting"}, t("Waiting for the new node. You can close this window.")));
       box.querySelector("input")?.focus();
