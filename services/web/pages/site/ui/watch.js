@@ -28,7 +28,9 @@ export async function watch(seconds, load, render) {
     drawnMs = Date.now();
     if (focused && !focused.isConnected) successorOf(focused, content)?.focus({preventScroll: true});
   };
-  const isInUse = () => box.matches(":active, :has(:popover-open)") || [...document.querySelectorAll("dialog")].some(one => !one.contains(box));
+  // A form whose command is running has `aria-disabled` on its button.
+  const isInUse = () => box.matches(":active, :has(:popover-open, [aria-disabled=true])")
+    || [...document.querySelectorAll("dialog")].some(one => !one.contains(box));
   const update = async () => {
     const next = await load();
     if (isInUse()) return;

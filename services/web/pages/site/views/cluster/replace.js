@@ -3,6 +3,7 @@
 import {command} from "../../session.js";
 import {dropdown, field, fill, form, h, hint, nodeMessage, notice, openDialog, refresh, steps, toast, translator} from "../../ui.js";
 import {watch} from "../../ui/watch.js";
+import {loadOverview} from "../overview/model.js";
 import {instructions, invitationFields} from "./invite.js";
 
 const t = await translator("cluster");
@@ -33,7 +34,19 @@ export async function openReplacement(name) {
   };
   const dialog = openDialog(t("Replace {}", name), h("div", {class: "stack"},
     hint(t("If {} is only switched off or disconnected, bring it back instead: it catches up automatically.", name)),
-    h("div", {"aria-live": "polite"}, await watch(2, () => command("node", "replace", name), render))), {danger: true});
+    h("div", {"aria-live": "polite"}, await watch(3, planner(name), render))), {danger: true});
+}
+
+/** Each plan is an entry in the audit log, so a new one is made only when the cluster has changed. @param {string} name */
+function planner(name) {
+  /** @type {{cluster: string, plan: Plan} | undefined} */
+  let last;
+  return async () => {
+    const {nodes, findings} = await loadOverview();
+    const cluster = JSON.stringify([nodes.map(({node, online, partitions}) => [node, online, partitions]), findings.map(({kind}) => kind)]);
+    if (last?.cluster !== cluster) last = {cluster, plan: await command("node", "replace", name)};
+    return last.plan;
+  };
 }
 
 function invitation() {
