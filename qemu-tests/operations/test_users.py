@@ -76,6 +76,8 @@ def test_invitation_names_the_console_and_its_limits(home):
     again = home.run_json("user", "invite", "invited", "--role", "inspect")
     assert (again["created"], again["quota_bytes"], again["role"]) == (False, 1 << 20, "inspect")
     assert home.run_json("user", "info", "invited")["state"] == "invited"
+    assert "earlier link is cancelled" in home.trousseau("user", "invite", "invited").stdout
+    assert "add a unit" in fails(home, "user", "quota", "invited", "50")
     assert "not a valid name" in fails(home, "user", "invite", "Ana Silva")
     assert "an access key has the name root" in fails(home, "user", "invite", "root")
     assert "already exists" in fails(home, "key", "create", "invited")
@@ -350,6 +352,8 @@ def test_suspension_ends_all_access_on_all_nodes():
         with pytest.raises(LoginRefused):
             log_in(first, "kim")
         assert "is suspended" in fails(first, "user", "invite", "kim")
+        assert "already suspended" in second.trousseau("user", "suspend", "kim").stdout
+        assert "keys are disabled" in second.trousseau("user", "key", "list", "kim").stdout
 
         first.run_json("user", "resume", "kim")
         assert [status_of(link) for link in links] == [403, 403, 200, 200]

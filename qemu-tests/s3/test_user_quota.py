@@ -212,7 +212,7 @@ def check_bound_across_shards(homes):
     ana.receive_buckets()
     clients = [home.client(ana.key) for home in homes]
     assert 200_000 <= fill_concurrently(ana, clients) <= 205_000 + (SHARDS - 1) * 10_000
-    homes[0].run_json("user", "quota", ana.name, str(ana.used()[0] + 3))
+    homes[0].run_json("user", "quota", ana.name, f"{ana.used()[0] + 3}B")
     one_by_one = [ana.fits(bucket, "byte", 1, s3) for bucket, s3 in zip(ana.buckets, itertools.cycle(clients))]
     assert one_by_one == [True] * 3 + [False] * (SHARDS - 3)
 

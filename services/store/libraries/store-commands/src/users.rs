@@ -17,6 +17,8 @@ use protocol::text::count;
 use serde_json::json;
 
 const ROLES: [&str; 3] = ["admin", "inspect", "none"];
+/// A smaller quota without a unit is probably a mistake, except for 0.
+const BARE_QUOTA_BYTES_MIN: u64 = 10_000;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
@@ -88,8 +90,12 @@ pub(crate) enum Command {
 pub(crate) struct QuotaBytes(Option<u64>);
 
 fn quota(text: &str) -> Result<QuotaBytes, String> {
+    let is_tiny = |bytes: u64| (1..BARE_QUOTA_BYTES_MIN).contains(&bytes);
     match text {
         "none" => Ok(QuotaBytes(None)),
+        bare if bare.parse::<u64>().is_ok_and(is_tiny) => Err(format!(
+            "{bare} would be a number of bytes; add a unit, such as {bare}MB or {bare}GB"
+        )),
         size => protocol::units::size(size).map(|bytes| QuotaBytes(Some(bytes))),
     }
 }
@@ -185,18 +191,28 @@ async fn set_role(console: &Console, name: &str, text: &str) -> Answer {
 }
 
 async fn suspend(console: &Console, name: &str) -> Answer {
+    let was_suspended = find(console, name).await?.suspended;
     let (sessions, keys) = sessions_and_keys(console, name).await?;
     let (user, suspended) = (name.into(), true);
     let user = change(console, name, request::SuspendUser { user, suspended }).await?;
-    let mut sentence = format!(
-        "Suspended user {name}: ended {} and disabled {}.",
-        count(sessions.len(), "session"),
-        count(keys.len(), "key")
-    );
-    let mut published = Vec::new();
+    let mut sentence = match was_suspended {
+        true => format!("User {name} is already suspended."),
+        false => format!(
+            "Suspended user {name}: ended {} and disabled {}.",
+            count(sessions.len(), "session"),
+            count(keys.len(), "key")
+        ),
+    };
+    let (mut published, mut sites) = (Vec::new(), Vec::new());
     for (bucket, _) in user.buckets {
         // The user is suspended already, so a failed lookup must not fail the command.
         let kinds = buckets::find(console, &bucket).await.map(|found| found.1);
+        let is_site = kinds
+            .as_ref()
+            .is_ok_and(|kinds| kinds.has(SettingKind::Website) || kinds.has(SettingKind::Site));
+        if is_site {
+            sites.push(bucket.clone());
+        }
         let grants = [
             SettingKind::Policy,
             SettingKind::AccessLists,
@@ -206,6 +222,12 @@ async fn suspend(console: &Console, name: &str) -> Answer {
             published.push(bucket);
         }
     }
+    if !sites.is_empty() {
+        sentence += &format!(
+            "\nThese sites stay online: {}. To take one offline: `trousseau bucket website BUCKET --none`",
+            sites.join(", ")
+        );
+    }
     if !published.is_empty() {
         sentence += &format!(
             "\nThe policies, ACLs and functions of these buckets stay in effect: {}. See `trousseau bucket info`.",
@@ -214,7 +236,7 @@ async fn suspend(console: &Console, name: &str) -> Answer {
     }
     let fields = json!({
         "user": name, "suspended": true, "sessions": sessions.len(), "keys": keys.len(),
-        "buckets_with_grants": published,
+        "buckets_with_grants": published, "sites": sites,
     });
     done(sentence, fields)
 }

@@ -146,6 +146,9 @@ pub(super) async fn invite(console: &Console, options: Options) -> Answer {
     let settings = format!("quota: {quota}, role: {}", role.unwrap_or("none"));
     let opening = match is_new {
         true => format!("Created user {name} ({settings}). Send them this link"),
+        false if user.last_login_ms.is_none() => format!(
+            "User {name} ({settings}) has not logged in yet. Any earlier link is cancelled. Send them this link"
+        ),
         false => format!(
             "User {name} exists already ({settings}). Whoever opens this recovery link takes over the account, and ends its sessions"
         ),

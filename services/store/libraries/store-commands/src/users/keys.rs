@@ -1,6 +1,6 @@
 //! `user key`: access keys that act for a user.
 
-use super::{change, sessions_and_keys};
+use super::{change, find, sessions_and_keys};
 use crate::buckets::sharing::RightsOptions;
 use crate::{access_keys, buckets, caller, key_uses};
 use command_syntax::{Audience, admin, admin_unaudited, duration_ms};
@@ -151,7 +151,14 @@ async fn list(console: &Console, user: &str) -> Answer {
         "last_used_ms",
         "expires_ms",
     ];
-    Ok(Report::Table(columns, rows.collect()))
+    let rows: Vec<Value> = rows.collect();
+    if rows.is_empty() || !find(console, user).await?.suspended {
+        return Ok(Report::Table(columns, rows));
+    }
+    let note = format!("User {user} is suspended, so these keys are disabled.");
+    let table = Report::Table(columns, rows.clone());
+    let parts = vec![table, Report::Lines(vec![note])];
+    Ok(Report::Page(parts, Value::Array(rows)))
 }
 
 async fn delete(console: &Console, user: &str, id_or_name: &str) -> Answer {

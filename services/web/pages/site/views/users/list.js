@@ -81,7 +81,7 @@ export const quotaField = value =>
 function exactSize(bytes) {
   /** @type {[string, number][]} */
   const units = [["TiB", 2 ** 40], ["TB", 1e12], ["GiB", 2 ** 30], ["GB", 1e9], ["MiB", 2 ** 20], ["MB", 1e6]];
-  const [unit, factor] = units.find(([, one]) => bytes > 0 && bytes % one === 0) ?? ["", 1];
+  const [unit, factor] = units.find(([, one]) => bytes > 0 && bytes % one === 0) ?? ["B", 1];
   return `${bytes / factor}${unit}`;
 }
 
