@@ -110,6 +110,8 @@ export default {
   "Install the new release": "Installer la nouvelle version",
   "Install the package, or replace the program file.": "Installez le paquet, ou remplacez le fichier du programme.",
   "Into a new bucket (optional)": "Dans un nouveau bucket (facultatif)",
+  "This node does not accept connections from other nodes yet. Restart it with {}, or set “Listener for other nodes” under Cluster, Configuration.":
+    "Ce nœud n’accepte pas encore les connexions des autres nœuds. Redémarrez-le avec {}, ou réglez « Adresse d’écoute pour les autres nœuds » dans Cluster, Configuration.",
   "Invite a home": "Inviter un foyer",
   "Invite friends to keep copies in their homes. With three homes, any one can fail without loss or downtime.":
     "Invitez des amis à garder des copies chez eux. Avec trois foyers, l’un d’eux peut tomber en panne sans perte ni interruption.",

@@ -1,6 +1,8 @@
 // The French strings of keys and client configurations. Translated by a model.
 
 export default {
+  "A key can create buckets only if it has all your buckets and all your permissions.":
+    "Une clé ne peut créer des buckets que si elle a tous vos buckets et tous vos droits.",
   "A key lets an application use buckets over S3.": "Une clé permet à une application d’utiliser des buckets par S3.",
   "Actions for {}": "Actions pour {}",
   "Add this to the file that “rclone config file” names.": "Ajoutez ceci au fichier qu’indique « rclone config file ».",

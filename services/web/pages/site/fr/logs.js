@@ -15,7 +15,7 @@ export default {
   "Nothing has been logged.": "Rien n’a été consigné.",
   "Pause": "Pause",
   "Process": "Processus",
-  "Process logs": "Journaux des processus",
+  "Process logs": "Processus",
   "Request": "Requête",
   "Request {}": "Requête {}",
   "Requests": "Requêtes",
@@ -28,4 +28,5 @@ export default {
   "User": "Utilisateur",
   "What has happened on {}, newest first.": "Ce qui s’est passé sur {}, du plus récent au plus ancien.",
   "anonymous": "anonyme",
+  "browser check, no access to data": "vérification du navigateur, sans accès aux données",
 };

@@ -451,6 +451,8 @@ export const FINDINGS = {
 
 /** Common errors, the rights of applications, and phrases from elsewhere that findings include. */
 export const ERRORS = {
+  "other nodes cannot reach this one: start it with --mesh [::]:3901 (`mesh` of [cluster] in node.toml)":
+    "les autres nœuds ne peuvent pas joindre celui-ci : démarrez-le avec --mesh [::]:3901 (`mesh` de [cluster] dans node.toml)",
   "the user name or the password is wrong": "le nom d’utilisateur ou le mot de passe est incorrect",
   "too many attempts; try again in {} s": "trop de tentatives ; réessayez dans {} s",
   "a password needs {} to {} characters": "un mot de passe doit avoir de {} à {} caractères",

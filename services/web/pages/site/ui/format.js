@@ -8,10 +8,10 @@ import {language, t} from "./translation.js";
 /** @param {number} value */
 export const number = value => value.toLocaleString(language(), {maximumFractionDigits: 1});
 
-/** A size in binary units, as the command line prints it. @param {number} bytes */
+/** A size in binary units, rounded down as the command line prints it. @param {number} bytes */
 export function size(bytes) {
   const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
-  return `${number(bytes / 1024 ** power)}\u00a0${["", "Ki", "Mi", "Gi", "Ti"][power]}${t("B")}`;
+  return `${number(Math.floor(bytes * 10 / 1024 ** power) / 10)}\u00a0${["", "Ki", "Mi", "Gi", "Ti"][power]}${t("B")}`;
 }
 
 /** Local time in ISO 8601 order (as the Swedish locale has it), with non-breaking hyphens. @param {Time} time */

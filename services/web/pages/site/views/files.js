@@ -1,5 +1,6 @@
 // One folder of a bucket: its files, or its deleted files.
 
+import {s3} from "../s3.js";
 import {may} from "../session.js";
 import {
   button, card, commandLine, emptyState, h, icon, identity, link, linkButton, menu, notice, relativeTime, shellCommand, size, stylesheet, tabs,
@@ -39,10 +40,18 @@ export default async function ({bucket, prefix = "", deleted}) {
   ], "segments");
   return [
     bucketHeader(bucket, info, "files", actions),
-    info?.website && !prefix && !deleted && notice("info", t("This bucket is a site. Files that you publish on its Site tab are not listed here.")),
+    info?.website && !prefix && !deleted && await siteNotice(bucket),
     (prefix || filter) && h("div", {class: "path-bar"}, path(place), filter),
     canUpload ? dropZone(t("Drop to upload to {}", baseName(prefix || bucket)), receive, list) : list,
   ];
+}
+
+/** A live deploy replaces the bucket's files as the content of its site. @param {string} bucket */
+async function siteNotice(bucket) {
+  const isLive = may(bucket, "read") && may(bucket, "write")
+    && await s3("GET", bucket, {site: ""}).then(({body}) => Boolean(JSON.parse(body).state.live)).catch(() => false);
+  return notice("info", isLive ? t("The site serves the folder that was published on its Site tab. It does not serve the files below.")
+    : t("This bucket is a site. Files that you publish on its Site tab are not listed here."));
 }
 
 /** @param {Place} place */

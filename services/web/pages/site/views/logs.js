@@ -21,7 +21,7 @@ await stylesheet("system");
 const LOADED = "1000", SHOWN_MAX = 200;
 
 /** @param {number} ms */
-const time = ms => h("time", {}, date(ms).slice(5));
+const time = ms => h("time", {}, date(ms));
 
 /** The access key and the address follow the name, in small print. @param {string} text */
 function author(text) {
@@ -38,10 +38,13 @@ function changes(entries) {
     emptyState("history", t("No changes yet"), t("Each command that changes something on this node is recorded here.")));
 }
 
+/** A browser never signs the preflight that precedes its request. @param {Request} entry */
+const caller = entry => entry.caller ?? (entry.operation === "CorsPreflight" ? t("browser check, no access to data") : t("anonymous"));
+
 /** @param {Request[]} entries */
 const requests = entries => table([t("Request"), t("User"), t("Time"), t("Result"), t("Size"), t("Duration")], entries.toReversed().map(entry => [
   [link(entry.operation, "logs", {log: "request", id: entry.id}), h("div", {}, h("small", {}, [entry.bucket, entry.object].filter(Boolean).join("/")))],
-  [entry.caller ?? t("anonymous"), h("small", {}, ` · ${entry.client}`)], time(entry.at_ms),
+  [caller(entry), h("small", {}, ` · ${entry.client}`)], time(entry.at_ms),
   badge(entry.status, entry.status >= 500 ? "bad" : entry.status >= 400 ? "warn" : "good"),
   h("span", {class: "figure"}, size(entry.received_bytes + entry.sent_bytes)), h("span", {class: "figure"}, `${number(entry.duration_us / 1000)} ms`),
 ]), emptyState("activity", t("No requests yet"), t("The last requests to S3 and web sites appear here.")));

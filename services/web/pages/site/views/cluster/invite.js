@@ -1,7 +1,7 @@
 // Invites a node, and waits until it has joined.
 
-import {command} from "../../session.js";
-import {codeBlock, copyField, date, deferred, dropdown, field, h, hint, linkButton, notice, openAction, stack, translator, viewUrl} from "../../ui.js";
+import {command, me} from "../../session.js";
+import {codeBlock, copyField, date, deferred, dropdown, field, h, hint, linkButton, notice, openAction, openDialog, stack, translator, viewUrl} from "../../ui.js";
 import {watch} from "../../ui/watch.js";
 
 const t = await translator("cluster");
@@ -24,9 +24,14 @@ export const instructions = ({token, command: line, expires_ms, addresses}, zone
 ];
 
 export async function openInvitation() {
-  /** @returns {Promise<{name: string, key: string}[]>} */
+  /** @returns {Promise<{name: string, key: string, mesh: string}[]>} */
   const members = () => command("members");
-  const known = new Set((await members()).map(({key}) => key));
+  const before = await members(), known = new Set(before.map(({key}) => key));
+  if (before.some(({name, mesh}) => name === me().node && !mesh)) {
+    openDialog(t("Invite a home"), notice("warn",
+      t("This node does not accept connections from other nodes yet. Restart it with {}, or set “Listener for other nodes” under Cluster, Configuration.", "--mesh [::]:3901")));
+    return;
+  }
   const arrival = () => watch(2, members, all => {
     const joined = all.find(({key}) => !known.has(key));
     if (!joined) return h("p", {class: "waiting"}, t("Waiting for the new node. You can close this window."));

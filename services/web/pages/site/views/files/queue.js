@@ -26,7 +26,7 @@ export function enqueue(bucket, prefix, files, replace = false) {
 
 /** @param {unknown} error */
 const explanation = error => error instanceof S3Error && error.code === "QuotaExceeded"
-  ? t("The quota is used up. Older versions and snapshots count, too.") : nodeMessage(messageOf(error));
+  ? t("The file does not fit in the remaining quota. Older versions and snapshots count, too.") : nodeMessage(messageOf(error));
 
 /** The files of one drop or one selection. */
 class Batch {

@@ -1,7 +1,7 @@
 // The keys that act for a user.
 
 import {command, me} from "../../session.js";
-import {action, choices, dropdown, emblem, field, h, identity, relativeTime, row, translator} from "../../ui.js";
+import {action, choices, dropdown, emblem, field, h, hint, identity, relativeTime, row, translator} from "../../ui.js";
 import {newKeyResult, rightChoices, rightsBadge} from "./connect.js";
 
 const t = await translator("keys");
@@ -46,6 +46,7 @@ export const newUserKeyButton = () => action(t("New key"), {
       dropdown(t("Bucket"), "bucket", [["", t("All my buckets")], ...me().rights.map(([name]) => /** @type {[string, string]} */ ([name, name]))]),
       dropdown(t("Expires"), "time", [["", t("Never")], ["30d", t("In 30 days")], ["365d", t("In a year")]])),
     choices(t("Permissions"), "rights", [...rightChoices().slice(0, 2), ["", t("Everything that I may do"), t("Also change settings, and create and delete buckets.")]], "--read --write"),
+    hint(t("A key can create buckets only if it has all your buckets and all your permissions.")),
   ],
   args: ({name, bucket, time, rights}) => ["trousseau", "user", "key", "create", me().name, name, bucket && ["--bucket", bucket], rights.split(" "), time && ["--for", time]],
   result: (key, {bucket}) => newKeyResult(key, bucket),

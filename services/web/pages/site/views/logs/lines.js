@@ -11,7 +11,7 @@ export function logLines(lines) {
   if (!lines.length) return hint(t("Nothing has been logged."));
   return h("div", {class: "log", lang: "en", tabindex: 0, role: "group", "aria-label": t("Log lines")}, lines.toReversed().map(line => {
     const [, time, service, level = "info", text = line] = LINE.exec(line) ?? [];
-    return h("div", {}, time && [h("time", {datetime: time}, date(time).slice(5)), h("b", {}, service)],
+    return h("div", {}, time && [h("time", {datetime: time}, date(time)), h("b", {}, service)],
       level === "info" ? h("span", {}, text) : h("span", {class: level === "error" ? "bad" : "warn"}, `${level}: ${text}`));
   }));
 }
