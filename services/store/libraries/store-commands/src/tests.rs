@@ -386,9 +386,10 @@ fn inspect_role_may_run_exactly_these_commands() {
     names.sort();
     assert_eq!(
         names.join(", "),
-        "ban list, bucket info, bucket list, caps, certificate authority, certificate list, \
-         certificate show, disk list, fds, layout, layout preview, layout show, logs, members, \
-         metrics, reach, services, shards, snapshot list, status, trace"
+        "alerts show, ban list, bucket check-policy, bucket info, bucket list, caps, \
+         certificate authority, certificate list, certificate show, disk list, fds, layout, \
+         layout preview, layout show, logs, members, metrics, overview, reach, services, shards, \
+         snapshot list, status, trace"
     );
     run(async {
         let mock = MockNode::new();
