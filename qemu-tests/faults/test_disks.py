@@ -182,7 +182,7 @@ def test_restore_repairs_the_objects_of_a_lost_disk(disks, tmp_path):
         assert counts(*restore, "--dry-run", status=1) == (3, 1, ["changed/0"]) and not home.blocks()
         assert counts(*restore, status=1) == (3, 1, ["changed/0"])
         assert_readable(home, bodies)
-        assert "if its disk or node will not return, delete it" in home.trousseau(*restore).stdout
+        assert "if its disk or node will not return, delete it" in home.trousseau(*restore).stderr
         home.s3.delete_object(Bucket="home", Key="changed/0")
         assert counts(*restore, status=0) == (0, 4, [])
         assert "1 unreadable object version that this backup does not contain" in home.trousseau(*restore).stdout

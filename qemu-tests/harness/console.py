@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from playwright.sync_api import Browser, BrowserContext, Route, expect, sync_playwright
+from playwright.sync_api import Browser, BrowserContext, Error, Route, expect, sync_playwright
 
 from clients import JAVASCRIPT
 from home import REPOSITORY, free_port
@@ -122,7 +122,12 @@ class ConsoleUser:
         page.keyboard.press("Enter")
 
     def settle(self):
-        self.page.evaluate("new Promise(done => setTimeout(done, 30))")
+        try:
+            self.page.evaluate("new Promise(done => setTimeout(done, 30))")
+        except Error as error:
+            # The console reloads when its session ends.
+            if "Execution context was destroyed" not in error.message:
+                raise
         expect(self.page.locator("[aria-busy=true]")).to_have_count(0)
 
     def go(self, *links):
