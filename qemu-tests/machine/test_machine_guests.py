@@ -96,7 +96,8 @@ def test_compose_file_is_pulled_and_served_without_node_restarts(machine, tmp_pa
         server(machine, "install --site root --memory 32 --yes", compose)
     (root := tmp_path / "root.pem").write_text(machine.ssh(ssh_key(), "certificate authority").stdout)
     assert browse(machine.https_port, "root.localhost", root, "/facts")[1].split() == [b"0", b"33554432", b"ptmx", b"7"]
-    assert "uid=0" in server(machine, "exec root -- busybox id") and "ready" in server(machine, "apps")
+    assert "uid=0" in server(machine, "exec root -- busybox id")
+    assert "ready" in machine.ssh(ssh_key(), "server apps").stdout
     server(machine, "uninstall root")
     assert before.items() <= processes().items()
 

@@ -147,7 +147,13 @@ impl ServerCommand {
             Self::Result => return Ok(describe(job(console, InspectCall::ServerResult).await?)),
             Self::Apps => {
                 console.call_init(InspectCall::ListServers).await?;
-                return wait_for(console, InspectCall::ServerList).await;
+                // The listing is a job of its own, which `server result` does not show.
+                let report = wait_for(console, InspectCall::ServerList).await?;
+                if report.is_running {
+                    let why = "the applications are not listed yet; try again";
+                    return Err(CommandError::Failed(why.into()));
+                }
+                return Ok(describe(report));
             }
             Self::Install(arguments) => {
                 if let Some(text) = input {
@@ -169,7 +175,9 @@ impl ServerCommand {
         let is_quick = name == "exec" || args.iter().any(|word| word == "--dry-run");
         console.call_init(InspectCall::ServerCommand(args)).await?;
         match is_quick {
-            true => wait_for(console, InspectCall::ServerResult).await,
+            true => wait_for(console, InspectCall::ServerResult)
+                .await
+                .map(describe),
             false => done(
                 "Started. `server result` shows the result.",
                 json!({"running": true}),
@@ -220,12 +228,12 @@ async fn job(console: &Console, call: InspectCall) -> Result<JobReport, CommandE
 }
 
 /// Waits for a command that usually finishes quickly. `call` asks for its state.
-async fn wait_for(console: &Console, call: InspectCall) -> Answer {
+async fn wait_for(console: &Console, call: InspectCall) -> Result<JobReport, CommandError> {
     let until = Instant::now() + RESULT_TIMEOUT;
     loop {
         let report = job(console, call.clone()).await?;
         if !report.is_running || Instant::now() >= until {
-            return Ok(describe(report));
+            return Ok(report);
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -234,10 +242,7 @@ async fn wait_for(console: &Console, call: InspectCall) -> Answer {
 fn describe(report: JobReport) -> Report {
     let text = match report.is_running {
         true => "The command is still running. `server result` shows its result.".into(),
-        false => report.output.join(
-            "
-",
-        ),
+        false => report.output.join("\n"),
     };
     let result = serde_json::from_str::<Value>(&report.result).ok();
     let facts = json!({"running": report.is_running, "output": report.output, "result": result});
