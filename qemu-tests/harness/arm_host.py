@@ -19,7 +19,10 @@ PROGRAM = Path(os.environ.get("TROUSSEAU_AARCH64", TARGET / "aarch64/aarch64-unk
 
 BOARDS = {"pi4": ("cortex-a72", "4k"), "pi5": ("cortex-a76", "16k")}
 """The CPU of each board, and the page size of Raspberry Pi OS on it."""
-MODULES = ["crc32c_generic", "ext4", "virtio_blk", "virtio_net", "loop", "unix_diag", "ghash_generic", "gcm", "tls"]
+MODULES = [
+    "crc32c_generic", "ext4", "virtio_blk", "virtio_net", "loop", "fuse", "overlay", "veth", "unix_diag",
+    "ghash_generic", "gcm", "tls",
+]
 
 GATEWAY, ADDRESS = "192.0.2.1", "192.0.2.2"
 TAP = "tap0"

@@ -138,8 +138,8 @@ def test_ssh_keys_roll_back_unless_they_are_confirmed(home, keys, file):
     assert file.read_text() == text
 
     assert home.ssh(replace).returncode == 0
-    for verb in "confirm", "rollback":
-        assert "is locked in the web console" in str(command(home, home.ready, "config", verb))
+    for subcommand in "confirm", "rollback":
+        assert "is locked in the web console" in str(command(home, home.ready, "config", subcommand))
     wait_until(lambda: home.ssh("config confirm", key="unknown").returncode == 0, 30, "the confirmation")
     assert keys.public("unknown") in file.read_text()
     # The owner of the host needs no confirmation.

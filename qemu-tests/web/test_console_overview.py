@@ -317,7 +317,8 @@ def test_cluster_grows_and_stays_visible_without_a_quorum(log_in, wiki):
         operator.review(wiki(1), Name="wiki", **{"Listen at": address, "Disk limit": "64"})
         operator.install()
         operator.run("Take a snapshot")
-        first.run_json("exec", "wiki", "--", "busybox", "sh", "-c", "echo -n changed >/srv/note; busybox sync")
+        script = "echo -n changed >/srv/note; busybox sync"
+        assert first.trousseau("exec", "wiki", "--", "busybox", "sh", "-c", script).returncode == 0
         assert get(address, "note") == "changed"
         operator.run("Restore", row="Manual")
         assert get(address, "note") == "1"
