@@ -153,7 +153,7 @@ def check_applications(pc, pi, files):
         wait_until(lambda status=status, note=note: note in status(), SPREAD_TIMEOUT, status)
         state = state_of(other, name)
         assert (state["node"], state["can_restart_on"]) == (other.name, []), state
-        assert node.name in refusal(other, "move", name, node.name)
+        assert "has not installed this application" in refusal(other, "move", name, node.name)
         assert reason in refusal(node, "restore", name, "--at", "latest", "--yes")
 
 
