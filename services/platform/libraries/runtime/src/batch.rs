@@ -1,11 +1,12 @@
 //! Batches several messages into one packet. A packet costs two system calls and often wakes the
-//! receiver, whatever its length.
+//! receiver, whatever its length. Between nodes, each message has its own frame, and a batch of
+//! frames is one write.
 //!
 //! A sender queues its message. That wakes the connection task, which runs after all other ready
 //! tasks and flushes the queue. No message waits for a timer or for the network.
 
-use crate::AsyncChannel;
 use crate::channel::retry_while_full;
+use crate::{AsyncChannel, Stream};
 use protocol::channel::MessageError;
 use protocol::wire::DecodeError;
 use rustix::io::Errno;
@@ -75,27 +76,50 @@ impl<T> Outgoing<T> {
 
     /// Sends all messages. After an error, the failed batch stays queued.
     pub(crate) async fn send(&self, channel: &AsyncChannel) -> Result<(), MessageError> {
-        retry_while_full(|| self.send_queued(channel)).await
+        match channel.is_remote() {
+            true => self.send_frames(channel).await.map_err(MessageError::Send),
+            false => retry_while_full(|| self.send_queued(channel)).await,
+        }
+    }
+
+    async fn send_frames(&self, channel: &AsyncChannel) -> Result<(), Errno> {
+        while !self.messages.borrow().is_empty() {
+            // The batch leaves the queue with its first byte, because from then on the peer may
+            // receive its messages.
+            let begin = |stream: &Stream| {
+                let mut messages = self.messages.borrow_mut();
+                let batch: Vec<&[u8]> = next_batch(&messages).collect();
+                stream.begin_all(&batch)?;
+                let count = batch.len();
+                let attached = messages.drain(..count).map(|(_, attached)| attached);
+                Ok(attached.collect::<Vec<T>>())
+            };
+            channel.send_frames(begin).await?;
+        }
+        Ok(())
     }
 
     fn send_queued(&self, channel: &AsyncChannel) -> Result<(), Errno> {
         let mut messages = self.messages.borrow_mut();
         while !messages.is_empty() {
             let mut batch = Vec::with_capacity(messages.len().min(BATCH_MESSAGES_MAX));
-            let mut bytes = 0;
-            for (message, _) in messages.iter().take(BATCH_MESSAGES_MAX) {
-                bytes += message.len();
-                if bytes > BATCH_BYTES_MAX && !batch.is_empty() {
-                    break;
-                }
-                batch.push(IoSlice::new(message));
-            }
+            batch.extend(next_batch(&messages).map(IoSlice::new));
             channel.try_send(&batch, &[])?;
             let sent = batch.len();
             messages.drain(..sent);
         }
         Ok(())
     }
+}
+
+/// The messages at the front of the queue that fit into one batch, and at least the first one.
+fn next_batch<T>(messages: &VecDeque<(Vec<u8>, T)>) -> impl Iterator<Item = &[u8]> {
+    let mut bytes = 0;
+    let messages = messages.iter().take(BATCH_MESSAGES_MAX).enumerate();
+    messages.map_while(move |(number, (message, _))| {
+        bytes += message.len();
+        (number == 0 || bytes <= BATCH_BYTES_MAX).then_some(message.as_slice())
+    })
 }
 
 /// Decodes the first message in a buffer, and returns it with the remaining bytes.

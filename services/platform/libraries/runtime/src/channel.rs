@@ -165,8 +165,12 @@ impl AsyncChannel {
             Transport::Packets(_) => {
                 retry_while_full(|| self.try_send(&[IoSlice::new(bytes)], descriptors)).await
             }
-            Transport::Frames(stream) => {
-                let sent = self.send_frame(stream, bytes, descriptors).await;
+            Transport::Frames(_) if !descriptors.is_empty() => {
+                crate::error!("message not sent: descriptors cannot leave the node");
+                Err(MessageError::Send(Errno::OPNOTSUPP))
+            }
+            Transport::Frames(_) => {
+                let sent = self.send_frames(|stream| stream.begin(bytes)).await;
                 sent.map_err(MessageError::Send)
             }
         }
@@ -186,19 +190,18 @@ impl AsyncChannel {
         }
     }
 
-    async fn send_frame(
+    /// Calls `begin` once all earlier frames are sent, and sends the rest of the frames that it
+    /// starts. Keeps the result of `begin` until then. Fails on a connection within the node.
+    pub(crate) async fn send_frames<T>(
         &self,
-        stream: &Stream,
-        bytes: &[u8],
-        descriptors: &[BorrowedFd<'_>],
+        begin: impl FnOnce(&Stream) -> Result<T, Errno>,
     ) -> Result<(), Errno> {
-        if !descriptors.is_empty() {
-            crate::error!("message not sent: descriptors cannot leave the node");
+        let Transport::Frames(stream) = self.transport() else {
             return Err(Errno::OPNOTSUPP);
-        }
+        };
         let _turn = self.shared.sending.lock().await;
         self.flush(stream).await?; // the rest of a frame whose sender was cancelled
-        stream.begin(bytes)?;
+        let _kept = begin(stream)?;
         self.flush(stream).await
     }
 

@@ -131,7 +131,7 @@ impl<C: Conversation> Client<C> {
             shared: &self.shared,
             id,
         };
-        if C::BATCHES && descriptors.is_empty() && !channel.is_remote() {
+        if channel.is_remote() || (C::BATCHES && descriptors.is_empty()) {
             self.shared.unsent.add(bytes, id);
         } else if let Err(error) = channel.send(&bytes, descriptors).await {
             return Err(match error {

@@ -205,10 +205,10 @@ async fn serve_connection<C: Conversation, S: Serve<C>>(
         return;
     };
     let connection = Rc::new(Connection {
+        reads_batches: Cell::new(channel.is_remote()),
         channel,
         in_flight,
         unsent: Outgoing::default(),
-        reads_batches: Cell::new(false),
         granted: accept.conversation.clone(),
         session: service.connected(accept),
         service,
@@ -281,7 +281,7 @@ struct Connection<C: Conversation, S: Serve<C>> {
     in_flight: Arc<Semaphore>,
     /// Responses for the next batch. Each holds the permits of its call until it is sent.
     unsent: Outgoing<[Option<OwnedSemaphorePermit>; 2]>,
-    /// The client has sent a batch, so it can read one.
+    /// The client can read a batch: it has sent one, or it is on another node and reads frames.
     reads_batches: Cell<bool>,
     granted: String,
     session: S::Session,
@@ -298,7 +298,7 @@ impl<C: Conversation, S: Serve<C>> Connection<C, S> {
             let Some((calls, mut descriptors)) = self.channel.receive_messages(take).await? else {
                 return Ok(());
             };
-            if calls.len() > 1 && !self.channel.is_remote() {
+            if calls.len() > 1 {
                 self.reads_batches.set(true);
             }
             for call in calls {

@@ -159,20 +159,30 @@ impl Stream {
     /// Starts a new frame with `bytes`: sends as much as possible now and keeps the rest. The
     /// previous frame must be complete.
     pub(crate) fn begin(&self, bytes: &[u8]) -> Result<(), Errno> {
-        let length = u32::try_from(bytes.len()).map_err(|_| Errno::MSGSIZE)?;
-        if bytes.len() > FRAME_BYTES_MAX {
-            return Err(Errno::MSGSIZE);
-        }
-        let head = length.to_le_bytes();
-        let sent = match send_some(self.socket.as_fd(), &[&head, bytes]) {
+        self.begin_all(&[bytes])
+    }
+
+    /// Like [`Stream::begin`], with one frame for each of up to 512 messages and one system call.
+    /// After an error nothing was sent.
+    pub(crate) fn begin_all(&self, messages: &[&[u8]]) -> Result<(), Errno> {
+        let head = |bytes: &&[u8]| match u32::try_from(bytes.len()) {
+            Ok(length) if bytes.len() <= FRAME_BYTES_MAX => Ok(length.to_le_bytes()),
+            _ => Err(Errno::MSGSIZE),
+        };
+        let heads = messages.iter().map(head).collect::<Result<Vec<_>, _>>()?;
+        let frames = heads.iter().zip(messages);
+        let parts = frames.flat_map(|(head, bytes)| [IoSlice::new(head), IoSlice::new(bytes)]);
+        let parts: Vec<IoSlice<'_>> = parts.collect();
+        let mut sent = match send_slices(self.socket.as_fd(), &parts) {
             Err(Errno::AGAIN) => 0,
             other => other?,
         };
         self.traffic.set(self.traffic.get() + sent as u64);
         let mut outgoing = self.outgoing.borrow_mut();
-        outgoing.extend_from_slice(head.get(sent..).unwrap_or_default());
-        let body_bytes_sent = sent.saturating_sub(head.len());
-        outgoing.extend_from_slice(bytes.get(body_bytes_sent..).unwrap_or_default());
+        for part in &parts {
+            outgoing.extend_from_slice(part.get(sent..).unwrap_or_default());
+            sent = sent.saturating_sub(part.len());
+        }
         Ok(())
     }
 
@@ -258,9 +268,13 @@ pub fn receive_some(socket: BorrowedFd<'_>, into: &mut [u8]) -> Result<(usize, b
 pub fn send_some(socket: BorrowedFd<'_>, parts: &[&[u8]]) -> Result<usize, Errno> {
     let parts: [IoSlice<'_>; 2] =
         std::array::from_fn(|at| IoSlice::new(parts.get(at).copied().unwrap_or_default()));
+    send_slices(socket, &parts)
+}
+
+fn send_slices(socket: BorrowedFd<'_>, parts: &[IoSlice<'_>]) -> Result<usize, Errno> {
     let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
     loop {
-        match sendmsg(socket, &parts, &mut SendAncillaryBuffer::default(), flags) {
+        match sendmsg(socket, parts, &mut SendAncillaryBuffer::default(), flags) {
             Err(Errno::INTR) => continue,
             other => return other,
         }

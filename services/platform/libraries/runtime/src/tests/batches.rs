@@ -65,6 +65,19 @@ fn calls_of_one_iteration_share_a_packet() {
 }
 
 #[test]
+fn calls_to_another_node_share_a_write_and_keep_their_frames() {
+    run(async {
+        // Unlike a stream, this socket shows where each write ends.
+        let (ours, theirs) = Channel::pair().unwrap();
+        let client = Client::over(AsyncChannel::on_stream(ours.into_socket()).unwrap());
+        let _calls = [0, 1, 2].map(|id| call(&client, vec![id]));
+        let frame = |id| protocol::stream::frame(&message::<Batched>(id)).unwrap();
+        let written = packet(&AsyncChannel::new(theirs).unwrap()).await;
+        assert_eq!(written.unwrap(), [0, 1, 2].map(frame).concat());
+    });
+}
+
+#[test]
 fn call_that_follows_a_new_event_joins_the_batch() {
     run(async {
         let (ours, theirs) = Channel::pair().unwrap();
