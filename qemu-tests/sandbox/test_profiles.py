@@ -104,7 +104,10 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, 
                 exercise_pages(home)
                 exercise_https(ports["https"], authority)
         for name in DAEMONS:
-            home.kill(name)
+            if name == "orchestrator":
+                kill_while_it_starts_a_service(home)
+            else:
+                home.kill(name)
             home.wait_until_serving(120)
             wait_until(lambda: home.ssh("status").returncode == 0, 60, "ssh responds again")
             time.sleep(load_s)
@@ -145,7 +148,7 @@ def exercise_orchestrator(home):
         (home.data / "counter/large").write_bytes(bytes_of(64 * MIB))
         wait_until(lambda: "more than 1 MiB" in home.log(), 60, "the orchestrator counts the data of a service")
         (home.data / "counter/large").unlink()
-        home.run_json("restart", "s3-frontend")
+        home.restart_service("s3-frontend")
         home.wait_until_serving(120)
         hanging = home.pid("notifier")
         os.kill(hanging, signal.SIGSTOP)
@@ -155,6 +158,18 @@ def exercise_orchestrator(home):
         killed = home.kill("block-store")
         wait_until(lambda: home.pid("block-store") != killed, 60, "the orchestrator starts the block-store")
     home.wait_until_serving(120)
+
+
+def kill_while_it_starts_a_service(home):
+    """Kills the orchestrator before its new child has asked for the parent-death signal. init
+    starts no new orchestrator until that child has exited."""
+    pid = home.pid("orchestrator")
+    children = Path(f"/proc/{pid}/task/{pid}/children")
+    before, deadline = set(children.read_text().split()), time.monotonic() + 60
+    home.kill("console")
+    while set(children.read_text().split()) <= before:
+        assert time.monotonic() < deadline, "the orchestrator does not start the console"
+    os.kill(pid, signal.SIGKILL)
 
 
 def exercise_second_node(home, learner):

@@ -56,6 +56,8 @@ pub(crate) struct Plan<'a> {
     pub(crate) stderr: BorrowedFd<'a>,
     pub(crate) start: BorrowedFd<'a>,
     pub(crate) report: BorrowedFd<'a>,
+    /// The spawner's end of `report`.
+    pub(crate) spawner_end: BorrowedFd<'a>,
     pub(crate) missing: MissingSet,
 }
 
@@ -96,7 +98,8 @@ pub(crate) fn run(plan: &Plan<'_>) -> i32 {
 
 /// Creates an empty network namespace, reports its descriptor, and waits until it is killed.
 /// Returns an exit status only after an error.
-pub(crate) fn create_network(channel: BorrowedFd<'_>) -> i32 {
+pub(crate) fn create_network(channel: BorrowedFd<'_>, spawner_end: BorrowedFd<'_>) -> i32 {
+    sys::descriptors::close(spawner_end);
     let created = sys::namespaces::unshare(UnshareFlags::NEWNET).and_then(|()| {
         openat(
             CWD,
@@ -118,6 +121,8 @@ pub(crate) fn create_network(channel: BorrowedFd<'_>) -> i32 {
 
 fn confine_and_exec(plan: &Plan<'_>) -> StepResult<std::convert::Infallible> {
     let mut missing = plan.missing;
+    // With this copy closed, the report channel shows when the spawner has died.
+    sys::descriptors::close(plan.spawner_end);
     detach_from_supervisor()?;
     join_cgroups(plan.cgroups)?;
     if let Some(network) = plan.network {
@@ -173,6 +178,8 @@ fn confine_and_exec(plan: &Plan<'_>) -> StepResult<std::convert::Infallible> {
     drop_capabilities(kept, plan.user.is_some() && keeps_capabilities)?;
     // Set this last, because every credential change clears it.
     set_parent_process_death_signal(Some(Signal::KILL)).at(Step::DeathSignal)?;
+    // No signal arrives if the spawner is dead already.
+    report::require_open(plan.report).at(Step::DeathSignal)?;
     place_descriptors(plan)?;
     // After the descriptors, which are first copied to numbers above the limit.
     set_limits(plan.limits, &mut missing)?;

@@ -92,13 +92,27 @@ pub(crate) fn send_and_wait(channel: BorrowedFd<'_>, report: Report) -> Result<(
     }
 }
 
+/// Fails if the other end is closed. No report may be waiting.
+pub(crate) fn require_open(channel: BorrowedFd<'_>) -> Result<(), Errno> {
+    match receive_with(channel, RecvFlags::DONTWAIT) {
+        Err(Errno::AGAIN) => Ok(()),
+        Err(error) => Err(error),
+        Ok(None) => Err(Errno::PIPE),
+        Ok(Some(_)) => Err(Errno::BADMSG),
+    }
+}
+
 /// Waits for the next report. Returns None if exec or exit has closed the other end.
 pub(crate) fn receive(channel: BorrowedFd<'_>) -> Result<Option<Report>, Errno> {
+    receive_with(channel, RecvFlags::empty())
+}
+
+fn receive_with(channel: BorrowedFd<'_>, flags: RecvFlags) -> Result<Option<Report>, Errno> {
     let mut bytes = [0; PACKET_BYTES];
     let received = loop {
         let mut control = RecvAncillaryBuffer::default();
         let mut parts = [IoSliceMut::new(&mut bytes)];
-        match recvmsg(channel, &mut parts, &mut control, RecvFlags::empty()) {
+        match recvmsg(channel, &mut parts, &mut control, flags) {
             Err(Errno::INTR) => {}
             other => break other?,
         }
@@ -136,7 +150,9 @@ mod tests {
             send(there.as_fd(), report).unwrap();
             assert_eq!(receive(here.as_fd()), Ok(Some(report)));
         }
+        assert_eq!(require_open(here.as_fd()), Ok(()));
         drop(there);
+        assert_eq!(require_open(here.as_fd()), Err(Errno::PIPE));
         assert_eq!(receive(here.as_fd()), Ok(None));
     }
 

@@ -169,6 +169,7 @@ pub fn spawn(request: Spawn<'_>) -> Result<Child, Error> {
         stderr: request.stderr,
         start: request.start.as_fd(),
         report: child_end.as_fd(),
+        spawner_end: parent_end.as_fd(),
         missing,
     };
     let (pid, pidfd) = start_child(&mut plan, request.cgroup)?;
@@ -296,8 +297,8 @@ pub fn empty_network() -> Result<OwnedFd, Error> {
         new_pid_namespace: false,
         cgroup: None,
     };
-    let (_, pidfd) = clone::process(options, || child::create_network(child_end.as_fd()))
-        .map_err(Error::Clone)?;
+    let create = || child::create_network(child_end.as_fd(), parent_end.as_fd());
+    let (_, pidfd) = clone::process(options, create).map_err(Error::Clone)?;
     drop(child_end);
     let network = match report::receive(parent_end.as_fd()) {
         Ok(Some(Report::Confined(_, Some(number)))) => fetch(pidfd.as_fd(), number),

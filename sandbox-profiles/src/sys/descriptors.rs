@@ -65,6 +65,12 @@ pub(crate) fn at_high(number: i32) -> BorrowedFd<'static> {
     unsafe { BorrowedFd::borrow_raw(number) }
 }
 
+/// Closes an inherited descriptor. Only for a child before exec, which must not use it again.
+pub(crate) fn close(descriptor: BorrowedFd<'_>) {
+    // SAFETY: the descriptor is owned by the parent's code, which this process never runs again.
+    unsafe { libc::close(descriptor.as_raw_fd()) };
+}
+
 /// Closes every descriptor from `first` on.
 ///
 /// Only for a child before exec, which no longer needs the inherited descriptors. Setting
