@@ -443,6 +443,12 @@ class Home(Store):
         os.kill(pid, signal.SIGKILL)
         return pid
 
+    def restart_service(self, name):
+        """Runs `restart NAME`, and waits until the old process has exited and a new one runs."""
+        pid = self.pid(name)
+        self.run_json("restart", name)
+        wait_until(lambda: self.pid(name) != pid, START_TIMEOUT, f"{name} restarts")
+
     def log(self):
         """Everything that the node has written to standard error."""
         return self.log_path.read_text(errors="replace")

@@ -109,7 +109,7 @@ def test_bucket_outlives_the_session_that_created_it(home, outsider):
     assert (buckets_of(home, outsider), done(home, outsider, "bucket", "list")) == ([], [])
     assert [key["name"] for key in home.run_json("key", "list")] == ["root"]
 
-    home.run_json("restart", "s3-frontend")  # It delivers the access log when it stops.
+    home.restart_service("s3-frontend")  # It delivers the access log when it stops.
     [log, *_] = wait_until(lambda: home.s3.list_objects_v2(Bucket="ana-logs").get("Contents"), 30, "the log")
     assert b":user/ana " in home.get(log["Key"], bucket="ana-logs")
 

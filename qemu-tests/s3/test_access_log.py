@@ -46,7 +46,7 @@ def parse_line(line):
 
 def read_log(home, s3, logs):
     """Flushes the log by restarting the frontend, and returns the log's object keys and lines."""
-    home.run_json("restart", "s3-frontend")
+    home.restart_service("s3-frontend")
 
     def found():
         return s3.list_objects_v2(Bucket=logs).get("Contents")

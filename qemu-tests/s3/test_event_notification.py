@@ -287,7 +287,7 @@ def test_kills_lose_no_event():
         assert list(first) == sorted(first), "repeated events are older, and new ones come in order"
         assert list(first.values()) == sorted(first.values())
         assert home.log().count("notifier ended: crash SIGKILL") == 2
-        home.run_json("restart", "notifier")
+        home.restart_service("notifier")
         home.put("last", bucket="events")
         wait_until(
             lambda: hook.events("events")[-1].key == "last", DELIVERY_TIMEOUT, "an event after a restart is delivered"

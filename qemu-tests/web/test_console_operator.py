@@ -96,7 +96,7 @@ def test_bucket_list_has_details_in_pages(home, run):
     rest = run("bucket", "list", "--details", "--search", "list-", "--after", "list-b")
     assert ([row["name"] for row in rest["buckets"]], rest["next"]) == (["list-c"], None)
 
-    home.run_json("restart", "metadata")
+    home.restart_service("metadata")
     (row,) = wait_until(
         lambda: command(home, home.ready, "bucket", "list", "--details", "--search", "list-b").get("done"), 60, "list"
     )["buckets"]

@@ -177,7 +177,7 @@ def test_dyndns_follows_the_address_and_wrong_logins_are_reported():
         password = "open sesame"
         assert_diagnosis(home, "updates have stopped", " restart names`")
         assert not changes
-        home.run_json("restart", "names")
+        home.restart_service("names")
         for address in ("9.9.0.2", None, "9.9.0.77"):
             home.router.restart(address)
             home.run_json("reach")
