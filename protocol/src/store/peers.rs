@@ -27,6 +27,8 @@ pub const REFERENCED_MAX: usize = 1_024;
 /// The maximum number of epochs of one [`PeersCall::Bring`]: one for each store.
 pub const WITNESS_MAX: usize = 128;
 
+/// The maximum number of buckets of one [`PeersCall::RequestReadLease`].
+pub const LEASED_BUCKETS_MAX: usize = 256;
 /// The maximum number of buckets of one [`PeersAnswer::Places`]. A name has at most 63 bytes.
 pub const SHARD_BUCKETS_MAX: usize = 1_000;
 
@@ -190,6 +192,31 @@ pub enum PeersCall {
     Clock,
     /// Like [`PeersCall::Report`], from a node with replicated applications. Since release 0.3.
     ReportApplications(Report, crate::applications::LocalApplications),
+    /// To the leader of a shard: requests a lease on these buckets → [`PeersAnswer::ReadLease`] or
+    /// [`PeersAnswer::NotLeader`]. Harmless to repeat. Since release 0.3.
+    RequestReadLease {
+        /// The shard.
+        shard: u16,
+        /// At most [`LEASED_BUCKETS_MAX`].
+        buckets: Vec<BucketId>,
+    },
+    /// From the leader of a shard: ends the receiver's lease, including one that it has requested
+    /// and not received yet → [`PeersAnswer::Done`]. Harmless to repeat. Since release 0.3.
+    RevokeReadLease {
+        /// The shard.
+        shard: u16,
+        /// The bucket that is about to change; `None` for all buckets of the shard.
+        bucket: Option<BucketId>,
+    },
+    /// A client's read, forwarded to a node of the same zone → [`PeersAnswer::Asked`] if that node
+    /// leads the shard or has a read lease, [`PeersAnswer::NoReadLease`] if it has only a replica,
+    /// otherwise [`PeersAnswer::NotLeader`]. Since release 0.3.
+    ReadInZone {
+        /// As in [`PeersCall::Ask`].
+        client: String,
+        /// The call.
+        call: Call,
+    },
 }
 
 /// An openraft message, encoded with postcard.
@@ -266,6 +293,17 @@ pub struct ShardBucket {
     pub versioned: bool,
 }
 
+/// A leader's promise that some buckets do not change until the lease expires or is revoked.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadLease {
+    /// The requested buckets, without those that were written recently.
+    pub buckets: Vec<BucketId>,
+    /// The holder may read its replica once it has applied the entry with this index.
+    pub index: u64,
+    /// The duration in milliseconds, from the moment the holder sent its request.
+    pub for_ms: u64,
+}
+
 /// The answer to a [`PeersCall`].
 #[derive(Debug, Serialize, Deserialize)]
 pub enum PeersAnswer {
@@ -318,4 +356,11 @@ pub enum PeersAnswer {
     Recovery(Box<StepResult>),
     /// The response to [`PeersCall::Clock`].
     Clock(crate::metadata::ClockReport),
+    /// The response to [`PeersCall::RequestReadLease`].
+    ReadLease(ReadLease),
+    /// The response to [`PeersCall::ReadInZone`]: the caller must ask the leader.
+    NoReadLease {
+        /// Whether further reads are unlikely to bring a lease soon.
+        is_withheld: bool,
+    },
 }

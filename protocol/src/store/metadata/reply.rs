@@ -324,6 +324,11 @@ replies!(
         },
         /// The footprint of buckets.
         Footprint(super::Footprint),
+        /// The reads that a node has answered under a read lease.
+        LeasedReads {
+            /// Their number since the start of the service.
+            count: u64,
+        },
     }
 );
 

@@ -520,5 +520,8 @@ requests!(
             /// At most [`USER_BUCKETS_MAX`](super::USER_BUCKETS_MAX).
             buckets: Vec<BucketId>,
         },
+        /// How many reads this node has answered under a read lease. Never forwarded. Read.
+        #[reply(reply::LeasedReads)]
+        CountLeasedReads,
     }
 );

@@ -136,6 +136,7 @@ impl Operation {
             | Self::Safety
             | Self::BackupTimes
             | Self::Shards
+            | Self::CountLeasedReads
             | Self::RunLifecycle
             | Self::Sweep { .. }
             | Self::Schedule

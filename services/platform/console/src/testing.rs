@@ -455,6 +455,7 @@ impl MockNode {
                 next: None,
             }),
             Operation::Clocks => Ok(Reply::Clocks(Vec::new())),
+            Operation::CountLeasedReads => Ok(Reply::LeasedReads { count: 0 }),
             Operation::GetUploadUsage { .. } => Ok(Reply::UploadUsage {
                 uploads: 0,
                 bytes: 0,

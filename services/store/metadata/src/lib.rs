@@ -66,6 +66,7 @@ use serving::buckets::Buckets;
 use serving::key_uses::KeyUses;
 use serving::keyring::Keyring;
 use serving::peer_service::PeerService;
+use serving::read_leases::ReadLeases;
 use serving::registry_lease::RegistryLease;
 use serving::service::Service;
 use std::os::fd::OwnedFd;
@@ -243,6 +244,8 @@ impl Parts {
             lifecycle: lifecycle::Worker::new(proposer.clone(), registry_lease.clone()),
             buckets: Buckets::new(proposer.clone()),
             duties: Duties::new(proposer.clone()),
+            read_leases: ReadLeases::new(proposer.clone()),
+            neighbours: Default::default(),
             proposer,
             fence,
             keyring,
@@ -292,6 +295,7 @@ impl Parts {
         self.spawn(async |service| service.buckets.run_repairs().await);
         self.spawn(async move |service| service.sweep.run(requests).await);
         self.spawn(async |service| service.registry_lease.run().await);
+        self.spawn(async |service| service.read_leases.run().await);
         self.spawn(async |service| voter_changes::Executor { service }.run().await);
     }
 

@@ -7,6 +7,7 @@
 //! - After startup it does not vote for one lease period, unless the leader itself transfers its
 //!   leadership. A leader may still answer reads under a lease that this node confirmed before it
 //!   restarted. openraft keeps leases only in memory, so this node no longer knows of that lease.
+//! - In the same way, it does not vote while a read lease that it has granted is valid.
 
 use super::types::Vote;
 use crate::Error;
@@ -33,7 +34,7 @@ pub enum PromiseState {
 /// The gate of one group.
 pub(crate) struct Gate {
     state: watch::Sender<PromiseState>,
-    votes_from: Instant,
+    votes_from: Cell<Instant>,
     /// Set when this node rejoins the group: the vote of the leader that removed this node's vote.
     /// The node rejects earlier leaders.
     min_vote: Cell<Option<Vote>>,
@@ -44,7 +45,7 @@ impl Gate {
     pub(crate) fn new(state: PromiseState, lease: Duration) -> Self {
         Self {
             state: watch::Sender::new(state),
-            votes_from: Instant::now() + lease,
+            votes_from: Cell::new(Instant::now() + lease),
             min_vote: Cell::new(None),
         }
     }
@@ -103,17 +104,20 @@ impl Gate {
     /// Like [`Self::admit`], for a candidate that the current leader has not asked to take over.
     pub(crate) async fn admit_candidate(&self, vote: &Vote) -> Result<(), Error> {
         self.admit(vote).await?;
-        match Instant::now() < self.votes_from {
-            true => refuse(
-                "this node has just started, and a leader's lease from before the start may still be valid",
-            ),
+        match Instant::now() < self.votes_from.get() {
+            true => refuse("a lease that this node has supported or granted may still be valid"),
             false => Ok(()),
         }
     }
 
+    /// Rejects candidates until `until`, even if this node stops leading before that.
+    pub(crate) fn refuse_candidates_until(&self, until: Instant) {
+        self.votes_from.set(self.votes_from.get().max(until));
+    }
+
     /// Waits until this node itself may stand for election.
     pub(crate) async fn wait_for_old_leases(&self) {
-        tokio::time::sleep_until(self.votes_from).await;
+        tokio::time::sleep_until(self.votes_from.get()).await;
     }
 }
 

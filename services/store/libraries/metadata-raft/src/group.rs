@@ -6,6 +6,7 @@ use super::gate::{Gate, PromiseState};
 use super::log::Log;
 use super::marks::Mark;
 use super::network::Network;
+use super::read_leases::Grants;
 use super::serving::IncomingSnapshot;
 use super::shard::Shard;
 use super::snapshot::{self, Staged, View};
@@ -42,9 +43,9 @@ const HEARTBEAT_INTERVAL_MS: u64 = 500;
 /// The duration of the leader's lease, in milliseconds. Followers elect no other leader for this
 /// long after the last message from the leader. Until then the leader may answer reads without
 /// asking them.
-const LEADER_LEASE_MS: u64 = 2_000;
+pub(super) const LEADER_LEASE_MS: u64 = 2_000;
 /// The percentage of the lease that the leader relies on, to allow for clock drift.
-const LEASE_USED_PERCENT: u64 = 90;
+pub(super) const LEASE_USED_PERCENT: u64 = 90;
 /// How long a read waits for a majority after the lease has expired.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a command waits for a majority. After that its outcome is unknown.
@@ -77,6 +78,8 @@ pub struct Group {
     /// On the leader: the members that have lost promises, with the time of their latest report.
     pub(super) loss_reports: RefCell<BTreeMap<u64, Instant>>,
     pub(super) incoming_snapshot: Mutex<Option<IncomingSnapshot>>,
+    /// The read leases that this node has granted.
+    pub(super) grants: Grants,
     /// The number of calls since the last [`Group::take_demand`], by the node that received them
     /// from clients.
     demand: RefCell<BTreeMap<u64, u64>>,
@@ -166,6 +169,7 @@ impl Group {
             leader_marks: RefCell::default(),
             loss_reports: RefCell::default(),
             incoming_snapshot: Mutex::new(None),
+            grants: Grants::default(),
             demand: RefCell::default(),
             trim_task,
         }))
@@ -248,8 +252,11 @@ impl Group {
         }
     }
 
-    /// Asks another voter to take over the leadership. Does not wait for the transfer.
+    /// Revokes all read leases, and asks another voter to take over the leadership. Does not wait
+    /// for the transfer.
     pub async fn transfer(&self, to: u64) -> Result<(), Error> {
+        // The successor does not wait for this leader's lease, which covers the read leases.
+        let _pause = self.pause_read_leases(None).await;
         let result = self.raft.trigger().transfer_leader(to).await;
         result.map_err(raft_error)
     }
@@ -326,6 +333,10 @@ impl Consensus for Group {
     type State = Shard;
 
     async fn propose(&self, command: Command) -> Result<Outcome, Error> {
+        let _pause = match command.change.bucket() {
+            None => None,
+            bucket => self.pause_read_leases(bucket).await,
+        };
         self.ensure_not_resigned()?;
         let written = self.raft.client_write(Proposal(Arc::new(command)));
         if self.alone.get() {

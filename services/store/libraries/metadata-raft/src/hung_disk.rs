@@ -28,10 +28,11 @@ pub(crate) async fn watch(disk: Rc<Disk>, groups: Vec<Rc<Group>>, others: Rc<Oth
             true => checks.saturating_add(1),
             false => 0,
         };
-        for group in &groups {
-            if checks >= CHECKS_MAX {
-                group.resign().await;
-            } else if group.successor.borrow().is_some() {
+        if checks >= CHECKS_MAX {
+            // Concurrently, because each group may have to revoke read leases first.
+            futures_util::future::join_all(groups.iter().map(|group| group.resign())).await;
+        } else {
+            for group in &groups {
                 group.successor.take();
             }
         }

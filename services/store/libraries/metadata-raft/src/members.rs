@@ -92,6 +92,8 @@ impl Group {
     /// Makes these members the voters, by joint consensus. They must already be members. Former
     /// voters stay as learners.
     pub async fn set_voters(&self, voters: BTreeSet<u64>) -> Result<(), Error> {
+        // Read leases rely on the current voters. A removed leader, for example, hands over at once.
+        let _pause = self.pause_read_leases(None).await;
         self.change_membership(ChangeMembers::ReplaceAllVoters(voters))
             .await
     }
@@ -119,7 +121,7 @@ impl Group {
 
 /// Whether a member has responded to this node, the leader, within [`UNREACHABLE_TIMEOUT`]. Always
 /// true for the leader itself.
-fn is_reachable(metrics: &RaftMetrics<Types>, id: u64) -> bool {
+pub(super) fn is_reachable(metrics: &RaftMetrics<Types>, id: u64) -> bool {
     let last_response = metrics.heartbeat.as_ref().and_then(|times| times.get(&id));
     let last_response = last_response.copied().flatten();
     id == metrics.id

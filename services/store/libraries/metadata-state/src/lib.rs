@@ -221,6 +221,38 @@ pub enum AnyChange {
 }
 
 impl AnyChange {
+    /// The bucket whose objects, uploads or versioning this change can alter. Read leases on it
+    /// must end before the change is proposed.
+    pub fn bucket(&self) -> Option<BucketId> {
+        match self {
+            Self::Client(change)
+            | Self::Witnessed { change, .. }
+            | Self::Counted { change, .. }
+            | Self::Metered { change, .. } => change.bucket(),
+            Self::Expire { bucket, .. }
+            | Self::PutVersioning { bucket, .. }
+            | Self::Revert { bucket, .. }
+            | Self::MeteredRevert { bucket, .. } => Some(*bucket),
+            Self::OpenBucket { id, .. } | Self::CloseBucket { id } | Self::ForgetBucket { id } => {
+                Some(*id)
+            }
+            // `Reclaim` removes only rows that no object refers to any more.
+            Self::Reclaim
+            | Self::RegisterBucket { .. }
+            | Self::MarkVersioned { .. }
+            | Self::UnregisterBucket { .. }
+            | Self::ForgetGarbage { .. }
+            | Self::ForgetEvents { .. }
+            | Self::Layout(_)
+            | Self::Cluster(_)
+            | Self::Schedule(_)
+            | Self::Barrier { .. }
+            | Self::CountUploads { .. }
+            | Self::MeterBucket { .. }
+            | Self::Users { .. } => None,
+        }
+    }
+
     /// The minimum data directory format whose log can contain this change.
     pub fn format(&self) -> u32 {
         match self {

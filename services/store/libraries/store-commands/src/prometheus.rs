@@ -57,6 +57,7 @@ const METRICS: &[(&str, &str)] = &[
     ("blocks_behind", "Blocks that are missing on a node."),
     ("shard_leader", "1 if this node leads the shard."),
     ("shard_term", "Raft's term of the shard; each election raises it."),
+    ("leased_reads_total", "Reads that this node answered under a lease, without the leader."),
     ("service_leases", "Nodes that have a lease to run a placed service."),
     ("findings", "Findings of `trousseau status`, by level."),
     ("last_backup_timestamp_seconds", "The end of the last backup."),
@@ -208,11 +209,12 @@ impl Samples {
 
 /// `metrics --prometheus`.
 pub(crate) async fn metrics(console: &Console) -> Answer {
-    let (rows, counts, status, shards, schedule) = tokio::join!(
+    let (rows, counts, status, shards, leased_reads, schedule) = tokio::join!(
         disk::metric_rows(console),
         requests::counts(console),
         status::status(console),
         optional_with_timeout(METRICS_TIMEOUT, console.read(request::Shards)),
+        optional_with_timeout(METRICS_TIMEOUT, console.read(request::CountLeasedReads)),
         optional_with_timeout(METRICS_TIMEOUT, console.read(request::Schedule)),
     );
     let mut samples = Samples::default();
@@ -227,6 +229,9 @@ pub(crate) async fn metrics(console: &Console) -> Answer {
         let labels: &[Label] = &[("shard", &shard.number)];
         samples.add("shard_leader", labels, u8::from(shard.leader));
         samples.add("shard_term", labels, shard.term);
+    }
+    if let Some(reads) = leased_reads {
+        samples.add("leased_reads_total", &[], reads.count);
     }
     for (service, nodes) in schedule.unwrap_or_default().services {
         samples.add("service_leases", &[("of", &service)], nodes.len());

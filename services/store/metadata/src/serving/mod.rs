@@ -4,6 +4,8 @@
 //! - `routing.rs`: how a call reaches the node that leads its shard
 //! - `peer_service.rs`: calls from other nodes
 //! - `registry_lease.rs`: when a node may use its own copy of keys, permissions and bucket names
+//! - `read_leases.rs`: when a node may read a bucket from its own replica
+//! - `zone_reads.rs`: how reads of objects are answered without the leader
 //! - `buckets.rs`: how buckets are created and deleted, and repaired after a crash
 //! - `events.rs`: the events for the notifier
 //! - `key_uses.rs`: when each access key was last used
@@ -21,6 +23,7 @@ pub(crate) mod keyring;
 pub(crate) mod last_changes;
 mod last_copy;
 pub(crate) mod peer_service;
+pub(crate) mod read_leases;
 pub(crate) mod registry_lease;
 pub(crate) mod routing;
 pub(crate) mod service;
@@ -28,3 +31,4 @@ pub(crate) mod snapshots;
 pub(crate) mod upload_entries;
 mod user_quota;
 pub(crate) mod volumes;
+pub(crate) mod zone_reads;

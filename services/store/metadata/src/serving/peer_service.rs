@@ -1,5 +1,5 @@
-//! Handles calls from metadata on other nodes: Raft messages, forwarded calls, and registry lease
-//! requests.
+//! Handles calls from metadata on other nodes: Raft messages, forwarded calls, and requests for
+//! leases.
 //!
 //! It answers only members of the cluster, whose keys the bus has verified. Everything that they
 //! send is still validated.
@@ -13,7 +13,7 @@ use crate::serving::service::{BlockGuard, Service};
 use metadata_raft::{Group, raft_id_of};
 use metadata_state::AnyChange;
 use protocol::bus::{Accept, Origin};
-use protocol::peers::{Peers, PeersAnswer, PeersCall, REFERENCED_MAX, WITNESS_MAX};
+use protocol::peers::{LEASED_BUCKETS_MAX, Peers, PeersAnswer, PeersCall, REFERENCED_MAX, WITNESS_MAX};
 use runtime::Serve;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
@@ -131,6 +131,20 @@ impl PeerService {
                 let name = Some(member.name.clone());
                 let registry_lease = &self.service.registry_lease;
                 registry_lease.lease(member.raft_id, name, revision).await
+            }
+            PeersCall::RequestReadLease { buckets, .. } if buckets.len() > LEASED_BUCKETS_MAX => {
+                refused("too many buckets")
+            }
+            PeersCall::RequestReadLease { shard, buckets } => {
+                let lease = group(shard)?.grant_read_lease(member.raft_id, buckets);
+                to_answer(lease.await.map_err(Failure::from), PeersAnswer::ReadLease)
+            }
+            PeersCall::RevokeReadLease { shard, bucket } => {
+                self.service.read_leases.revoke(group(shard)?, bucket);
+                PeersAnswer::Done
+            }
+            PeersCall::ReadInZone { client, call } => {
+                Box::pin(self.service.answer_neighbour(member.raft_id, &client, call)).await
             }
             PeersCall::Report(report) => {
                 let service_schedule = &self.service.service_schedule;

@@ -201,7 +201,7 @@ impl Service {
     /// Post-processes a forwarded call's response. Its revision may be ahead of this node's copy of
     /// the registry, against which the caller's next call is checked. So this function waits until
     /// the copy has the revision.
-    async fn catch_up(&self, answer: Answer) -> Answer {
+    pub(super) async fn catch_up(&self, answer: Answer) -> Answer {
         if !self.registry_lease.is_held() {
             // This node has no copy, or does not use it.
             return answer;

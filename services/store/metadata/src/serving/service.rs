@@ -19,10 +19,12 @@ use crate::serving::events;
 use crate::serving::key_uses::KeyUses;
 use crate::serving::keyring::Keyring;
 use crate::serving::last_changes::LastChanges;
+use crate::serving::read_leases::ReadLeases;
 use crate::serving::registry_lease::RegistryLease;
 use crate::serving::snapshots;
 use crate::serving::volumes::VolumeSession;
-use metadata_raft::Consensus;
+use crate::serving::zone_reads::Neighbours;
+use metadata_raft::{Consensus, Shard};
 use metadata_state::{Allowance, AnyChange, FreshKey, Outcome};
 use protocol::block::{BlockRef, Epoch};
 use protocol::bus::Accept;
@@ -48,6 +50,8 @@ pub(crate) struct Service {
     pub(crate) block_layout: BlockLayout,
     pub(crate) space: Rc<Space>,
     pub(crate) registry_lease: Rc<RegistryLease>,
+    pub(crate) read_leases: ReadLeases,
+    pub(crate) neighbours: Neighbours,
     pub(crate) service_schedule: ServiceSchedule,
     pub(crate) duties: Duties,
     pub(crate) health: HealthMonitor,
@@ -136,6 +140,9 @@ impl Service {
             return self.answer_with(outcome);
         }
         if !self.is_alone() {
+            if let Some(answer) = self.read_in_zone(scope, &call).await {
+                return answer;
+            }
             let answer = Box::pin(self.route(scope, call)).await;
             return answer.unwrap_or_else(|error| self.answer_with(Err(error)));
         }
@@ -215,6 +222,9 @@ impl Service {
                 let shards = self.proposer.groups().iter().map(|group| group.status());
                 Reply::Shards(shards.collect())
             }
+            Operation::CountLeasedReads => Reply::LeasedReads {
+                count: self.read_leases.reads.get(),
+            },
             Operation::Clocks => self.proposer.clock().reports(self.proposer.store().name()),
             Operation::AcceptClock { is_downtime } => {
                 let clock = self.proposer.clock();
@@ -327,6 +337,18 @@ impl Service {
             ReadTarget::Registry => self.registry_lease.registry().await?,
             ReadTarget::Bucket(bucket) => self.proposer.read(self.proposer.shard(bucket)).await?,
         };
+        self.read_rows(scope, shard, rows, operation, revision).await
+    }
+
+    /// Reads rows that are known to be current.
+    pub(super) async fn read_rows(
+        &self,
+        scope: &str,
+        shard: ReadTarget,
+        rows: &Shard,
+        operation: &Operation,
+        revision: u64,
+    ) -> Result<Reply, Failure> {
         if !self.proposer.is_alone() {
             // Checked again, because confirming leadership took time.
             self.admit(revision)?;
@@ -383,11 +405,14 @@ impl Service {
         revision: u64,
         guard: BlockGuard,
     ) -> Result<Reply, Failure> {
+        let group = self.proposer.shard(bucket);
+        // The proposal would revoke the leases, too. But that can take seconds, and the check of
+        // the registry lease must come at the last moment.
+        let _pause = group.pause_read_leases(Some(bucket)).await;
         let _admitted = self.registry_lease.admit().await;
         // Checked again, because the revision may have changed while this write waited for its
         // admission.
         self.admit(revision)?;
-        let group = self.proposer.shard(bucket);
         let blocks = metadata_state::new_blocks(&change);
         if blocks.is_empty() {
             let change = AnyChange::from(change).metered(allowance);
