@@ -13,7 +13,9 @@ use crate::serving::service::{BlockGuard, Service};
 use metadata_raft::{Group, raft_id_of};
 use metadata_state::AnyChange;
 use protocol::bus::{Accept, Origin};
-use protocol::peers::{LEASED_BUCKETS_MAX, Peers, PeersAnswer, PeersCall, REFERENCED_MAX, WITNESS_MAX};
+use protocol::peers::{
+    LEASED_BUCKETS_MAX, Peers, PeersAnswer, PeersCall, REFERENCED_MAX, WITNESS_MAX,
+};
 use runtime::Serve;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;

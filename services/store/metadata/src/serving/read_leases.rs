@@ -145,7 +145,13 @@ impl ReadLeases {
         let is_usable =
             !lease.buckets.is_empty() && group.wait_until_applied(lease.index, RETRY_DELAY).await;
         let duration = Duration::from_millis(lease.for_ms).min(2 * RETRY_DELAY);
-        is_usable.then(|| (lease.buckets, sent_ms.saturating_add(lease.for_ms), duration))
+        is_usable.then(|| {
+            (
+                lease.buckets,
+                sent_ms.saturating_add(lease.for_ms),
+                duration,
+            )
+        })
     }
 }
 

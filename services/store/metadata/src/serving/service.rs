@@ -337,7 +337,8 @@ impl Service {
             ReadTarget::Registry => self.registry_lease.registry().await?,
             ReadTarget::Bucket(bucket) => self.proposer.read(self.proposer.shard(bucket)).await?,
         };
-        self.read_rows(scope, shard, rows, operation, revision).await
+        self.read_rows(scope, shard, rows, operation, revision)
+            .await
     }
 
     /// Reads rows that are known to be current.

@@ -55,7 +55,10 @@ impl Service {
             return None;
         }
         self.registry_lease.wait_for_revision(call.revision).await;
-        let (rows, target) = (self.proposer.shard(bucket).rows(), ReadTarget::Bucket(bucket));
+        let (rows, target) = (
+            self.proposer.shard(bucket).rows(),
+            ReadTarget::Bucket(bucket),
+        );
         let read = self.read_rows(scope, target, rows, &call.operation, call.revision);
         match read.await.map_err(MetadataError::from) {
             Err(MetadataError::Unavailable(_) | MetadataError::Refused(_)) => None,
@@ -95,7 +98,10 @@ impl Service {
 
     /// The Raft ID and the name of a node of this zone that may have a replica of the shard.
     fn choose_neighbour(&self, group: &Group) -> Option<(u64, String)> {
-        let (own, roster) = (self.proposer.store().raft_id(), self.proposer.roster().borrow());
+        let (own, roster) = (
+            self.proposer.store().raft_id(),
+            self.proposer.roster().borrow(),
+        );
         let id = |node: &NodeEntry| raft_id_of(&node.key);
         let roster = roster.as_ref()?;
         let zone = &roster.members().find(|node| id(node) == own)?.zone;

@@ -49,14 +49,20 @@ impl History {
     }
 }
 
-/// Runs one random operation through a node, and records the result.
-async fn run_operation(world: &World, history: &History, bucket: BucketId, node: &str) {
-    let number = world.net.roll(KEYS);
+/// Runs an operation on the key `number` through a node, and records the result. Of the ten kinds,
+/// 0 to 4 are reads.
+async fn run_operation(
+    world: &World,
+    history: &History,
+    bucket: BucketId,
+    node: &str,
+    (number, kind): (u64, u64),
+) {
     let key = format!("key-{number}");
     history.value.set(history.value.get() + 1);
     let value = history.value.get();
     let from = history.next_timestamp();
-    let observation = match world.net.roll(10) {
+    let observation = match kind {
         0..=4 => match world.call(node, get(bucket, &key)).await {
             Ok(reply) => Observation::Read(Some(value_of(&reply))),
             Err(MetadataError::NoSuchKey) => Observation::Read(None),
@@ -132,7 +138,8 @@ async fn run_with_faults(world: Rc<World>, nodes: u8) {
         clients.push(tokio::task::spawn_local(async move {
             let node = format!("n{}", client % u64::from(nodes) + 1);
             while Instant::now() < deadline {
-                run_operation(&world, &history, bucket, &node).await;
+                let choice = (world.net.roll(KEYS), world.net.roll(10));
+                run_operation(&world, &history, bucket, &node, choice).await;
                 let pause = 100 + world.net.roll(900);
                 tokio::time::sleep(Duration::from_millis(pause)).await;
             }
@@ -176,6 +183,52 @@ async fn run_with_faults(world: Rc<World>, nodes: u8) {
     assert!(known > 50, "only {known} operations succeeded");
 }
 
+/// All nodes read one key all the time. Every few seconds, when they have leases again, a fault or
+/// a leadership transfer is followed at once by a write. Returns whether the history is
+/// linearizable.
+async fn run_mostly_reads(world: Rc<World>, nodes: u64, rounds: u64) -> bool {
+    for number in 0..nodes {
+        let (name, zone) = (format!("n{}", number + 1), format!("zone-{}", number % 3));
+        world.join(&name, &zone, 1).await;
+    }
+    world
+        .wait_until("three voters", || world.voters_are(3))
+        .await;
+    let bucket = world.bucket("n1", "home").await;
+    world.net.lost.set(10);
+    world.net.duplicated.set(30);
+    let (history, is_done) = (History::default(), Cell::new(false));
+    let any_node = || format!("n{}", world.net.roll(nodes) + 1);
+    let read = async |node: String| {
+        while !is_done.get() {
+            run_operation(&world, &history, bucket, &node, (0, 0)).await;
+            tokio::time::sleep(Duration::from_millis(20 + world.net.roll(300))).await;
+        }
+    };
+    let readers = futures_util::future::join_all(world.names().into_iter().map(&read));
+    let writer = async {
+        let mut leased_rounds = 0;
+        for _ in 0..rounds {
+            let before = world.leased_reads();
+            tokio::time::sleep(Duration::from_millis(3_500 + world.net.roll(2_000))).await;
+            leased_rounds += u64::from(world.leased_reads() > before);
+            inject_fault(&world, nodes).await;
+            if world.net.roll(3) == 0 {
+                world.transfer(world.shard_of(bucket), &any_node());
+                tokio::time::sleep(Duration::from_millis(world.net.roll(300))).await;
+            }
+            run_operation(&world, &history, bucket, &any_node(), (0, 5)).await;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            world.heal();
+        }
+        is_done.set(true);
+        println!("leases were used before {leased_rounds} of {rounds} writes");
+        assert!(leased_rounds >= rounds / 4, "leases were hardly used");
+    };
+    tokio::join!(readers, writer);
+    is_linearizable(&history.by_key.borrow()[&0])
+}
+
 fn delete(bucket: BucketId, key: &str) -> protocol::metadata::Operation {
     Change::DeleteObject {
         bucket,
@@ -204,4 +257,21 @@ fn three_nodes_with_faults_are_linearizable() {
 #[test]
 fn five_nodes_with_faults_are_linearizable() {
     run_seeds(5, 100..101);
+}
+
+#[test]
+fn leased_reads_with_faults_are_linearizable() {
+    for_seeds(200..202, |seed| {
+        World::run(seed, 2, |world| async move {
+            assert!(run_mostly_reads(world, 3 + seed % 2 * 2, 12).await);
+        });
+    });
+}
+
+#[test]
+fn lease_that_is_not_revoked_breaks_linearizability() {
+    World::run(200, 2, |world| async move {
+        world.net.drops_revocations.set(true);
+        assert!(!run_mostly_reads(world, 3, 6).await);
+    });
 }

@@ -18,6 +18,7 @@ mod faults;
 mod guarantees;
 mod linearizability;
 mod quotas;
+mod read_leases;
 mod recovery;
 mod rights;
 mod sweeps;
@@ -66,6 +67,14 @@ pub(crate) struct Net {
     nodes: RefCell<BTreeMap<String, Rc<RunningNode>>>,
     /// The number of calls between nodes.
     calls: Cell<u64>,
+    /// The number of clients' calls among them.
+    forwarded_calls: Cell<u64>,
+    /// The number of requests and revocations of read leases among them.
+    lease_calls: Cell<u64>,
+    /// A planted bug: revocations of read leases are acknowledged, but not delivered.
+    drops_revocations: Cell<bool>,
+    /// How long all nodes have been suspended, in milliseconds.
+    skipped_ms: Cell<u64>,
 }
 
 impl Net {
@@ -101,6 +110,18 @@ impl PeerTransport for Port {
             let bytes = wire::encode::<Peers>(call).map_err(|_| CallError::TooLong)?;
             assert!(bytes.len() <= MESSAGE_BYTES_MAX, "{} bytes", bytes.len());
             net.calls.set(net.calls.get() + 1);
+            match call {
+                PeersCall::RevokeReadLease { .. } if net.drops_revocations.get() => {
+                    return Ok(PeersAnswer::Done);
+                }
+                PeersCall::RequestReadLease { .. } | PeersCall::RevokeReadLease { .. } => {
+                    net.lease_calls.update(|calls| calls + 1);
+                }
+                PeersCall::Ask { .. } | PeersCall::ReadInZone { .. } => {
+                    net.forwarded_calls.update(|calls| calls + 1);
+                }
+                _ => {}
+            }
             net.transmit(&self.from, node).await;
             let target = net.nodes.borrow().get(node).cloned();
             let target = target.ok_or(CallError::NotSent)?;
@@ -205,6 +226,10 @@ impl World {
                     cut: RefCell::default(),
                     nodes: RefCell::default(),
                     calls: Cell::new(0),
+                    forwarded_calls: Cell::new(0),
+                    lease_calls: Cell::new(0),
+                    drops_revocations: Cell::new(false),
+                    skipped_ms: Cell::new(0),
                 }),
                 disks: RefCell::default(),
                 killed_nodes: RefCell::default(),
@@ -310,7 +335,7 @@ impl World {
             let began = self.began;
             let (net, own) = (self.net.clone(), name.to_owned());
             let clock = move || {
-                let since_boot_ms = began.elapsed().as_millis() as u64;
+                let since_boot_ms = began.elapsed().as_millis() as u64 + net.skipped_ms.get();
                 let right = 1_800_000_000_000 + since_boot_ms;
                 let ahead_ms = net.ahead_ms.borrow().get(&own).copied();
                 crate::ClockReading {
@@ -447,6 +472,35 @@ impl World {
     /// Sets a node's clock offset from the true time. A negative value sets the clock back.
     pub(crate) fn set_clock(&self, name: &str, ahead_ms: i64) {
         self.net.ahead_ms.borrow_mut().insert(name.into(), ahead_ms);
+    }
+
+    /// Advances the clocks of all nodes but not their timers, as a suspension does.
+    fn skip_time(&self, time: Duration) {
+        self.net
+            .skipped_ms
+            .update(|ms| ms + time.as_millis() as u64);
+    }
+
+    /// The number of reads that the running nodes have answered under a lease.
+    fn leased_reads(&self) -> u64 {
+        let nodes = self.net.nodes.borrow();
+        let reads = nodes
+            .values()
+            .map(|node| &node.parts.service.read_leases.reads);
+        reads.map(Cell::get).sum()
+    }
+
+    /// Makes the leader of a shard, if there is one, begin a transfer to another voter.
+    fn transfer(&self, shard: usize, to: &str) {
+        let Some((leader, voters)) = self.voters(shard) else {
+            return;
+        };
+        if leader != to && voters.iter().any(|voter| voter == to) {
+            let (node, to) = (self.node(&leader), raft_id_of(&key_of(to)));
+            let group = node.parts.store.groups()[shard].clone();
+            node.set
+                .spawn_local(async move { group.transfer(to).await });
+        }
     }
 
     /// Blocks all messages from `from` to `to`.
