@@ -66,6 +66,7 @@ proptest! {
         let _ = decode::<Start, SupervisorMessage>(&bytes);
         let _ = decode::<Start, ProcessMessage>(&bytes);
         let _ = decode::<Door, Accept>(&bytes);
+        let _ = Door::decode(&bytes);
     }
 
     #[test]

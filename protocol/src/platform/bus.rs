@@ -7,7 +7,8 @@
 
 use crate::cluster::NodeKey;
 use crate::health::Sealing;
-use crate::wire::Conversation;
+use crate::tls::SessionKeys;
+use crate::wire::{self, Conversation, DecodeError};
 use serde::{Deserialize, Serialize};
 
 /// The longest name of a service or a conversation, in bytes.
@@ -155,6 +156,10 @@ pub enum ConnectAnswer {
     /// its bytes. The service must call shutdown(2) before closing the stream, as with a dialled
     /// connection.
     OpenedAcross(Sealing),
+    /// Like [`ConnectAnswer::OpenedAcross`], but the descriptor is the TCP socket, and the service
+    /// handles its TLS records. Only for a service with `session_keys` in its manifest, on a kernel
+    /// without TLS support.
+    OpenedWithKeys(SessionKeys),
 }
 
 /// The conversation between the bus and a server. Each message announces a new, authorized
@@ -167,6 +172,17 @@ impl Conversation for Door {
     const NAME: &'static str = "door";
     const NUMBER: u8 = 4;
     const VERSION: u8 = 2;
+}
+
+impl Door {
+    /// Decodes a message of the bus. The keys follow the [`Accept`] in the same cases as in
+    /// [`ConnectAnswer::OpenedWithKeys`].
+    pub fn decode(bytes: &[u8]) -> Result<(Accept, Option<SessionKeys>), DecodeError> {
+        match wire::decode::<Self, (Accept, SessionKeys)>(bytes) {
+            Ok((accept, keys)) => Ok((accept, Some(keys))),
+            Err(_) => Ok((wire::decode::<Self, Accept>(bytes)?, None)),
+        }
+    }
 }
 
 /// A new connection for a server.

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 pub enum Sealing {
     /// The kernel (kTLS).
     Kernel,
-    /// The relay, because this kernel does not support TLS.
+    /// The relay or the service itself, because this kernel does not support TLS.
     Relay,
 }
 

@@ -4,6 +4,7 @@ use crate::connections::hung_up;
 use protocol::Channel;
 use protocol::bus::{Accept, Door, Origin};
 use protocol::channel::MessageError;
+use protocol::tls::SessionKeys;
 use rustix::net::SendFlags;
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -32,10 +33,25 @@ impl Doors {
         accept: &Accept,
         end: &Channel,
     ) -> Result<(), MessageError> {
+        self.deliver_with_keys(server, accept, end, None)
+    }
+
+    /// Like [`Doors::deliver`]. With `keys`, the server handles the TLS records of `end`.
+    pub(crate) fn deliver_with_keys(
+        &mut self,
+        server: &str,
+        accept: &Accept,
+        end: &Channel,
+        keys: Option<SessionKeys>,
+    ) -> Result<(), MessageError> {
         let Some(door) = self.all.get(server) else {
             return Err(MessageError::Send(rustix::io::Errno::PIPE));
         };
-        let sent = door.send_message::<Door>(accept, &[end.as_fd()], SendFlags::DONTWAIT);
+        let (ends, flags) = ([end.as_fd()], SendFlags::DONTWAIT);
+        let sent = match keys {
+            Some(keys) => door.send_message::<Door>(&(accept, keys), &ends, flags),
+            None => door.send_message::<Door>(accept, &ends, flags),
+        };
         if sent.is_err() {
             self.all.remove(server);
         }

@@ -291,7 +291,7 @@ impl Broker {
         let peer = RemotePeer {
             key,
             member,
-            relayed: matches!(remote_nodes.tls_backend, TlsBackend::Relay(_)),
+            relayed: self.needs_relay(remote_nodes, &open.service),
             via: None,
             until: (!member).then(|| Instant::now() + ADMISSION_TIMEOUT),
         };
@@ -300,7 +300,7 @@ impl Broker {
             _ => format!("non-member {key} to {}", open.service),
         };
         let ends = (None, Some(open.service.as_str()));
-        let Ok(end) = self.hand_over(remote_nodes, ends, peer, &about, socket, keys) else {
+        let Ok((end, keys)) = self.hand_over(remote_nodes, ends, peer, &about, socket, keys) else {
             return;
         };
         let accept = Accept {
@@ -309,7 +309,10 @@ impl Broker {
             origin,
         };
         let end = Channel::from(end);
-        match self.doors.deliver(&open.service, &accept, &end) {
+        match self
+            .doors
+            .deliver_with_keys(&open.service, &accept, &end, keys)
+        {
             Ok(()) => trace::begin(Side::Asked, Door::NAME, &accept.client).over(0, 1),
             Err(_) => drop(shutdown(&end, Shutdown::Both)),
         }
@@ -334,7 +337,7 @@ impl Broker {
                 let peer = RemotePeer {
                     key,
                     member: !is_join,
-                    relayed: matches!(remote_nodes.tls_backend, TlsBackend::Relay(_)),
+                    relayed: self.needs_relay(remote_nodes, client),
                     via: match path {
                         Path::Relayed(relay) => Some(relay),
                         Path::Direct(_) | Path::Reverse => None,
@@ -359,21 +362,31 @@ impl Broker {
             }
         };
         match (purpose, result) {
-            (Purpose::Service { client, id, .. }, Ok(end)) => {
-                let opened = ConnectAnswer::OpenedAcross(remote_nodes.tls_backend.sealing());
+            (Purpose::Service { client, id, .. }, Ok((end, keys))) => {
+                let opened = match keys {
+                    Some(keys) => ConnectAnswer::OpenedWithKeys(keys),
+                    None => ConnectAnswer::OpenedAcross(remote_nodes.tls_backend.sealing()),
+                };
                 self.answer(&client, id, Ok(opened), Some(&Channel::from(end)));
             }
             (Purpose::Service { client, id, until }, Err(error)) => match until {
                 None => self.refuse(&client, id, error),
                 Some(until) => self.retry_remote(id, open, until, error),
             },
-            (Purpose::Join, Ok(end)) => self.request_admission(remote_nodes, &end),
+            (Purpose::Join, Ok((end, _))) => self.request_admission(remote_nodes, &end),
             (Purpose::Join, Err(_)) | (Purpose::Link, _) => {}
         }
     }
 
+    /// Whether neither the kernel nor the local `service` handles the TLS records of its connections.
+    fn needs_relay(&self, remote_nodes: &RemoteNodes, service: &str) -> bool {
+        let takes_keys = self.policy.get(service).is_some_and(|one| one.session_keys);
+        matches!(remote_nodes.tls_backend, TlsBackend::Relay(_)) && !takes_keys
+    }
+
     /// Hands a connection over to the kernel or to the relay, which then handle its TLS records.
-    /// Keeps a duplicate to cut it later, and returns the end for the service.
+    /// Keeps a duplicate to cut it later. Returns the end for the service, with the keys if the
+    /// service handles the records.
     fn hand_over(
         &mut self,
         remote_nodes: &mut RemoteNodes,
@@ -382,9 +395,11 @@ impl Broker {
         about: &str,
         socket: OwnedFd,
         keys: SessionKeys,
-    ) -> Result<OwnedFd, BusError> {
-        if let TlsBackend::Kernel = remote_nodes.tls_backend {
-            if let Err(missing) = tls_records::enable_kernel_tls(socket.as_fd(), &keys) {
+    ) -> Result<(OwnedFd, Option<SessionKeys>), BusError> {
+        if !peer.relayed {
+            let has_ktls = matches!(remote_nodes.tls_backend, TlsBackend::Kernel);
+            if has_ktls && let Err(missing) = tls_records::enable_kernel_tls(socket.as_fd(), &keys)
+            {
                 // Kernel TLS worked at startup. So this connection is lost, but the next may work.
                 runtime::error!("{about}: cannot enable kernel TLS: {missing}");
                 return Err(system_error(Errno::IO));
@@ -392,7 +407,8 @@ impl Broker {
             let kept = self
                 .connections
                 .keep_remote(client, server, peer, &[socket.as_fd()]);
-            return kept.map_err(system_error).map(|()| socket);
+            kept.map_err(system_error)?;
+            return Ok((socket, (!has_ktls).then_some(keys)));
         }
         let relay = remote_nodes.relay.as_ref().ok_or(BusError::Unavailable)?;
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
@@ -400,7 +416,7 @@ impl Broker {
         let (end, relay_end) = pair.map_err(system_error)?;
         let ends = [socket.as_fd(), relay_end.as_fd()];
         let kept = self.connections.keep_remote(client, server, peer, &ends);
-        send_to_relay(relay, kept.is_ok(), Some(keys), about, ends).map(|()| end)
+        send_to_relay(relay, kept.is_ok(), Some(keys), about, ends).map(|()| (end, None))
     }
 
     /// Opens the bus's own connection to the relay.

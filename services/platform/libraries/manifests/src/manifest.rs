@@ -57,6 +57,10 @@ pub struct Manifest {
     /// ([`protocol::disks`]). For built-in manifests only.
     #[serde(default)]
     pub disks: bool,
+    /// On a kernel without TLS support, it gets the keys of its own connections to other nodes, and
+    /// handles their records instead of the relay. For built-in manifests only.
+    #[serde(default)]
+    pub session_keys: bool,
     /// Init starts it, not the orchestrator. For built-in services only, because init knows the
     /// daemons by name.
     #[serde(default)]

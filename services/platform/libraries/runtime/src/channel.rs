@@ -5,6 +5,7 @@ use crate::Stream;
 use crate::batch::{self, Take};
 use crate::sys::Watchable;
 use protocol::channel::{MessageError, ReceiveBuffer, ReceiveError};
+use protocol::tls::SessionKeys;
 use protocol::{Channel, Packet};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags};
@@ -62,6 +63,12 @@ impl AsyncChannel {
     /// Registers a byte stream to another node: see [`Stream`].
     pub fn on_stream(socket: OwnedFd) -> std::io::Result<Self> {
         Self::over(Transport::Frames(Stream::new(socket)))
+    }
+
+    /// Registers a TCP connection to another node, whose TLS records this process handles.
+    pub(crate) fn with_keys(socket: OwnedFd, keys: &SessionKeys) -> std::io::Result<Self> {
+        let stream = Stream::with_keys(socket, keys).ok_or(Errno::INVAL)?;
+        Self::over(Transport::Frames(stream))
     }
 
     fn over(transport: Transport) -> std::io::Result<Self> {

@@ -253,7 +253,7 @@ impl Bus {
             service: service.into(),
             conversation: granted.into(),
         };
-        self.channel(&call).await
+        self.channel(call).await
     }
 
     /// Connects to `service` on this node, for a process that passes the connection on. Like every
@@ -265,7 +265,9 @@ impl Bus {
         };
         match self.request(&call).await? {
             (ConnectAnswer::Opened, connection) => Ok(connection),
-            (ConnectAnswer::OpenedAcross(_), _) => Err(CallError::Descriptors),
+            (ConnectAnswer::OpenedAcross(_) | ConnectAnswer::OpenedWithKeys(_), _) => {
+                Err(CallError::Descriptors)
+            }
         }
     }
 
@@ -281,17 +283,29 @@ impl Bus {
             service: service.into(),
             conversation: granted.into(),
         };
-        self.channel(&call).await
+        self.channel(call).await
+    }
+
+    /// Requests a connection in a task that outlives a cancelled caller. A TCP socket that nobody
+    /// shuts down would stay open in the bus, and count against this service's limit.
+    async fn channel(&self, call: ConnectCall) -> Result<AsyncChannel, CallError> {
+        let bus = self.clone();
+        let opening = tokio::task::spawn_local(async move { bus.request_channel(&call).await });
+        opening.await.unwrap_or(Err(CallError::NotSent))
     }
 
     /// Requests a connection, and uses the transport that the bus reports.
-    async fn channel(&self, call: &ConnectCall) -> Result<AsyncChannel, CallError> {
+    async fn request_channel(&self, call: &ConnectCall) -> Result<AsyncChannel, CallError> {
         let (answer, descriptor) = self.request(call).await?;
         let channel = match answer {
             ConnectAnswer::Opened => AsyncChannel::new(descriptor.into()),
             ConnectAnswer::OpenedAcross(sealing) => {
                 self.sealing.set(Some(sealing));
                 AsyncChannel::on_stream(descriptor)
+            }
+            ConnectAnswer::OpenedWithKeys(keys) => {
+                self.sealing.set(Some(Sealing::Relay));
+                AsyncChannel::with_keys(descriptor, &keys)
             }
         };
         channel.map_err(|_| CallError::NotSent)

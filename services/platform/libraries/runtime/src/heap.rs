@@ -25,8 +25,9 @@ const SMALL_CLASSES: usize = SMALL_BYTES_MAX / 16;
 /// The number of size classes per power of two for larger blocks. At most 1/16 of a block is
 /// wasted.
 const STEPS: usize = 16;
-/// The largest block that is cached, in bytes.
-const BYTES_MAX: usize = 256 << 10;
+/// The largest block that is cached, in bytes. A message with a 256 KiB part of a storage block
+/// must fit.
+const BYTES_MAX: usize = 512 << 10;
 /// The number of size classes per alignment.
 const SIZES: usize = SMALL_CLASSES + STEPS * (BYTES_MAX / 1_024).ilog2() as usize;
 /// The alignments of malloc(3) and of tokio's tasks.

@@ -21,6 +21,7 @@ pub mod heap;
 pub mod log;
 mod operator;
 mod poll_server;
+mod records;
 mod serve;
 mod stream;
 mod sys;

@@ -7,6 +7,7 @@ use crate::{AsyncChannel, Bus, Error, Supervisor, trace};
 use protocol::bus::{Accept, Door, Origin};
 use protocol::channel::{MessageError, ReceiveError};
 use protocol::start::{HEARTBEAT_MS, SupervisorMessage};
+use protocol::tls::SessionKeys;
 use protocol::trace::Side;
 use protocol::wire::{Conversation, Numbered};
 use protocol::{Channel, wire};
@@ -83,7 +84,7 @@ pub struct Conversations {
 type IsGranted = fn(&str) -> bool;
 
 /// Serves one new connection, in its own task.
-type Handler = Box<dyn Fn(OwnedFd, Accept, Arc<Semaphore>)>;
+type Handler = Box<dyn Fn(OwnedFd, Option<SessionKeys>, Accept, Arc<Semaphore>)>;
 
 impl Conversations {
     /// Starts the list with conversation `C`, answered by `service`.
@@ -93,8 +94,8 @@ impl Conversations {
 
     /// Adds conversation `C`, answered by `service`.
     pub fn and<C: Conversation, S: Serve<C>>(mut self, service: Rc<S>) -> Self {
-        let handler = move |socket, accept, in_flight| {
-            let task = serve_connection::<C, S>(socket, accept, service.clone(), in_flight);
+        let handler = move |socket, keys, accept, in_flight| {
+            let task = serve_connection::<C, S>(socket, keys, accept, service.clone(), in_flight);
             tokio::task::spawn_local(task);
         };
         self.all.push((wire::speaks::<C>, Box::new(handler)));
@@ -159,14 +160,14 @@ async fn accept_connections(
         let Some(mut packet) = packet else {
             return Err(Error::HungUp);
         };
-        let accept = wire::decode::<Door, Accept>(&packet.bytes)
+        let (accept, keys) = Door::decode(&packet.bytes)
             .map_err(|error| Error::Channel(MessageError::Decode(error)))?;
         let Some(socket) = packet.descriptors.pop() else {
             continue;
         };
         trace::begin(Side::Served, Door::NAME, &accept.client).over(1, 0);
         match conversations.handler(&accept.conversation) {
-            Some(handler) => handler(socket, accept, in_flight.clone()),
+            Some(handler) => handler(socket, keys, accept, in_flight.clone()),
             None => crate::warn!(
                 "{} requested {}, which this service does not serve",
                 accept.client,
@@ -182,12 +183,20 @@ pub async fn serve_accepted<C: Conversation, S: Serve<C>>(
     accept: Accept,
     service: Rc<S>,
 ) {
-    serve_connection(socket, accept, service, Arc::new(Semaphore::new(CALLS_MAX))).await;
+    serve_connection(
+        socket,
+        None,
+        accept,
+        service,
+        Arc::new(Semaphore::new(CALLS_MAX)),
+    )
+    .await;
 }
 
 /// Serves one connection until it ends.
 async fn serve_connection<C: Conversation, S: Serve<C>>(
     socket: OwnedFd,
+    keys: Option<SessionKeys>,
     accept: Accept,
     service: Rc<S>,
     in_flight: Arc<Semaphore>,
@@ -197,9 +206,10 @@ async fn serve_connection<C: Conversation, S: Serve<C>>(
         Origin::Member { name, .. } => format!("{} on {name}", accept.client),
         Origin::Stranger { key } => format!("{} on {key}, which is not a member", accept.client),
     };
-    let channel = match accept.origin {
-        Origin::Here => AsyncChannel::new(socket.into()),
-        Origin::Member { .. } | Origin::Stranger { .. } => AsyncChannel::on_stream(socket),
+    let channel = match (&accept.origin, keys) {
+        (Origin::Here, _) => AsyncChannel::new(socket.into()),
+        (_, Some(keys)) => AsyncChannel::with_keys(socket, &keys),
+        (_, None) => AsyncChannel::on_stream(socket),
     };
     let Ok(channel) = channel else {
         return;

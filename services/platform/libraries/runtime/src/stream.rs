@@ -7,10 +7,15 @@
 //! other than application data only to a receiver that asks for the record's type. A plain receive
 //! fails with `EIO` if such a record is next. A stream never delivers descriptors, because it
 //! provides no buffer for them.
+//!
+//! A service with `session_keys` in its manifest needs no relay: it gets the TCP socket with the
+//! keys, and handles the [records](crate::records) itself.
 
+use crate::records::Records;
 use crate::sys;
 use protocol::channel::{MessageError, ReceiveError};
 use protocol::stream::{FRAME_BYTES_MAX, Frames};
+use protocol::tls::SessionKeys;
 use protocol::wire::{self, Conversation};
 use rustix::io::Errno;
 use rustix::net::{
@@ -23,8 +28,8 @@ use std::io::{IoSlice, IoSliceMut};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-/// The size of one read in bytes: four TLS records.
-const CHUNK_BYTES: usize = 64 * 1024;
+/// The size of one read in bytes: eight TLS records.
+const CHUNK_BYTES: usize = 128 * 1024;
 /// A connection is replaced after this many bytes or at this age. Its keys never change, and
 /// AES-GCM keys are safe for several times as many bytes (RFC 8446, 5.5).
 const TRAFFIC_BYTES_MAX: u64 = 64 << 30;
@@ -46,8 +51,11 @@ pub(crate) enum Control {
 pub struct Stream {
     socket: OwnedFd,
     incoming: RefCell<Frames>,
-    /// The unsent tail of a frame that did not fit in the socket buffer.
+    /// The tail of a frame that did not fit in the socket buffer, and how much of it is sent.
     outgoing: RefCell<Vec<u8>>,
+    outgoing_sent: Cell<usize>,
+    /// `None` if the kernel or the relay handles the TLS records.
+    records: Option<Box<RefCell<Records>>>,
     /// Whether the kernel handles the TLS records of this socket. Detected on the first read: with
     /// kTLS, the kernel sets `MSG_CTRUNC` because there is no buffer for the record type.
     has_ktls: Cell<bool>,
@@ -66,12 +74,21 @@ impl Stream {
             socket,
             incoming: RefCell::default(),
             outgoing: RefCell::default(),
+            outgoing_sent: Cell::new(0),
+            records: None,
             has_ktls: Cell::new(false),
             ended: Cell::new(false),
             traffic: Cell::new(0),
             received_bytes: Cell::new(0),
             created: Instant::now(),
         }
+    }
+
+    /// Like [`Stream::new`], for a socket that carries TLS records. `None` if the keys are invalid.
+    pub(crate) fn with_keys(socket: OwnedFd, keys: &SessionKeys) -> Option<Self> {
+        let mut stream = Self::new(socket);
+        stream.records = Some(Box::new(RefCell::new(Records::new(keys)?)));
+        Some(stream)
     }
 
     /// The next message in conversation `C`, or `None` when the peer has ended the stream cleanly.
@@ -110,6 +127,11 @@ impl Stream {
     /// Reads the bytes that have arrived, or records the end of the stream.
     fn read(&self) -> Result<(), ReceiveError> {
         let count = CHUNK.with_borrow_mut(|chunk| {
+            if let Some(records) = &self.records {
+                let receive = |room: &mut [u8]| Ok(receive_some(self.socket.as_fd(), room)?.0);
+                let mut frames = self.incoming.borrow_mut();
+                return records.borrow_mut().read(chunk, &mut frames, receive);
+            }
             let (count, has_ktls) = receive_some(self.socket.as_fd(), chunk)?;
             self.has_ktls.set(self.has_ktls.get() || has_ktls);
             self.incoming
@@ -125,6 +147,8 @@ impl Stream {
             },
             Err(Errno::CONNRESET) => return Err(ReceiveError::Cut),
             Err(errno) => return Err(ReceiveError::System(errno)),
+            // Without kTLS, an end between two frames is clean even without close_notify, which a
+            // killed service cannot send. Its callers still learn that their calls are lost.
             Ok(0) => !self.has_ktls.get(),
             Ok(count) => {
                 self.traffic.set(self.traffic.get() + count as u64);
@@ -173,11 +197,16 @@ impl Stream {
         let frames = heads.iter().zip(messages);
         let parts = frames.flat_map(|(head, bytes)| [IoSlice::new(head), IoSlice::new(bytes)]);
         let parts: Vec<IoSlice<'_>> = parts.collect();
-        let mut sent = match send_slices(self.socket.as_fd(), &parts) {
-            Err(Errno::AGAIN) => 0,
-            other => other?,
-        };
-        self.traffic.set(self.traffic.get() + sent as u64);
+        if let Some(records) = &self.records {
+            let sealed = records.borrow_mut().seal(&parts)?;
+            let sent = self.send_once(&[IoSlice::new(&sealed)])?;
+            if sent < sealed.len() {
+                self.outgoing.replace(sealed);
+                self.outgoing_sent.set(sent);
+            }
+            return Ok(());
+        }
+        let mut sent = self.send_once(&parts)?;
         let mut outgoing = self.outgoing.borrow_mut();
         for part in &parts {
             outgoing.extend_from_slice(part.get(sent..).unwrap_or_default());
@@ -186,26 +215,28 @@ impl Stream {
         Ok(())
     }
 
+    /// Sends as much as the socket buffer takes, which may be nothing. Returns the byte count.
+    fn send_once(&self, parts: &[IoSlice<'_>]) -> Result<usize, Errno> {
+        let sent = match send_slices(self.socket.as_fd(), parts) {
+            Err(Errno::AGAIN) => 0,
+            other => other?,
+        };
+        self.traffic.set(self.traffic.get() + sent as u64);
+        Ok(sent)
+    }
+
     /// Sends the rest of the current frame. `EAGAIN` if there is still no room for all of it.
     pub fn flush(&self) -> Result<(), Errno> {
         let mut outgoing = self.outgoing.borrow_mut();
-        let mut sent = 0;
-        let result = loop {
-            let rest = outgoing.get(sent..).unwrap_or_default();
-            if rest.is_empty() {
-                break Ok(());
+        while let Some(rest @ [_, ..]) = outgoing.get(self.outgoing_sent.get()..) {
+            match self.send_once(&[IoSlice::new(rest)])? {
+                0 => return Err(Errno::AGAIN),
+                count => self.outgoing_sent.set(self.outgoing_sent.get() + count),
             }
-            match send_some(self.socket.as_fd(), &[rest]) {
-                Ok(count) => sent += count,
-                Err(errno) => break Err(errno),
-            }
-        };
-        self.traffic.set(self.traffic.get() + sent as u64);
-        outgoing.drain(..sent);
-        if outgoing.is_empty() {
-            *outgoing = Vec::new(); // frees the memory of idle connections
         }
-        result
+        *outgoing = Vec::new(); // frees the memory of idle connections
+        self.outgoing_sent.set(0);
+        Ok(())
     }
 
     /// Whether a frame is incomplete. The caller must then flush it when the socket is writable.
@@ -229,6 +260,11 @@ impl Stream {
     pub fn hang_up(&self) {
         if self.has_ktls.get() && !self.is_sending() {
             let _ = sys::send_close_notify(self.socket.as_fd());
+        }
+        if let Some(records) = self.records.as_ref().filter(|_| !self.is_sending())
+            && let Some(record) = records.borrow_mut().close_notify()
+        {
+            let _ = self.send_once(&[IoSlice::new(&record)]);
         }
         let _ = shutdown(&self.socket, Shutdown::Both);
     }

@@ -8,6 +8,7 @@
 )]
 
 mod batches;
+mod records;
 
 use crate::{
     AsyncChannel, CallError, Client, Conversations, Given, PollServer, Serve, Stream, Supervisor,
@@ -218,8 +219,15 @@ fn cancelled_call_does_not_disturb_the_next() {
 
 /// The result of reading a stream with these bytes to EOF.
 fn read_all(bytes: &[u8]) -> Result<Vec<Vec<u8>>, ReceiveError> {
+    read_all_with(bytes, Stream::new)
+}
+
+fn read_all_with(
+    bytes: &[u8],
+    stream: impl FnOnce(OwnedFd) -> Stream,
+) -> Result<Vec<Vec<u8>>, ReceiveError> {
     let (ours, theirs) = UnixStream::pair().unwrap();
-    let reader = Stream::new(ours.into());
+    let reader = stream(ours.into());
     let mut writer = theirs;
     let mut found = Vec::new();
     // Write in chunks, because the socket buffer is limited.
@@ -227,8 +235,8 @@ fn read_all(bytes: &[u8]) -> Result<Vec<Vec<u8>>, ReceiveError> {
         writer.write_all(piece).unwrap();
         loop {
             match reader.receive_with(<[u8]>::to_vec) {
-                Ok(frame) => found.push(frame.unwrap()),
-                Err(ReceiveError::System(Errno::AGAIN)) => break,
+                Ok(Some(frame)) => found.push(frame),
+                Ok(None) | Err(ReceiveError::System(Errno::AGAIN)) => break,
                 Err(error) => return Err(error),
             }
         }

@@ -8,6 +8,7 @@ use protocol::tls::{Cipher, RecordKeys, TlsVersion};
 use ring::aead::{
     AES_128_GCM, AES_256_GCM, Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey,
 };
+use std::io::IoSlice;
 
 /// The header: type, version, length.
 pub(crate) const HEADER_BYTES: usize = 5;
@@ -168,9 +169,32 @@ impl Sealer {
 
     /// Encrypts `plain` and appends the records to `out`.
     pub fn seal(&mut self, plain: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
-        plain
-            .chunks(PLAIN_BYTES_MAX)
-            .try_for_each(|part| self.record(part, DATA, out))
+        self.seal_all(&[IoSlice::new(plain)], out)
+    }
+
+    /// Like [`Sealer::seal`], for the concatenation of `parts`. Short parts share a record.
+    pub fn seal_all(&mut self, parts: &[IoSlice<'_>], out: &mut Vec<u8>) -> Result<(), Error> {
+        let mut left: usize = parts.iter().map(|part| part.len()).sum();
+        let overhead = HEADER_BYTES + self.direction.overhead();
+        out.reserve(left + left.div_ceil(PLAIN_BYTES_MAX) * overhead);
+        let (mut parts, mut part) = (parts.iter(), &[][..]);
+        while left > 0 {
+            let plain_bytes = left.min(PLAIN_BYTES_MAX);
+            left -= plain_bytes;
+            self.record(plain_bytes, DATA, out, |out| {
+                let end = out.len() + plain_bytes;
+                loop {
+                    let (now, later) = part.split_at(part.len().min(end - out.len()));
+                    out.extend_from_slice(now);
+                    part = later;
+                    match (out.len() < end).then(|| parts.next()).flatten() {
+                        Some(next) => part = next,
+                        None => return,
+                    }
+                }
+            })?;
+        }
+        Ok(())
     }
 
     /// True until close_notify is sent.
@@ -181,16 +205,25 @@ impl Sealer {
     /// Appends a close_notify record to `out`.
     pub fn close(&mut self, out: &mut Vec<u8>) -> Result<(), Error> {
         self.is_open = false;
-        self.record(&CLOSE_NOTIFY, ALERT, out)
+        self.record(CLOSE_NOTIFY.len(), ALERT, out, |out| {
+            out.extend(CLOSE_NOTIFY)
+        })
     }
 
-    fn record(&mut self, plain: &[u8], kind: u8, out: &mut Vec<u8>) -> Result<(), Error> {
-        self.sealed_bytes += plain.len() as u64;
+    /// Appends one record. `append_plain` appends its `plain_bytes` bytes of plaintext.
+    fn record(
+        &mut self,
+        plain_bytes: usize,
+        kind: u8,
+        out: &mut Vec<u8>,
+        append_plain: impl FnOnce(&mut Vec<u8>),
+    ) -> Result<(), Error> {
+        self.sealed_bytes += plain_bytes as u64;
         if self.sealed_bytes > RECORDS_MAX * PLAIN_BYTES_MAX as u64 {
             return Err(Error::KeyExhausted);
         }
         let direction = &mut self.direction;
-        let length = u16::try_from(plain.len() + direction.overhead());
+        let length = u16::try_from(plain_bytes + direction.overhead());
         let [high, low] = length.map_err(|_| Error::Malformed)?.to_be_bytes();
         let [major, minor] = VERSION;
         // TLS 1.3 puts the real content type after the data, encrypted.
@@ -204,9 +237,9 @@ impl Sealer {
         let explicit = NONCE_LEN - direction.explicit_bytes;
         out.extend_from_slice(nonce.get(explicit..).unwrap_or_default());
         let from = out.len();
-        out.extend_from_slice(plain);
+        append_plain(out);
         out.extend_from_slice(hidden);
-        let associated_data = direction.associated_data(number, header, plain.len())?;
+        let associated_data = direction.associated_data(number, header, plain_bytes)?;
         let body = out.get_mut(from..).unwrap_or_default();
         let nonce = Nonce::assume_unique_for_key(nonce);
         let sealed = direction

@@ -75,6 +75,7 @@ fn stream(caller: &Channel) -> UnixStream {
     match full_answer(caller).unwrap() {
         (ConnectAnswer::OpenedAcross(_), end) => blocking(end),
         (ConnectAnswer::Opened, _) => panic!("it does not run here"),
+        (ConnectAnswer::OpenedWithKeys(_), _) => panic!("its manifest has no `session_keys`"),
     }
 }
 

@@ -171,6 +171,9 @@ impl Manifest {
         if self.disks && !self.is_built_in() {
             return Some("only a built-in service can have `disks`".into());
         }
+        if self.session_keys && !self.is_built_in() {
+            return Some("only a built-in service can have `session_keys`".into());
+        }
         if !self.live_settings.is_empty() && !self.is_built_in() {
             return Some("only a built-in service can have `live_settings`".into());
         }
