@@ -199,7 +199,7 @@ pub(crate) async fn power(console: &Console, then: Power) -> Answer {
     done(what, json!({"stopping": action}))
 }
 
-/// `fds [SERVICE]`.
+/// `fds [SERVICE]`. An idle service has no descriptors.
 pub(crate) async fn descriptors(console: &Console, service: Option<&str>) -> Answer {
     let processes = processes(console).await?;
     let rows: Vec<Value> = processes
@@ -211,10 +211,13 @@ pub(crate) async fn descriptors(console: &Console, service: Option<&str>) -> Ans
             })
         })
         .collect();
-    match (service, rows.is_empty()) {
-        (Some(service), true) => Err(CommandError::Failed(format!("unknown process {service:?}"))),
-        _ => Ok(Report::Table(&["name", "descriptor", "what"], rows)),
+    if let Some(name) = service.filter(|_| rows.is_empty()) {
+        let is_idle = |one: &Service| one.name == name && one.state == IDLE;
+        if !supervised(console).await?.iter().any(is_idle) {
+            return Err(CommandError::Failed(format!("unknown process {name:?}")));
+        }
     }
+    Ok(Report::Table(&["name", "descriptor", "what"], rows))
 }
 
 /// `caps`: for each process the rights that its manifest declares, the grants that it got, the

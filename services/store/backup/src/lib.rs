@@ -4,7 +4,7 @@
 //! owner. It passes two connections on to each client, reads none of their messages, and shuts them
 //! down when the client disconnects. It is a separate process because it can access all objects,
 //! which no other process that operators or the network can reach may do. It holds no data, opens
-//! no file and knows no address.
+//! no file and knows no address. It runs only while it has clients.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -18,6 +18,7 @@ use rustix::net::{Shutdown, SocketFlags, accept_with, shutdown};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// The service's manifest.
@@ -25,6 +26,9 @@ pub const MANIFEST: &str = include_str!("../manifest.toml");
 
 /// The maximum number of clients at a time. Further clients wait in the listen backlog.
 const CLIENTS_MAX: usize = 16;
+
+/// The process exits if it has no client, and none has connected for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why the service exits.
 #[derive(Debug, thiserror::Error)]
@@ -37,7 +41,7 @@ pub enum Error {
     Socket(io::Error),
 }
 
-/// Takes the descriptors and serves clients until the supervisor ends the process.
+/// Takes the descriptors and serves clients until the service is idle or the supervisor stops it.
 ///
 /// # Errors
 /// See [`Error`]; the supervisor restarts the process.
@@ -50,21 +54,24 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         supervisor.ready("")?;
         tokio::select! {
             ended = runtime::supervise(&supervisor, || true) => ended.map_err(Error::Runtime),
-            error = accept(&listener, &bus) => Err(Error::Socket(error)),
+            ended = accept(&listener, &bus) => ended.map_err(Error::Socket),
         }
     })
 }
 
-/// Accepts clients until the listener fails.
-async fn accept(listener: &AsyncChannel, bus: &Bus) -> io::Error {
+/// Accepts clients until the service is idle. A later client waits in the listen backlog, which
+/// makes the supervisor start the service again.
+async fn accept(listener: &AsyncChannel, bus: &Bus) -> io::Result<()> {
     let clients = Arc::new(Semaphore::new(CLIENTS_MAX));
     loop {
         let permit = clients.clone().acquire_owned().await;
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let accepted = listener.readable(|listener| accept_with(listener, flags));
-        let socket = match accepted.await {
-            Ok(socket) => socket,
-            Err(error) => return error,
+        let socket = match tokio::time::timeout(IDLE_TIMEOUT, accepted).await {
+            Ok(socket) => socket?,
+            // The only permit in use is the one for the next client.
+            Err(_) if clients.available_permits() == CLIENTS_MAX - 1 => return Ok(()),
+            Err(_) => continue,
         };
         let bus = bus.clone();
         tokio::task::spawn_local(async move {

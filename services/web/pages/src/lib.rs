@@ -29,6 +29,7 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 /// The text of this service's manifest.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
@@ -37,6 +38,8 @@ const LIMITS: ConnectionLimits = ConnectionLimits {
     connections: 512,
     active_max: 128,
 };
+/// Longer than the usual scrape intervals, so that Prometheus does not start the process each time.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 const TEXT: &str = "text/plain; charset=utf-8";
 
 /// The part of the node's configuration that this service needs.
@@ -58,7 +61,7 @@ pub struct Settings {
     pub provider: Option<String>,
 }
 
-/// Takes the descriptors, and serves until the supervisor stops the process.
+/// Takes the descriptors, and serves until the service is idle or the supervisor stops it.
 ///
 /// # Errors
 /// See [`Error`]; the supervisor restarts the process.
@@ -69,7 +72,8 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
         settings: Box::leak(Box::new(Mutex::new(Arc::new(settings)))),
     };
     let supervisor = given.finish()?;
-    let pool = ThreadPool::start_with(1, LIMITS, &worker::Settings::default(), pages)?;
+    let mut pool = ThreadPool::start_with(1, LIMITS, &worker::Settings::default(), pages)?;
+    pool.stop_when_idle(IDLE_TIMEOUT);
     pool.serve_with_updates(listener, (door, bus), &supervisor, |mut given| {
         let settings = given.parsed_with(ENCODED_SETTINGS, |text| serde_json::from_str(text))?;
         *pages.settings() = Arc::new(settings);

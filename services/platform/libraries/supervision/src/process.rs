@@ -252,9 +252,9 @@ impl SupervisedProcess {
     }
 
     /// Counts the process's calls for the next `span`; a restart does not end the trace.
-    /// Returns `false` if no process is running.
+    /// Returns `false` if the process is neither running nor idle.
     pub fn begin_trace(&mut self, now: Instant, span: Duration) -> bool {
-        if !self.is_running() {
+        if !self.is_running() && !self.is_idle() {
             return false;
         }
         let trace = Tracing::new(now, span, self.denied.clone());

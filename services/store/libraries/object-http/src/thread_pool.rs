@@ -68,6 +68,8 @@ pub struct ThreadPool {
     buses: Vec<Channel>,
     /// Closes when the last serving thread exits.
     ended: mpsc::Receiver<()>,
+    /// See [`ThreadPool::stop_when_idle`].
+    idle_timeout: Option<Duration>,
 }
 
 fn system(what: &'static str) -> impl Fn(io::Error) -> Error {
@@ -122,6 +124,7 @@ impl ThreadPool {
             handles: Vec::new(),
             buses: Vec::new(),
             ended,
+            idle_timeout: None,
         };
         let queues = (0..count).map(|_| mpsc::channel(ACCEPT_QUEUE_MAX));
         let (senders, receivers): (Vec<_>, Vec<_>) = queues.unzip();
@@ -168,6 +171,13 @@ impl ThreadPool {
         self.limits
     }
 
+    /// Makes [`Self::serve`] also return if no connection is open, and the listener has had no new
+    /// one for `timeout`. A later client waits in the listen backlog. Connections from `https` have
+    /// no such queue, so this has no effect without a listener.
+    pub fn stop_when_idle(&mut self, timeout: Duration) {
+        self.idle_timeout = Some(timeout);
+    }
+
     /// Reports ready and distributes connections until the supervisor requests a stop, then
     /// finishes the requests in flight. Connections come from `listener`, if there is one, and from
     /// `https`, which hands them over through the door.
@@ -196,6 +206,7 @@ impl ThreadPool {
             buses,
             shared,
             mut ended,
+            idle_timeout,
         } = self;
         LocalSet::new().block_on(&runtime, async move {
             let listener = listener.map(TcpListener::from_std).transpose();
@@ -217,7 +228,7 @@ impl ThreadPool {
                 .and::<Traffic, _>(threads.clone())
                 .and::<AltSvc, _>(threads.clone());
             tokio::select! {
-                never = distribute(listener.as_ref(), &threads) => match never {},
+                () = distribute(listener.as_ref(), &threads, idle_timeout) => {}
                 ended = runtime::answer_door(door, served) => match ended? {},
                 error = &mut bus_gone => return Err(error),
                 stopped = runtime::supervise_with_updates(supervisor, is_alive, update) => {
@@ -249,6 +260,12 @@ impl Threads {
             .iter()
             .map(|handle| handle.status.tick_s.load(Ordering::Relaxed));
         ticks.min()
+    }
+
+    /// The number of open connections.
+    fn connections(&self) -> usize {
+        let load = |handle: &ThreadHandle| handle.status.load.load(Ordering::Relaxed);
+        self.handles.borrow().iter().map(load).sum()
     }
 
     /// Tells the threads that no more connections will arrive.
@@ -338,9 +355,7 @@ impl Serve<Traffic> for Threads {
     ) -> (TrafficAnswer, Vec<OwnedFd>) {
         let answer = match call {
             TrafficCall::Counts => {
-                let load =
-                    |handle: &ThreadHandle| handle.status.load.load(Ordering::Relaxed) as u64;
-                let connections = self.handles.borrow().iter().map(load).sum();
+                let connections = self.connections() as u64;
                 TrafficAnswer::Counts(self.shared.traffic.counts(connections))
             }
             TrafficCall::Requests(filter) => {
@@ -351,13 +366,21 @@ impl Serve<Traffic> for Threads {
     }
 }
 
-/// Accepts client connections.
-async fn distribute(listener: Option<&TcpListener>, threads: &Threads) -> std::convert::Infallible {
+/// Accepts client connections. Returns only with an `idle_timeout`, when the service is idle.
+async fn distribute(listener: Option<&TcpListener>, threads: &Threads, idle_timeout: Option<Duration>) {
     let Some(listener) = listener else {
         return std::future::pending().await;
     };
     loop {
-        let (socket, peer) = match listener.accept().await {
+        let accepted = match idle_timeout {
+            None => listener.accept().await,
+            Some(timeout) => match tokio::time::timeout(timeout, listener.accept()).await {
+                Ok(accepted) => accepted,
+                Err(_) if threads.connections() == 0 => return,
+                Err(_) => continue,
+            },
+        };
+        let (socket, peer) = match accepted {
             Ok(accepted) => accepted,
             // There are no descriptors or no memory left, or the client has disconnected. Without a
             // pause the next attempt would fail immediately, until a connection ends.
