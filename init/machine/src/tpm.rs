@@ -10,6 +10,7 @@ mod commands;
 mod tests;
 
 use crate::crypt::{KEY_BYTES, VolumeKey};
+use crate::secure_boot;
 use commands::{Connection, Digest};
 use protocol::text::os_error;
 use serde::{Deserialize, Serialize};
@@ -39,6 +40,9 @@ pub enum Error {
     /// Its storage hierarchy has a password, or is disabled.
     #[error("another system has taken ownership of the TPM; clear it in the firmware's setup")]
     Owned,
+    /// The register may still have the value that releases a sealed key.
+    #[error("cannot extend PCR 7: {0}")]
+    NotExtended(Box<Error>),
     /// Any other response code.
     #[error("the TPM reports the error {0:#x}")]
     Code(u32),
@@ -83,9 +87,29 @@ impl Default for Tpm {
 impl Tpm {
     /// Extends the register. Each boot must call this once, also without an encrypted disk: a thief
     /// could boot the signed system with a disk and a configuration of their own.
-    pub fn finish_boot() -> Self {
-        let measurement = open().and_then(|mut tpm| finish_boot(&mut tpm));
-        Self { measurement }
+    ///
+    /// # Errors
+    /// Secure Boot is on, and the TPM may still release a key. The boot must not continue.
+    pub fn finish_boot() -> Result<Self, String> {
+        let measurement = match open() {
+            Ok(mut tpm) => finish_boot(&mut tpm),
+            Err(Error::Missing) => Err(Error::Missing),
+            Err(error) => Err(Error::NotExtended(error.into())),
+        };
+        Self::after_boot(measurement, secure_boot::is_enabled)
+    }
+
+    /// Without Secure Boot any system can unseal the key, so stopping this one protects nothing.
+    fn after_boot(
+        measurement: Result<Digest, Error>,
+        has_secure_boot: impl FnOnce() -> bool,
+    ) -> Result<Self, String> {
+        match measurement {
+            Err(error @ Error::NotExtended(_)) if has_secure_boot() => Err(format!(
+                "{error}. The boot stops, because the TPM could still release a disk's key. If this happens again, disable the TPM in the firmware's setup"
+            )),
+            measurement => Ok(Self { measurement }),
+        }
     }
 
     /// Checks that the machine has a TPM that measures the boot.
@@ -117,7 +141,12 @@ fn open() -> Result<Connection<File>, Error> {
 
 fn finish_boot(tpm: &mut Connection<impl Read + Write>) -> Result<Digest, Error> {
     let measurement = tpm.read_pcr();
-    tpm.extend_pcr(&END_OF_BOOT)?;
+    // Keys are sealed to the SHA-256 bank only, so a TPM without that bank releases none.
+    if let Err(error) = tpm.extend_pcr(&END_OF_BOOT)
+        && measurement != Ok(None)
+    {
+        return Err(Error::NotExtended(error.into()));
+    }
     let measurement = measurement?.filter(|value| *value != Digest::default());
     measurement.ok_or(Error::NotMeasured)
 }

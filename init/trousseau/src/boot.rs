@@ -75,7 +75,7 @@ fn run(boot_disk: BootDisk) -> Result<Power, String> {
             if machine.encrypted.as_mut().is_some_and(|one| one.try_tpm()) {
                 console.line("trousseau: the TPM has unlocked the disk");
             }
-            let tpm = Tpm::finish_boot();
+            let tpm = Tpm::finish_boot()?;
             let controls = open_controls(&mut console);
             return match run_machine(machine, &tpm, controls, None, &embedded)? {
                 Next::Power(power) => Ok(power),
@@ -85,7 +85,7 @@ fn run(boot_disk: BootDisk) -> Result<Power, String> {
     };
     let code = medium.code_file.clone();
     let code = code.map(|bytes| text_file::decode(bytes, CODE_FILE));
-    let tpm = Tpm::finish_boot();
+    let tpm = Tpm::finish_boot()?;
     let mut setup = Setup::new(medium, tpm.clone(), code, debug_ssh::check_key, |warning| {
         console.line(warning)
     })?;

@@ -17,10 +17,6 @@ struct Boot {
     tpm: Connection<UnixStream>,
 }
 
-fn has_swtpm() -> bool {
-    Command::new("swtpm").arg("--version").output().is_ok()
-}
-
 impl Boot {
     /// The directory `state` identifies the TPM. The firmware measures `events`.
     fn new(state: &Path, events: &[Digest]) -> Self {
@@ -30,7 +26,8 @@ impl Boot {
         command.args(["socket", "--tpm2", "--flags=not-need-init,startup-clear"]);
         command.arg(format!("--tpmstate=dir={}", state.display()));
         command.arg(format!("--server=type=unixio,path={}", socket.display()));
-        let process = command.spawn().unwrap();
+        let advice = |error| format!("cannot start swtpm ({error}); install the package of that name");
+        let process = command.spawn().map_err(advice).unwrap();
         let stream = (0..3_000).find_map(|_| {
             std::thread::sleep(Duration::from_millis(10));
             UnixStream::connect(&socket).ok()
@@ -63,9 +60,6 @@ impl Drop for Boot {
 
 #[test]
 fn key_is_released_only_early_in_the_same_kind_of_boot() {
-    if !has_swtpm() {
-        return;
-    }
     let (own, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let key = VolumeKey::generate().unwrap();
     let sealed = Boot::new(own.path(), &[SECURE_BOOT_ON]).seal(&key);
@@ -89,9 +83,6 @@ fn key_is_released_only_early_in_the_same_kind_of_boot() {
 
 #[test]
 fn unmeasured_boot_cannot_seal() {
-    if !has_swtpm() {
-        return;
-    }
     let state = tempfile::tempdir().unwrap();
     let result = finish_boot(&mut Boot::new(state.path(), &[]).tpm);
     assert_eq!(result, Err(Error::NotMeasured));
@@ -143,6 +134,18 @@ fn errors_name_their_cause() {
     ] {
         let mut tpm = Constant::connection(code, &[0; 4]);
         assert_eq!(unseal(&mut tpm, &sealed_key(private)).err(), Some(expected));
+    }
+}
+
+#[test]
+fn failed_extension_stops_a_secure_boot() {
+    let failed = finish_boot(&mut Constant::connection(0x101, &[]));
+    assert_eq!(failed, Err(Error::NotExtended(Error::Code(0x101).into())));
+    let message = Tpm::after_boot(failed.clone(), || true).unwrap_err();
+    assert!(message.starts_with("cannot extend PCR 7: the TPM reports the error 0x101."));
+    assert!(Tpm::after_boot(failed, || false).unwrap().check().is_err());
+    for harmless in [Ok(SECURE_BOOT_ON), Err(Error::Missing), Err(Error::NotMeasured)] {
+        assert!(Tpm::after_boot(harmless, || true).is_ok());
     }
 }
 
