@@ -42,12 +42,10 @@ impl InstallOptions {
         self.name = self.name.or(self.runtime.map(|one| one.as_str().into()));
         let sources = Sources::parse(&self.sources)?;
         if self.dry_run {
-            let plan = Plan::new(data, sources, self.name, self.server, &Catalog(data).all()?)?;
-            let (name, rights) = (
-                &plan.installation.server.name,
-                plan.installation.server.rights(),
-            );
-            let list = plan.installation.server.right_list();
+            let installed = Catalog(data).all()?;
+            let plan = Plan::new(data, sources, self.name, self.server, &installed)?;
+            let server = plan.preview(data, &installed)?;
+            let (name, rights, list) = (&server.name, server.rights(), server.right_list());
             let text =
                 console::report::printable(&format!("{name} would be allowed to:\n{rights}"));
             return Ok((text, json!({"name": name, "rights": list})));

@@ -1,8 +1,9 @@
 //! Plans an installation before anything is pulled or changed.
 
+use super::replicated::choose_storage;
 use super::sources::Sources;
 use crate::output::{Error, warn};
-use crate::running_node::{field, query};
+use crate::running_node::{ServiceList, field, query};
 use servers::{Blueprint, Installation, Options, Secrets, Server, State, Storage};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -50,6 +51,16 @@ impl Plan {
             blueprint.request_rights(&mut plan.installation);
         }
         Ok(plan)
+    }
+
+    /// The server with the storage that an installation would choose. Changes nothing.
+    pub(crate) fn preview(mut self, data: &Path, installed: &[Server]) -> Result<Server, String> {
+        if ServiceList::fetch(data).is_ok() {
+            choose_storage(data, installed, &mut self.installation, self.storage)?;
+        } else if self.storage == Storage::Any && self.installation.server.runtime.is_none() {
+            warn("the node is not running; in a cluster with three copies in three zones, the server would also get a replicated volume");
+        }
+        Ok(self.installation.server)
     }
 }
 

@@ -68,55 +68,6 @@ impl Installer<'_> {
         }
     }
 
-    /// Checks that a requested replicated volume is supported. A new application gets one by
-    /// default if the cluster is suitable.
-    pub(super) fn choose_storage(
-        &self,
-        installation: &mut Installation,
-        demand: Storage,
-    ) -> Result<(), String> {
-        let server = &mut installation.server;
-        let is_alone = || self.records().members().is_ok_and(|all| all.len() < 2);
-        match demand {
-            Storage::Local => Ok(()),
-            Storage::Replicated => self
-                .check_replicable(server)
-                .map(drop)
-                .map_err(|why| format!("{} cannot have a replicated volume: {why}", server.name)),
-            Storage::Any if server.runtime.is_some() => Ok(()),
-            Storage::Any => {
-                let suitable = match is_alone() {
-                    true => Err("this node is not part of a cluster".into()),
-                    false => self.check_replicable(server).and_then(|found| {
-                        match found.copies.min(found.zones) {
-                            ZONES_MIN.. => Ok(()),
-                            _ => Err("the layout does not have three copies in three zones".into()),
-                        }
-                    }),
-                };
-                let Err(why) = suitable else {
-                    return installation.storage.apply(server, None);
-                };
-                warn(&format!(
-                    "the data of {} stays on this node only, because {why}",
-                    server.name
-                ));
-                Ok(())
-            }
-        }
-    }
-
-    fn check_replicable(&self, server: &Server) -> Result<Placement, String> {
-        check_node(self.data)?;
-        let is_local = |name: &&String| self.previous(name).is_some_and(|one| one.volume.is_none());
-        match (server.uses.iter().find(is_local), &server.folder) {
-            _ if server.runtime.is_some() => Err("it is a runtime".into()),
-            (Some(other), _) => Err(format!("it uses {other}, which runs on this node only")),
-            (_, Some(_)) => Err("its --folder exists on this node only".into()),
-            _ => Placement::fetch(self.data),
-        }
-    }
-
     /// Makes `server` the next deployment of its volume, which is created if necessary. A new local
     /// server must not take the name of a replicated application.
     pub(super) fn begin_deployment(&self, server: &mut Server) -> Result<(), String> {
@@ -332,6 +283,56 @@ impl Installer<'_> {
             true => "Its data is in the store, but no other node can run it yet; see `trousseau status`.\n".into(),
             false => format!("Its data is replicated. If this node fails, it restarts on {}.\n", standbys.join(" or ")),
         }
+    }
+}
+
+/// Checks that a requested replicated volume is supported. A new application gets one by
+/// default if the cluster is suitable.
+pub(super) fn choose_storage(
+    data: &Path,
+    installed: &[Server],
+    installation: &mut Installation,
+    demand: Storage,
+) -> Result<(), String> {
+    let server = &mut installation.server;
+    let records = Records { data, timeout: CALL_TIMEOUT };
+ let is_alone = || records.members().is_ok_and(|all| all.len() < 2);
+    match demand {
+        Storage::Local => Ok(()),
+        Storage::Replicated => check_replicable(data, installed, server)
+            .map(drop)
+            .map_err(|why| format!("{} cannot have a replicated volume: {why}", server.name)),
+        Storage::Any if server.runtime.is_some() => Ok(()),
+        Storage::Any => {
+            let suitable = match is_alone() {
+                true => Err("this node is not part of a cluster".into()),
+                false => check_replicable(data, installed, server).and_then(|found| {
+                    match found.copies.min(found.zones) {
+                        ZONES_MIN.. => Ok(()),
+                        _ => Err("the layout does not have three copies in three zones".into()),
+                    }
+                }),
+            };
+            let Err(why) = suitable else {
+                return installation.storage.apply(server, None);
+            };
+            warn(&format!(
+                "the data of {} stays on this node only, because {why}",
+                server.name
+            ));
+            Ok(())
+        }
+    }
+}
+
+fn check_replicable(data: &Path, installed: &[Server], server: &Server) -> Result<Placement, String> {
+    check_node(data)?;
+    let is_local = |name: &&String| installed.iter().any(|one| one.name == **name && one.volume.is_none());
+    match (server.uses.iter().find(is_local), &server.folder) {
+        _ if server.runtime.is_some() => Err("it is a runtime".into()),
+        (Some(other), _) => Err(format!("it uses {other}, which runs on this node only")),
+        (_, Some(_)) => Err("its --folder exists on this node only".into()),
+        _ => Placement::fetch(data),
     }
 }
 

@@ -138,7 +138,7 @@ impl Installer<'_> {
         installation
             .storage
             .apply(&mut installation.server, Some(current))?;
-        self.choose_storage(&mut installation, Storage::Replicated)?;
+        super::choose_storage(self.data, &self.servers, &mut installation, Storage::Replicated)?;
         if current.volume.is_none() {
             self.confirm(&installation)?;
         }
