@@ -144,10 +144,7 @@ impl Init {
                 let started = server_command::start(server_command::SYNC, Vec::new(), config);
                 or_refused(started.map(|()| InspectAnswer::Done))
             }
-            InspectCall::SyncResult => or_refused(server_command::result(
-                server_command::SYNC,
-                config.data.path(),
-            )),
+            InspectCall::SyncResult => or_refused(server_command::sync_result(config.data.path())),
             InspectCall::Trust { nodes, is_initial } => {
                 let added = trust::add(config.data.as_fd(), &nodes, is_initial);
                 or_refused(added.map(|()| InspectAnswer::Done).map_err(Into::into))

@@ -105,8 +105,9 @@ pub(crate) fn start(job: Job, arguments: Vec<String>, config: &Config) -> io::Re
     Ok(())
 }
 
-pub(crate) fn result(job: Job, data: &Path) -> io::Result<InspectAnswer> {
-    let report = report(job, data)?;
+/// The answer to `SyncResult`. [`SYNC`] has no result in JSON, so its caller needs no [`JobReport`].
+pub(crate) fn sync_result(data: &Path) -> io::Result<InspectAnswer> {
+    let report = report(SYNC, data)?;
     Ok(match report.is_running {
         true => InspectAnswer::Done,
         false => InspectAnswer::Logs(report.output),
@@ -130,10 +131,7 @@ pub(crate) fn report(job: Job, data: &Path) -> io::Result<JobReport> {
     tail.read_to_end(&mut end)?;
     let text = String::from_utf8_lossy(&end);
     if !is_running && text.lines().last() != Some(SUCCEEDED) {
-        return Err(io::Error::other(format!(
-            "the command failed or was interrupted:
-{text}"
-        )));
+        return Err(io::Error::other(format!("the command failed or was interrupted:\n{text}")));
     }
     let result = std::fs::read_to_string(job.result_file(data)).ok();
     let result = result.filter(|json| !is_running && json.len() <= RESULT_BYTES_MAX);

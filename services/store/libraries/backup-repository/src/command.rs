@@ -153,7 +153,8 @@ pub fn restore_from(arguments: &Arguments, data: &Path, connect: Connect) -> Res
     Ok(restore_report(repository, arguments, outcome))
 }
 
-/// The name of the backup, the buckets that it lacks with the backup that has each, and the result.
+/// The backup's name; the buckets that are missing from it, each with the newest backup that
+/// contains it; and the result.
 type RestoreOutcome = (
     String,
     BTreeMap<String, Option<String>>,

@@ -219,8 +219,8 @@ pub fn check(
     Err(ErrorCode::AccessDenied.into())
 }
 
-/// The session policies that limit a check. None apply when a request asks what anonymous callers
-/// may do.
+/// The session policies of the request's temporary credentials. They restrict only the signing key,
+/// so a check of anonymous access (`authorized` has no key) gets none.
 fn session_policies<'a>(authorized: &Authorized, parsed: &'a ParsedRequest) -> &'a [Rc<Policy>] {
     match (parsed.session_policies.get(), &authorized.key) {
         (Some(policies), Some(_)) => policies,
