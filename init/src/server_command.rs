@@ -131,7 +131,9 @@ pub(crate) fn report(job: Job, data: &Path) -> io::Result<JobReport> {
     tail.read_to_end(&mut end)?;
     let text = String::from_utf8_lossy(&end);
     if !is_running && text.lines().last() != Some(SUCCEEDED) {
-        return Err(io::Error::other(format!("the command failed or was interrupted:\n{text}")));
+        return Err(io::Error::other(format!(
+            "the command failed or was interrupted:\n{text}"
+        )));
     }
     let result = std::fs::read_to_string(job.result_file(data)).ok();
     let result = result.filter(|json| !is_running && json.len() <= RESULT_BYTES_MAX);

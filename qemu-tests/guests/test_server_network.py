@@ -12,6 +12,7 @@ import pytest
 
 from guests import HTTPD, archive, counter_in, get, image, install, python
 from home import Home, free_port, wait_until
+from idle_services import permanent_pids
 from internet import Network
 from variants import long
 
@@ -103,7 +104,7 @@ def test_server_connects_only_to_its_named_destinations(node, tmp_path):
 
 def test_changes_affect_only_the_guest_concerned(node, tmp_path):
     def processes():
-        return {name: service["pid"] for name, service in node.services().items()}
+        return permanent_pids(node.services().values())
 
     before, address = processes(), f"127.0.0.1:{free_port()}"
     file = image(tmp_path / "image.tar", HTTPD, {"srv/page": b"1"})

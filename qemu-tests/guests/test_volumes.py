@@ -51,7 +51,10 @@ def refusal(home, *args):
 
 def test_application_is_reached_from_every_node_and_keeps_its_data(cluster, tmp_path):
     first, second, third = cluster
-    rights = install(third, "notes", shell_image(tmp_path / "notes.tar"), "--site", "notes", "--disk", 128)
+    options = [shell_image(tmp_path / "notes.tar"), "--site", "notes", "--disk", 128]
+    preview = third.run_json("install", "--name", "notes", *options, "--dry-run")["rights"]
+    rights = install(third, "notes", *options)
+    assert preview == [line.removeprefix("  - ") for line in rights.splitlines() if line.startswith("  - ")]
     assert "in a replicated volume, and run on any node" in rights
     assert owner(cluster, "notes") == 2
     for home in cluster:

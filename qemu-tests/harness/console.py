@@ -15,10 +15,11 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+import pytest
 from playwright.sync_api import Browser, BrowserContext, Error, Route, expect, sync_playwright
 
 from clients import JAVASCRIPT
-from home import REPOSITORY, free_port
+from home import REPOSITORY, Home, free_port
 
 PICTURES = os.environ.get("PICTURES")
 """A directory for screenshots of each view that a test checks."""
@@ -30,6 +31,23 @@ expect.set_options(timeout=60_000)
 
 def console_options():
     return ["--console", f"127.0.0.1:{free_port()}"]
+
+
+def node_fixtures(**options):
+    """The fixtures `node`, which has a console and runs for a whole module, and `home`, the same
+    node without extra permissions for its console. `options` are those of `Home`."""
+
+    @pytest.fixture(scope="module")
+    def node():
+        with Home.start(options=[*console_options(), "--name", "attic"], **options) as home:
+            yield home
+
+    @pytest.fixture
+    def home(node):
+        node.run_json("config", "unset", "console.allow")
+        return node
+
+    return node, home
 
 
 def fetch(home, path, body=None, **headers):

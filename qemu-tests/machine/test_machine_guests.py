@@ -12,6 +12,7 @@ import trustme
 from browser import browse
 from guests import HTTPD, get, image, packages, probe_in
 from home import program, wait_until
+from idle_services import permanent_pids
 from machine import ACCESS_KEY, SECRET_KEY, Image, Machine, copy_disk, node_toml, public, ssh_key
 from power_cut import CutDisk, WriteLog
 from registry import Registry
@@ -86,7 +87,7 @@ def test_power_cut_during_an_update_leaves_a_complete_version(machine, tmp_path,
 def test_compose_file_is_pulled_and_served_without_node_restarts(machine, tmp_path):
     def processes():
         services = json.loads(machine.ssh(ssh_key(), "services --json").stdout)
-        return {item["name"]: item["pid"] for item in services if item["name"] != "root"}
+        return permanent_pids(item for item in services if item["name"] != "root")
 
     facts = "id -u; cat /sys/fs/cgroup/memory.max; ls /dev/pts; touch /new; chown 7 /new; stat -c %u /new"
     file, before = image(tmp_path / "image.tar", f"({facts}) >/srv/facts; {HTTPD}"), processes()

@@ -11,6 +11,7 @@ import pytest
 
 from console import command, console_options
 from home import Home, free_port, wait_until
+from idle_services import permanent_pids
 from ssh import Keys, SshHome
 from webhook import Receiver, notification_to
 
@@ -49,7 +50,7 @@ def home(keys, file):
 
 
 def pids(home):
-    return {name: service["pid"] for name, service in home.services().items()}
+    return permanent_pids(home.services().values())
 
 
 def is_listening(port):

@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 
 from home import NOBODY, USERS, DidNotStart, Home, hostile_manifest, is_alive, program, wait_until
+from idle_services import connect_to_backup, permanent_pids
 from samples import MIB, bytes_of
 
 BODIES = {
@@ -271,7 +272,9 @@ def test_missing_limits_of_the_host_are_reported(own_home):
     missing = own_home.run_json("status")["limits_missing"]
     for message in missing:
         assert message in own_home.log(), "the startup log also reports it"
-    for name, service in own_home.services().items():
+    with connect_to_backup(own_home):
+        services = own_home.services()
+    for name, service in services.items():
         if name == "init":
             continue  # It creates the cgroups of the others.
         groups = Path(f"/proc/{service['pid']}/cgroup").read_text()
@@ -285,8 +288,8 @@ def test_two_nodes_with_one_name_share_no_cgroup():
     def groups(home):
         lines = [
             line
-            for service in home.services().values()
-            for line in Path(f"/proc/{service['pid']}/cgroup").read_text().splitlines()
+            for pid in permanent_pids(home.services().values()).values()
+            for line in Path(f"/proc/{pid}/cgroup").read_text().splitlines()
         ]
         return {line for line in lines if "trousseau-twin" in line}
 
@@ -299,7 +302,10 @@ def test_two_nodes_with_one_name_share_no_cgroup():
 
 
 def test_services_show_state_and_pid(own_home):
-    for name, service in own_home.services().items():
+    with connect_to_backup(own_home):
+        wait_until(lambda: own_home.services()["backup"]["state"] == "ready", 30, "its client starts backup")
+        services = own_home.services()
+    for name, service in services.items():
         assert service["state"] == "ready", service
         assert is_alive(service["pid"])
         assert Path(f"/proc/{service['pid']}/comm").read_text().strip() == name[:15]

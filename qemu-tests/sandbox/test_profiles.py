@@ -14,7 +14,7 @@ import ssl
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 
 import pytest
@@ -29,6 +29,7 @@ from crash_load import Load
 from guests import counter_in, install, probe_in
 from home import REPOSITORY, TARGET, TRIPLE, Home, free_port, wait_until
 from identity_provider import IdentityProvider
+from idle_services import connect_to_backup
 from machine import Image, Machine, node_toml
 from multiplexed import Http2, Http3
 from outside import DOMAIN, Outside
@@ -98,7 +99,7 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, 
         load = Load(home, rng.randrange(2**32), threads=3, pause=pause).start()
         for name in SERVICES:
             time.sleep(load_s)
-            home.kill(name)
+            kill_service(home, name)
             home.wait_until_serving(120)
             if name in SITE_SERVICES or name == SERVICES[-1]:
                 exercise_pages(home)
@@ -134,6 +135,14 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, 
         done = subprocess.run(command, input=reports, capture_output=True, text=True, timeout=60)
     print(done.stdout)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def kill_service(home, name):
+    """Kills a service. One that stops when it is idle gets a client first."""
+    if name == "pages":
+        assert fetch(home, "/")[0] == 200
+    with connect_to_backup(home) if name == "backup" else nullcontext():
+        home.kill(name)
 
 
 def exercise_orchestrator(home):

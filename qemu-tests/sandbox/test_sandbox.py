@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 import logins
-from console import console_options
+from console import console_options, fetch
 from guests import install
 from home import REPOSITORY, USERS, Home, free_port, is_alive, wait_until
+from idle_services import connect_to_backup
 from public_homes import RFC_2136, public_homes
 from replicated import shell_image
 from ssh import Keys, SshHome
@@ -67,7 +68,12 @@ def home(request, tmp_path_factory):
 
 def pid_of(home, name):
     """Like `home.pid`, but queries the node again only if the process has exited. These tests need
-    a thousand pids, and each query makes the node examine all its processes."""
+    a thousand pids, and each query makes the node examine all its processes. A service
+    that stops when it is idle gets a client first."""
+    if name == "backup":
+        connect_to_backup(home).close()
+    elif name == "pages":
+        fetch(home, "/login/options")
     if (home, name) not in PIDS or not is_alive(PIDS[home, name]):
         PIDS[home, name] = home.pid(name)
     return PIDS[home, name]
@@ -243,8 +249,11 @@ def test_caps_show_declared_and_actual_descriptors(home):
         Only the `console` service has one extra descriptor while it responds: the connection of the
         request.
         """
+        pids = {name: pid_of(home, name) for name in SERVICES}
         caps = {process["name"]: process for process in home.run_json("caps")}
-        more = {name: set(caps[name]["actual"]) ^ descriptors_of(pid_of(home, name)) for name in SERVICES}
+        if not all(name in caps and is_alive(pid) for name, pid in pids.items()):
+            return None  # A service has become idle.
+        more = {name: set(caps[name]["actual"]) ^ descriptors_of(pid) for name, pid in pids.items()}
         return caps if all(len(more[name]) <= (name == "console") for name in SERVICES) else None
 
     caps = wait_until(matches, 30, "the node reports the same descriptors as the kernel")

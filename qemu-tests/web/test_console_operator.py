@@ -8,9 +8,9 @@ from functools import partial
 
 import pytest
 
-from console import command, console_options, result
+from console import command, node_fixtures, result
 from guests import HTTPD, get, image
-from home import Home, free_port, wait_until
+from home import free_port, wait_until
 from logins import new_user
 from node_messages import translate
 from registry import Registry
@@ -18,18 +18,7 @@ from webhook import Receiver
 
 PIECE_BYTES = 23_040
 
-
-@pytest.fixture(scope="module")
-def node():
-    with Home.start(web_domains=[], options=[*console_options(), "--name", "attic"]) as home:
-        yield home
-
-
-@pytest.fixture
-def home(node):
-    """The node, whose console has no extra permissions."""
-    node.run_json("config", "unset", "console.allow")
-    return node
+node, home = node_fixtures(web_domains=[])
 
 
 @pytest.fixture

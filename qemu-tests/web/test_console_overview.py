@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import expect
 
 from cluster import Cluster
-from console import ConsoleUser, browser_profile, console_options, launch_chromium
+from console import ConsoleUser, browser_profile, console_options, launch_chromium, node_fixtures
 from guests import HTTPD, get, image
 from home import Home, free_port, wait_until
 from registry import Registry
@@ -17,6 +17,8 @@ from webhook import Receiver
 
 SLOW_MS = 120_000
 """The limit for an installation, a failover or a restart of the node."""
+
+node, home = node_fixtures()
 
 
 @pytest.fixture(scope="module")
@@ -37,18 +39,6 @@ def log_in(chromium):
             return operator
 
         yield log_in
-
-
-@pytest.fixture(scope="module")
-def node():
-    with Home.start(options=[*console_options(), "--name", "attic"]) as home:
-        yield home
-
-
-@pytest.fixture
-def home(node):
-    node.run_json("config", "unset", "console.allow")
-    return node
 
 
 @pytest.fixture

@@ -26,7 +26,8 @@ impl Boot {
         command.args(["socket", "--tpm2", "--flags=not-need-init,startup-clear"]);
         command.arg(format!("--tpmstate=dir={}", state.display()));
         command.arg(format!("--server=type=unixio,path={}", socket.display()));
-        let advice = |error| format!("cannot start swtpm ({error}); install the package of that name");
+        let advice =
+            |error| format!("cannot start swtpm ({error}); install the package of that name");
         let process = command.spawn().map_err(advice).unwrap();
         let stream = (0..3_000).find_map(|_| {
             std::thread::sleep(Duration::from_millis(10));
@@ -144,7 +145,11 @@ fn failed_extension_stops_a_secure_boot() {
     let message = Tpm::after_boot(failed.clone(), || true).unwrap_err();
     assert!(message.starts_with("cannot extend PCR 7: the TPM reports the error 0x101."));
     assert!(Tpm::after_boot(failed, || false).unwrap().check().is_err());
-    for harmless in [Ok(SECURE_BOOT_ON), Err(Error::Missing), Err(Error::NotMeasured)] {
+    for harmless in [
+        Ok(SECURE_BOOT_ON),
+        Err(Error::Missing),
+        Err(Error::NotMeasured),
+    ] {
         assert!(Tpm::after_boot(harmless, || true).is_ok());
     }
 }

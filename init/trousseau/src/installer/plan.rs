@@ -58,7 +58,9 @@ impl Plan {
         if ServiceList::fetch(data).is_ok() {
             choose_storage(data, installed, &mut self.installation, self.storage)?;
         } else if self.storage == Storage::Any && self.installation.server.runtime.is_none() {
-            warn("the node is not running; in a cluster with three copies in three zones, the server would also get a replicated volume");
+            warn(
+                "the node is not running; in a cluster with three copies in three zones, the server would also get a replicated volume",
+            );
         }
         Ok(self.installation.server)
     }

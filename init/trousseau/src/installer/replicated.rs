@@ -295,8 +295,11 @@ pub(super) fn choose_storage(
     demand: Storage,
 ) -> Result<(), String> {
     let server = &mut installation.server;
-    let records = Records { data, timeout: CALL_TIMEOUT };
- let is_alone = || records.members().is_ok_and(|all| all.len() < 2);
+    let records = Records {
+        data,
+        timeout: CALL_TIMEOUT,
+    };
+    let is_alone = || records.members().is_ok_and(|all| all.len() < 2);
     match demand {
         Storage::Local => Ok(()),
         Storage::Replicated => check_replicable(data, installed, server)
@@ -325,9 +328,17 @@ pub(super) fn choose_storage(
     }
 }
 
-fn check_replicable(data: &Path, installed: &[Server], server: &Server) -> Result<Placement, String> {
+fn check_replicable(
+    data: &Path,
+    installed: &[Server],
+    server: &Server,
+) -> Result<Placement, String> {
     check_node(data)?;
-    let is_local = |name: &&String| installed.iter().any(|one| one.name == **name && one.volume.is_none());
+    let is_local = |name: &&String| {
+        installed
+            .iter()
+            .any(|one| one.name == **name && one.volume.is_none())
+    };
     match (server.uses.iter().find(is_local), &server.folder) {
         _ if server.runtime.is_some() => Err("it is a runtime".into()),
         (Some(other), _) => Err(format!("it uses {other}, which runs on this node only")),

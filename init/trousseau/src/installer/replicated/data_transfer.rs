@@ -138,7 +138,12 @@ impl Installer<'_> {
         installation
             .storage
             .apply(&mut installation.server, Some(current))?;
-        super::choose_storage(self.data, &self.servers, &mut installation, Storage::Replicated)?;
+        super::choose_storage(
+            self.data,
+            &self.servers,
+            &mut installation,
+            Storage::Replicated,
+        )?;
         if current.volume.is_none() {
             self.confirm(&installation)?;
         }

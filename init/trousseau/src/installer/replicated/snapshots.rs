@@ -121,7 +121,12 @@ impl Installer<'_> {
             .volume
             .iter_mut()
             .for_each(|volume| volume.restore_from = snapshot.as_ref().map(|one| one.number));
-        super::choose_storage(self.data, &self.servers, &mut installation, Storage::Replicated)?;
+        super::choose_storage(
+            self.data,
+            &self.servers,
+            &mut installation,
+            Storage::Replicated,
+        )?;
         self.check_policy(&installation.server)?;
         self.confirm(&installation)?;
         self.begin_deployment(&mut installation.server)?;

@@ -367,7 +367,11 @@ impl Serve<Traffic> for Threads {
 }
 
 /// Accepts client connections. Returns only with an `idle_timeout`, when the service is idle.
-async fn distribute(listener: Option<&TcpListener>, threads: &Threads, idle_timeout: Option<Duration>) {
+async fn distribute(
+    listener: Option<&TcpListener>,
+    threads: &Threads,
+    idle_timeout: Option<Duration>,
+) {
     let Some(listener) = listener else {
         return std::future::pending().await;
     };
