@@ -12,17 +12,17 @@ import re
 import shutil
 import socket
 import statistics
-import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
 from playwright.sync_api import Browser, sync_playwright
+from processes import cpu_seconds, free_port, run, start
 
 HOST = "site.example.org"
 ROUND_TRIP = 0.05
@@ -69,18 +69,6 @@ class Server:
     pid: int
 
 
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return int(probe.getsockname()[1])
-
-
-def run(*words: object) -> str:
-    done = subprocess.run(list(map(str, words)), capture_output=True, text=True)
-    if done.returncode:
-        raise SystemExit(f"{words[0]} failed: {done.stderr}")
-    return done.stdout
-
-
 def prepare(site: Path, work: Path) -> None:
     shutil.copytree(site, work / "site")
     for file in [file for file in (work / "site").rglob("*") if file.suffix in TEXT]:
@@ -88,16 +76,6 @@ def prepare(site: Path, work: Path) -> None:
     request = f"req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={HOST}"
     extensions = ["-addext", f"subjectAltName=DNS:{HOST}", "-addext", "basicConstraints=CA:FALSE"]
     run("openssl", *request.split(), *extensions, "-keyout", work / "key.pem", "-out", work / "chain.pem")
-
-
-def start(stack: ExitStack, work: Path, *words: object) -> subprocess.Popen[bytes]:
-    environment = {"PATH": os.environ["PATH"], "HOME": str(work)}
-    process = subprocess.Popen(
-        list(map(str, words)), env=environment, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
-    )
-    stack.enter_context(process)
-    stack.callback(process.terminate)
-    return process
 
 
 def start_trousseau(stack: ExitStack, work: Path, program: Path) -> Server:
@@ -132,19 +110,6 @@ def wait_for(server: Server) -> None:
             return
         time.sleep(0.1)
     raise SystemExit(f"{server.name} accepts no connections")
-
-
-def process_tree(pid: int) -> Iterator[int]:
-    yield pid
-    for children in Path(f"/proc/{pid}/task").glob("*/children"):
-        for child in children.read_text().split():
-            yield from process_tree(int(child))
-
-
-def cpu_seconds(pid: int) -> float:
-    """The CPU time of a process and its descendants. The clock ids are computed as in
-    clock_getcpuclockid(3)."""
-    return sum(time.clock_gettime(~member << 3 | 2) for member in process_tree(pid))
 
 
 def cpu_us_per_request(server: Server, paths: list[str], options: list[str]) -> float:

@@ -3,7 +3,7 @@
 
 benches/profile.py BENCHES TROUSSEAU [BENCHES OPTION]...
 
-Supports the default benchmark and --objects.
+Supports the default benchmark, also with --nodes, and --objects.
 """
 
 import re
@@ -22,6 +22,7 @@ OTHER_KERNEL = "messages, wake-ups"
 # A user-space function is attributed to the first category that matches.
 PROGRAM = {
     "hashes": "md5|blake3|sha2|crc_fast|xxh",
+    "encryption": "ring_core|aes_|aesni|gcm_|[Cc]ha[Cc]ha20|rustls",
     "database, Raft": "fjall|lsm_tree|byteview|skiplist|crossbeam|quick_cache|interval_heap|memcmp|openraft",
     "HTTP, XML, event loop": r"\b(hyper|http|httparse|bytes|tokio|tokio_uring|mio|s3_wire::xml)::|write_iso8601",
     "copies, allocator": "memmove|memset|malloc|realloc|^c?free|_int_|unlink_chunk|runtime::heap",
@@ -30,6 +31,8 @@ PROGRAM = {
 PARTS = [*KERNEL, OTHER_KERNEL, *PROGRAM]
 # Background work is attributed to an operation for this many seconds after it.
 SETTLE_S = 3
+# Linux truncates the name of a thread to this length.
+THREAD_NAME_MAX = 15
 
 
 def output(*command):
@@ -88,16 +91,18 @@ def main(benches, program, *options):
         report = output(*record, benches, "--binary", program, *options)
         print(report, end="", flush=True)
         costs = parse_costs(report)
+        # Client threads are named after their operation. A warm-up belongs to no operation.
+        clients = {name[:THREAD_NAME_MAX].strip(): name for name in costs} | {"warm-up": None}
         for thread, process, time, stack in samples(f"{directory}/data"):
-            if thread in costs:  # client threads are named after their operation
-                operation, client, last_seen = thread, process, time
+            if thread in clients:
+                operation, client, last_seen = clients[thread], process, time
             elif operation and process != client and time - last_seen < SETTLE_S:
                 part, function = classify(stack, name_of)
                 parts[operation][part] += 1
                 threads[operation][re.sub(r"-\d+$", "", thread)] += 1
                 functions[operation][function] += 1
     print_table(costs, parts, PARTS)
-    print_table(costs, threads, [name for name, _ in sum(threads.values(), Counter()).most_common(7)])
+    print_table(costs, threads, [name for name, _ in sum(threads.values(), Counter()).most_common(10)])
     for operation, count in functions.items():
         print(f"\n{operation}: {len(count)} functions")
         for name, number in count.most_common(10):

@@ -65,6 +65,12 @@ impl Connection {
         })
     }
 
+    /// Replaces the TCP connection with a new one.
+    pub(crate) fn reconnect(&mut self) -> Result<(), Error> {
+        self.stream = connect(&self.target)?;
+        Ok(())
+    }
+
     /// The body of the last response.
     pub(crate) fn body(&self) -> &[u8] {
         &self.body
@@ -90,7 +96,7 @@ impl Connection {
         let (status, close) = self.receive(request.method == "HEAD")?;
         let elapsed_ns = u64::try_from(begin.elapsed().as_nanos()).unwrap_or(u64::MAX);
         if close {
-            self.stream = connect(&self.target)?;
+            self.reconnect()?;
         }
         Ok(Response { status, elapsed_ns })
     }

@@ -4,14 +4,14 @@
 
 use crate::client::{Connection, Request};
 use crate::error::Error;
+use crate::load::cpu_us_since;
 use crate::load::worker::{plain, unsigned};
-use crate::load::{self, cpu_us_since};
 use crate::nginx::Nginx;
 use crate::node::{Node, Target};
 use crate::options::Options;
-use crate::report::{self, cell, float, median};
+use crate::process_tree;
+use crate::report::{cell, float, median};
 use crate::threads::{connect, distribute};
-use crate::{comparison, process_tree};
 use md5_lanes::Md5;
 use nix::time::{ClockId, clock_gettime};
 use object_http::response;
@@ -34,15 +34,8 @@ const SIZES: [(&str, usize, usize); 4] = [
 const EMPTY_REQUESTS: usize = 8000;
 const BUCKET: &str = "/lower-bounds";
 
-/// Runs the main measurements, then the lower bounds.
+/// Measures the lower bounds, and returns the report.
 pub(crate) fn run(options: &Options, node: &Node) -> Result<String, Error> {
-    let operations = match &options.garage {
-        Some(program) => comparison::run(options, node, program)?,
-        None => {
-            let [measured] = load::run(options, [node.server()])?;
-            report::markdown(options, &measured)
-        }
-    };
     let directory = options
         .data
         .join(format!("trousseau-lower-bounds-{}", std::process::id()));
@@ -50,7 +43,7 @@ pub(crate) fn run(options: &Options, node: &Node) -> Result<String, Error> {
     let bounds = bounds(options, node, &directory);
     fs::remove_dir_all(&directory).map_err(Error::io(directory.display().to_string()))?;
     Ok(format!(
-        "{operations}\n{}Counting and logging a request: {:.2} µs.",
+        "{}Counting and logging a request: {:.2} µs.",
         bounds?,
         logging()
     ))

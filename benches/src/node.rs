@@ -78,8 +78,11 @@ impl Node {
         self.root_pid
     }
 
-    pub(crate) fn server(&self) -> Server<'_> {
-        (&self.target, self.root_pid)
+    pub(crate) fn server(&self) -> Server {
+        Server {
+            targets: vec![self.target.clone()],
+            roots: self.root_pid.into_iter().collect(),
+        }
     }
 
     /// The website address; only with `--visitors` and `--functions`.
@@ -280,12 +283,17 @@ pub(crate) fn spawn<'a>(
     spawned.map_err(Error::io(command.get_program().to_string_lossy()))
 }
 
+/// Sends SIGTERM to a process that is still running.
+pub(crate) fn signal_to_stop(child: &mut Child) {
+    if matches!(child.try_wait(), Ok(None)) {
+        let _ = kill(Pid::from_raw(child.id().cast_signed()), Signal::SIGTERM);
+    }
+}
+
 /// Sends SIGTERM, waits, and kills the process after the timeout. Returns whether it exited before
 /// the timeout.
 pub(crate) fn terminate(child: &mut Child) -> bool {
-    if let Ok(pid) = i32::try_from(child.id()) {
-        let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
-    }
+    signal_to_stop(child);
     let deadline = Instant::now() + TIMEOUT;
     let stopped = loop {
         match child.try_wait() {

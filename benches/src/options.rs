@@ -1,6 +1,6 @@
 //! The command line.
 
-use clap::{ArgAction, ArgGroup, Parser, ValueEnum};
+use clap::{ArgAction, ArgGroup, Parser, ValueEnum, value_parser};
 use std::num::ParseIntError;
 use std::path::PathBuf;
 
@@ -16,7 +16,10 @@ const MODES: [&str; 8] = [
     "volumes",
 ];
 
-/// Measures CPU time, memory and latency of a whole node per S3 operation.
+/// The number of metadata shards. As many consecutive buckets use all of them.
+const SHARDS: usize = 8;
+
+/// Measures CPU time, memory and latency of a whole node or cluster per S3 operation.
 #[derive(Clone, Debug, Parser)]
 #[command(args_override_self = true, group = ArgGroup::new("mode").args(MODES))]
 pub(crate) struct Options {
@@ -47,13 +50,14 @@ pub(crate) struct Options {
     /// With --attach: the region
     #[arg(long, default_value = "us-east-1")]
     pub(crate) region: String,
-    /// Keep-alive connections, one thread each
+    /// Keep-alive connections, one thread each; at least one per node
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = at_least_one)]
     pub(crate) connections: usize,
     /// Repetitions of all measurements; the table shows medians
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = at_least_one)]
     pub(crate) passes: usize,
-    /// Multiply the number of operations
+    /// Multiply the number of operations; with --geo, a factor below 1 also shrinks the large
+    /// object
     #[arg(long, value_name = "FACTOR", default_value_t = 1.0)]
     pub(crate) scale: f64,
     /// How the body of a PUT is protected
@@ -63,7 +67,23 @@ pub(crate) struct Options {
     #[arg(long, value_name = "SIZES", value_delimiter = ',', action = ArgAction::Set)]
     #[arg(ignore_case = true, value_parser = crate::load::SIZES.map(|size| size.name))]
     pub(crate) only: Option<Vec<String>>,
-    /// Also show the CPU time of each process
+    /// Measure a cluster of N nodes on loopback, with three copies, and with the connections
+    /// spread over the nodes; also with --functions
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=64))]
+    #[arg(conflicts_with_all = modes_except("functions"), conflicts_with = "slow")]
+    pub(crate) nodes: Option<u16>,
+    /// With --nodes: distribute them over N zones [default: one zone each]
+    #[arg(long, value_name = "N", requires = "nodes", conflicts_with_all = MODES)]
+    #[arg(value_parser = value_parser!(u16).range(3..))]
+    zones: Option<u16>,
+    /// Spread the objects over N buckets [default: 1; with more than 3 nodes 8, one per shard]
+    #[arg(long, value_name = "N", value_parser = at_least_one)]
+    buckets: Option<usize>,
+    /// Read for this long before each "mostly read" case; 0 omits these cases. The other reads
+    /// directly follow a write
+    #[arg(long, value_name = "SECONDS", default_value_t = 3)]
+    pub(crate) warm_up: u64,
+    /// Also show the CPU time of each role, summed over the nodes
     #[arg(long)]
     pub(crate) by_process: bool,
     /// Print JSON instead of a table
@@ -97,10 +117,18 @@ pub(crate) struct Options {
     /// bytes as files, and a signed no-op request
     #[arg(long)]
     pub(crate) floors: bool,
-    /// With --floors: compare with this Garage binary, with 1, 16 and 32 connections
-    #[arg(long, value_name = "PATH", requires = "floors")]
+    /// Compare with this Garage program, in turns; also with --nodes or --floors
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["json", "slow"])]
     #[arg(conflicts_with_all = modes_except("floors"))]
     pub(crate) garage: Option<PathBuf>,
+    /// Compare a single node with this MinIO program
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["json", "slow", "nodes"])]
+    #[arg(conflicts_with_all = modes_except("floors"))]
+    pub(crate) minio: Option<PathBuf>,
+    /// Compare a single node with this SeaweedFS program (`weed`)
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["json", "slow", "nodes"])]
+    #[arg(conflicts_with_all = modes_except("floors"))]
+    pub(crate) seaweedfs: Option<PathBuf>,
     /// Measure five nodes in three zones that are 100 ms apart: the round trips of each operation,
     /// and a large object over slow uplinks; needs root
     #[arg(long)]
@@ -116,10 +144,6 @@ pub(crate) struct Options {
     /// installed server; needs root, cc and tar
     #[arg(long)]
     pub(crate) functions: bool,
-    /// With --functions: a cluster of N nodes on this host
-    #[arg(long, value_name = "N", requires = "functions")]
-    #[arg(conflicts_with_all = modes_except("functions"))]
-    pub(crate) nodes: Option<u16>,
 }
 
 /// The protection of a PUT's body.
@@ -161,6 +185,32 @@ pub(crate) enum Mode {
 }
 
 impl Options {
+    pub(crate) fn node_count(&self) -> usize {
+        self.nodes.map_or(1, usize::from)
+    }
+
+    pub(crate) fn zone_count(&self) -> usize {
+        let nodes = self.node_count();
+        self.zones.map_or(nodes, usize::from).min(nodes)
+    }
+
+    /// The zero-based zone of each node.
+    pub(crate) fn node_zones(&self) -> Vec<usize> {
+        (0..self.node_count())
+            .map(|node| node % self.zone_count())
+            .collect()
+    }
+
+    pub(crate) fn bucket_count(&self) -> usize {
+        let default = if self.node_count() > 3 { SHARDS } else { 1 };
+        self.buckets.unwrap_or(default)
+    }
+
+    /// The number of connections to a server.
+    pub(crate) fn clients(&self) -> usize {
+        self.connections.max(self.node_count())
+    }
+
     pub(crate) fn mode(&self) -> Mode {
         let (idle, slow) = (self.idle.unwrap_or(0), self.slow.unwrap_or(0));
         match (self.objects, self.visitors) {
@@ -215,6 +265,10 @@ mod tests {
         assert_eq!(mode(attach), Mode::Operations);
         let geo = parse("--geo --binary t --plot p").unwrap();
         assert_eq!((geo.mode(), geo.plot), (Mode::Geo, PathBuf::from("p")));
+        let cluster = parse("--binary t --nodes 7 --zones 5").unwrap();
+        assert_eq!(cluster.node_zones(), [0, 1, 2, 3, 4, 0, 1]);
+        assert_eq!((cluster.clients(), cluster.bucket_count()), (7, 8));
+        assert_eq!(mode("--binary t --functions --nodes 3"), Mode::Functions(3));
         assert_eq!(parse("--help").unwrap_err().kind(), ErrorKind::DisplayHelp);
         for invalid in [
             "",
@@ -227,6 +281,12 @@ mod tests {
             "--binary t --objects 1 --floors",
             "--binary t --visitors 1 --idle 1",
             "--binary t --tls",
+            "--binary t --zones 3",
+            "--binary t --nodes 3 --zones 2",
+            "--binary t --nodes 3 --geo",
+            "--binary t --nodes 3 --minio m",
+            "--binary t --garage g --json",
+            "--binary t --garage g --objects 1",
             "--binary t --tls --geo",
             "--binary t --geo --floors",
             "--attach a --access-key k --secret-key s --objects 1",

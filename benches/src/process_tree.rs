@@ -38,7 +38,12 @@ pub(crate) struct Memory {
 ///
 /// The CPU time of a process that exits between two samples moves to its parent's `reaped_cpu_ns`.
 pub(crate) fn usage(root: i32) -> BTreeMap<i32, Usage> {
-    members(root)
+    usage_of_trees(&[root])
+}
+
+/// [`usage`] of several process trees.
+pub(crate) fn usage_of_trees(roots: &[i32]) -> BTreeMap<i32, Usage> {
+    members(roots)
         .into_iter()
         .filter_map(|(pid, stat)| Some((pid, process_usage(pid, stat)?)))
         .collect()
@@ -46,7 +51,7 @@ pub(crate) fn usage(root: i32) -> BTreeMap<i32, Usage> {
 
 /// The memory of a process and all of its descendants.
 pub(crate) fn memory(root: i32) -> Vec<Memory> {
-    let mut list: Vec<Memory> = members(root)
+    let mut list: Vec<Memory> = members(&[root])
         .into_iter()
         .map(|(pid, stat)| process_memory(pid, stat))
         .collect();
@@ -61,8 +66,8 @@ struct Stat {
     reaped_ticks: u64,
 }
 
-/// The root and its descendants.
-fn members(root: i32) -> BTreeMap<i32, Stat> {
+/// The roots and their descendants.
+fn members(roots: &[i32]) -> BTreeMap<i32, Stat> {
     let mut all: BTreeMap<i32, Stat> = BTreeMap::new();
     for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
         if let Some(pid) = entry
@@ -79,7 +84,7 @@ fn members(root: i32) -> BTreeMap<i32, Stat> {
         // A chain of parents is at most as long as the number of processes.
         let mut ancestor = *pid;
         for _ in 0..=parents.len() {
-            if ancestor == root {
+            if roots.contains(&ancestor) {
                 return true;
             }
             match parents.get(&ancestor) {

@@ -1,9 +1,10 @@
 //! The report as a Markdown table or as JSON.
 
-use crate::load::{Case, Measurements};
+use crate::load::{Case, Footprint, Measurements};
 use crate::options::Options;
 use crate::process_tree::Memory;
 use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 const MIB: f64 = 1_048_576.0;
@@ -73,18 +74,29 @@ pub(crate) fn machine() -> String {
     format!("{cores} cores of {model}, Linux {}", kernel.trim())
 }
 
-/// The report as Markdown.
-pub(crate) fn markdown(options: &Options, measured: &Measurements) -> String {
-    let mut out = String::new();
-    // Writing to a string cannot fail.
-    let _ = writeln!(
-        out,
-        "{}; {} connections, {} passes (medians), {} payload. CPU time is for the whole node.\n",
+/// Describes the machine and the load.
+pub(crate) fn conditions(options: &Options) -> String {
+    let scope = match options.node_count() {
+        1 => "CPU time is for the whole node".to_owned(),
+        nodes => format!(
+            "{nodes} nodes in {} zones on loopback, with three copies. Each node gets an equal share of the requests, and CPU time is the total of all nodes",
+            options.zone_count()
+        ),
+    };
+    format!(
+        "{}; connections: {}, buckets: {}, passes: {} (medians), {} payload. {scope}.",
         machine(),
-        options.connections,
+        options.clients(),
+        options.bucket_count(),
         options.passes,
         options.payload.name()
-    );
+    )
+}
+
+/// The report as Markdown.
+pub(crate) fn markdown(options: &Options, measured: &Measurements) -> String {
+    // Writing to a string cannot fail.
+    let mut out = format!("{}\n\n", conditions(options));
     out.push_str(
         "| operation | CPU µs | CPU µs per MiB | p50 µs | p99 µs | per second | written KiB |\n",
     );
@@ -105,14 +117,15 @@ pub(crate) fn markdown(options: &Options, measured: &Measurements) -> String {
     if options.by_process {
         by_process(&mut out, options, measured);
     }
-    if !measured.memory_idle.is_empty() {
+    if !measured.nodes.is_empty() {
         memory(&mut out, measured);
+        idle_nodes(&mut out, measured);
     }
     out
 }
 
-/// CPU time per process and operation.
-fn by_process(out: &mut String, options: &Options, measured: &Measurements) {
+/// CPU time per role and operation, summed over the nodes.
+pub(crate) fn by_process(out: &mut String, options: &Options, measured: &Measurements) {
     let passes = float(options.passes);
     out.push_str("\nCPU µs by process (means of the passes):\n\n");
     for case in &measured.cases {
@@ -125,44 +138,56 @@ fn by_process(out: &mut String, options: &Options, measured: &Measurements) {
     }
 }
 
+/// The processes of all nodes, before and after the load.
+pub(crate) fn processes(measured: &Measurements) -> [Vec<Memory>; 2] {
+    let all = |list: fn(&Footprint) -> Vec<Memory>| measured.nodes.iter().flat_map(list).collect();
+    [
+        all(|node| node.memory_idle.clone()),
+        all(|node| node.memory_after.clone()),
+    ]
+}
+
+/// The CPU time of all idle nodes in microseconds per second, if known.
+pub(crate) fn idle_cpu_us_per_s(measured: &Measurements) -> Option<f64> {
+    let each = measured.nodes.iter().map(|node| node.idle_cpu_us_per_s);
+    each.reduce(|sum, cpu_us| sum + cpu_us)
+}
+
+/// Memory per role, summed over the nodes.
 fn memory(out: &mut String, measured: &Measurements) {
     out.push_str(
         "\n| memory, MiB | idle RSS | idle PSS | RSS after the load | PSS after the load |\n",
     );
     out.push_str("|---|---:|---:|---:|---:|\n");
-    for (index, idle) in measured.memory_idle.iter().enumerate() {
-        // Both lists are sorted by name, so a restarted process still matches.
-        let after = measured
-            .memory_after
-            .get(index)
-            .filter(|after| after.name == idle.name);
-        let after = after.cloned().unwrap_or_default();
-        let _ = writeln!(
-            out,
-            "| {} | {:.1} | {:.1} | {:.1} | {:.1} |",
-            idle.name,
-            mib(idle.rss_bytes),
-            mib(idle.pss_bytes),
-            mib(after.rss_bytes),
-            mib(after.pss_bytes)
-        );
+    let [idle, after] = processes(measured);
+    let mut roles: BTreeMap<&str, [Vec<Memory>; 2]> = BTreeMap::new();
+    for process in &idle {
+        roles.entry(&process.name).or_default()[0].push(process.clone());
     }
-    let ((idle_rss, idle_pss), (rss, pss)) = (
-        totals(&measured.memory_idle),
-        totals(&measured.memory_after),
-    );
-    let _ = writeln!(
-        out,
-        "| all | {:.1} | {:.1} | {:.1} | {:.1} |",
-        mib(idle_rss),
-        mib(idle_pss),
-        mib(rss),
-        mib(pss)
-    );
-    if let Some(idle) = measured.idle_cpu_us_per_s {
+    for process in &after {
+        roles.entry(&process.name).or_default()[1].push(process.clone());
+    }
+    let all = ("all", [idle.clone(), after.clone()]);
+    for (role, lists) in roles.into_iter().chain([all]) {
+        let cells = lists.map(|list| {
+            let (rss, pss) = totals(&list);
+            format!("{:.1} | {:.1}", mib(rss), mib(pss))
+        });
+        let _ = writeln!(out, "| {role} | {} |", cells.join(" | "));
+    }
+}
+
+/// The CPU time and the memory of each node.
+fn idle_nodes(out: &mut String, measured: &Measurements) {
+    out.push_str("\n| node | idle CPU, ms per s | idle PSS, MiB | PSS after the load |\n");
+    out.push_str("|---|---:|---:|---:|\n");
+    for (number, node) in (1..).zip(&measured.nodes) {
         let _ = writeln!(
             out,
-            "\nThe idle node uses {idle:.0} µs of CPU time per second."
+            "| n{number} | {:.1} | {:.1} | {:.1} |",
+            node.idle_cpu_us_per_s / 1000.0,
+            mib(totals(&node.memory_idle).1),
+            mib(totals(&node.memory_after).1)
         );
     }
 }
@@ -202,15 +227,17 @@ pub(crate) fn json(options: &Options, measured: &Measurements) -> Value {
             .collect();
         json!({"rss_bytes": rss_bytes, "pss_bytes": pss_bytes, "processes": processes})
     };
+    let [idle, after] = processes(measured);
     json!({
         "machine": machine(),
-        "connections": options.connections,
+        "nodes": options.node_count(),
+        "connections": options.clients(),
         "passes": options.passes,
         "payload": options.payload.name(),
         "operations": operations,
-        "memory_idle": memory(&measured.memory_idle),
-        "memory_after": memory(&measured.memory_after),
-        "idle_cpu_us_per_s": measured.idle_cpu_us_per_s,
+        "memory_idle": memory(&idle),
+        "memory_after": memory(&after),
+        "idle_cpu_us_per_s": idle_cpu_us_per_s(measured),
     })
 }
 

@@ -1,16 +1,16 @@
 //! One large object over slow uplinks: how long the transfer takes, and how many bytes it sends.
 
-use super::cluster::{Cluster, ClusterNode, label};
 use super::latency::{body_of, connect};
 use super::zones::Zones;
+use crate::cluster::{Cluster, ClusterNode, label};
 use crate::error::Error;
 use crate::load::worker::{plain, signed};
 use std::time::{Duration, Instant};
 
 /// The uplink rate of each zone, in bits per second.
 pub(crate) const UPLINK_BITS_PER_S: u64 = 50_000_000;
-/// The object's size.
-pub(crate) const BYTES: usize = 64 << 20;
+/// The object's size at a scale of 1 or more.
+const MIB_MAX: f64 = 64.0;
 /// The number of copies sent to other zones. The third copy stays in the zone of the PUT.
 pub(crate) const COPIES_SENT: usize = 2;
 const BUCKET: &str = "bandwidth";
@@ -51,7 +51,10 @@ pub(crate) fn measure(
     zones: &Zones,
     cluster: &mut Cluster<'_>,
     gateway_zone: usize,
+    scale: f64,
 ) -> Result<Vec<Transfer>, Error> {
+    let mib = (MIB_MAX * scale).clamp(1.0, MIB_MAX) as usize;
+    let bytes = mib << 20;
     cluster.add(gateway_zone, Some("0"))?;
     std::thread::sleep(JOIN_WAIT);
     for zone in 0..zones.count() {
@@ -60,13 +63,13 @@ pub(crate) fn measure(
     let [.., node, gateway] = cluster.all() else {
         return Err(Error::Node("too few nodes".to_owned()));
     };
-    let body = body_of(BYTES, BYTES);
+    let body = body_of(bytes, bytes);
     let path = format!("/{BUCKET}/large");
     connect(zones, node)?.expect(&plain("PUT", &format!("/{BUCKET}"), ""), &[200])?;
     let put = measure_transfer(
         zones,
-        format!("put in {}", label(node)),
-        BYTES * COPIES_SENT,
+        format!("put {mib} MiB in {}", label(node)),
+        bytes * COPIES_SENT,
         || {
             connect(zones, node)?.expect(&signed(&path, &body), &[200])?;
             Ok(())
@@ -84,7 +87,7 @@ pub(crate) fn measure(
     };
     let local_get = measure_transfer(zones, format!("get in {}", label(node)), 0, || get(node))?;
     let gateway_get = format!("get by the gateway {}", label(gateway));
-    let gateway_get = measure_transfer(zones, gateway_get, BYTES, || get(gateway))?;
+    let gateway_get = measure_transfer(zones, gateway_get, bytes, || get(gateway))?;
     Ok(vec![put, local_get, gateway_get])
 }
 

@@ -1,13 +1,15 @@
 //! The latency of each operation, for clients in the zone of the bucket's shard leader and in
 //! another zone.
 
-use super::cluster::{Cluster, ClusterNode, label};
 use super::zones::{Zones, address};
 use crate::client::{Connection, Request};
+use crate::cluster::{Cluster, ClusterNode, label};
 use crate::error::Error;
 use crate::load::worker::{plain, signed};
+use crate::threads::run_in_threads;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 const BUCKET: &str = "geography";
@@ -25,6 +27,8 @@ const INVALID_MAX: usize = 20;
 const TRACER_PUTS: u64 = 60;
 /// The time allowed for establishing connections and leases.
 const WARM_UP: Duration = Duration::from_secs(5);
+/// The pause between the reads that make the bucket a mostly read one.
+const READ_PAUSE: Duration = Duration::from_millis(100);
 /// The port of the echo server that measures the round trip.
 const ECHO_PORT: u16 = 4520;
 
@@ -44,6 +48,8 @@ enum Kind {
     PutIfAbsent,
     Get(usize),
     Delete,
+    /// A read of an object that nobody changes, with this method.
+    ReadKept(&'static str),
 }
 
 const fn operation(name: &'static str, goal: Option<(u32, u32)>, kind: Kind) -> Operation {
@@ -71,9 +77,26 @@ const OPERATIONS: &[Operation] = &[
         Some((1, 2)),
         Kind::PutIfAbsent,
     ),
-    operation("PutObject 256 KiB", None, Kind::Put(BLOCK_BYTES)),
+    operation("PutObject 256 KiB", Some((2, 3)), Kind::Put(BLOCK_BYTES)),
     operation("GetObject 256 KiB", None, Kind::Get(BLOCK_BYTES)),
 ];
+
+/// Reads of a bucket that all nodes have read for a while, without a write.
+const MOSTLY_READ: &[Operation] = &[
+    operation(
+        "GetObject 4 KiB, mostly read",
+        Some((0, 0)),
+        Kind::ReadKept("GET"),
+    ),
+    operation(
+        "HeadObject, mostly read",
+        Some((0, 0)),
+        Kind::ReadKept("HEAD"),
+    ),
+];
+/// The first write to such a bucket. It ends that state, so it is measured only once per batch.
+const FIRST_WRITE: &Operation =
+    &operation("PutObject 4 KiB, mostly read", None, Kind::Put(SMALL_BYTES));
 
 /// The measurements of one operation, in milliseconds.
 pub(crate) struct Series {
@@ -113,7 +136,7 @@ pub(crate) fn measure(
         shard,
         placements: Vec::new(),
     };
-    for operation in OPERATIONS {
+    for operation in OPERATIONS.iter().chain(MOSTLY_READ).chain([FIRST_WRITE]) {
         let (leader_zone, other_zone) = (Vec::new(), Vec::new());
         latencies.series.push(Series {
             operation,
@@ -126,7 +149,12 @@ pub(crate) fn measure(
         let leader = cluster.leader(shard)?;
         let (leader_zone, other_zone) = choose_nodes(cluster, leader)?;
         let count = BATCH.min(rounds - done);
-        let measured = batch(zones, [leader_zone, other_zone], done..done + count)?;
+        let measured = batch(
+            zones,
+            cluster,
+            [leader_zone, other_zone],
+            done..done + count,
+        )?;
         if cluster.leader(shard)? != leader {
             invalid += 1;
             if invalid > INVALID_MAX {
@@ -183,8 +211,9 @@ fn describe(
 /// Measures each operation from both nodes alternately.
 fn batch(
     zones: &Zones,
+    cluster: &Cluster<'_>,
     nodes: [&ClusterNode; 2],
-    rounds: std::ops::Range<usize>,
+    rounds: Range<usize>,
 ) -> Result<Vec<[Vec<f64>; 2]>, Error> {
     let [leader_zone, other_zone] = nodes;
     let mut clients = [connect(zones, leader_zone)?, connect(zones, other_zone)?];
@@ -195,9 +224,43 @@ fn batch(
             execute(client, operation.kind, &format!("warm-{index}"))?;
         }
     }
-    let mut measured: Vec<[Vec<f64>; 2]> = OPERATIONS.iter().map(|_| [vec![], vec![]]).collect();
+    let mut measured = alternate(&mut clients, OPERATIONS, rounds.clone())?;
+    read_everywhere(zones, cluster)?;
+    measured.extend(alternate(&mut clients, MOSTLY_READ, rounds.clone())?);
+    let [near, far] = &mut clients;
+    let near = execute(near, FIRST_WRITE.kind, &format!("first-0-{}", rounds.start))?;
+    read_everywhere(zones, cluster)?;
+    let far = execute(far, FIRST_WRITE.kind, &format!("first-1-{}", rounds.start))?;
+    measured.push([vec![near], vec![far]]);
+    Ok(measured)
+}
+
+/// Reads through every node for [`WARM_UP`], so that each can get a read lease for the bucket.
+fn read_everywhere(zones: &Zones, cluster: &Cluster<'_>) -> Result<(), Error> {
+    let until = Instant::now() + WARM_UP;
+    let readers = cluster.all().iter().map(|node| {
+        let client = connect(zones, node);
+        move || {
+            let mut client = client?;
+            while Instant::now() < until {
+                execute(&mut client, Kind::ReadKept("HEAD"), "")?;
+                std::thread::sleep(READ_PAUSE);
+            }
+            Ok(())
+        }
+    });
+    run_in_threads("warm-up", readers).map(drop)
+}
+
+/// Returns the latencies of each operation for each of the two clients, which take turns.
+fn alternate(
+    clients: &mut [Connection; 2],
+    operations: &[Operation],
+    rounds: Range<usize>,
+) -> Result<Vec<[Vec<f64>; 2]>, Error> {
+    let mut measured: Vec<[Vec<f64>; 2]> = operations.iter().map(|_| [vec![], vec![]]).collect();
     for round in rounds {
-        for (operation, samples) in OPERATIONS.iter().zip(&mut measured) {
+        for (operation, samples) in operations.iter().zip(&mut measured) {
             for (index, (client, samples)) in clients.iter_mut().zip(samples).enumerate() {
                 samples.push(execute(
                     client,
@@ -214,6 +277,11 @@ fn batch(
 fn execute(client: &mut Connection, kind: Kind, name: &str) -> Result<f64, Error> {
     let bucket = format!("/{BUCKET}");
     let path = |bytes: usize| format!("{bucket}/new-{bytes}-{name}");
+    // Each object has its own content, so that no node already has its block.
+    let body = |bytes: usize| {
+        let content = name.bytes().chain(body_of(bytes, bytes));
+        content.take(bytes).collect::<Vec<u8>>()
+    };
     let response = match kind {
         Kind::ListBuckets => client.expect(&plain("GET", "/", ""), &[200])?,
         Kind::ListObjects => {
@@ -227,10 +295,10 @@ fn execute(client: &mut Connection, kind: Kind, name: &str) -> Result<f64, Error
             }
             response
         }
-        Kind::Put(bytes) => client.expect(&signed(&path(bytes), &body_of(bytes, bytes)), &[200])?,
+        Kind::Put(bytes) => client.expect(&signed(&path(bytes), &body(bytes)), &[200])?,
         Kind::PutIfAbsent => {
             let absent = [("if-none-match", "*".to_owned())];
-            let (path, body) = (path(SMALL_BYTES), body_of(SMALL_BYTES, SMALL_BYTES));
+            let (path, body) = (path(SMALL_BYTES), body(SMALL_BYTES));
             let request = Request {
                 headers: &absent,
                 ..signed(&path, &body)
@@ -241,12 +309,15 @@ fn execute(client: &mut Connection, kind: Kind, name: &str) -> Result<f64, Error
         }
         Kind::Get(bytes) => {
             let response = client.expect(&plain("GET", &path(bytes), ""), &[200])?;
-            if client.body() != body_of(bytes, bytes) {
+            if client.body() != body(bytes) {
                 return Err(Error::Response(
                     "the object's content differs from what was put".to_owned(),
                 ));
             }
             response
+        }
+        Kind::ReadKept(method) => {
+            client.expect(&plain(method, &format!("{bucket}/kept-0"), ""), &[200])?
         }
         Kind::Delete => client.expect(&plain("DELETE", &path(SMALL_BYTES), ""), &[204])?,
     };

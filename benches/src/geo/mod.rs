@@ -4,16 +4,15 @@
 //! Five nodes in three network namespaces, one per [zone](zones). Needs root.
 
 mod bandwidth;
-mod cluster;
 mod latency;
 mod plot;
 mod report;
 pub(crate) mod volumes;
-mod zones;
+pub(crate) mod zones;
 
+use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::options::Options;
-use cluster::Cluster;
 use std::fs;
 use std::path::Path;
 use zones::Zones;
@@ -34,10 +33,10 @@ pub(crate) fn run(options: &Options, binary: &Path) -> Result<String, Error> {
     let binary = fs::canonicalize(binary).map_err(Error::io(binary.display().to_string()))?;
     let zones = Zones::create(GATEWAY_ZONE + 1)?;
     zones.set_delay(zones::DELAY_MS, zones::JITTER_MS)?;
-    let mut cluster = Cluster::start(&zones, &NODE_ZONES, &binary, &options.data)?;
+    let mut cluster = Cluster::start(Some(&zones), &NODE_ZONES, &binary, &options.data)?;
     let rounds = (ROUNDS * options.scale).ceil().max(1.0) as usize;
     let latencies = latency::measure(&zones, &cluster, rounds)?;
-    let transfers = bandwidth::measure(&zones, &mut cluster, GATEWAY_ZONE)?;
+    let transfers = bandwidth::measure(&zones, &mut cluster, GATEWAY_ZONE, options.scale)?;
     drop(cluster);
     fs::write(plot, plot::svg(&latencies)).map_err(Error::io(plot.display().to_string()))?;
     Ok(match options.json {

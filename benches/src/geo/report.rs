@@ -1,10 +1,10 @@
 //! The report as Markdown tables and as JSON.
 
-use super::bandwidth::{BYTES, Transfer, UPLINK_BITS_PER_S};
-use super::cluster::zone_name;
+use super::bandwidth::{Transfer, UPLINK_BITS_PER_S};
 use super::latency::{Latencies, Operation};
 use super::zones::{DELAY_MS, JITTER_MS};
 use super::{NODE_ZONES, ZONES};
+use crate::cluster::zone_name;
 use serde_json::{Value, json};
 use std::fmt::Write;
 use std::path::Path;
@@ -103,11 +103,7 @@ fn row(
 
 fn bandwidth(out: &mut String, transfers: &[Transfer]) {
     let rate = UPLINK_BITS_PER_S / 1_000_000;
-    let _ = writeln!(
-        out,
-        "{} MiB, and {rate} Mbit/s out of each zone:\n",
-        BYTES >> 20
-    );
+    let _ = writeln!(out, "One object, and {rate} Mbit/s out of each zone:\n");
     out.push_str("| | response after s | all copies sent after s | minimum for one uplink, s | sent MiB | of which needed | packets lost |\n");
     out.push_str("|---|---:|---:|---:|---|---:|---:|\n");
     for transfer in transfers {

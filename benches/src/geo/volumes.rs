@@ -2,9 +2,9 @@
 
 use super::ZONES;
 use super::bandwidth::UPLINK_BITS_PER_S;
-use super::cluster::{Cluster, wait_for};
 use super::latency::{body_of, connect, milliseconds};
 use super::zones::{Zones, address};
+use crate::cluster::{Cluster, wait_for};
 use crate::error::Error;
 use crate::load::worker::{plain, signed};
 use crate::options::Options;
@@ -37,7 +37,7 @@ pub(crate) fn run(options: &Options, binary: &Path) -> Result<String, Error> {
     let binary = std::fs::canonicalize(binary).map_err(Error::io(binary.display().to_string()))?;
     let zones = Zones::create(ZONES)?;
     zones.set_delay(ROUND_TRIP_MS / 2, 0)?;
-    let mut cluster = Cluster::start(&zones, &[0, 1, 2], &binary, &options.data)?;
+    let mut cluster = Cluster::start(Some(&zones), &[0, 1, 2], &binary, &options.data)?;
     install(&cluster)?;
     (0..ZONES).try_for_each(|zone| zones.limit_uplink(zone, UPLINK_BITS_PER_S))?;
     let report = [

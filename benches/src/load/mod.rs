@@ -11,13 +11,15 @@ use crate::process_tree::{self, Memory, Usage};
 use crate::report::float;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
-use worker::{Job, LIST_KEYS, Operation, Worker, plain, run_job};
+use worker::{Job, Keys, LIST_KEYS, Operation, Worker, bucket_path, plain, run_job, warm_up};
 
 /// The delay before a case begins or memory is measured. The node's background work in that time (a
 /// flush, a compaction) is attributed to the previous case.
 const SETTLE_DELAY: Duration = Duration::from_millis(300);
 /// How long an idle node is observed.
 const IDLE: Duration = Duration::from_secs(3);
+/// A server may close connections that were unused for longer, during the turns of the others.
+const UNUSED_MAX: Duration = Duration::from_secs(10);
 /// Listings per pass.
 const LISTS: usize = 100;
 
@@ -27,6 +29,8 @@ pub(crate) struct Size {
     bytes: usize,
     puts: usize,
     gets: usize,
+    /// Whether reads are also measured in the steady state of a mostly read bucket.
+    mostly_read: bool,
 }
 
 pub(crate) const SIZES: [Size; 4] = [
@@ -35,24 +39,28 @@ pub(crate) const SIZES: [Size; 4] = [
         bytes: 4 << 10,
         puts: 2000,
         gets: 4000,
+        mostly_read: true,
     },
     Size {
         name: "64KiB",
         bytes: 64 << 10,
         puts: 500,
         gets: 2000,
+        mostly_read: false,
     },
     Size {
         name: "1MiB",
         bytes: 1 << 20,
         puts: 100,
         gets: 300,
+        mostly_read: true,
     },
     Size {
         name: "16MiB",
         bytes: 16 << 20,
         puts: 12,
         gets: 24,
+        mostly_read: false,
     },
 ];
 
@@ -65,7 +73,7 @@ pub(crate) struct Case {
     pub(crate) bytes: usize,
     /// Operations per pass.
     pub(crate) count: usize,
-    /// CPU time of the whole node per operation, one value per pass. Empty if the process ID is
+    /// CPU time of all nodes per operation, one value per pass. Empty if the process ID is
     /// unknown.
     pub(crate) cpu_us: Vec<f64>,
     /// CPU time per operation by process name, summed over the passes.
@@ -78,56 +86,76 @@ pub(crate) struct Case {
     pub(crate) latency_ns: Vec<u64>,
 }
 
-/// All measurements.
+/// All measurements of one server.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Measurements {
     pub(crate) cases: Vec<Case>,
+    /// Empty if the process ID is unknown.
+    pub(crate) nodes: Vec<Footprint>,
+}
+
+/// The resources that one node uses without a load.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Footprint {
     /// Memory use before the first request.
     pub(crate) memory_idle: Vec<Memory>,
     /// Memory use a few seconds after the last pass.
     pub(crate) memory_after: Vec<Memory>,
-    /// CPU time of the idle node, microseconds per second.
-    pub(crate) idle_cpu_us_per_s: Option<f64>,
+    /// CPU time before the first request, in microseconds per second.
+    pub(crate) idle_cpu_us_per_s: f64,
 }
 
-/// A server, and the PID of its root process if known.
-pub(crate) type Server<'a> = (&'a Target, Option<i32>);
+/// A single node or a cluster under test.
+pub(crate) struct Server {
+    /// The S3 endpoint of each node.
+    pub(crate) targets: Vec<Target>,
+    /// The PID of each node's root process; empty if unknown.
+    pub(crate) roots: Vec<i32>,
+}
 
-/// Runs and measures all operations. Multiple servers alternate for each case, because the
-/// machine's speed drifts.
-pub(crate) fn run<const N: usize>(
-    options: &Options,
-    servers: [Server<'_>; N],
-) -> Result<[Measurements; N], Error> {
-    let mut measured = servers.map(|(_, root)| root.map(idle).unwrap_or_default());
-    let drivers = servers.map(|server| Driver::new(options, server));
-    let mut drivers: Vec<_> = drivers.into_iter().collect::<Result<_, _>>()?;
+/// Runs and measures all operations, and returns the measurements of each server. Multiple servers
+/// alternate for each case, because the machine's speed drifts.
+pub(crate) fn run(options: &Options, servers: &[Server]) -> Result<Vec<Measurements>, Error> {
+    let roots = || servers.iter().flat_map(|server| &server.roots).copied();
+    let mut footprints = idle(&roots().collect::<Vec<_>>());
+    let drivers = servers.iter().map(|server| Driver::new(options, server));
+    let mut drivers: Vec<_> = drivers.collect::<Result<_, _>>()?;
     let result = passes(options, &mut drivers);
     let cleaned = drivers.iter_mut().try_for_each(Driver::clean);
     result?;
     cleaned?;
     std::thread::sleep(IDLE);
-    for (measured, driver) in measured.iter_mut().zip(drivers) {
-        measured.memory_after = driver.root.map(process_tree::memory).unwrap_or_default();
-        measured.cases = driver.cases;
-        for case in &mut measured.cases {
+    for (footprint, root) in footprints.iter_mut().zip(roots()) {
+        footprint.memory_after = process_tree::memory(root);
+    }
+    let mut footprints = footprints.into_iter();
+    let measured = drivers.into_iter().map(|mut driver| {
+        for case in &mut driver.cases {
             case.latency_ns.sort_unstable();
         }
-    }
-    Ok(measured)
+        Measurements {
+            cases: driver.cases,
+            nodes: footprints
+                .by_ref()
+                .take(driver.server.roots.len())
+                .collect(),
+        }
+    });
+    Ok(measured.collect())
 }
 
-/// Measures a server before its first request.
-fn idle(root: i32) -> Measurements {
+/// Measures nodes before their first request.
+fn idle(roots: &[i32]) -> Vec<Footprint> {
     std::thread::sleep(IDLE);
-    let memory_idle = process_tree::memory(root);
-    let before = process_tree::usage(root);
+    let sample = |root: &i32| (*root, process_tree::usage(*root), Instant::now());
+    let samples: Vec<_> = roots.iter().map(sample).collect();
     std::thread::sleep(IDLE);
-    Measurements {
-        memory_idle,
-        idle_cpu_us_per_s: Some(cpu_us_since(&before, root) / IDLE.as_secs_f64()),
-        ..Measurements::default()
-    }
+    let footprints = samples.into_iter().map(|(root, before, begin)| Footprint {
+        idle_cpu_us_per_s: cpu_us_since(&before, root) / begin.elapsed().as_secs_f64(),
+        memory_idle: process_tree::memory(root),
+        memory_after: Vec::new(),
+    });
+    footprints.collect()
 }
 
 fn passes(options: &Options, drivers: &mut [Driver<'_>]) -> Result<(), Error> {
@@ -153,25 +181,44 @@ fn measure_size(
     pass: usize,
     size: &Size,
 ) -> Result<(), Error> {
-    let scaled = |count: usize| ((float(count) * options.scale) as usize).max(options.connections);
-    let prefix = format!("pass-{pass}/{}/", size.name);
+    let scaled = |count: usize| ((float(count) * options.scale) as usize).max(options.clients());
+    let (nodes, buckets) = (options.node_count(), options.bucket_count());
     let smallest = size.bytes == 4 << 10;
-    // The listing needs its thousand keys at any scale.
-    let keys = scaled(size.puts).max(if smallest { LIST_KEYS } else { 0 });
-    let mut cases = vec![(Operation::Put, keys), (Operation::Get, scaled(size.gets))];
-    if smallest {
-        cases.extend([
-            (Operation::Head, scaled(size.gets)),
-            (Operation::List, scaled(LISTS)),
-        ]);
+    let keys = Keys {
+        prefix: format!("pass-{pass}/{}/", size.name),
+        count: match smallest {
+            // The listings need their keys at any scale, and equally many in each bucket.
+            true => scaled(size.puts)
+                .max(LIST_KEYS)
+                .next_multiple_of(nodes * buckets),
+            false => scaled(size.puts),
+        },
+        nodes,
+        buckets,
+    };
+    let step = |operation, count| Step {
+        operation,
+        count,
+        mostly_read: false,
+    };
+    let mut reads = vec![step(Operation::Get, scaled(size.gets))];
+    reads.extend(smallest.then(|| step(Operation::Head, scaled(size.gets))));
+    let mut steps = vec![step(Operation::Put, keys.count)];
+    steps.extend(&reads);
+    steps.extend(smallest.then(|| step(Operation::List, scaled(LISTS))));
+    if size.mostly_read && options.warm_up > 0 {
+        steps.extend(reads.into_iter().map(|read| Step {
+            mostly_read: true,
+            ..read
+        }));
     }
-    cases.push((Operation::Delete, keys));
+    steps.push(step(Operation::Delete, keys.count));
     for driver in &mut *drivers {
-        driver.stored = Some((prefix.clone(), keys));
+        driver.stored = Some(keys.clone());
     }
-    for (operation, count) in cases {
+    for step in steps {
         for driver in &mut *drivers {
-            driver.case(operation, size, &prefix, keys, count)?;
+            driver.case(step, size, &keys)?;
         }
     }
     for driver in drivers {
@@ -180,77 +227,104 @@ fn measure_size(
     Ok(())
 }
 
+/// One case of a size.
+#[derive(Clone, Copy)]
+struct Step {
+    operation: Operation,
+    count: usize,
+    /// Whether a warm-up of reads precedes it.
+    mostly_read: bool,
+}
+
 /// The connections to one server, and its measurements.
 struct Driver<'a> {
     options: &'a Options,
-    root: Option<i32>,
-    bucket: String,
+    server: &'a Server,
     workers: Vec<Worker>,
+    last_used: Instant,
     cases: Vec<Case>,
-    /// The prefix and the number of the stored keys, to be deleted after an error.
-    stored: Option<(String, usize)>,
+    /// The stored keys, to be deleted after an error.
+    stored: Option<Keys>,
 }
 
 impl<'a> Driver<'a> {
-    fn new(options: &'a Options, (target, root): Server<'_>) -> Result<Driver<'a>, Error> {
-        let mut workers = Vec::new();
-        for _ in 0..options.connections {
-            let connection = Connection::open(target)?;
-            workers.push(Worker {
-                connection,
+    fn new(options: &'a Options, server: &'a Server) -> Result<Driver<'a>, Error> {
+        let targets = server.targets.iter().enumerate().cycle();
+        let workers = targets.take(options.clients()).map(|(node, target)| {
+            Ok(Worker {
+                connection: Connection::open(target)?,
+                node,
                 data: Vec::new(),
                 latency_ns: Vec::new(),
-            });
-        }
-        let bucket = format!("bench-{}", std::process::id());
+            })
+        });
         let mut driver = Driver {
             options,
-            root,
-            bucket,
-            workers,
+            server,
+            workers: workers.collect::<Result<_, Error>>()?,
+            last_used: Instant::now(),
             cases: Vec::new(),
             stored: None,
         };
-        driver.bucket_request("PUT", &[200])?;
+        driver.bucket_requests("PUT", "", 200)?;
         Ok(driver)
     }
 
-    /// Creates or deletes the bucket.
-    fn bucket_request(&mut self, method: &str, statuses: &[u16]) -> Result<(), Error> {
-        let path = format!("/{}", self.bucket);
-        let Some(worker) = self.workers.first_mut() else {
+    fn reconnect_if_unused(&mut self) -> Result<(), Error> {
+        if self.last_used.elapsed() > UNUSED_MAX {
+            let mut workers = self.workers.iter_mut();
+            workers.try_for_each(|worker| worker.connection.reconnect())?;
+        }
+        self.last_used = Instant::now();
+        Ok(())
+    }
+
+    /// Sends a request without a body to the path of each bucket, followed by `suffix`.
+    fn bucket_requests(&mut self, method: &str, suffix: &str, status: u16) -> Result<(), Error> {
+        let Some(Worker { connection, .. }) = self.workers.first_mut() else {
             return Ok(());
         };
-        worker
-            .connection
-            .expect(&plain(method, &path, ""), statuses)
-            .map(drop)
+        for bucket in 0..self.options.bucket_count() {
+            let path = bucket_path(bucket) + suffix;
+            connection.expect(&plain(method, &path, ""), &[status])?;
+        }
+        Ok(())
+    }
+
+    /// Brings the connections and the buckets into the state that the step measures.
+    fn prepare(&mut self, step: Step, size: &Size, job: &Job<'_>) -> Result<(), Error> {
+        self.reconnect_if_unused()?;
+        for worker in &mut self.workers {
+            worker.prepare(size.bytes);
+        }
+        if step.mostly_read {
+            let heads = Job {
+                operation: Operation::Head,
+                ..*job
+            };
+            let duration = Duration::from_secs(self.options.warm_up);
+            return warm_up(&mut self.workers, &heads, duration);
+        }
+        // A write ends the read leases, which the buckets may have got during earlier cases.
+        self.bucket_requests("PUT", "/written", 200)?;
+        self.bucket_requests("DELETE", "/written", 204)?;
+        std::thread::sleep(SETTLE_DELAY);
+        Ok(())
     }
 
     /// Runs one case on all connections and adds its measurements to the case.
-    fn case(
-        &mut self,
-        operation: Operation,
-        size: &Size,
-        prefix: &str,
-        keys: usize,
-        count: usize,
-    ) -> Result<(), Error> {
-        let (name, bytes) = describe(operation, size);
+    fn case(&mut self, step: Step, size: &Size, keys: &Keys) -> Result<(), Error> {
+        let (name, bytes) = describe(step, size, keys);
+        let (count, roots) = (step.count, &self.server.roots);
         let job = Job {
             name: &name,
-            operation,
-            bucket: &self.bucket,
-            prefix,
+            operation: step.operation,
             keys,
             count,
             payload: self.options.payload,
         };
-        for worker in &mut self.workers {
-            worker.prepare(size.bytes);
-        }
-        std::thread::sleep(SETTLE_DELAY);
-        let before = self.root.map(process_tree::usage);
+        self.prepare(step, size, &job)?;
+        let before = process_tree::usage_of_trees(roots);
         let begin = Instant::now();
         run_job(&mut self.workers, &job)?;
         let elapsed = begin.elapsed();
@@ -273,8 +347,9 @@ impl<'a> Driver<'a> {
         for worker in &mut self.workers {
             case.latency_ns.append(&mut worker.latency_ns);
         }
-        if let (Some(root), Some(before)) = (self.root, before) {
-            let (written_bytes, by_process) = difference(&before, &process_tree::usage(root));
+        if !roots.is_empty() {
+            let after = process_tree::usage_of_trees(roots);
+            let (written_bytes, by_process) = difference(&before, &after);
             case.cpu_us
                 .push(by_process.values().sum::<f64>() / operations);
             case.written_bytes.push(written_bytes / operations);
@@ -285,32 +360,36 @@ impl<'a> Driver<'a> {
         Ok(())
     }
 
-    /// Deletes the objects that a failed pass left, then the bucket.
+    /// Deletes the objects that a failed pass left, then the buckets.
     fn clean(&mut self) -> Result<(), Error> {
-        if let Some((prefix, keys)) = self.stored.take() {
+        self.reconnect_if_unused()?;
+        if let Some(keys) = self.stored.take() {
             let job = Job {
                 name: "cleaning",
                 operation: Operation::Delete,
-                bucket: &self.bucket,
-                prefix: &prefix,
-                keys,
-                count: keys,
+                keys: &keys,
+                count: keys.count,
                 payload: Payload::Unsigned,
             };
             run_job(&mut self.workers, &job)?;
         }
-        self.bucket_request("DELETE", &[204])
+        self.bucket_requests("DELETE", "", 204)
     }
 }
 
 /// The name of a case and the bytes that one operation transfers.
-fn describe(operation: Operation, size: &Size) -> (String, usize) {
-    match operation {
+fn describe(step: Step, size: &Size, keys: &Keys) -> (String, usize) {
+    let state = if step.mostly_read {
+        ", mostly read"
+    } else {
+        ""
+    };
+    match step.operation {
         Operation::Put => (format!("put {}", size.name), size.bytes),
-        Operation::Get => (format!("get {}", size.name), size.bytes),
+        Operation::Get => (format!("get {}{state}", size.name), size.bytes),
         Operation::Delete => (format!("delete {}", size.name), 0),
-        Operation::Head => ("head".to_owned(), 0),
-        Operation::List => (format!("list {LIST_KEYS} keys"), 0),
+        Operation::Head => (format!("head{state}"), 0),
+        Operation::List => (format!("list {} keys", keys.listed()), 0),
     }
 }
 

@@ -3,16 +3,21 @@
 use crate::client::{Connection, Request, Response};
 use crate::error::Error;
 use crate::options::Payload;
-use crate::threads::distribute;
+use crate::threads::run_in_threads;
 use s3_wire::aws_chunked;
 use s3_wire::checksum::{Algorithm, of};
 use s3_wire::sigv4::PayloadHash;
 use sha2::{Digest, Sha256};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
-/// Keys per listing.
+/// Keys per listing, if the bucket has that many.
 pub(super) const LIST_KEYS: usize = 1000;
 /// The unique bytes at the start of each object, which prevent deduplication.
 const STAMP_BYTES: usize = 16;
+
+/// The pause after each request of a warm-up.
+const WARM_UP_PAUSE: Duration = Duration::from_millis(10);
 
 /// The operation on an object.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,6 +32,8 @@ pub(super) enum Operation {
 /// One connection and its current object.
 pub(super) struct Worker {
     pub(super) connection: Connection,
+    /// The index of the node that it is connected to.
+    pub(super) node: usize,
     /// Incompressible bytes that begin with the stamp.
     pub(super) data: Vec<u8>,
     pub(super) latency_ns: Vec<u64>,
@@ -37,20 +44,83 @@ pub(super) struct Job<'a> {
     /// The thread name, which `benches/profile.py` uses to identify the job.
     pub(super) name: &'a str,
     pub(super) operation: Operation,
-    pub(super) bucket: &'a str,
-    /// The prefix of the keys of this size and pass.
-    pub(super) prefix: &'a str,
-    /// The number of keys; operation `n` uses key `n % keys`.
-    pub(super) keys: usize,
+    pub(super) keys: &'a Keys,
     pub(super) count: usize,
     pub(super) payload: Payload,
 }
 
-/// Distributes the operations of a job among the workers.
+/// The keys of one size and pass.
+#[derive(Clone)]
+pub(super) struct Keys {
+    pub(super) prefix: String,
+    pub(super) count: usize,
+    pub(super) nodes: usize,
+    pub(super) buckets: usize,
+}
+
+impl Keys {
+    /// The key of operation `number`, which node `number % nodes` executes. Only a PUT uses the
+    /// key with the same number, so that an object is not simply read where it was written.
+    fn key(&self, operation: Operation, number: usize) -> usize {
+        (number + usize::from(operation != Operation::Put)) % self.count
+    }
+
+    /// The bucket of a key. Each node uses each bucket.
+    fn bucket(&self, key: usize) -> String {
+        bucket_path(key / self.nodes % self.buckets)
+    }
+
+    /// The number of keys in a listing.
+    pub(super) fn listed(&self) -> usize {
+        (self.count / self.buckets).min(LIST_KEYS)
+    }
+}
+
+/// The path of the bucket with this number.
+pub(super) fn bucket_path(number: usize) -> String {
+    format!("/bench-{}-{number}", std::process::id())
+}
+
+/// Distributes the operations of a job among the workers. Each node gets an equal share: otherwise
+/// a leader, which responds sooner, would get more, and the cost per operation would be too low.
 pub(super) fn run_job(workers: &mut [Worker], job: &Job<'_>) -> Result<(), Error> {
-    distribute(job.name, workers, 0..job.count, |worker, number| {
-        worker.execute(job, number)
-    })
+    let nodes = job.keys.nodes;
+    let next: Vec<AtomicUsize> = (0..nodes).map(AtomicUsize::new).collect();
+    let next_number = &|node: usize| {
+        let number = next.get(node)?.fetch_add(nodes, Ordering::Relaxed);
+        (number < job.count).then_some(number)
+    };
+    let tasks = workers.iter_mut().map(|worker| {
+        move || {
+            while let Some(number) = next_number(worker.node) {
+                worker.execute(job, number)?;
+            }
+            Ok(())
+        }
+    });
+    run_in_threads(job.name, tasks).map(drop)
+}
+
+/// Repeats the job's operation at a moderate rate for `duration`, without measuring it.
+pub(super) fn warm_up(
+    workers: &mut [Worker],
+    job: &Job<'_>,
+    duration: Duration,
+) -> Result<(), Error> {
+    let until = Instant::now() + duration;
+    let tasks = workers.iter_mut().map(|worker| {
+        move || {
+            let mut number = worker.node;
+            while Instant::now() < until {
+                worker.execute(job, number)?;
+                number += job.keys.nodes;
+                std::thread::sleep(WARM_UP_PAUSE);
+            }
+            worker.latency_ns.clear();
+            Ok(())
+        }
+    });
+    run_in_threads("warm-up", tasks).map(drop)
 }
 
 impl Worker {
@@ -72,16 +142,17 @@ impl Worker {
     }
 
     fn execute(&mut self, job: &Job<'_>, number: usize) -> Result<(), Error> {
-        let key = number.checked_rem(job.keys).unwrap_or(0);
-        let path = format!("/{}/{}{key:06}", job.bucket, job.prefix);
+        let key = job.keys.key(job.operation, number);
+        let (bucket, prefix) = (job.keys.bucket(key), &job.keys.prefix);
+        let path = format!("{bucket}/{prefix}{key:06}");
         let response = match job.operation {
             Operation::Put => {
-                stamp(&mut self.data, job.prefix, key);
+                stamp(&mut self.data, prefix, key);
                 put(&mut self.connection, &path, &self.data, job.payload)?
             }
             Operation::Get => {
                 let response = self.connection.expect(&plain("GET", &path, ""), &[200])?;
-                stamp(&mut self.data, job.prefix, key);
+                stamp(&mut self.data, prefix, key);
                 if self.connection.body() != self.data {
                     return Err(Error::Response(format!("{path} differs from what was put")));
                 }
@@ -92,13 +163,12 @@ impl Worker {
                 .connection
                 .expect(&plain("DELETE", &path, ""), &[204])?,
             Operation::List => {
-                let prefix = job.prefix.replace('/', "%2F");
+                let prefix = prefix.replace('/', "%2F");
                 let query = format!("list-type=2&max-keys={LIST_KEYS}&prefix={prefix}");
-                let bucket = format!("/{}", job.bucket);
                 let request = plain("GET", &bucket, &query);
                 let response = self.connection.expect(&request, &[200])?;
                 let keys = count(self.connection.body(), b"<Contents>");
-                if keys != LIST_KEYS {
+                if keys != job.keys.listed() {
                     return Err(Error::Response(format!("a listing of {keys} keys")));
                 }
                 response
@@ -192,6 +262,22 @@ fn count(text: &[u8], needle: &[u8]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn each_node_reads_each_bucket_and_no_key_is_skipped() {
+        let keys = Keys {
+            prefix: String::new(),
+            count: 96,
+            nodes: 12,
+            buckets: 8,
+        };
+        let read = |number| keys.key(Operation::Get, number);
+        assert_eq!((0..96).map(read).collect::<BTreeSet<_>>().len(), 96);
+        let pairs = (0..96).map(|number| (number % 12, keys.bucket(read(number))));
+        assert_eq!(pairs.collect::<BTreeSet<_>>().len(), 96);
+        assert_eq!(keys.listed(), 12);
+    }
 
     #[test]
     fn objects_differ_from_each_other() {

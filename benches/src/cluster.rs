@@ -1,20 +1,22 @@
-//! The cluster's nodes: each is started in its zone with `trousseau up` and joins the cluster.
+//! A cluster on this host, on loopback or in emulated zones. Each node is started with
+//! `trousseau up` and joins the cluster.
 
-use super::zones::{Zones, address};
 use crate::error::Error;
-use crate::node::{self, Target};
+use crate::geo::zones::{Zones, address};
+use crate::load::Server;
+use crate::node::{self, Target, free_address};
 use crate::process_tree::{self, Memory};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// The timeout for each step of the cluster's setup.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// The interval between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// The ports of the first node; the other nodes use consecutive ports.
+/// The ports of the first node in emulated zones; the other nodes use consecutive ports.
 const S3_PORT: u16 = 4500;
 const MESH_PORT: u16 = 4600;
 
@@ -36,7 +38,8 @@ pub(crate) struct Shard {
 
 /// The cluster. Dropping it stops its processes and deletes its data.
 pub(crate) struct Cluster<'a> {
-    zones: &'a Zones,
+    /// `None` on loopback.
+    zones: Option<&'a Zones>,
     binary: PathBuf,
     directory: PathBuf,
     all: Vec<ClusterNode>,
@@ -46,12 +49,12 @@ impl<'a> Cluster<'a> {
     /// Starts nodes `n1`, `n2`, … in the given zones, with three copies of every block in different
     /// zones.
     pub(crate) fn start(
-        zones: &'a Zones,
+        zones: Option<&'a Zones>,
         node_zones: &[usize],
         binary: &Path,
         data: &Path,
     ) -> Result<Cluster<'a>, Error> {
-        let directory = data.join(format!("trousseau-geo-{}", std::process::id()));
+        let directory = data.join(format!("trousseau-cluster-{}", std::process::id()));
         fs::create_dir_all(&directory).map_err(Error::io(directory.display().to_string()))?;
         let mut cluster = Cluster {
             zones,
@@ -68,6 +71,15 @@ impl<'a> Cluster<'a> {
 
     pub(crate) fn all(&self) -> &[ClusterNode] {
         &self.all
+    }
+
+    /// All nodes as one server under test.
+    pub(crate) fn server(&self) -> Server {
+        let nodes = || self.all.iter();
+        Server {
+            targets: nodes().map(|node| node.target.clone()).collect(),
+            roots: nodes().map(|node| node.child.id().cast_signed()).collect(),
+        }
     }
 
     pub(crate) fn first(&self) -> Result<&ClusterNode, Error> {
@@ -97,18 +109,15 @@ impl<'a> Cluster<'a> {
     /// Adds a node with an invitation from the first node. `capacity` is passed to `--capacity`.
     pub(crate) fn add(&mut self, zone: usize, capacity: Option<&str>) -> Result<(), Error> {
         let name = format!("n{}", self.all.len() + 1);
-        let ip = address(zone);
-        let number = u16::try_from(self.all.len()).unwrap_or_default();
+        let (s3, mesh) = self.next_addresses(zone)?;
         let directory = self.directory.join(&name);
         fs::create_dir_all(&directory).map_err(Error::io(directory.display().to_string()))?;
-        let (zone_arg, mesh) = (zone_name(zone), format!("{ip}:{}", MESH_PORT + number));
+        let zone_arg = zone_name(zone);
         let mut args = vec!["--name", &name, "--zone", &zone_arg, "--mesh", &mesh];
         args.extend(capacity.into_iter().flat_map(|bytes| ["--capacity", bytes]));
         let token = self.all.first().map(|_| self.join_token()).transpose()?;
         args.extend(token.iter().flat_map(|token| ["--join", token]));
-        let command = self.zones.command(zone, &self.binary);
-        let s3 = format!("{ip}:{}", S3_PORT + number);
-        let mut child = node::spawn(command, &directory, &s3, args)?;
+        let mut child = node::spawn(self.command(zone), &directory, &s3, args)?;
         let target = node::first_line(&mut child).and_then(|line| node::parse_ready(&line));
         let target = match target {
             Ok(target) => target,
@@ -136,6 +145,24 @@ impl<'a> Cluster<'a> {
             directory,
         });
         Ok(())
+    }
+
+    /// The S3 address and the mesh address of the next node.
+    fn next_addresses(&self, zone: usize) -> Result<(String, String), Error> {
+        if self.zones.is_none() {
+            return Ok((free_address()?, free_address()?));
+        }
+        let number = u16::try_from(self.all.len()).unwrap_or_default();
+        let at = |first_port: u16| format!("{}:{}", address(zone), first_port + number);
+        Ok((at(S3_PORT), at(MESH_PORT)))
+    }
+
+    /// The program, to be run in a zone.
+    fn command(&self, zone: usize) -> Command {
+        match self.zones {
+            Some(zones) => zones.command(zone, &self.binary),
+            None => Command::new(&self.binary),
+        }
     }
 
     /// Spreads three copies of each block and shard over all nodes.
@@ -173,7 +200,7 @@ impl<'a> Cluster<'a> {
     /// Runs a command in a node's zone and returns its JSON output. Fails if the node refuses it.
     fn run(&self, node: &ClusterNode, args: &[&str]) -> Result<Value, Error> {
         let action = || format!("{}: {}", node.name, args.join(" "));
-        let mut command = self.zones.command(node.zone, &self.binary);
+        let mut command = self.command(node.zone);
         command
             .arg("--data")
             .arg(node.directory.join("data"))
@@ -218,6 +245,10 @@ impl<'a> Cluster<'a> {
 
 impl Drop for Cluster<'_> {
     fn drop(&mut self) {
+        // Stop all nodes at once, so that the others do not start elections and repairs.
+        for node in &mut self.all {
+            node::signal_to_stop(&mut node.child);
+        }
         for node in &mut self.all {
             node::terminate(&mut node.child);
         }
