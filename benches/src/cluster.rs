@@ -79,6 +79,7 @@ impl<'a> Cluster<'a> {
         Server {
             targets: nodes().map(|node| node.target.clone()).collect(),
             roots: nodes().map(|node| node.child.id().cast_signed()).collect(),
+            retries: 0,
         }
     }
 

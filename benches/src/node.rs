@@ -82,6 +82,7 @@ impl Node {
         Server {
             targets: vec![self.target.clone()],
             roots: self.root_pid.into_iter().collect(),
+            retries: 0,
         }
     }
 

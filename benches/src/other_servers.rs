@@ -18,6 +18,8 @@ const ACCESS_KEY: &str = "GK111111111111111111111111";
 /// Also the secret of Garage's cluster.
 const SECRET_KEY: &str = "2222222222222222222222222222222222222222222222222222222222222222";
 const REGION: &str = "us-east-1";
+/// As many as an SDK makes. SeaweedFS can respond to its first concurrent PUTs with status 500.
+const RETRIES: usize = 2;
 
 /// Starts the nodes of one kind of server, and configures them.
 type Launch = fn(&mut OtherServer, &Options) -> Result<(), Error>;
@@ -71,7 +73,11 @@ impl OtherServer {
         let nodes = self.nodes.iter();
         let nodes = nodes.map(|(child, target)| (target.clone(), child.id().cast_signed()));
         let (targets, roots) = nodes.unzip();
-        Server { targets, roots }
+        Server {
+            targets,
+            roots,
+            retries: RETRIES,
+        }
     }
 
     fn write(&self, name: &str, text: &str) -> Result<(), Error> {

@@ -11,7 +11,9 @@ use crate::process_tree::{self, Memory, Usage};
 use crate::report::float;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
-use worker::{Job, Keys, LIST_KEYS, Operation, Worker, bucket_path, plain, run_job, warm_up};
+use worker::{
+    Job, Keys, LIST_KEYS, Operation, Worker, bucket_path, plain, run_job, signed, warm_up,
+};
 
 /// The delay before a case begins or memory is measured. The node's background work in that time (a
 /// flush, a compaction) is attributed to the previous case.
@@ -111,6 +113,8 @@ pub(crate) struct Server {
     pub(crate) targets: Vec<Target>,
     /// The PID of each node's root process; empty if unknown.
     pub(crate) roots: Vec<i32>,
+    /// How often a failed operation is repeated before the run fails.
+    pub(crate) retries: usize,
 }
 
 /// Runs and measures all operations, and returns the measurements of each server. Multiple servers
@@ -254,6 +258,7 @@ impl<'a> Driver<'a> {
             Ok(Worker {
                 connection: Connection::open(target)?,
                 node,
+                retries: server.retries,
                 data: Vec::new(),
                 latency_ns: Vec::new(),
             })
@@ -266,7 +271,8 @@ impl<'a> Driver<'a> {
             cases: Vec::new(),
             stored: None,
         };
-        driver.bucket_requests("PUT", "", 200)?;
+        driver
+            .each_bucket(|connection, path| connection.expect(&plain("PUT", path, ""), &[200]))?;
         Ok(driver)
     }
 
@@ -279,16 +285,16 @@ impl<'a> Driver<'a> {
         Ok(())
     }
 
-    /// Sends a request without a body to the path of each bucket, followed by `suffix`.
-    fn bucket_requests(&mut self, method: &str, suffix: &str, status: u16) -> Result<(), Error> {
+    /// Calls `work` with one connection and the path of each bucket.
+    fn each_bucket<T>(
+        &mut self,
+        work: impl Fn(&mut Connection, &str) -> Result<T, Error>,
+    ) -> Result<(), Error> {
         let Some(Worker { connection, .. }) = self.workers.first_mut() else {
             return Ok(());
         };
-        for bucket in 0..self.options.bucket_count() {
-            let path = bucket_path(bucket) + suffix;
-            connection.expect(&plain(method, &path, ""), &[status])?;
-        }
-        Ok(())
+        let mut paths = (0..self.options.bucket_count()).map(bucket_path);
+        paths.try_for_each(|path| work(connection, &path).map(drop))
     }
 
     /// Brings the connections and the buckets into the state that the step measures.
@@ -306,8 +312,12 @@ impl<'a> Driver<'a> {
             return warm_up(&mut self.workers, &heads, duration);
         }
         // A write ends the read leases, which the buckets may have got during earlier cases.
-        self.bucket_requests("PUT", "/written", 200)?;
-        self.bucket_requests("DELETE", "/written", 204)?;
+        // The first one also lets a server allocate space for the bucket.
+        self.each_bucket(|connection, bucket| {
+            let path = format!("{bucket}/written");
+            connection.expect(&signed(&path, b"."), &[200])?;
+            connection.expect(&plain("DELETE", &path, ""), &[204])
+        })?;
         std::thread::sleep(SETTLE_DELAY);
         Ok(())
     }
@@ -373,7 +383,7 @@ impl<'a> Driver<'a> {
             };
             run_job(&mut self.workers, &job)?;
         }
-        self.bucket_requests("DELETE", "", 204)
+        self.each_bucket(|connection, path| connection.expect(&plain("DELETE", path, ""), &[204]))
     }
 }
 

@@ -34,6 +34,8 @@ pub(super) struct Worker {
     pub(super) connection: Connection,
     /// The index of the node that it is connected to.
     pub(super) node: usize,
+    /// How often it repeats a failed operation.
+    pub(super) retries: usize,
     /// Incompressible bytes that begin with the stamp.
     pub(super) data: Vec<u8>,
     pub(super) latency_ns: Vec<u64>,
@@ -142,6 +144,16 @@ impl Worker {
     }
 
     fn execute(&mut self, job: &Job<'_>, number: usize) -> Result<(), Error> {
+        for _ in 0..self.retries {
+            match self.attempt(job, number) {
+                Err(error @ Error::Response(_)) => eprintln!("benches: retrying after an {error}"),
+                result => return result,
+            }
+        }
+        self.attempt(job, number)
+    }
+
+    fn attempt(&mut self, job: &Job<'_>, number: usize) -> Result<(), Error> {
         let key = job.keys.key(job.operation, number);
         let (bucket, prefix) = (job.keys.bucket(key), &job.keys.prefix);
         let path = format!("{bucket}/{prefix}{key:06}");
