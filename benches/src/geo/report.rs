@@ -28,10 +28,10 @@ pub(super) fn spread(values: &[f64]) -> Option<Spread> {
     Some(Spread { mean, min, max })
 }
 
-/// Whether the rounded number of round trips meets a goal. Rounding discards the machine's own
-/// processing time, which does not depend on the distance.
+/// Whether a number of round trips meets a goal. A quarter of a round trip is allowed for jitter,
+/// and for the machine's own processing time, which does not depend on the distance.
 fn meets(trips: f64, goal: u32) -> bool {
-    trips.round() <= f64::from(goal)
+    trips <= f64::from(goal) + 0.25
 }
 
 pub(crate) fn markdown(latencies: &Latencies, transfers: &[Transfer], plot: &Path) -> String {
@@ -157,6 +157,6 @@ mod tests {
         let Spread { mean, min, max } = spread(&[100.0, 80.0, 120.0]).unwrap();
         assert_eq!((mean, min, max), (100.0, 80.0, 120.0));
         assert!(spread(&[]).is_none());
-        assert!(meets(0.03, 0) && meets(1.2, 1) && !meets(1.2, 0) && !meets(2.4, 1));
+        assert!(meets(0.03, 0) && meets(1.2, 1) && !meets(1.2, 0) && !meets(2.4, 2));
     }
 }
