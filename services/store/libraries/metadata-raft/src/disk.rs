@@ -159,18 +159,31 @@ impl Disk {
     /// Queues records of a shard after all earlier ones. `done` runs when they are durable, and
     /// never if the disk fails. Records without `done` are written together with later ones.
     pub(crate) fn log(&self, shard: u16, records: Vec<Record>, done: Option<Callback>) {
+        let writers = usize::from(done.is_some());
+        self.log_for_writers(shard, records, done, writers);
+    }
+
+    /// Like [`Self::log`], for records that count as this many writers in a group commit. With 0
+    /// they are written together with later ones.
+    pub(crate) fn log_for_writers(
+        &self,
+        shard: u16,
+        records: Vec<Record>,
+        done: Option<Callback>,
+        writers: usize,
+    ) {
         #[cfg(any(test, feature = "testing"))]
         if self.abandoned.get() {
             return;
         }
-        let (number, due) = (self.next_job_number(), done.is_some());
+        let number = self.next_job_number();
         self.pending.borrow_mut().log_jobs.push_back(Job {
             number,
             done,
             #[cfg(any(test, feature = "testing"))]
-            _pause: due.then(pause_time).flatten(),
+            _pause: (writers > 0).then(pause_time).flatten(),
         });
-        self.queue.log(number, shard, records, due);
+        self.queue.log(number, shard, records, writers);
     }
 
     /// Like [`Self::log`], but waits until the records are durable.

@@ -81,10 +81,12 @@ impl Gate {
     /// # Errors
     /// [`Error::Raft`] if it may not.
     pub(crate) async fn admit(&self, vote: &Vote) -> Result<(), Error> {
-        let mut state = self.state.subscribe();
-        let known = state.wait_for(|state| *state != PromiseState::Unverified);
-        // After a timeout the state is still unverified, which is handled below.
-        let _ = timeout(ADMIT_TIMEOUT, known).await;
+        if self.promise_state() == PromiseState::Unverified {
+            let mut state = self.state.subscribe();
+            let known = state.wait_for(|state| *state != PromiseState::Unverified);
+            // After a timeout the state is still unverified, which is handled below.
+            let _ = timeout(ADMIT_TIMEOUT, known).await;
+        }
         match self.promise_state() {
             PromiseState::Unverified => {
                 refuse("this node has not yet verified that its disk is up to date")

@@ -19,7 +19,7 @@ use crate::peer_links::PeerLinks;
 use metadata_state::{Command, Outcome};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
-use openraft::{Config, LinearizerOption, Raft, SnapshotPolicy};
+use openraft::{Config, Instant as _, LinearizerOption, Raft, SnapshotPolicy};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -46,6 +46,7 @@ const HEARTBEAT_INTERVAL_MS: u64 = 500;
 pub(super) const LEADER_LEASE_MS: u64 = 2_000;
 /// The percentage of the lease that the leader relies on, to allow for clock drift.
 pub(super) const LEASE_USED_PERCENT: u64 = 90;
+const LEASE_USED: Duration = Duration::from_millis(LEADER_LEASE_MS * LEASE_USED_PERCENT / 100);
 /// How long a read waits for a majority after the lease has expired.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a command waits for a majority. After that its outcome is unknown.
@@ -69,6 +70,9 @@ pub struct Group {
     /// The node that was asked to take over because this node's disk hangs. Cleared when the disk
     /// responds again.
     pub(super) successor: RefCell<Option<String>>,
+    /// The last term in which a transfer of the leadership has begun, as far as this node knows.
+    /// Voters ignore the leader's lease during a transfer.
+    pub(super) transfer_term: Rc<Cell<u64>>,
     /// Whether this node may vote and acknowledge entries.
     pub(super) gate: Rc<Gate>,
     /// Set when this node rejoins the group: the leader's last entry at that time.
@@ -110,12 +114,15 @@ impl Group {
             },
         );
         let config = Arc::new(config(number)?);
+        let transfer_term = Rc::<Cell<u64>>::default();
         let network = Network {
             peer_links: local_node.peer_links.clone(),
             shard: number,
             node,
             superblock: superblock.clone(),
             stored: shard.stored.clone(),
+            batch: shard.batch.clone(),
+            transfer_term: transfer_term.clone(),
         };
         let raft = Raft::new(node, config, network, log, state_machine)
             .await
@@ -151,7 +158,8 @@ impl Group {
         } else {
             others.set_present();
         }
-        let alone = Rc::new(Cell::new(alone && !is_shard_lost));
+        shard.alone.set(alone && !is_shard_lost);
+        let alone = shard.alone.clone();
         let gate = Gate::new(promise_state, Duration::from_millis(LEADER_LEASE_MS));
         let trim_task = trim(shard.clone(), raft.clone(), alone.clone());
         let trim_task = tokio::task::spawn_local(trim_task).abort_handle();
@@ -164,6 +172,7 @@ impl Group {
             superblock,
             peer_links: local_node.peer_links.clone(),
             successor: RefCell::default(),
+            transfer_term,
             gate: Rc::new(gate),
             rejoin_point: Cell::new(None),
             leader_marks: RefCell::default(),
@@ -291,6 +300,24 @@ impl Group {
         self.trim_task.abort();
         // An error means that the group has already stopped.
         let _ = self.raft.shutdown().await;
+        self.shard.release_batch();
+    }
+
+    /// Whether this node leads under a valid lease, and has applied every committed entry. openraft
+    /// checks the same, but on its own task, which costs more than a small read.
+    fn can_read_now(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let (term, raft_state) = (metrics.current_term, self.shard.raft_state());
+        let is_own =
+            |entry: LogId| (entry.leader_id.term, entry.leader_id.node_id) == (term, self.node);
+        let confirmed = metrics.last_quorum_acked;
+        metrics.state.is_leader()
+            && term > self.transfer_term.get()
+            && confirmed.is_some_and(|confirmed| confirmed.elapsed() < LEASE_USED)
+            // All entries of earlier leaders precede this one.
+            && raft_state.applied.is_some_and(is_own)
+            && raft_state.applied >= raft_state.committed
     }
 }
 
@@ -342,6 +369,7 @@ impl Consensus for Group {
         if self.alone.get() {
             return Ok(written.await.map_err(write_error)?.data);
         }
+        let _writer = self.shard.batch.add_writer();
         match tokio::time::timeout(PROPOSE_TIMEOUT, written).await {
             Ok(written) => Ok(written.map_err(write_error)?.data),
             Err(_) => Err(Error::Raft(
@@ -353,12 +381,12 @@ impl Consensus for Group {
     async fn read(&self) -> Result<&Shard, Error> {
         if !self.alone.get() {
             self.ensure_not_resigned()?;
-            let lease = Duration::from_millis(LEADER_LEASE_MS * LEASE_USED_PERCENT / 100);
-            let option = LinearizerOption::new(Some(lease), true).with_wait_timeout(READ_TIMEOUT);
-            self.raft
-                .ensure_linearizable(option)
-                .await
-                .map_err(read_error)?;
+            if !self.can_read_now() {
+                let option = LinearizerOption::new(Some(LEASE_USED), true);
+                let option = option.with_wait_timeout(READ_TIMEOUT);
+                let confirmed = Box::pin(self.raft.ensure_linearizable(option)).await;
+                confirmed.map_err(read_error)?;
+            }
         }
         Ok(&self.shard)
     }

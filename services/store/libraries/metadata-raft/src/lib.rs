@@ -6,6 +6,7 @@
 //!
 //! A node's *promises* to a group are its votes and its acknowledgements of log entries.
 
+mod batch;
 mod data_dir;
 mod disk;
 mod encoding;

@@ -5,6 +5,7 @@
 //! causes no backlog here. A snapshot is sent in parts, with one part in memory at a time. It is
 //! cancelled as soon as openraft no longer needs it.
 
+use super::batch::Batch;
 use super::encoding;
 use super::marks::Mark;
 use super::snapshot::{RaftSnapshot, Snapshot};
@@ -64,6 +65,9 @@ pub(crate) struct Network {
     pub(crate) superblock: Rc<Superblock>,
     /// The last durable entry on this node.
     pub(crate) stored: Rc<Cell<Option<LogId>>>,
+    pub(crate) batch: Rc<Batch>,
+    /// See [`Group::transfer_term`](super::Group::transfer_term).
+    pub(crate) transfer_term: Rc<Cell<u64>>,
 }
 
 /// The connection of one group to one node.
@@ -280,16 +284,17 @@ impl RaftNetworkV2<Types> for Connection {
         self.append(append).await
     }
 
-    /// Sends requests without waiting for the responses to earlier ones. Otherwise a request that
-    /// contains only the commit index would delay the next entries by a round trip. The requests
-    /// use one connection and usually arrive in order. If a request overtakes another one, the
-    /// receiver refuses it, and it is sent again.
+    /// Sends requests without waiting for the responses to earlier ones. Otherwise each request
+    /// would delay the next entries by up to a round trip. The requests use one connection and
+    /// usually arrive in order. If a request overtakes another one, the receiver refuses it, and it
+    /// is sent again.
     fn stream_append<'s, S>(&'s mut self, requests: S, option: RPCOption) -> ResponseFuture<'s>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         let connection = &*self;
         let budget = Arc::new(Semaphore::new(IN_FLIGHT_KIB_MAX as usize));
+        let requests = connection.network.batch.clone().pace(requests);
         let encoded = requests.then(move |request| {
             let (append, budget) = (connection.encode_append(request, &option), budget.clone());
             async move {
@@ -376,6 +381,11 @@ impl RaftNetworkV2<Types> for Connection {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        let (term, transfer_term) = (
+            request.from_leader().leader_id.term,
+            &self.network.transfer_term,
+        );
+        transfer_term.set(transfer_term.get().max(term));
         let message = RaftMessage::Transfer(encode(&request)?);
         self.rpc(message, option.soft_ttl(), RPCTypes::TransferLeader)
             .await
@@ -388,7 +398,7 @@ impl RaftNetworkV2<Types> for Connection {
 }
 
 fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, RPCError<Types>> {
-    postcard::to_allocvec(message).map_err(|error| network_error(&error))
+    encoding::encode_to_vec(message).map_err(|error| network_error(&error))
 }
 
 fn unreachable(why: &str) -> RPCError<Types> {
@@ -473,6 +483,8 @@ mod tests {
             node,
             superblock: Rc::new(Superblock::open(&directory.path().join("memory")).unwrap()),
             stored: Rc::default(),
+            batch: Rc::default(),
+            transfer_term: Rc::default(),
         };
         let mut connection = Connection {
             network,

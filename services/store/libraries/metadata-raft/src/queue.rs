@@ -50,13 +50,15 @@ pub(crate) struct Queue {
 #[derive(Default)]
 struct QueueState {
     records: Batch<(u16, Record)>,
+    /// The number of writers that wait for `records`.
+    writers: usize,
     rows: Batch<Write>,
     /// The last committed entry of each shard's log. These are hints for the next start, and are
     /// written together with other records.
     committed: BTreeMap<u16, Slice>,
     /// The last entry that each shard no longer needs. The log may still need it to reproduce rows.
     purged: BTreeMap<u16, LogId>,
-    /// The number of queued records that wakes the writer thread during [`Queue::gather`].
+    /// The number of waiting writers that wakes the writer thread during [`Queue::gather`].
     wake_threshold: usize,
     closed: bool,
     #[cfg(any(test, feature = "testing"))]
@@ -101,6 +103,8 @@ impl<T> Batch<T> {
 /// The next batch of work for the writer thread.
 pub(super) struct Work {
     pub(super) records: Option<(Vec<(u16, Record)>, u64)>,
+    /// The number of writers that wait for `records`.
+    pub(super) writers: usize,
     pub(super) rows: Option<(Vec<Write>, u64)>,
     pub(super) committed: BTreeMap<u16, Slice>,
     pub(super) purged: BTreeMap<u16, LogId>,
@@ -113,10 +117,14 @@ impl Queue {
     }
 
     /// Appends a log job for a shard to the queue. The caller numbers the jobs in increasing order.
-    /// A job that is not `due` is written together with a later one.
-    pub(crate) fn log(&self, number: u64, shard: u16, records: Vec<Record>, due: bool) {
+    /// A job without `writers` is written together with a later one.
+    pub(crate) fn log(&self, number: u64, shard: u16, records: Vec<Record>, writers: usize) {
         let records = records.into_iter().map(|record| (shard, record)).collect();
-        self.add(due, |queued| queued.records.add(number, records, due));
+        let due = writers > 0;
+        self.add(due, |queued| {
+            queued.writers += writers;
+            queued.records.add(number, records, due);
+        });
     }
 
     /// Like [`Self::log`], for rows.
@@ -156,7 +164,7 @@ impl Queue {
             return;
         }
         add(&mut queued);
-        let wakes = due && queued.records.items.len() >= queued.wake_threshold;
+        let wakes = due && queued.writers >= queued.wake_threshold;
         // The lock is released before the thread is woken. Otherwise the thread would have to wait
         // for it.
         drop(queued);
@@ -187,18 +195,17 @@ impl Queue {
         self.lock().abandoned
     }
 
-    /// The number of queued records.
-    pub(super) fn records(&self) -> usize {
-        self.lock().records.items.len()
+    /// The number of writers that wait for the queued records.
+    pub(super) fn writers(&self) -> usize {
+        self.lock().writers
     }
 
-    /// Waits until `count` records are queued, but not beyond `until`.
+    /// Waits until `count` writers have queued records, but not beyond `until`.
     pub(super) fn gather(&self, count: usize, until: Instant) {
         let mut queued = self.lock();
         queued.wake_threshold = count;
         let timeout = until.saturating_duration_since(Instant::now());
-        let is_short =
-            |queued: &mut QueueState| queued.records.items.len() < count && !queued.closed;
+        let is_short = |queued: &mut QueueState| queued.writers < count && !queued.closed;
         let woken = self.wake.wait_timeout_while(queued, timeout, is_short);
         woken
             .unwrap_or_else(PoisonError::into_inner)
@@ -217,6 +224,7 @@ impl Queue {
                 let hints = records.is_some();
                 return Some(Some(Work {
                     records,
+                    writers: std::mem::take(&mut queued.writers),
                     rows,
                     committed: take_if(hints, &mut queued.committed),
                     purged: std::mem::take(&mut queued.purged),

@@ -36,7 +36,10 @@ impl Group {
                 let request: VoteRequest<Types> = encoding::decode(&bytes, MESSAGE)?;
                 match request.leadership_transfer {
                     // The leader itself has given up its lease.
-                    true => self.gate.admit(&request.vote).await?,
+                    true => {
+                        self.gate.admit(&request.vote).await?;
+                        self.transfer_term.set(self.term());
+                    }
                     false => self.gate.admit_candidate(&request.vote).await?,
                 }
                 encode(&self.raft.vote(request).await.map_err(raft_error)?)

@@ -11,6 +11,7 @@
 //! a snapshot is installed: the snapshot's rows are written beside the old ones, and then one batch
 //! switches to the new generation.
 
+use super::batch::Batch;
 use super::disk::Disk;
 use super::encoding::{decode, encode, encode_to_vec, read};
 use super::group::LOG_ENTRIES_KEPT;
@@ -37,6 +38,10 @@ pub struct Shard {
     raft_state: RefCell<CachedRaftState>,
     /// The last durable entry.
     pub(super) stored: Rc<Cell<Option<LogId>>>,
+    /// See [`Group::alone`](super::Group::alone).
+    pub(super) alone: Rc<Cell<bool>>,
+    /// The new entries that wait for more.
+    pub(super) batch: Rc<Batch>,
     /// The revision of the registry, as applied. Only shard 0 has one.
     revision: Cell<u64>,
     revision_changed: Notify,
@@ -104,6 +109,8 @@ impl Shard {
             disk: disk.clone(),
             raft_state: RefCell::new(raft_state),
             stored: Rc::new(Cell::new(last)),
+            alone: Rc::default(),
+            batch: Rc::default(),
             revision: Cell::new(0),
             revision_changed: Notify::new(),
             purge_due: Notify::new(),
@@ -197,7 +204,9 @@ impl Shard {
             shard.trim();
             done();
         });
-        self.disk.log(self.number, records, Some(stored));
+        let writers = self.add_to_batch(records.len());
+        self.disk
+            .log_for_writers(self.number, records, Some(stored), writers);
         Ok(())
     }
 

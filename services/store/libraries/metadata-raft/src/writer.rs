@@ -70,7 +70,7 @@ impl Writer {
             purged.extend(work.purged);
             let mut next_group = None;
             if let Some((records, last)) = work.records {
-                next_group = self.write_records(records, work.committed)?;
+                next_group = self.write_records(records, work.writers, work.committed)?;
                 is_end_marked = false;
                 self.report(Progress::Logged(last));
             }
@@ -98,7 +98,7 @@ impl Writer {
         self.tables.flush()
     }
 
-    /// Makes records durable. If several clients write at the same time, returns how many records
+    /// Makes records durable. If several clients write at the same time, returns how many writers
     /// the next sync should wait for, and until when.
     ///
     /// Clients send their next write soon after a response. Without this wait they would split into
@@ -106,9 +106,9 @@ impl Writer {
     fn write_records(
         &mut self,
         records: Vec<(u16, Record)>,
+        synced_writers: usize,
         committed: BTreeMap<u16, Slice>,
     ) -> Result<Option<(usize, Instant)>, Error> {
-        let synced = records.len();
         for (shard, record) in records {
             self.add(shard, record)?;
         }
@@ -118,7 +118,7 @@ impl Writer {
         let start = Instant::now();
         self.log.commit()?;
         let until = Instant::now() + (start.elapsed() * GATHER_SYNCS).min(GATHER_TIMEOUT);
-        let writers = synced + self.queue.records();
+        let writers = synced_writers + self.queue.writers();
         Ok((writers > 1).then_some((writers, until)))
     }
 

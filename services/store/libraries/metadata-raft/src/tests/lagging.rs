@@ -52,12 +52,12 @@ fn writes_resume_after_a_merge_of_too_many_files() {
 #[test]
 fn gathering_ends_with_enough_records_or_at_its_deadline() {
     let queue = Queue::default();
-    let log = |number| queue.log(number, 0, vec![Record::Truncate(number)], true);
+    let log = |number| queue.log(number, 0, vec![Record::Truncate(number)], 1);
     let deadline = Instant::now() + Duration::from_secs(120);
     std::thread::scope(|scope| {
         let gathered = scope.spawn(|| {
             queue.gather(3, deadline);
-            queue.records()
+            queue.writers()
         });
         for number in 1..=3 {
             std::thread::sleep(Duration::from_millis(10));

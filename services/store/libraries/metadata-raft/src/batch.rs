@@ -1,0 +1,248 @@
+//! Group commit between nodes: concurrent commands share one append to each follower, and one sync
+//! on each node.
+//!
+//! An append costs the cluster several times as much as a command in it. So the leader holds new
+//! entries back until there is one for each recently active writer. They are in its log from the
+//! start, in their order; only their sync and their replication wait. A single writer never waits.
+
+use super::shard::Shard;
+use super::types::Types;
+use futures_util::stream::{self, Stream, StreamExt};
+use openraft::raft::AppendEntriesRequest;
+use std::cell::{Cell, RefCell};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Poll, Waker, ready};
+use std::time::Duration;
+use tokio::task::AbortHandle;
+use tokio::time::{Sleep, sleep};
+
+/// How long entries wait for further ones. It must allow the clients to send their next writes.
+const HOLD_TIMEOUT: Duration = Duration::from_millis(2);
+/// A batch of this many entries waits for no more.
+const ENTRIES_MAX: usize = 64;
+/// How long a new commit index waits for entries with which it can be sent.
+const COMMIT_DELAY: Duration = Duration::from_millis(2);
+
+type Request = AppendEntriesRequest<Types>;
+
+/// The entries that the leader of one shard holds back.
+#[derive(Default)]
+pub(crate) struct Batch {
+    /// The number of proposals in progress, and its maximum since the last release.
+    writers: Cell<usize>,
+    writers_peak: Cell<usize>,
+    held: Cell<usize>,
+    releases: Cell<u64>,
+    timer: Cell<Option<AbortHandle>>,
+    /// The replication streams that wait for the next release.
+    waiting: RefCell<Vec<Waker>>,
+}
+
+/// Counts a proposal until it is dropped.
+pub(crate) struct WriterGuard<'a>(&'a Batch);
+
+impl Drop for WriterGuard<'_> {
+    fn drop(&mut self) {
+        self.0.writers.set(self.0.writers.get() - 1);
+    }
+}
+
+impl Batch {
+    /// Counts a proposal.
+    pub(crate) fn add_writer(&self) -> WriterGuard<'_> {
+        let writers = self.writers.get() + 1;
+        self.writers.set(writers);
+        self.writers_peak.set(self.writers_peak.get().max(writers));
+        WriterGuard(self)
+    }
+
+    /// Adds entries, and returns whether the batch is complete. Without proposals, as on a
+    /// follower, it always is.
+    fn add_entries(&self, count: usize) -> bool {
+        self.held.set(self.held.get() + count);
+        self.writers.get() == 0 || self.held.get() >= self.writers_peak.get().min(ENTRIES_MAX)
+    }
+
+    /// Lets the replication streams send the held entries. Returns whether there were any.
+    fn release(&self) -> bool {
+        if let Some(timer) = self.timer.take() {
+            timer.abort();
+        }
+        self.writers_peak.set(self.writers.get());
+        self.releases.set(self.releases.get() + 1);
+        self.waiting.take().into_iter().for_each(Waker::wake);
+        self.held.take() > 0
+    }
+
+    fn wake_at_release(&self, waker: &Waker) {
+        let mut waiting = self.waiting.borrow_mut();
+        if !waiting.iter().any(|one| one.will_wake(waker)) {
+            waiting.push(waker.clone());
+        }
+    }
+
+    /// Paces the requests to one follower. openraft builds a request when it is polled, from all
+    /// new entries, so this stream does not poll it while entries are held.
+    ///
+    /// A request without entries only announces a commit. It waits for [`COMMIT_DELAY`], and the
+    /// next request replaces it.
+    pub(crate) fn pace(
+        self: Rc<Self>,
+        requests: impl Stream<Item = Request> + Unpin,
+    ) -> impl Stream<Item = Request> {
+        let mut requests = requests.fuse();
+        let mut releases_seen = self.releases.get();
+        let mut announcement: Option<(Request, Pin<Box<Sleep>>)> = None;
+        stream::poll_fn(move |context| {
+            // Each release allows one request, even if the next batch has already begun.
+            if self.held.get() > 0 && releases_seen == self.releases.get() {
+                self.wake_at_release(context.waker());
+                return Poll::Pending;
+            }
+            releases_seen = self.releases.get();
+            loop {
+                match (requests.poll_next_unpin(context), &mut announcement) {
+                    (Poll::Ready(Some(request)), _) if !request.entries.is_empty() => {
+                        announcement = None;
+                        return Poll::Ready(Some(request));
+                    }
+                    (Poll::Ready(Some(request)), Some((older, _))) => *older = request,
+                    (Poll::Ready(Some(request)), None) => {
+                        announcement = Some((request, Box::pin(sleep(COMMIT_DELAY))));
+                    }
+                    (Poll::Ready(None), _) => break,
+                    (Poll::Pending, Some((_, delay))) => {
+                        ready!(delay.as_mut().poll(context));
+                        break;
+                    }
+                    (Poll::Pending, None) => return Poll::Pending,
+                }
+            }
+            Poll::Ready(announcement.take().map(|(request, _)| request))
+        })
+    }
+}
+
+impl Shard {
+    /// Adds `count` new entries to the batch. Returns the number of writers that now wait for the
+    /// disk, which is 0 while the batch is held.
+    pub(super) fn add_to_batch(self: &Rc<Self>, count: usize) -> usize {
+        if self.alone.get() {
+            // Only the sync is shared, and the writer thread gathers entries for it.
+            return count.max(1);
+        }
+        if self.batch.add_entries(count) {
+            self.batch.release();
+            return 1;
+        }
+        let timer = self.batch.timer.take().unwrap_or_else(|| {
+            let shard = self.clone();
+            let timer = tokio::task::spawn_local(async move {
+                sleep(HOLD_TIMEOUT).await;
+                shard.release_batch();
+            });
+            timer.abort_handle()
+        });
+        self.batch.timer.set(Some(timer));
+        0
+    }
+
+    /// Syncs and replicates the held entries now.
+    pub(super) fn release_batch(&self) {
+        if self.batch.release() && self.stored.get() != self.raft_state().last {
+            self.disk
+                .log(self.number, Vec::new(), Some(Box::new(|| ())));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests: a panic is the failure")]
+    use super::*;
+    use crate::tests::log_id;
+    use crate::types::{Entry, Vote};
+    use futures_util::FutureExt;
+    use openraft::entry::RaftEntry;
+    use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+    use tokio::time::Instant;
+
+    /// A request that announces `commit`, with this many entries.
+    fn request(commit: u64, entries: u64) -> Request {
+        let entry = |number| Entry::new_blank(log_id(commit + number));
+        Request {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: Some(log_id(commit)),
+            entries: (1..=entries).map(entry).collect(),
+            leader_commit: Some(log_id(commit)),
+        }
+    }
+
+    /// The source of a paced stream, and the commit indexes of the requests that it lets through.
+    fn paced(batch: &Rc<Batch>) -> (UnboundedSender<Request>, impl Stream<Item = u64> + use<>) {
+        let (sender, mut receiver) = unbounded_channel();
+        let requests = stream::poll_fn(move |context| receiver.poll_recv(context));
+        let requests = batch.clone().pace(requests);
+        (sender, requests.map(|one| one.leader_commit.unwrap().index))
+    }
+
+    #[test]
+    fn batch_waits_for_each_recent_writer() {
+        let batch = Batch::default();
+        let mut writers = vec![batch.add_writer(), batch.add_writer(), batch.add_writer()];
+        assert!(!batch.add_entries(2) && batch.add_entries(1));
+        batch.release();
+        writers.clear();
+        let _single = batch.add_writer();
+        assert!(!batch.add_entries(1), "the other two may return");
+        batch.release();
+        assert!(batch.add_entries(1), "a single writer does not wait");
+    }
+
+    #[test]
+    fn follower_and_large_batch_do_not_wait() {
+        let batch = Batch::default();
+        let writers: Vec<_> = (0..2 * ENTRIES_MAX).map(|_| batch.add_writer()).collect();
+        assert!(batch.add_entries(ENTRIES_MAX));
+        batch.release();
+        drop(writers);
+        assert!(batch.add_entries(1));
+    }
+
+    #[test]
+    fn held_entries_are_sent_after_the_release() {
+        let batch = Rc::new(Batch::default());
+        let (sender, mut sent) = paced(&batch);
+        batch.add_entries(1);
+        sender.send(request(1, 1)).unwrap();
+        assert_eq!(sent.next().now_or_never(), None);
+        batch.release();
+        batch.add_entries(1);
+        sender.send(request(2, 1)).unwrap();
+        assert_eq!(sent.next().now_or_never(), Some(Some(1)));
+        assert_eq!(sent.next().now_or_never(), None);
+    }
+
+    #[test]
+    fn commit_is_announced_with_the_next_entries_or_after_a_delay() {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .build();
+        runtime.unwrap().block_on(async {
+            let (sender, mut sent) = paced(&Rc::default());
+            let start = Instant::now();
+            for (commit, entries) in [(1, 0), (2, 1), (3, 0), (4, 0)] {
+                sender.send(request(commit, entries)).unwrap();
+            }
+            assert_eq!((sent.next().await, Instant::now()), (Some(2), start));
+            assert_eq!(sent.next().await, Some(4));
+            assert!((COMMIT_DELAY..2 * COMMIT_DELAY).contains(&start.elapsed()));
+            sender.send(request(5, 0)).unwrap();
+            drop(sender);
+            assert_eq!(sent.next().now_or_never(), Some(Some(5)));
+            assert_eq!(sent.next().await, None);
+        });
+    }
+}
