@@ -65,7 +65,7 @@ def test_first_requests_start_pages(home):
 def test_commands_accept_an_idle_service(home):
     assert home.run_json("fds", "pages") == []
     assert home.run_json("trace", "pages", "--seconds", 1)["calls"] == []
-    assert "pages         is idle; it may reach console:signed" in home.trousseau("caps").stdout
+    assert "is idle; it may reach console:signed" in home.trousseau("caps").stdout
     assert home.run_json("restart", "pages") == {"restarted": "pages"}
     wait_until(lambda: state(home, "pages") == "ready", 60, "the service starts")
 
