@@ -6,8 +6,9 @@
 //! start, in their order; only their sync and their replication wait. A single writer never waits.
 
 use super::shard::Shard;
-use super::types::Types;
+use super::types::{LogId, Types};
 use futures_util::stream::{self, Stream, StreamExt};
+use openraft::entry::RaftEntry;
 use openraft::raft::AppendEntriesRequest;
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
@@ -33,7 +34,8 @@ pub(crate) struct Batch {
     writers: Cell<usize>,
     writers_peak: Cell<usize>,
     held: Cell<usize>,
-    releases: Cell<u64>,
+    /// The last entry at the last release.
+    released: Cell<Option<LogId>>,
     timer: Cell<Option<AbortHandle>>,
     /// The replication streams that wait for the next release.
     waiting: RefCell<Vec<Waker>>,
@@ -64,13 +66,13 @@ impl Batch {
         self.writers.get() == 0 || self.held.get() >= self.writers_peak.get().min(ENTRIES_MAX)
     }
 
-    /// Lets the replication streams send the held entries. Returns whether there were any.
-    fn release(&self) -> bool {
+    /// Lets the replication streams send the entries up to `last`. Returns whether any were held.
+    pub(super) fn release(&self, last: Option<LogId>) -> bool {
         if let Some(timer) = self.timer.take() {
             timer.abort();
         }
         self.writers_peak.set(self.writers.get());
-        self.releases.set(self.releases.get() + 1);
+        self.released.set(last);
         self.waiting.take().into_iter().for_each(Waker::wake);
         self.held.take() > 0
     }
@@ -86,40 +88,47 @@ impl Batch {
     /// new entries, so this stream does not poll it while entries are held.
     ///
     /// A request without entries only announces a commit. It waits for [`COMMIT_DELAY`], and the
-    /// next request replaces it.
+    /// next request replaces it. It is not built while requests are `unanswered`: openraft would
+    /// take an earlier response as its response, too, and start the leader's lease too late.
+    /// The caller decrements `unanswered` for each response, and then polls again.
     pub(crate) fn pace(
         self: Rc<Self>,
         requests: impl Stream<Item = Request> + Unpin,
+        unanswered: Rc<Cell<usize>>,
     ) -> impl Stream<Item = Request> {
         let mut requests = requests.fuse();
-        let mut releases_seen = self.releases.get();
+        let mut last_sent = None;
         let mut announcement: Option<(Request, Pin<Box<Sleep>>)> = None;
         stream::poll_fn(move |context| {
-            // Each release allows one request, even if the next batch has already begun.
-            if self.held.get() > 0 && releases_seen == self.releases.get() {
+            let is_idle = self.held.get() == 0 && unanswered.get() == 0;
+            if self.released.get() <= last_sent && !is_idle {
                 self.wake_at_release(context.waker());
                 return Poll::Pending;
             }
-            releases_seen = self.releases.get();
-            loop {
+            let next = loop {
                 match (requests.poll_next_unpin(context), &mut announcement) {
                     (Poll::Ready(Some(request)), _) if !request.entries.is_empty() => {
-                        announcement = None;
-                        return Poll::Ready(Some(request));
+                        break Some(request);
                     }
                     (Poll::Ready(Some(request)), Some((older, _))) => *older = request,
                     (Poll::Ready(Some(request)), None) => {
                         announcement = Some((request, Box::pin(sleep(COMMIT_DELAY))));
                     }
-                    (Poll::Ready(None), _) => break,
+                    (Poll::Ready(None), _) => break None,
                     (Poll::Pending, Some((_, delay))) => {
                         ready!(delay.as_mut().poll(context));
-                        break;
+                        break None;
                     }
                     (Poll::Pending, None) => return Poll::Pending,
                 }
+            };
+            let next = next.or(announcement.take().map(|(request, _)| request));
+            if let Some(request) = &next {
+                let last = request.entries.last().map(RaftEntry::log_id);
+                last_sent = last.or(request.prev_log_id);
+                unanswered.set(unanswered.get() + 1);
             }
-            Poll::Ready(announcement.take().map(|(request, _)| request))
+            Poll::Ready(next)
         })
     }
 }
@@ -133,7 +142,7 @@ impl Shard {
             return count.max(1);
         }
         if self.batch.add_entries(count) {
-            self.batch.release();
+            self.batch.release(self.raft_state().last);
             return 1;
         }
         let timer = self.batch.timer.take().unwrap_or_else(|| {
@@ -150,7 +159,8 @@ impl Shard {
 
     /// Syncs and replicates the held entries now.
     pub(super) fn release_batch(&self) {
-        if self.batch.release() && self.stored.get() != self.raft_state().last {
+        let last = self.raft_state().last;
+        if self.batch.release(last) && self.stored.get() != last {
             self.disk
                 .log(self.number, Vec::new(), Some(Box::new(|| ())));
         }
@@ -164,7 +174,6 @@ mod tests {
     use crate::tests::log_id;
     use crate::types::{Entry, Vote};
     use futures_util::FutureExt;
-    use openraft::entry::RaftEntry;
     use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
     use tokio::time::Instant;
 
@@ -180,10 +189,13 @@ mod tests {
     }
 
     /// The source of a paced stream, and the commit indexes of the requests that it lets through.
-    fn paced(batch: &Rc<Batch>) -> (UnboundedSender<Request>, impl Stream<Item = u64> + use<>) {
+    fn paced(
+        batch: &Rc<Batch>,
+        unanswered: &Rc<Cell<usize>>,
+    ) -> (UnboundedSender<Request>, impl Stream<Item = u64> + use<>) {
         let (sender, mut receiver) = unbounded_channel();
         let requests = stream::poll_fn(move |context| receiver.poll_recv(context));
-        let requests = batch.clone().pace(requests);
+        let requests = batch.clone().pace(requests, unanswered.clone());
         (sender, requests.map(|one| one.leader_commit.unwrap().index))
     }
 
@@ -192,11 +204,11 @@ mod tests {
         let batch = Batch::default();
         let mut writers = vec![batch.add_writer(), batch.add_writer(), batch.add_writer()];
         assert!(!batch.add_entries(2) && batch.add_entries(1));
-        batch.release();
+        batch.release(None);
         writers.clear();
         let _single = batch.add_writer();
         assert!(!batch.add_entries(1), "the other two may return");
-        batch.release();
+        batch.release(None);
         assert!(batch.add_entries(1), "a single writer does not wait");
     }
 
@@ -205,7 +217,7 @@ mod tests {
         let batch = Batch::default();
         let writers: Vec<_> = (0..2 * ENTRIES_MAX).map(|_| batch.add_writer()).collect();
         assert!(batch.add_entries(ENTRIES_MAX));
-        batch.release();
+        batch.release(None);
         drop(writers);
         assert!(batch.add_entries(1));
     }
@@ -213,11 +225,11 @@ mod tests {
     #[test]
     fn held_entries_are_sent_after_the_release() {
         let batch = Rc::new(Batch::default());
-        let (sender, mut sent) = paced(&batch);
+        let (sender, mut sent) = paced(&batch, &Rc::default());
         batch.add_entries(1);
         sender.send(request(1, 1)).unwrap();
         assert_eq!(sent.next().now_or_never(), None);
-        batch.release();
+        batch.release(Some(log_id(2)));
         batch.add_entries(1);
         sender.send(request(2, 1)).unwrap();
         assert_eq!(sent.next().now_or_never(), Some(Some(1)));
@@ -225,23 +237,30 @@ mod tests {
     }
 
     #[test]
-    fn commit_is_announced_with_the_next_entries_or_after_a_delay() {
+    fn commit_is_announced_with_entries_or_when_idle() {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
             .build();
         runtime.unwrap().block_on(async {
-            let (sender, mut sent) = paced(&Rc::default());
+            let unanswered = Rc::default();
+            let (sender, mut sent) = paced(&Rc::default(), &unanswered);
             let start = Instant::now();
             for (commit, entries) in [(1, 0), (2, 1), (3, 0), (4, 0)] {
                 sender.send(request(commit, entries)).unwrap();
             }
             assert_eq!((sent.next().await, Instant::now()), (Some(2), start));
+            let early = tokio::time::timeout(Duration::from_secs(1), sent.next()).await;
+            assert!(early.is_err(), "the entries are not acknowledged");
+            assert_eq!(unanswered.take(), 1);
+            let start = Instant::now();
             assert_eq!(sent.next().await, Some(4));
             assert!((COMMIT_DELAY..2 * COMMIT_DELAY).contains(&start.elapsed()));
+            assert_eq!(unanswered.take(), 1);
             sender.send(request(5, 0)).unwrap();
             drop(sender);
             assert_eq!(sent.next().now_or_never(), Some(Some(5)));
+            unanswered.take();
             assert_eq!(sent.next().await, None);
         });
     }

@@ -294,7 +294,8 @@ impl RaftNetworkV2<Types> for Connection {
     {
         let connection = &*self;
         let budget = Arc::new(Semaphore::new(IN_FLIGHT_KIB_MAX as usize));
-        let requests = connection.network.batch.clone().pace(requests);
+        let (batch, unanswered) = (connection.network.batch.clone(), Rc::new(Cell::new(0)));
+        let requests = batch.pace(requests, unanswered.clone());
         let encoded = requests.then(move |request| {
             let (append, budget) = (connection.encode_append(request, &option), budget.clone());
             async move {
@@ -323,7 +324,9 @@ impl RaftNetworkV2<Types> for Connection {
         // A conflict at an entry that was already acknowledged only means that a request has
         // overtaken the one before it. openraft would interpret it as a follower that has lost
         // entries. So the stream ends without this response.
-        let responses = sent.buffered(IN_FLIGHT_MAX).boxed_local();
+        let responses = sent.buffered(IN_FLIGHT_MAX);
+        let responses = responses.inspect(move |_| unanswered.set(unanswered.get() - 1));
+        let responses = responses.boxed_local();
         let responses = unfold(
             (Some(responses), None),
             |(responses, acknowledged)| async move {
@@ -486,6 +489,7 @@ mod tests {
             batch: Rc::default(),
             transfer_term: Rc::default(),
         };
+        network.batch.release(Some(log_id(count)));
         let mut connection = Connection {
             network,
             target,
