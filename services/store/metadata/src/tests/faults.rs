@@ -208,16 +208,28 @@ async fn run_mostly_reads(world: Rc<World>, nodes: u64, rounds: u64) -> bool {
     let readers = futures_util::future::join_all(world.names().into_iter().map(&read));
     let writer = async {
         let mut leased_rounds = 0;
-        for _ in 0..rounds {
+        for round in 0..rounds {
             let before = world.leased_reads();
             tokio::time::sleep(Duration::from_millis(3_500 + world.net.roll(2_000))).await;
             leased_rounds += u64::from(world.leased_reads() > before);
-            inject_fault(&world, nodes).await;
-            if world.net.roll(3) == 0 {
-                world.transfer(world.shard_of(bucket), &any_node());
-                tokio::time::sleep(Duration::from_millis(world.net.roll(300))).await;
+            let shard = world.shard_of(bucket);
+            let mut node = any_node();
+            match world.voters(shard).filter(|_| round % 2 == 0) {
+                // A connected follower applies a write within milliseconds, which would hide a
+                // lease that lasts too long.
+                Some((leader, mut followers)) => {
+                    followers.retain(|voter| *voter != leader);
+                    followers.rotate_left(world.net.roll(2) as usize);
+                    world.isolate(&followers[0]);
+                    node = followers[1].clone();
+                }
+                None => inject_fault(&world, nodes).await,
             }
-            run_operation(&world, &history, bucket, &any_node(), (0, 5)).await;
+            if round % 3 == 1 {
+                world.transfer(shard, &node);
+                tokio::time::sleep(Duration::from_millis(world.net.roll(100))).await;
+            }
+            run_operation(&world, &history, bucket, &node, (0, 5)).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
             world.heal();
         }

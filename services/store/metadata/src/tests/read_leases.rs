@@ -155,7 +155,10 @@ fn lost_lease_holder_delays_one_write_by_two_seconds() {
     for is_one_way in [false, true] {
         run(43, |site| async move {
             site.lease().await;
-            let [holder, _] = &site.followers;
+            // Without the leader of shard 0, writes would also wait for the registry lease.
+            let registry_leader = site.world.leader(0).unwrap();
+            let holder = site.followers.iter().find(|one| **one != registry_leader);
+            let holder = holder.unwrap();
             match is_one_way {
                 true => site.world.cut(&site.leader, holder),
                 false => site.world.isolate(holder),
@@ -165,7 +168,8 @@ fn lost_lease_holder_delays_one_write_by_two_seconds() {
             assert!(waited < Duration::from_secs(2) + ROUND_TRIP, "{waited:?}");
             assert_eq!(site.read(holder).await, None);
             for value in 3..6 {
-                assert!(site.write(&site.leader, value).await < ROUND_TRIP);
+                let waited = site.write(&site.leader, value).await;
+                assert!(waited < ROUND_TRIP, "{is_one_way} {value}: {waited:?}");
                 sleep(Duration::from_secs(4)).await;
             }
         });
