@@ -10,8 +10,9 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from browser import browse
 from console import console_options, fetch
-from home import Home, is_alive, program, wait_until
+from home import Home, free_port, is_alive, program, wait_until
 from idle_services import connect_to_backup
 
 IDLE_KB_MAX = 40 * 1024
@@ -60,6 +61,14 @@ def test_first_requests_start_pages(home):
     with ThreadPoolExecutor(8) as threads:
         assert set(threads.map(lambda _: fetch(home, "/")[0], range(8))) == {200}
     assert state(home, "pages") == "ready"
+
+
+def test_first_tls_connection_starts_pages(tmp_path):
+    port, root = free_port(), tmp_path / "root.pem"
+    with Home.start(options=["--https", f"127.0.0.1:{free_port()}", "--console", f"0.0.0.0:{port}"]) as home:
+        root.write_text(home.certificate_authority())
+        assert state(home, "pages") == "idle"
+        assert browse(port, "localhost", root)[0] == 200
 
 
 def test_commands_accept_an_idle_service(home):
