@@ -8,6 +8,7 @@
 
 mod node;
 mod remote_services;
+mod session_keys;
 
 use crate::mesh::TlsBackend;
 use crate::tests::{answer, open, received};

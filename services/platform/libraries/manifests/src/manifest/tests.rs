@@ -152,6 +152,11 @@ fn errors_name_the_rule_and_the_line() {
     );
     check(
         "rank = 4",
+        "rank = 4\nsession_keys = true\nprogram = \"x\"",
+        "only a built-in service can have `session_keys`",
+    );
+    check(
+        "rank = 4",
         "rank = 4\ndaemon = true\nprogram = \"x\"",
         "only a built-in service can be",
     );
