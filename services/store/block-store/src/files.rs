@@ -10,6 +10,7 @@ pub(crate) mod recount;
 pub(crate) mod transient;
 
 use crate::check::Checks;
+use crate::contents::Contents;
 use crate::data_dir::{DATA_DIRECTORY, DiskNumber, disk_of, is_file, number_on};
 use crate::disk::{Disk, DiskFile, SyncMode};
 use crate::files::lease_support::LeaseSupport;
@@ -21,6 +22,7 @@ use crate::occupancy::SpaceUser;
 use crate::packs::Packs;
 use crate::pins::{LocalId, SessionId};
 use crate::shared::Shared;
+use futures_util::stream::{StreamExt, TryStreamExt, iter};
 use protocol::block::{BlockError, BlockId, BlockLocation, BlockRef, HashKey, PACKED_BYTES_MAX};
 use protocol::text::{count, os_error};
 use rustix::fs::{FallocateFlags, OFlags};
@@ -35,6 +37,8 @@ use tokio::sync::Semaphore;
 pub(crate) const SYNCS_MAX: usize = 6;
 /// The maximum number of concurrent first-read checks. Each uses one buffer.
 const CHECKS_MAX: usize = 2;
+/// The number of parts of one block that are submitted to the disk together.
+const WRITES_MAX: usize = 32;
 
 /// The blocks of a store that are addressed by id: large ones as files, small ones in packs.
 pub(crate) struct Files<D: Disk> {
@@ -228,12 +232,12 @@ impl<D: Disk> Files<D> {
         self: &Rc<Self>,
         id: &BlockId,
         key: HashKey,
-        bytes: Vec<u8>,
+        contents: Contents,
     ) -> Result<(), BlockError> {
-        if bytes.len() <= PACKED_BYTES_MAX && self.file_length(id)?.is_none() {
-            return self.packs.store_block(id, key, bytes).await;
+        if contents.length() <= PACKED_BYTES_MAX && self.file_length(id)?.is_none() {
+            return self.packs.store_block(id, key, contents.into_bytes()).await;
         }
-        let number = self.write_block(id, key, bytes).await?;
+        let number = self.write_block(id, key, contents).await?;
         let published = self.publish(number, *id).await;
         if published.is_err() {
             self.abandon(number);
@@ -247,14 +251,17 @@ impl<D: Disk> Files<D> {
         &self,
         id: &BlockId,
         key: HashKey,
-        bytes: Vec<u8>,
+        contents: Contents,
     ) -> Result<u64, BlockError> {
-        let disk = match self.shared.choose_disk((bytes.len() + FOOTER_BYTES) as u64) {
+        let disk = match self
+            .shared
+            .choose_disk((contents.length() + FOOTER_BYTES) as u64)
+        {
             // The caller has checked the space, and may use a little of the reserve.
             Err(BlockError::Full) => DATA_DIRECTORY,
             chosen => chosen?,
         };
-        self.write_block_on(disk, id, key, bytes).await
+        self.write_block_on(disk, id, key, contents).await
     }
 
     async fn write_block_on(
@@ -262,9 +269,9 @@ impl<D: Disk> Files<D> {
         disk: DiskNumber,
         id: &BlockId,
         key: HashKey,
-        bytes: Vec<u8>,
+        contents: Contents,
     ) -> Result<u64, BlockError> {
-        let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        let length = u32::try_from(contents.length()).unwrap_or(u32::MAX);
         let number = self.next_number(disk);
         let shared = &self.shared;
         let file = shared.data_dir.create_temporary(number);
@@ -276,13 +283,19 @@ impl<D: Disk> Files<D> {
             .data_dir
             .set_usage(SpaceUser::Temporary(number), file_bytes);
         let written = async {
-            let io_error = shared.on_disk_error(disk, "writing a block");
-            let (written, mut bytes) = file.write_at(bytes, 0).await;
-            written.map_err(io_error)?;
-            bytes.clear();
             let footer = Footer { length, key }.encode(id);
-            let (written, _) = file.write_at(footer, u64::from(length)).await;
-            written.map_err(io_error)?;
+            let (file, mut end) = (&file, 0);
+            let writes = contents.0.into_iter().chain([footer]).map(|part| {
+                let offset = end;
+                end += part.len() as u64;
+                async move { file.write_at(part, offset).await.0 }
+            });
+            let written = iter(writes)
+                .buffer_unordered(WRITES_MAX)
+                .try_collect::<()>();
+            written
+                .await
+                .map_err(shared.on_disk_error(disk, "writing a block"))?;
             let _permit = self.syncs.acquire().await;
             let synced = file.sync(SyncMode::Data).await;
             synced.map_err(shared.on_sync_error(disk, "fdatasync of a block"))

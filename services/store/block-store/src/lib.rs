@@ -20,6 +20,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod check;
+mod contents;
 mod data_dir;
 pub mod disk;
 mod disk_choice;
@@ -66,6 +67,8 @@ pub const MANIFEST: &str = include_str!("../manifest.toml");
 
 /// The size of the io_uring submission queue. More concurrent I/O is submitted in several batches.
 const RING_ENTRIES: u32 = 256;
+/// The freed memory that is kept for up to a second: the blocks that two nodes send at a time.
+const FREED_KIB_MAX: usize = 16 * 1024;
 /// After a disk failure, how long to keep sending responses, in milliseconds.
 const DRAIN_DELAY_MS: u64 = 20;
 /// After a stop request, how long uploads in progress may continue.
@@ -129,7 +132,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let disks = settings.disks.into_iter().map(with_directory).collect();
     let supervisor = given.finish().map_err(Error::Given)?;
 
-    runtime::heap::keep_freed(runtime::heap::USUAL_KIB);
+    runtime::heap::keep_freed(FREED_KIB_MAX);
     let mut ring = tokio_uring::builder();
     ring.entries(RING_ENTRIES);
     // The runtime is never shut down: the process exits after this function, and the kernel cancels

@@ -4,8 +4,8 @@
 //! Without a placement the node is standalone: it calls no other node, and the background tasks
 //! only wait for a placement.
 //!
-//! - [`transfers`]: sends blocks to a node. A commit succeeds once a majority of the replicas has
-//!   the block
+//! - [`commit`], [`stragglers`]: a commit succeeds once a majority of the replicas has the block
+//! - [`transfers`]: sends blocks to a node
 //! - [`lanes`], [`parts`], [`window`], [`assembly`]: share a slow link between transfers
 //! - [`pending`]: completes the remaining copies, which are recorded in `owed/`
 //! - [`backlog`]: reports which nodes are missing those copies
@@ -21,6 +21,7 @@
 mod assembly;
 mod audit;
 mod backlog;
+mod commit;
 mod confirm;
 mod fetch;
 mod in_flight;
@@ -37,6 +38,7 @@ mod repair_rate;
 mod replica_set;
 mod round_trips;
 mod serve;
+mod stragglers;
 mod strays;
 mod tombstones;
 mod transfers;
@@ -47,12 +49,13 @@ mod window;
 #[cfg(test)]
 mod tests;
 
+use crate::contents::Contents;
 use crate::disk::{Disk, DiskFile, SyncMode};
 use crate::files::Files;
 use crate::footer::FOOTER_BYTES;
 use crate::limits::check_length;
 use crate::packs::Packs;
-use crate::peers::{PeerError, Peers};
+use crate::peers::Peers;
 use crate::pins::{LocalId, SessionId};
 use crate::shared::Shared;
 use assembly::Assemblies;
@@ -71,27 +74,14 @@ use rustix::io::Errno;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::time::Duration;
 use strays::Strays;
-use tokio::sync::{Notify, mpsc};
-use tokio::time::Instant;
+use tokio::sync::Notify;
 use tombstones::Tombstones;
-use transfers::{TransferQueue, unless_stalled};
+use transfers::TransferQueue;
 use unreadable::UnreadableBlocks;
 
 pub(crate) use replica_set::{Holders, ReplicaSet};
 pub use serve::CopyService;
-
-/// How long a commit waits for enough copies without any transfer progress. Shorter than client
-/// timeouts.
-const REPLICATE_TIMEOUT: Duration = Duration::from_secs(45);
-/// How long a commit without a quorum retries unreachable nodes. Their services may be restarting,
-/// and many clients give up after less than a second.
-const RETRY_PERIOD: Duration = Duration::from_secs(5);
-const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// The maximum number of retries for one commit. It is needed because progress on a node restarts
-/// [`RETRY_PERIOD`] for that node.
-const RETRIES_MAX: u32 = 256;
 
 /// What a store knows about the placement.
 enum PlacementState {
@@ -111,6 +101,7 @@ pub(crate) struct Replication<D: Disk> {
     peers: Rc<dyn Peers>,
     placement_state: RefCell<PlacementState>,
     transfer_queues: RefCell<BTreeMap<String, Rc<TransferQueue>>>,
+    uploads: InFlight<commit::Upload>,
     fetches: InFlight<Result<FetchOutcome, BlockError>>,
     /// The memory for blocks that are being fetched for readers.
     fetch_budgets: PerLane<Budget<4>>,
@@ -175,6 +166,7 @@ impl<D: Disk> Replication<D> {
             peers,
             placement_state: RefCell::new(state),
             transfer_queues: RefCell::default(),
+            uploads: InFlight::default(),
             fetches: InFlight::default(),
             fetch_budgets: PerLane::default(),
             upgraded_peers: RefCell::default(),
@@ -319,115 +311,6 @@ impl<D: Disk> Replication<D> {
         self.upgraded_peers.borrow().iter().any(|name| name == node)
     }
 
-    /// Copies a block from this disk to its replicas. On success a majority has the block, and a
-    /// durable marker records any copies that are still pending.
-    ///
-    /// Fails with [`BlockError::TooFewCopies`] if too few nodes accept the block. Some may
-    /// have stored it nevertheless.
-    pub(crate) async fn replicate(
-        self: &Rc<Self>,
-        block: &BlockRef,
-        lane: Lane,
-    ) -> Result<(), BlockError> {
-        let Some(replicas) = self.replicas(&block.id) else {
-            return Ok(());
-        };
-        let own = replicas
-            .own_node()
-            .map(|own| (own, self.shared.epochs.current()));
-        let mut holders: Holders = own.into_iter().collect();
-        let others = replicas.others();
-        let (results, mut finished) = mpsc::unbounded_channel();
-        let send = |node: u8, is_retry: bool| {
-            let (replication, block, results) = (self.clone(), *block, results.clone());
-            let name = replicas.name(node).to_owned();
-            // Continues after this call has returned, to complete the remaining copies.
-            tokio::task::spawn_local(async move {
-                if is_retry {
-                    tokio::time::sleep(RETRY_DELAY).await;
-                    if results.is_closed() {
-                        return; // The quorum was reached in the meantime.
-                    }
-                }
-                let sent = replication.send(&name, &block, lane).await;
-                let _ = results.send((node, sent));
-            });
-        };
-        for node in &others {
-            send(*node, false);
-        }
-        let start_time = Instant::now();
-        let mut retries = 0;
-        let (mut failures, mut all_full) = (Vec::new(), true);
-        let mut outstanding = BTreeSet::from_iter(others.iter().copied());
-        let progress = |node: &u8| self.last_progress(replicas.name(*node), lane, start_time);
-        while !replicas.has_quorum(&holders) {
-            if outstanding.is_empty() {
-                // If all disks are full, a retry cannot succeed before something is deleted.
-                return Err(match all_full && !failures.is_empty() {
-                    true => {
-                        self.request_audit();
-                        BlockError::Full
-                    }
-                    false => self.too_few_copies(&replicas, &holders, failures),
-                });
-            }
-            let latest = || outstanding.iter().map(progress).max();
-            match unless_stalled(REPLICATE_TIMEOUT, latest, finished.recv()).await {
-                Some(Some((node, Ok(epoch)))) => {
-                    outstanding.remove(&node);
-                    holders.insert(node, epoch);
-                }
-                Some(Some((node, Err(PeerError::Unreachable(_)))))
-                    if progress(&node).elapsed() < RETRY_PERIOD && retries < RETRIES_MAX =>
-                {
-                    retries += 1;
-                    send(node, true);
-                }
-                Some(Some((node, Err(error)))) => {
-                    outstanding.remove(&node);
-                    all_full &= error == PeerError::Refused(BlockError::Full);
-                    failures.push(format!("{}: {error}", replicas.name(node)));
-                }
-                Some(None) | None => {
-                    failures.push(format!("timed out after {} s", REPLICATE_TIMEOUT.as_secs()));
-                    return Err(self.too_few_copies(&replicas, &holders, failures));
-                }
-            }
-        }
-        while let Ok((node, sent)) = finished.try_recv() {
-            if let Ok(epoch) = sent {
-                holders.insert(node, epoch);
-            }
-        }
-        let is_everywhere = others.iter().all(|node| holders.contains_key(node));
-        let epochs = holders.values().copied().collect();
-        self.shared
-            .pins
-            .borrow_mut()
-            .set_confirmed(LocalId::from(block), epochs);
-        if is_everywhere {
-            if replicas.own_node().is_none() {
-                self.strays.borrow_mut().add(block.id, block.length);
-            }
-            return Ok(());
-        }
-        let holders = holders.keys().map(|node| replicas.name(*node));
-        self.mark_pending(block, holders).await
-    }
-
-    /// The error for a failed commit. Some nodes may have stored the block without a pending
-    /// marker, so this requests an audit to reconcile them.
-    fn too_few_copies(
-        &self,
-        replicas: &ReplicaSet,
-        holders: &Holders,
-        failures: Vec<String>,
-    ) -> BlockError {
-        self.request_audit();
-        replicas.too_few_copies(holders, failures)
-    }
-
     /// Reads a whole block from this disk, and checks it against its id.
     async fn read_block(&self, block: &BlockRef) -> Result<(HashKey, Vec<u8>), BlockError> {
         if let BlockLocation::Packed { pack, page } = block.place {
@@ -468,22 +351,32 @@ impl<D: Disk> Replication<D> {
         Ok(space.free_bytes >= (bytes + FOOTER_BYTES) as u64)
     }
 
-    /// Stores a whole block. It is on disk when this returns, even if it already existed.
+    /// Verifies and stores a whole block. It is on disk when this returns, even if it already existed.
     pub(crate) async fn store_block(
         &self,
         id: &BlockId,
         key: HashKey,
-        bytes: Vec<u8>,
+        contents: Contents,
     ) -> Result<u32, BlockError> {
-        if !crate::check::matches_id(id, &key, &bytes) {
+        if !contents.matches_id(id, &key) {
             return Err(BlockError::Damaged);
         }
-        let length = check_length(u32::try_from(bytes.len()).unwrap_or(u32::MAX))?;
-        if !self.has_space_for(bytes.len())? {
+        self.store_verified(id, key, contents).await
+    }
+
+    /// Like [`Replication::store_block`], for contents that are known to match `id`.
+    pub(crate) async fn store_verified(
+        &self,
+        id: &BlockId,
+        key: HashKey,
+        contents: Contents,
+    ) -> Result<u32, BlockError> {
+        let length = check_length(u32::try_from(contents.length()).unwrap_or(u32::MAX))?;
+        if !self.has_space_for(contents.length())? {
             return Err(BlockError::Full);
         }
         let _pin = ScopedPin::pin(self, LocalId::ById(*id));
-        self.files.store_block(id, key, bytes).await?;
+        self.files.store_block(id, key, contents).await?;
         drop(_pin);
         // No other task runs between unpinning and returning. So a caller that reads the epoch now
         // knows that the block is here and unmarked.

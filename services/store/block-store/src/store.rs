@@ -223,7 +223,12 @@ impl<D: Disk> Store<D> {
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let local_id = LocalId::ById(id);
         self.shared.pins.borrow_mut().pin(session.id, local_id);
-        if let Err(error) = self.replication.store_block(&id, key, bytes).await {
+        let _upload = self.replication.keep_upload(&id, key, bytes.clone());
+        if let Err(error) = self
+            .replication
+            .store_verified(&id, key, bytes.into())
+            .await
+        {
             self.shared.pins.borrow_mut().unpin(session.id, local_id);
             return Err(error);
         }

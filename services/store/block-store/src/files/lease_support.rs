@@ -116,7 +116,7 @@ impl<D: Disk> Files<D> {
         if bytes.len() != length || !matches_id(id, &footer.key, &bytes) {
             return Err(BlockError::Damaged);
         }
-        let copy = self.write_block(id, footer.key, bytes).await?;
+        let copy = self.write_block(id, footer.key, bytes.into()).await?;
         self.abandon(number);
         Ok(copy)
     }

@@ -178,7 +178,7 @@ impl<D: Disk> Files<D> {
             return Err(BlockError::Full);
         }
         let (key, bytes) = self.read_file(id, self.find_on(source, id)?).await?;
-        let number = self.write_block_on(target, id, key, bytes).await?;
+        let number = self.write_block_on(target, id, key, bytes.into()).await?;
         // A sweep may have removed the block meanwhile. No other task runs until the rename.
         let published = file_bytes().and_then(|_| {
             let is_rescue = data_dir.block_file_bytes(id) == Ok(None);

@@ -4,9 +4,12 @@ use crate::check::Unthrottled;
 use crate::disk::{Disk, DiskFile};
 use crate::files::Files;
 use crate::footer::{FOOTER_BYTES, Footer};
+use crate::integrity::FileStamp;
 use protocol::block::{BlockError, BlockId, HashKey};
+use rustix::fs::Stat;
+use std::os::fd::OwnedFd;
 
-/// An open block. It was verified recently; the receiver verifies the bytes that it gets.
+/// An open block. The receiver verifies the bytes that it gets.
 pub(crate) struct BlockRanges<D: Disk> {
     pub(crate) key: HashKey,
     pub(crate) length: u32,
@@ -14,7 +17,8 @@ pub(crate) struct BlockRanges<D: Disk> {
 }
 
 enum Source<D: Disk> {
-    File(D::File),
+    /// The file, and its stamp when it was opened.
+    File(D::File, FileStamp),
     Memory(Vec<u8>),
 }
 
@@ -23,14 +27,40 @@ impl<D: Disk> Files<D> {
     pub(crate) async fn open_ranges(&self, id: &BlockId) -> Result<BlockRanges<D>, BlockError> {
         if self.packs.locate(id)?.is_none() {
             let (file, stat) = self.find(id)?;
-            let length = match self.is_checked(id, &stat) {
-                true => u32::try_from(stat.st_size - FOOTER_BYTES as i64).unwrap_or(0),
-                false => self.check(id, &Unthrottled).await?,
-            };
+            if !self.is_checked(id, &stat) {
+                self.check(id, &Unthrottled).await?;
+            }
+            return self.ranges_of(id, (file, stat)).await;
+        }
+        self.read_block(id).await.map(BlockRanges::from)
+    }
+
+    /// Opens a block without verifying it, for a node that verifies all of it and reports the result.
+    pub(crate) async fn open_unverified(&self, id: &BlockId) -> Result<BlockRanges<D>, BlockError> {
+        match self.packs.locate(id)? {
+            None => self.ranges_of(id, self.find(id)?).await,
+            Some(_) => self.read_block(id).await.map(BlockRanges::from),
+        }
+    }
+
+    /// Records that another node has found all bytes of `ranges` to match `id`.
+    pub(crate) fn record_verified(&self, id: &BlockId, ranges: &BlockRanges<D>) {
+        if let Source::File(_, stamp) = ranges.source {
+            self.shared.check_cache.borrow_mut().insert(id, stamp);
+        }
+    }
+
+    async fn ranges_of(
+        &self,
+        id: &BlockId,
+        (file, stat): (OwnedFd, Stat),
+    ) -> Result<BlockRanges<D>, BlockError> {
+        if let Ok(length) = u32::try_from(stat.st_size - FOOTER_BYTES as i64) {
             let file = self.disk.adopt(file);
             let (_, footer) = file.read_at(Vec::new(), length.into(), FOOTER_BYTES).await;
-            if let Some(Footer { length, key }) = Footer::decode(&footer, id) {
-                let source = Source::File(file);
+            let footer = Footer::decode(&footer, id).filter(|footer| footer.length == length);
+            if let Some(Footer { length, key }) = footer {
+                let source = Source::File(file, FileStamp::from(&stat));
                 return Ok(BlockRanges {
                     key,
                     length,
@@ -55,7 +85,7 @@ impl<D: Disk> BlockRanges<D> {
                 let rest = bytes.get(offset as usize..).unwrap_or_default();
                 Ok(rest.get(..length).unwrap_or_default().to_vec())
             }
-            Source::File(file) => match file.read_at(Vec::new(), offset.into(), length).await {
+            Source::File(file, _) => match file.read_at(Vec::new(), offset.into(), length).await {
                 (Ok(()), bytes) if bytes.len() == length => Ok(bytes),
                 _ => Err(BlockError::Damaged),
             },

@@ -36,7 +36,8 @@ impl<D: Disk> Files<D> {
     ) -> Result<(HashKey, Vec<u8>), BlockError> {
         let file = self.disk.adopt(file);
         let bytes_max = BLOCK_BYTES_MAX as usize + FOOTER_BYTES;
-        let (read, mut bytes) = file.read_at(Vec::new(), 0, bytes_max).await;
+        let size = usize::try_from(stat.st_size).map_or(bytes_max, |size| size.min(bytes_max));
+        let (read, mut bytes) = file.read_at(Vec::new(), 0, size).await;
         let damaged = |reason| Some(Verdict::Damaged(reason));
         let verdict = match read {
             Err(errno) => Some(Verdict::Unreadable(errno)),

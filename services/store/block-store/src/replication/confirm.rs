@@ -246,7 +246,10 @@ impl<D: Disk> Replication<D> {
             return Ok(is_file);
         }
         match self.read_block(block).await {
-            Ok((key, bytes)) => self.store_block(&block.id, key, bytes).await.map(|_| true),
+            Ok((key, bytes)) => self
+                .store_verified(&block.id, key, bytes.into())
+                .await
+                .map(|_| true),
             Err(BlockError::NoSuchBlock | BlockError::Damaged) => Ok(false),
             Err(error) => Err(error),
         }

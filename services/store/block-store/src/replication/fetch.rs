@@ -68,7 +68,7 @@ impl<D: Disk> Replication<D> {
                     return Ok(FetchOutcome::Transient(Rc::new(transient)));
                 }
                 let (key, bytes) = self.fetch_hedged(&replicas, block).await?;
-                let length = self.store_block(&block.id, key, bytes).await?;
+                let length = self.store_verified(&block.id, key, bytes.into()).await?;
                 if replicas.own_node().is_none() {
                     self.strays.borrow_mut().add(block.id, length);
                 }

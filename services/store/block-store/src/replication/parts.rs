@@ -27,7 +27,7 @@ impl<D: Disk> Replication<D> {
     }
 
     /// Sends a block in parts. Returns the node's response to the whole block, or
-    /// [`CopyAnswer::Discarded`].
+    /// [`CopyAnswer::Discarded`]. Only the receiver hashes the block.
     pub(super) async fn send_parts(
         &self,
         node: &str,
@@ -36,7 +36,10 @@ impl<D: Disk> Replication<D> {
     ) -> Result<CopyAnswer, PeerError> {
         let queue = &*self.transfer_queue(node);
         let (state, window) = (queue.lanes.get(lane), queue.outgoing(lane));
-        let source = &self.open_ranges(block).await?;
+        let source = &match block.place {
+            BlockLocation::File => self.files.open_unverified(&block.id).await?,
+            BlockLocation::Packed { .. } => self.open_ranges(block).await?,
+        };
         let (transfer, length) = (self.next_transfer(), source.length);
         let turn = state.sending.lock().await;
         // The next block may start as soon as the last part has been sent.
@@ -78,6 +81,10 @@ impl<D: Disk> Replication<D> {
         while let Some(answer) = answers.next().await {
             match answer? {
                 CopyAnswer::Received => state.last_progress.set(Some(Instant::now())),
+                kept @ CopyAnswer::Kept(_) => {
+                    self.files.record_verified(&block.id, source);
+                    return Ok(kept);
+                }
                 answer => return Ok(answer),
             }
         }

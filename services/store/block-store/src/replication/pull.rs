@@ -139,7 +139,10 @@ impl<D: Disk> Replication<D> {
                 continue;
             }
             if let Ok((key, bytes)) = self.fetch_from(name, block, Lane::Repair).await {
-                return self.store_copy(block.id, key, bytes, true).await.map(drop);
+                return self
+                    .store_copy(block.id, key, bytes.into(), true)
+                    .await
+                    .map(drop);
             }
         }
         Err(BlockError::NoSuchBlock)

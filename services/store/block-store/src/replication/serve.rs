@@ -3,6 +3,7 @@
 use super::Replication;
 use super::audit::sum;
 use super::window::PART_BYTES_MAX;
+use crate::contents::Contents;
 use crate::disk::Disk;
 use crate::pins::LocalId;
 use protocol::block::{BlockError, BlockId, BlockRef, HashKey};
@@ -56,7 +57,7 @@ impl<D: Disk> Replication<D> {
                 key,
                 bytes,
                 repair,
-            } => self.store_copy(id, key, bytes, repair).await,
+            } => self.store_copy(id, key, bytes.into(), repair).await,
             CopyCall::PutPart {
                 transfer,
                 length,
@@ -67,7 +68,7 @@ impl<D: Disk> Replication<D> {
                     return Err(BlockError::Full);
                 }
                 Ok(
-                    match self.assemblies.add(transfer, length, offset, &bytes)? {
+                    match self.assemblies.add(transfer, length, offset, bytes)? {
                         true => CopyAnswer::Received,
                         false => CopyAnswer::Discarded,
                     },
@@ -79,7 +80,7 @@ impl<D: Disk> Replication<D> {
                 key,
                 repair,
             } => match self.assemblies.take(&transfer).await {
-                Some(bytes) => self.store_copy(id, key, bytes, repair).await,
+                Some(contents) => self.store_copy(id, key, contents, repair).await,
                 None => Ok(CopyAnswer::Discarded),
             },
             CopyCall::GetPart {
@@ -126,7 +127,7 @@ impl<D: Disk> Replication<D> {
         &self,
         id: BlockId,
         key: HashKey,
-        bytes: Vec<u8>,
+        contents: Contents,
         repair: bool,
     ) -> Result<CopyAnswer, BlockError> {
         let is_new = !self.has_block(&id)?;
@@ -135,7 +136,7 @@ impl<D: Disk> Replication<D> {
         } else if is_new {
             self.check_tombstone(&id)?;
         }
-        let length = self.store_block(&id, key, bytes).await?;
+        let length = self.store_block(&id, key, contents).await?;
         if is_new {
             self.received_copies.borrow_mut().add(length);
         }

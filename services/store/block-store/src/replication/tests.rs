@@ -11,9 +11,10 @@ mod reads;
 mod slow_links;
 mod writes;
 
+use super::commit::REPLICATE_TIMEOUT;
 use super::*;
 use crate::disk::testing::TestDisk;
-use crate::peers::PeerAnswer;
+use crate::peers::{PeerAnswer, PeerError};
 use crate::store::Store;
 use crate::tests::{Node, files_below, flip_bit, get, put_file, put_small, test_bytes, usage};
 use protocol::block::{BLOCK_BYTES_MAX, BlockCall, Blocks, Epoch};
@@ -22,6 +23,8 @@ use protocol::placement::{PARTITIONS, PlacedNode};
 use runtime::Client;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// A temporary directory, in memory if possible. These tests are about messages, and would spend
 /// most of their time on the disk.

@@ -39,6 +39,8 @@ pub(crate) struct TransferQueue {
     pub(super) pull_requests: Budget<4>,
     /// Whether the last call got no response.
     pub(super) is_unreachable: Cell<bool>,
+    /// Whether the latest copy of a commit has missed its [grace period](super::stragglers).
+    pub(super) is_late: Cell<bool>,
     /// Blocks that are being sent to the peer.
     pub(super) transfers: InFlight<Result<Epoch, PeerError>>,
     /// Smoothed as in TCP (RFC 6298, section 2.3); `None` before the first measurement.
@@ -58,6 +60,7 @@ impl Default for TransferQueue {
             whole_blocks: Budget::default(),
             pull_requests: Budget::default(),
             is_unreachable: Cell::new(false),
+            is_late: Cell::new(false),
             transfers: InFlight::default(),
             round_trip: Cell::new(None),
             last_accepted: Cell::new(None),
@@ -223,7 +226,14 @@ impl<D: Disk> Replication<D> {
             Lane::Small => None,
             _ => queue.whole_blocks.admit(block.length).await,
         };
-        let (key, bytes) = self.read_block(block).await?;
+        let upload = self
+            .uploads
+            .get(&id)
+            .and_then(|upload| upload.get().cloned());
+        let (key, bytes) = match upload {
+            Some(upload) => upload,
+            None => self.read_block(block).await?,
+        };
         let put = CopyCall::Put {
             id,
             key,

@@ -10,7 +10,7 @@ use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
 
 /// The smallest and the largest part of a block, in bytes.
-const PART_BYTES_MIN: u32 = 8 << 10;
+pub(super) const PART_BYTES_MIN: u32 = 8 << 10;
 pub(super) const PART_BYTES_MAX: u32 = 256 << 10;
 /// A window has room for this many parts, unless they would exceed the limits above.
 const PARTS_PER_WINDOW: u32 = 4;
@@ -70,7 +70,13 @@ impl BaseDelay {
             }
         };
         self.current.set(Some((start, minimum)));
-        self.previous.get().map_or(minimum, |old| old.min(minimum))
+        self.get().unwrap_or(minimum)
+    }
+
+    /// The minimum; `None` before the first measurement.
+    pub(super) fn get(&self) -> Option<Duration> {
+        let (_, minimum) = self.current.get()?;
+        Some(self.previous.get().map_or(minimum, |old| old.min(minimum)))
     }
 }
 
@@ -152,7 +158,8 @@ impl Window {
         }
         loop {
             let bytes = (self.bytes.get() / PARTS_PER_WINDOW).clamp(PART_BYTES_MIN, part_bytes_max);
-            let bytes = bytes.min(remaining);
+            // Whole pages, which the receiver writes and hashes faster.
+            let bytes = (bytes - bytes % PART_BYTES_MIN).min(remaining);
             if self.in_flight.get() + bytes <= self.bytes.get() {
                 self.in_flight.set(self.in_flight.get() + bytes);
                 return Slot {

@@ -31,10 +31,16 @@ calls = [{{ service = "mirror", conversation = "echo", across = true, why = "x" 
 
 /// Sends one record, and reads its data at the other end. With kernel TLS, there are no keys.
 fn assert_arrives(mut from: &UnixStream, keys: Option<SessionKeys>, mut to: &UnixStream) {
-    assert_eq!(keys.is_none(), matches!(TlsBackend::detect(), TlsBackend::Kernel));
+    assert_eq!(
+        keys.is_none(),
+        matches!(TlsBackend::detect(), TlsBackend::Kernel)
+    );
     let mut bytes = Vec::new();
     match keys {
-        Some(keys) => Sealer::new(&keys.seal).unwrap().seal(b"hello", &mut bytes).unwrap(),
+        Some(keys) => Sealer::new(&keys.seal)
+            .unwrap()
+            .seal(b"hello", &mut bytes)
+            .unwrap(),
         None => bytes.extend(b"hello"),
     }
     from.write_all(&bytes).unwrap();
@@ -71,5 +77,9 @@ fn service_with_keys_reaches_a_relay_and_can_be_revoked() {
 
     let service = "mirror".into();
     a.supply(SupplyCall::Revoke { service });
-    assert!([&client, &server, &far_client, &far_server].into_iter().all(is_closed));
+    assert!(
+        [&client, &server, &far_client, &far_server]
+            .into_iter()
+            .all(is_closed)
+    );
 }

@@ -213,3 +213,63 @@ fn stray_stays_until_all_replicas_have_it() {
         assert_eq!(cluster.holders(&block), [0, 1, 2]);
     });
 }
+
+#[test]
+fn write_waits_only_for_a_near_and_prompt_last_copy() {
+    run(async {
+        let cluster = Cluster::of(3).await;
+        cluster.set_placement(1, THREE, None).await;
+        let (client, seed) = (cluster.client(0), Cell::new(0));
+        // Returns how many milliseconds the write takes, and whether it leaves a marker.
+        let write = async |delays_ms: [u64; 2]| {
+            let delays = [1, 2]
+                .map(name)
+                .into_iter()
+                .zip(delays_ms.map(Duration::from_millis));
+            cluster.network.delays.replace(delays.collect());
+            let (start, bytes) = (
+                Instant::now(),
+                test_bytes(seed.replace(seed.get() + 1), 20_000),
+            );
+            let block = put_small(&client, &bytes).await.unwrap();
+            let result = (
+                start.elapsed().as_millis(),
+                cluster.replication(0).pending.contains(&block.id),
+            );
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            result
+        };
+        let measure = |node, ms| {
+            let queue = cluster.replication(0).transfer_queue(&name(node));
+            queue.add_round_trip(Duration::from_millis(ms));
+        };
+        measure(2, 30);
+        assert_eq!(write([10, 15]).await, (10, true), "distant");
+        measure(2, 1);
+        assert_eq!(write([10, 15]).await, (15, false));
+        assert_eq!(write([10, 500]).await, (20, true));
+        assert_eq!(write([10, 500]).await, (10, true), "known to be late");
+        assert_eq!(write([10, 15]).await, (10, true), "known to be late");
+        assert_eq!(write([10, 15]).await, (15, false));
+        assert_eq!(write([100, 500]).await, (125, true));
+    });
+}
+
+#[test]
+fn receiver_finds_damage_of_a_block_sent_in_parts() {
+    run(async {
+        let cluster = Cluster::of(3).await;
+        cluster.set_placement(1, THREE, None).await;
+        cluster.isolate(2);
+        let block = put_file(&cluster.client(0), &test_bytes(1, 300_000))
+            .await
+            .unwrap();
+        assert!(cluster.damage(0, &block, 200_000));
+        cluster.heal();
+        let sender = cluster.replication(0);
+        let sent = sender.send(&name(2), &block, Lane::Medium).await;
+        assert_eq!(sent, Err(PeerError::Refused(BlockError::Damaged)));
+        assert!(sender.shared.is_damaged(&block.id));
+        assert_eq!(cluster.holders(&block), [1]);
+    });
+}

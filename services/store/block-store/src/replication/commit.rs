@@ -1,0 +1,198 @@
+//! Sends the block of a client's commit to its replicas, and waits for a quorum.
+
+use super::stragglers::{GracePeriod, is_worth_waiting_for};
+use super::transfers::unless_stalled;
+use super::{Holders, Lane, ReplicaSet, Replication};
+use crate::disk::Disk;
+use crate::peers::PeerError;
+use crate::pins::LocalId;
+use protocol::block::{BlockError, BlockId, BlockRef, Epoch, HashKey};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::{OnceCell, mpsc};
+use tokio::time::Instant;
+
+/// How long a commit waits for enough copies without any transfer progress. Shorter than client
+/// timeouts.
+pub(super) const REPLICATE_TIMEOUT: Duration = Duration::from_secs(45);
+/// How long a commit without a quorum retries unreachable nodes. Their services may be restarting,
+/// and many clients give up after less than a second.
+const RETRY_PERIOD: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The maximum number of retries for one commit. It is needed because progress on a node restarts
+/// [`RETRY_PERIOD`] for that node.
+const RETRIES_MAX: u32 = 256;
+
+/// The key and the bytes of a small block that a client is storing.
+pub(crate) type Upload = (HashKey, Vec<u8>);
+/// The results of a commit's transfers, by node.
+type Results = mpsc::UnboundedReceiver<(u8, Result<Epoch, PeerError>)>;
+
+impl<D: Disk> Replication<D> {
+    /// Keeps a verified block in memory until the result is dropped. Transfers that begin until then
+    /// need not read and hash it again.
+    pub(crate) fn keep_upload(
+        &self,
+        id: &BlockId,
+        key: HashKey,
+        bytes: Vec<u8>,
+    ) -> Rc<OnceCell<Upload>> {
+        let upload = self.uploads.get_or_insert(id);
+        let _ = upload.set((key, bytes)); // a concurrent upload has the same bytes
+        upload
+    }
+
+    /// Copies a block from this disk to its replicas. On success a majority has the block, and a
+    /// durable marker records any copies that are still pending.
+    ///
+    /// Fails with [`BlockError::TooFewCopies`] if too few nodes accept the block. Some may
+    /// have stored it nevertheless.
+    pub(crate) async fn replicate(
+        self: &Rc<Self>,
+        block: &BlockRef,
+        lane: Lane,
+    ) -> Result<(), BlockError> {
+        let Some(replicas) = self.replicas(&block.id) else {
+            return Ok(());
+        };
+        let own = replicas
+            .own_node()
+            .map(|own| (own, self.shared.epochs.current()));
+        let mut holders: Holders = own.into_iter().collect();
+        let others = replicas.others();
+        let (results, mut finished) = mpsc::unbounded_channel();
+        let grace = Rc::new(GracePeriod::default());
+        let send = |node: u8, is_retry: bool| {
+            let (replication, block, results) = (self.clone(), *block, results.clone());
+            let (name, grace) = (replicas.name(node).to_owned(), grace.clone());
+            // Continues after this call has returned, to complete the remaining copies.
+            tokio::task::spawn_local(async move {
+                if is_retry {
+                    tokio::time::sleep(RETRY_DELAY).await;
+                    if results.is_closed() {
+                        return; // The quorum was reached in the meantime.
+                    }
+                }
+                let sent = replication.send(&name, &block, lane).await;
+                grace.record_transfer(&replication.transfer_queue(&name), sent.is_ok());
+                let _ = results.send((node, sent));
+            });
+        };
+        for node in &others {
+            send(*node, false);
+        }
+        let start_time = Instant::now();
+        let mut retries = 0;
+        let (mut failures, mut all_full) = (Vec::new(), true);
+        let mut outstanding = BTreeSet::from_iter(others.iter().copied());
+        let progress = |node: &u8| self.last_progress(replicas.name(*node), lane, start_time);
+        while !replicas.has_quorum(&holders) {
+            if outstanding.is_empty() {
+                // If all disks are full, a retry cannot succeed before something is deleted.
+                return Err(match all_full && !failures.is_empty() {
+                    true => {
+                        self.request_audit();
+                        BlockError::Full
+                    }
+                    false => self.too_few_copies(&replicas, &holders, failures),
+                });
+            }
+            let latest = || outstanding.iter().map(progress).max();
+            match unless_stalled(REPLICATE_TIMEOUT, latest, finished.recv()).await {
+                Some(Some((node, Ok(epoch)))) => {
+                    outstanding.remove(&node);
+                    holders.insert(node, epoch);
+                }
+                Some(Some((node, Err(PeerError::Unreachable(_)))))
+                    if progress(&node).elapsed() < RETRY_PERIOD && retries < RETRIES_MAX =>
+                {
+                    retries += 1;
+                    send(node, true);
+                }
+                Some(Some((node, Err(error)))) => {
+                    outstanding.remove(&node);
+                    all_full &= error == PeerError::Refused(BlockError::Full);
+                    failures.push(format!("{}: {error}", replicas.name(node)));
+                }
+                Some(None) | None => {
+                    failures.push(format!("timed out after {} s", REPLICATE_TIMEOUT.as_secs()));
+                    return Err(self.too_few_copies(&replicas, &holders, failures));
+                }
+            }
+        }
+        let end = grace.begin(start_time);
+        self.collect_stragglers(&replicas, &mut holders, finished, end)
+            .await;
+        self.record_copies(block, &replicas, &holders).await
+    }
+
+    /// Adds the nodes that have stored their copies by now. Waits until `end` if all missing copies
+    /// are likely to arrive by then.
+    async fn collect_stragglers(
+        &self,
+        replicas: &ReplicaSet,
+        holders: &mut Holders,
+        mut results: Results,
+        end: Instant,
+    ) {
+        loop {
+            while let Ok((node, sent)) = results.try_recv() {
+                holders.extend(sent.ok().map(|epoch| (node, epoch)));
+            }
+            let missing = replicas
+                .others()
+                .into_iter()
+                .filter(|node| !holders.contains_key(node));
+            let queues: Vec<_> = missing
+                .map(|node| self.transfer_queue(replicas.name(node)))
+                .collect();
+            if queues.is_empty() || !queues.iter().all(|queue| is_worth_waiting_for(queue)) {
+                return;
+            }
+            match tokio::time::timeout_at(end, results.recv()).await {
+                Ok(Some((node, Ok(epoch)))) => holders.insert(node, epoch),
+                Ok(_) => return,
+                Err(_) => return queues.iter().for_each(|queue| queue.is_late.set(true)),
+            };
+        }
+    }
+
+    /// Remembers the epochs of a block that has a quorum, and marks its missing copies as pending.
+    async fn record_copies(
+        self: &Rc<Self>,
+        block: &BlockRef,
+        replicas: &ReplicaSet,
+        holders: &Holders,
+    ) -> Result<(), BlockError> {
+        let is_everywhere = replicas
+            .others()
+            .iter()
+            .all(|node| holders.contains_key(node));
+        let epochs = holders.values().copied().collect();
+        self.shared
+            .pins
+            .borrow_mut()
+            .set_confirmed(LocalId::from(block), epochs);
+        if is_everywhere {
+            if replicas.own_node().is_none() {
+                self.strays.borrow_mut().add(block.id, block.length);
+            }
+            return Ok(());
+        }
+        let holders = holders.keys().map(|node| replicas.name(*node));
+        self.mark_pending(block, holders).await
+    }
+
+    /// The error for a failed commit. Some nodes may have stored the block without a pending
+    /// marker, so this requests an audit to reconcile them.
+    fn too_few_copies(
+        &self,
+        replicas: &ReplicaSet,
+        holders: &Holders,
+        failures: Vec<String>,
+    ) -> BlockError {
+        self.request_audit();
+        replicas.too_few_copies(holders, failures)
+    }
+}
