@@ -45,16 +45,18 @@ mod tallies;
 #[cfg(test)]
 mod tests;
 
-use disk::Ring;
+use disk::{Disk, Ring};
 use peers::PeerLinks;
+use protocol::Channel;
 use protocol::block::{BlockError, Blocks};
 use protocol::disks::{DiskId, GRANT_PREFIX};
 use protocol::text::os_error;
-use runtime::{Bus, Conversations, Given};
+use runtime::{Bus, Conversations, Given, Supervisor};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use std::mem::ManuallyDrop;
 use std::num::NonZeroU64;
+use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -122,14 +124,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let root = given.root().map_err(Error::Given)?;
     let door = given.channel("door").map_err(Error::Given)?;
     let bus = given.channel("bus").map_err(Error::Given)?;
-    let capacity = settings.capacity_bytes;
-    let mut granted = given.descriptors_named(GRANT_PREFIX);
-    let with_directory = |disk: DiskSettings| {
-        let name = disk.id.directory();
-        let at = granted.iter().position(|(path, _)| path.ends_with(&name));
-        (disk, at.map(|at| granted.remove(at).1))
-    };
-    let disks = settings.disks.into_iter().map(with_directory).collect();
+    let disks = given.descriptors_named(GRANT_PREFIX);
     let supervisor = given.finish().map_err(Error::Given)?;
 
     runtime::heap::keep_freed(FREED_KIB_MAX);
@@ -140,27 +135,48 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let ring = ManuallyDrop::new(tokio_uring::Runtime::new(&ring).map_err(Error::Ring)?);
     ring.block_on(async {
         let bus = Bus::new(bus).map_err(Error::Ring)?;
-        let peers = Rc::new(PeerLinks::new(bus));
-        let store = Rc::new(Store::open_with_disks(root, disks, capacity, Ring, peers).await?);
-        let repair_rate = &store.replication.repair_rate;
-        repair_rate
-            .bytes_per_second
-            .set(settings.repair_bytes_per_second);
-        supervisor.ready("blocks").map_err(Error::Given)?;
-        tokio::task::spawn_local(store.clone().run_scrub());
-        tokio::task::spawn_local(store.clone().run_replication());
-        let conversations = Conversations::of::<Blocks, _>(store.clone())
-            .and::<protocol::copies::Copies, _>(store.copy_service());
-        tokio::select! {
-            served = runtime::serve_all(door, supervisor, conversations) => {
-                served.map_err(Error::Given)?;
-                let _ = tokio::time::timeout(UPLOADS_TIMEOUT, store.wait_for_uploads()).await;
-                Ok(())
-            }
-            reason = store.wait_for_failure() => {
-                tokio::time::sleep(Duration::from_millis(DRAIN_DELAY_MS)).await;
-                Err(Error::Disk(reason))
-            }
-        }
+        serve(settings, root, disks, Ring, door, bus, supervisor).await
     })
+}
+
+/// Like [`run`], on the caller's event loop and with any I/O backend. `granted` has the directories
+/// of the extra disks, by the names of their grants.
+pub async fn serve<D: Disk + Clone>(
+    settings: Settings,
+    root: OwnedFd,
+    mut granted: Vec<(String, OwnedFd)>,
+    backend: D,
+    door: Channel,
+    bus: Bus,
+    supervisor: Supervisor,
+) -> Result<(), Error> {
+    let capacity = settings.capacity_bytes;
+    let with_directory = |disk: DiskSettings| {
+        let name = disk.id.directory();
+        let at = granted.iter().position(|(path, _)| path.ends_with(&name));
+        (disk, at.map(|at| granted.remove(at).1))
+    };
+    let disks = settings.disks.into_iter().map(with_directory).collect();
+    let peers = Rc::new(PeerLinks::new(bus));
+    let store = Rc::new(Store::open_with_disks(root, disks, capacity, backend, peers).await?);
+    let repair_rate = &store.replication.repair_rate;
+    repair_rate
+        .bytes_per_second
+        .set(settings.repair_bytes_per_second);
+    supervisor.ready("blocks").map_err(Error::Given)?;
+    tokio::task::spawn_local(store.clone().run_scrub());
+    tokio::task::spawn_local(store.clone().run_replication());
+    let conversations = Conversations::of::<Blocks, _>(store.clone())
+        .and::<protocol::copies::Copies, _>(store.copy_service());
+    tokio::select! {
+        served = runtime::serve_all(door, supervisor, conversations) => {
+            served.map_err(Error::Given)?;
+            let _ = tokio::time::timeout(UPLOADS_TIMEOUT, store.wait_for_uploads()).await;
+            Ok(())
+        }
+        reason = store.wait_for_failure() => {
+            tokio::time::sleep(Duration::from_millis(DRAIN_DELAY_MS)).await;
+            Err(Error::Disk(reason))
+        }
+    }
 }

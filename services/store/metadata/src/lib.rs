@@ -123,7 +123,8 @@ pub fn run_in(
     })
 }
 
-async fn serve(
+/// Like [`run_in`], on the caller's event loop. `root` is a descriptor of `data_dir`.
+pub async fn serve(
     settings: Settings,
     door: Channel,
     root: OwnedFd,

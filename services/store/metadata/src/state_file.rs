@@ -40,7 +40,7 @@ impl StateFile {
         let bytes = serde_json::to_vec(content)?;
         let _guard = self.writing.lock().await;
         let (data_dir, name) = (self.data_dir.clone(), self.name);
-        tokio::task::spawn_blocking(move || replace(&data_dir, name, &bytes)).await?
+        metadata_raft::simulation::spawn_blocking(move || replace(&data_dir, name, &bytes)).await?
     }
 }
 

@@ -30,6 +30,7 @@ use object_http::worker::{self, Scopes};
 use runtime::Given;
 use s3_wire::acl::Ownership;
 use serde::{Deserialize, Serialize};
+use site_archives::Deployer;
 
 /// The text of this service's manifest.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
@@ -66,6 +67,25 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let (door, bus) = (given.channel("door")?, given.channel("bus")?);
     let supervisor = given.finish()?; // An unexpected descriptor is an error.
 
+    let deployer = Deployer::start().map_err(|error| Error::System("thread", error))?;
+    let (shared, handler) = configure(settings, deployer);
+    let pool = ThreadPool::start(&shared, handler)?;
+    pool.serve(Some(listener), (door, bus), &supervisor)
+}
+
+/// Serves the connections from `sockets` on the caller's event loop, for the deterministic
+/// simulation. Deploys of archives fail.
+#[cfg(feature = "simulation")]
+pub async fn serve_simulated(
+    settings: Settings,
+    bus: runtime::Bus,
+    sockets: tokio::sync::mpsc::UnboundedReceiver<std::os::fd::OwnedFd>,
+) -> Result<(), Error> {
+    let (shared, handler) = configure(settings, Deployer::without_thread());
+    object_http::thread_pool::simulation::serve(shared, handler, bus, sockets).await
+}
+
+fn configure(settings: Settings, deployer: Deployer) -> (worker::Settings, request::S3) {
     // Leaked on purpose: each connection copies these values, and a static reference is small.
     let webhooks = Vec::leak(settings.webhooks);
     let shared = worker::Settings {
@@ -78,8 +98,6 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
             blocks: protocol::block::scope::OBJECT_BLOCKS,
         },
     };
-    let deployer =
-        site_archives::Deployer::start().map_err(|error| Error::System("thread", error))?;
     let handler = request::S3 {
         webhooks,
         ownership: settings.ownership,
@@ -91,6 +109,5 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
         site_addresses: Box::leak(Box::new(settings.site_addresses)),
         deployer: Box::leak(Box::new(deployer)),
     };
-    let pool = ThreadPool::start(&shared, handler)?;
-    pool.serve(Some(listener), (door, bus), &supervisor)
+    (shared, handler)
 }

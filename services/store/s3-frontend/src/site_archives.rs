@@ -77,6 +77,15 @@ impl Deployer {
         })
     }
 
+    /// A deployer without a thread, whose jobs all fail.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn without_thread() -> Self {
+        Self {
+            jobs: mpsc::unbounded_channel().0,
+            budget: Budget::new(ARCHIVES_KIB),
+        }
+    }
+
     /// Reserves memory for an archive, waiting if necessary.
     ///
     /// # Errors

@@ -36,7 +36,7 @@ const LOG_NEW: &str = "log-new";
 const LOG_OLD: &str = "log-old";
 /// The size of a log segment, in bytes. Small, because even an idle node has one or two segments,
 /// and home machines have little space. Smaller in tests, so that they use several segments.
-pub(super) const SEGMENT_BYTES: u64 = if cfg!(test) { 64 << 10 } else { 4 << 20 };
+const SEGMENT_BYTES: u64 = if cfg!(test) { 64 << 10 } else { 4 << 20 };
 /// The key of [`Identity`] in the keyspace `meta`.
 const IDENTITY: [u8; 3] = [u8::MAX, u8::MAX, b'i'];
 
@@ -144,7 +144,7 @@ impl DataDir {
     }
 
     pub(super) fn open_log(&self) -> Result<Log<OnDisk>, Error> {
-        Ok(Log::open(self.log()?, SEGMENT_BYTES)?)
+        Ok(Log::open(self.log()?, segment_bytes())?)
     }
 
     pub(super) fn log(&self) -> Result<OnDisk, Error> {
@@ -247,6 +247,11 @@ impl DataDir {
     fn sync(&self) -> Result<(), Error> {
         Ok(fs::File::open(&self.path)?.sync_all()?)
     }
+}
+
+/// The size of new log segments, in bytes.
+pub(super) fn segment_bytes() -> u64 {
+    crate::simulation::active().map_or(SEGMENT_BYTES, |simulation| simulation.segment_bytes)
 }
 
 /// Checks that a directory matches the configuration.

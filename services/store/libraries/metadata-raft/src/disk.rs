@@ -123,9 +123,16 @@ impl Disk {
             queue: queue.clone(),
             progress: sender,
         };
-        let thread = std::thread::Builder::new()
-            .name("writer".into())
-            .spawn(move || writer.run())?;
+        let thread = match crate::simulation::active() {
+            None => {
+                let builder = std::thread::Builder::new().name("writer".into());
+                Some(builder.spawn(move || writer.run())?)
+            }
+            Some(simulation) => {
+                tokio::task::spawn_local(writer.run_simulated(simulation));
+                None
+            }
+        };
         let disk = Rc::new(Self {
             database: RefCell::new(Some(database)),
             state,
@@ -135,7 +142,7 @@ impl Disk {
             entries,
             merger,
             queue,
-            thread: RefCell::new(Some(thread)),
+            thread: RefCell::new(thread),
             failure: RefCell::new(None),
             failed: Notify::new(),
             jobs: Cell::new(0),

@@ -159,7 +159,7 @@ async fn run_blocking<T: Send + 'static>(
     permit: OwnedSemaphorePermit,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Error> {
-    let task = tokio::task::spawn_blocking(move || {
+    let task = crate::simulation::spawn_blocking(move || {
         let result = work();
         drop(permit);
         result

@@ -428,6 +428,10 @@ impl Consensus for Group {
 /// one to two seconds of random election timeout, and two round trips. A lone voter needs none of
 /// this.
 fn config(number: u16) -> Result<Config, Error> {
+    let kept_for_followers = crate::simulation::active()
+        .map_or(LOG_ENTRIES_KEPT_FOR_FOLLOWERS, |simulation| {
+            simulation.entries_kept_for_followers
+        });
     let config = Config {
         cluster_name: format!("metadata-{number}"),
         heartbeat_interval: HEARTBEAT_INTERVAL_MS,
@@ -441,8 +445,8 @@ fn config(number: u16) -> Result<Config, Error> {
         } else {
             LOG_ENTRIES_KEPT
         }),
-        max_in_snapshot_log_to_keep: LOG_ENTRIES_KEPT_FOR_FOLLOWERS,
-        purge_batch_size: LOG_ENTRIES_KEPT.min(LOG_ENTRIES_KEPT_FOR_FOLLOWERS),
+        max_in_snapshot_log_to_keep: kept_for_followers,
+        purge_batch_size: LOG_ENTRIES_KEPT.min(kept_for_followers),
         enable_pre_vote: Some(true),
         // Enabled after the check that this node still has all its promises (`promises.rs`).
         enable_elect: false,

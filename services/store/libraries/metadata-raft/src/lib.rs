@@ -33,6 +33,7 @@ mod repair;
 mod rules;
 mod serving;
 mod shard;
+pub mod simulation;
 mod snapshot;
 mod state_machine;
 mod store;

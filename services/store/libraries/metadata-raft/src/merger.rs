@@ -5,12 +5,12 @@
 //! - On a full disk only removals are written, and they are too small to fill a memtable. Without a
 //!   merge of all tables, the removed rows would stay on the disk forever.
 
-use super::tables::{BatchLock, Tables};
+use super::tables::{BatchLock, Tables, seal_memtable};
 use crate::Error;
 use fjall::{AbstractTree, Keyspace};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Sender, channel};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
@@ -31,8 +31,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The channel to the thread. The thread exits when all clones are dropped.
 #[derive(Clone)]
 pub(super) struct Merger {
-    requests: Sender<Request>,
+    executor: Executor,
     flags: Arc<Flags>,
+}
+
+#[derive(Clone)]
+enum Executor {
+    Thread(Sender<Request>),
+    /// In a simulation, the caller executes each request.
+    Caller(Keyspace, BatchLock),
 }
 
 #[derive(Default)]
@@ -55,20 +62,37 @@ enum Request {
 
 impl Merger {
     pub(super) fn start(state: Keyspace, batch_lock: BatchLock) -> Result<Self, std::io::Error> {
-        let (requests, receiver) = channel();
         let flags = Arc::new(Flags::default());
+        if crate::simulation::active().is_some() {
+            let executor = Executor::Caller(state, batch_lock);
+            return Ok(Self { executor, flags });
+        }
+        let (requests, receiver) = channel();
         let shared = flags.clone();
+        let run = move || {
+            while let Ok(request) = receiver.recv() {
+                execute(&state, &batch_lock, request, &shared);
+            }
+        };
         std::thread::Builder::new()
             .name("merger".into())
-            .spawn(move || run(&state, &batch_lock, &receiver, &shared))?;
-        Ok(Self { requests, flags })
+            .spawn(run)?;
+        let executor = Executor::Thread(requests);
+        Ok(Self { executor, flags })
+    }
+
+    fn send(&self, request: Request) {
+        match &self.executor {
+            // An error means that the process is exiting.
+            Executor::Thread(requests) => drop(requests.send(request)),
+            Executor::Caller(state, batch_lock) => execute(state, batch_lock, request, &self.flags),
+        }
     }
 
     /// Requests a merge of all tables, without waiting for it.
     pub(super) fn request(&self) {
         if !self.flags.is_merge_all_queued.swap(true, Ordering::Relaxed) {
-            // An error means that the process is exiting.
-            let _ = self.requests.send(Request::MergeAll);
+            self.send(Request::MergeAll);
         }
     }
 
@@ -86,10 +110,7 @@ impl Merger {
                     .is_merge_next_queued
                     .swap(true, Ordering::Relaxed)
             {
-                // An error means that the process is exiting.
-                let _ = self
-                    .requests
-                    .send(Request::MergeNext(tables.gc_watermark()));
+                self.send(Request::MergeNext(tables.gc_watermark()));
             }
             if files < UNMERGED_FILES_MAX {
                 return Ok(());
@@ -102,32 +123,30 @@ impl Merger {
     pub(super) async fn flush(&self) -> Result<(), oneshot::error::RecvError> {
         let (sender, receiver) = oneshot::channel();
         // If the thread has exited, the receiver below returns the error.
-        let _ = self.requests.send(Request::Flush(sender));
+        self.send(Request::Flush(sender));
         receiver.await
     }
 }
 
-fn run(state: &Keyspace, batch_lock: &BatchLock, receiver: &Receiver<Request>, flags: &Flags) {
-    while let Ok(request) = receiver.recv() {
-        match request {
-            Request::MergeAll => {
-                flags.is_merge_all_queued.store(false, Ordering::Relaxed);
-                report(merge(state, batch_lock), state);
-            }
-            Request::MergeNext(gc_watermark) => {
-                let strategy = state.config.compaction_strategy.clone();
-                if let Err(error) = state.tree.compact(strategy, gc_watermark) {
-                    runtime::error!("cannot merge the tables of metadata/db: {error}");
-                    flags.failed.store(true, Ordering::Relaxed);
-                }
-                flags.is_merge_next_queued.store(false, Ordering::Relaxed);
-            }
-            Request::Flush(sender) => match flush(state, batch_lock, None) {
-                // An error means that the caller has stopped waiting.
-                Ok(()) => drop(sender.send(())),
-                Err(error) => runtime::error!("cannot flush the tables of metadata/db: {error}"),
-            },
+fn execute(state: &Keyspace, batch_lock: &BatchLock, request: Request, flags: &Flags) {
+    match request {
+        Request::MergeAll => {
+            flags.is_merge_all_queued.store(false, Ordering::Relaxed);
+            report(merge(state, batch_lock), state);
         }
+        Request::MergeNext(gc_watermark) => {
+            let strategy = state.config.compaction_strategy.clone();
+            if let Err(error) = state.tree.compact(strategy, gc_watermark) {
+                runtime::error!("cannot merge the tables of metadata/db: {error}");
+                flags.failed.store(true, Ordering::Relaxed);
+            }
+            flags.is_merge_next_queued.store(false, Ordering::Relaxed);
+        }
+        Request::Flush(sender) => match flush(state, batch_lock, None) {
+            // An error means that the caller has stopped waiting.
+            Ok(()) => drop(sender.send(())),
+            Err(error) => runtime::error!("cannot flush the tables of metadata/db: {error}"),
+        },
     }
 }
 
@@ -165,7 +184,7 @@ fn flush(
         // This write ensures that the memtable is not empty, and that its sequence number is higher
         // than those of all earlier reads and merges.
         state.insert(DUMMY_KEY, [])?;
-        state.rotate_memtable()?;
+        seal_memtable(state)?;
     }
     let start = Instant::now();
     let mut polls = 0_u32;

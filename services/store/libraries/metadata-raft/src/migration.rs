@@ -99,7 +99,7 @@ pub(super) fn create_or_migrate(
     kill_point(0)?;
     let mut log = Log::create(
         data_dir.new_log()?,
-        data_dir::SEGMENT_BYTES,
+        data_dir::segment_bytes(),
         BTreeMap::new(),
     )?;
     if let Some(old) = &old {

@@ -5,6 +5,7 @@ use fjall::Slice;
 use std::collections::BTreeMap;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+use tokio::sync::Notify;
 
 /// After this long without a record, the writer thread marks the end of the durable log.
 const IDLE_DELAY: Duration = Duration::from_secs(1);
@@ -45,6 +46,8 @@ pub(crate) enum Urgency {
 pub(crate) struct Queue {
     queued: Mutex<QueueState>,
     wake: Condvar,
+    /// Replaces `wake` in a simulation, where the writer is a task.
+    wake_task: Notify,
 }
 
 #[derive(Default)]
@@ -63,6 +66,20 @@ struct QueueState {
     closed: bool,
     #[cfg(any(test, feature = "testing"))]
     abandoned: bool,
+}
+
+impl QueueState {
+    fn take_work(&mut self) -> Option<Work> {
+        let (records, rows) = (self.records.take(self.closed), self.rows.take(self.closed));
+        let hints = records.is_some();
+        (hints || rows.is_some()).then(|| Work {
+            records,
+            writers: std::mem::take(&mut self.writers),
+            rows,
+            committed: take_if(hints, &mut self.committed),
+            purged: std::mem::take(&mut self.purged),
+        })
+    }
 }
 
 /// Queued jobs of one kind.
@@ -116,6 +133,13 @@ impl Queue {
         self.queued.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn wake_writer(&self) {
+        match crate::simulation::active() {
+            None => self.wake.notify_one(),
+            Some(_) => self.wake_task.notify_one(),
+        }
+    }
+
     /// Appends a log job for a shard to the queue. The caller numbers the jobs in increasing order.
     /// A job without `writers` is written together with a later one.
     pub(crate) fn log(&self, number: u64, shard: u16, records: Vec<Record>, writers: usize) {
@@ -141,7 +165,7 @@ impl Queue {
             queued.rows.due |= has_rows;
         });
         if has_rows {
-            self.wake.notify_one();
+            self.wake_writer();
         }
     }
 
@@ -169,14 +193,14 @@ impl Queue {
         // for it.
         drop(queued);
         if wakes {
-            self.wake.notify_one();
+            self.wake_writer();
         }
     }
 
     /// Makes the thread write all queued data and exit.
     pub(crate) fn close(&self) {
         self.lock().closed = true;
-        self.wake.notify_one();
+        self.wake_writer();
     }
 
     /// Makes the thread exit as if it were killed. Discards all queued data and all later jobs.
@@ -187,7 +211,7 @@ impl Queue {
             abandoned: true,
             ..QueueState::default()
         };
-        self.wake.notify_one();
+        self.wake_writer();
     }
 
     #[cfg(any(test, feature = "testing"))]
@@ -218,19 +242,10 @@ impl Queue {
     pub(super) fn take(&self, is_end_marked: bool) -> Option<Option<Work>> {
         let mut queued = self.lock();
         loop {
-            let closed = queued.closed;
-            let (records, rows) = (queued.records.take(closed), queued.rows.take(closed));
-            if records.is_some() || rows.is_some() {
-                let hints = records.is_some();
-                return Some(Some(Work {
-                    records,
-                    writers: std::mem::take(&mut queued.writers),
-                    rows,
-                    committed: take_if(hints, &mut queued.committed),
-                    purged: std::mem::take(&mut queued.purged),
-                }));
+            if let Some(work) = queued.take_work() {
+                return Some(Some(work));
             }
-            if closed {
+            if queued.closed {
                 return None;
             }
             if is_end_marked {
@@ -244,6 +259,24 @@ impl Queue {
                 return Some(None);
             }
             queued = woken;
+        }
+    }
+
+    /// Like [`Self::take`], for a task.
+    pub(super) async fn take_async(&self, is_end_marked: bool) -> Option<Option<Work>> {
+        loop {
+            if let Some(work) = self.lock().take_work() {
+                return Some(Some(work));
+            }
+            if self.lock().closed {
+                return None;
+            }
+            let woken = self.wake_task.notified();
+            if is_end_marked {
+                woken.await;
+            } else if tokio::time::timeout(IDLE_DELAY, woken).await.is_err() {
+                return Some(None);
+            }
         }
     }
 }

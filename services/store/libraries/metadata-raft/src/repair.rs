@@ -125,7 +125,7 @@ fn salvage_log(
     };
     let mut log = Log::create(
         data_dir.new_log()?,
-        data_dir::SEGMENT_BYTES,
+        data_dir::segment_bytes(),
         BTreeMap::new(),
     )?;
     for number in 0..identity.shards {

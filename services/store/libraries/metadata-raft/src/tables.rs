@@ -14,7 +14,7 @@
 use super::encoding;
 use super::queue::Write;
 use super::types::LogId;
-use crate::Error;
+use crate::{Error, simulation};
 use fjall::compaction::Leveled;
 use fjall::{
     AbstractTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, PersistMode,
@@ -79,7 +79,7 @@ impl BatchLock {
 impl Tables {
     /// Opens or creates the database in the directory `path`, and replays its journal.
     pub(super) fn open(path: &Path) -> Result<Self, Error> {
-        Self::with_workers(path, WORKERS)
+        Self::with_workers(path, simulation::active().map_or(WORKERS, |_| 0))
     }
 
     pub(super) fn with_workers(path: &Path, workers: usize) -> Result<Self, Error> {
@@ -159,14 +159,14 @@ impl Tables {
     /// Makes the worker write the memtable to a file, without waiting for it.
     pub(super) fn start_flush(&self) -> Result<(), Error> {
         let _guard = self.batch_lock.lock();
-        self.state.rotate_memtable()?;
+        seal_memtable(&self.state)?;
         Ok(())
     }
 
     /// Writes all memtables to files. Durable on return.
     pub(super) fn flush(&self) -> Result<(), Error> {
         self.start_flush()?;
-        self.meta.rotate_memtable()?;
+        seal_memtable(&self.meta)?;
         while self.state.sealed_memtable_count() + self.meta.sealed_memtable_count() > 0 {
             std::thread::sleep(POLL_INTERVAL);
             self.database.persist(PersistMode::Buffer)?;
@@ -189,6 +189,15 @@ impl Tables {
     fn last_flushed_batch(&self) -> Option<u64> {
         self.state.tree.get_highest_persisted_seqno()
     }
+}
+
+/// Makes the worker write the memtable to a file. A simulation has no worker, and writes it at once.
+pub(super) fn seal_memtable(keyspace: &Keyspace) -> Result<(), fjall::Error> {
+    keyspace.rotate_memtable()?;
+    if simulation::active().is_some() {
+        keyspace.tree.flush(&keyspace.tree.get_flush_lock(), 0)?;
+    }
+    Ok(())
 }
 
 /// The last entry of each shard whose effects are in table files. At startup these are the last

@@ -6,10 +6,11 @@
 //! failed write is never retried: the thread reports the error and stops, and the process exits.
 
 use super::merger::Merger;
-use super::queue::{Queue, Record};
+use super::queue::{Queue, Record, Work};
 use super::tables::{FlushedEntries, Tables, parse_applied};
 use super::types::LogId;
 use crate::Error;
+use crate::simulation::Simulation;
 use fjall::Slice;
 use raft_log::{Log, OnDisk, Purged};
 use std::collections::BTreeMap;
@@ -42,6 +43,14 @@ pub(crate) struct Writer {
     pub(crate) progress: UnboundedSender<Progress>,
 }
 
+/// The state that the writer keeps from one batch to the next.
+struct Position {
+    is_end_marked: bool,
+    segment: u64,
+    purged: BTreeMap<u16, LogId>,
+    flushed: FlushedEntries,
+}
+
 impl Writer {
     /// Writes batch after batch until the queue is closed or a write fails.
     pub(crate) fn run(mut self) {
@@ -55,40 +64,75 @@ impl Writer {
         let _ = self.progress.send(progress);
     }
 
+    /// Like [`Self::run`], as a task of a simulation.
+    pub(crate) async fn run_simulated(mut self, simulation: Simulation) {
+        let written = async {
+            let mut position = self.position()?;
+            while let Some(work) = self.queue.take_async(position.is_end_marked).await {
+                (simulation.wait_for_disk)().await;
+                self.write(work, &mut position)?;
+            }
+            self.close()
+        };
+        if let Err(error) = written.await {
+            self.report(Progress::Failed(error));
+        }
+    }
+
     fn write_until_closed(&mut self) -> Result<(), Error> {
-        let mut is_end_marked = true;
-        let mut segment = self.log.segment();
-        let mut purged = BTreeMap::new();
-        let shards = self.log.shards().keys().copied();
-        let mut flushed = FlushedEntries::of(&self.tables, shards)?;
-        while let Some(work) = self.queue.take(is_end_marked) {
-            let Some(work) = work else {
-                self.log.mark()?;
-                is_end_marked = true;
-                continue;
-            };
-            purged.extend(work.purged);
-            let mut next_group = None;
-            if let Some((records, last)) = work.records {
-                next_group = self.write_records(records, work.writers, work.committed)?;
-                is_end_marked = false;
-                self.report(Progress::Logged(last));
-            }
-            if let Some((rows, last)) = work.rows {
-                let applied = rows.iter().filter_map(parse_applied).collect();
-                let number = self.tables.store(rows)?;
-                flushed.record_batch(applied, number);
-                self.report(Progress::Stored(last));
-                self.merger.throttle(&self.tables)?;
-            }
-            if self.log.segment() != segment {
-                self.compact_log(&purged, flushed.refresh(&self.tables)?)?;
-                segment = self.log.segment();
-            }
-            if let Some((count, until)) = next_group {
+        let mut position = self.position()?;
+        while let Some(work) = self.queue.take(position.is_end_marked) {
+            if let Some((count, until)) = self.write(work, &mut position)? {
                 self.queue.gather(count, until);
             }
         }
+        self.close()
+    }
+
+    fn position(&self) -> Result<Position, Error> {
+        let shards = self.log.shards().keys().copied();
+        Ok(Position {
+            is_end_marked: true,
+            segment: self.log.segment(),
+            purged: BTreeMap::new(),
+            flushed: FlushedEntries::of(&self.tables, shards)?,
+        })
+    }
+
+    /// Writes one batch, or marks the end of the log if there is none. Returns the result of
+    /// [`Self::write_records`].
+    fn write(
+        &mut self,
+        work: Option<Work>,
+        position: &mut Position,
+    ) -> Result<Option<(usize, Instant)>, Error> {
+        let Some(work) = work else {
+            self.log.mark()?;
+            position.is_end_marked = true;
+            return Ok(None);
+        };
+        position.purged.extend(work.purged);
+        let mut next_group = None;
+        if let Some((records, last)) = work.records {
+            next_group = self.write_records(records, work.writers, work.committed)?;
+            position.is_end_marked = false;
+            self.report(Progress::Logged(last));
+        }
+        if let Some((rows, last)) = work.rows {
+            let applied = rows.iter().filter_map(parse_applied).collect();
+            let number = self.tables.store(rows)?;
+            position.flushed.record_batch(applied, number);
+            self.report(Progress::Stored(last));
+            self.merger.throttle(&self.tables)?;
+        }
+        if self.log.segment() != position.segment {
+            self.compact_log(&position.purged, position.flushed.refresh(&self.tables)?)?;
+            position.segment = self.log.segment();
+        }
+        Ok(next_group)
+    }
+
+    fn close(&mut self) -> Result<(), Error> {
         #[cfg(any(test, feature = "testing"))]
         if self.queue.is_abandoned() {
             return Ok(());

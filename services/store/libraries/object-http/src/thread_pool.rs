@@ -494,5 +494,7 @@ async fn run_timer<H: Handler>(
     }
 }
 
+#[cfg(feature = "simulation")]
+pub mod simulation;
 #[cfg(test)]
 mod tests;
