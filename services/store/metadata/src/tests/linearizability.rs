@@ -1,8 +1,6 @@
-//! Checks whether the observations of all clients of one register are linearizable: searches for an
-//! order of the operations that is consistent with real time (Wing and Gong 1993, with Lowe's cache
-//! of visited states).
+//! The observations of the clients of one register, and their check by the crate `linearizability`.
 
-use std::collections::HashSet;
+use linearizability::Condition::{Is, IsNot};
 
 /// An operation of a client on a register, and its outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,58 +33,27 @@ pub(crate) struct Operation {
     pub(crate) to: u64,
 }
 
-impl Operation {
-    fn is_optional(&self) -> bool {
-        matches!(
-            self.observation,
-            Observation::MayHaveWritten(_)
-                | Observation::MayHaveWrittenIfAbsent(_)
-                | Observation::MayHaveRemoved
-        )
-    }
-
-    /// The register after this operation, if the operation can follow the state `before`.
-    fn apply(&self, before: Option<u64>) -> Option<Option<u64>> {
-        match self.observation {
-            Observation::Read(value) => (value == before).then_some(before),
-            Observation::Wrote(value) | Observation::MayHaveWritten(value) => Some(Some(value)),
-            Observation::WroteIfAbsent(value) | Observation::MayHaveWrittenIfAbsent(value) => {
-                before.is_none().then_some(Some(value))
-            }
-            Observation::AlreadyExists => before.is_some().then_some(before),
-            Observation::Removed | Observation::MayHaveRemoved => Some(None),
-        }
-    }
-}
-
 /// Whether the history is linearizable.
 pub(crate) fn is_linearizable(history: &[Operation]) -> bool {
-    let mut history = history.to_vec();
-    history.sort_by_key(|operation| operation.from);
-    let mut visited = HashSet::new();
-    let mut states = vec![(vec![false; history.len()], None)];
-    while let Some((done, value)) = states.pop() {
-        let open = |index: &usize| !done[*index];
-        let required = (0..history.len()).filter(open);
-        let ends = required.filter(|index| !history[*index].is_optional());
-        let Some(first_end) = ends.map(|index| history[index].to).min() else {
-            return true;
+    let convert = |operation: &Operation| {
+        let (condition, write, is_answered) = match operation.observation {
+            Observation::Read(value) => (Some(Is(value)), None, true),
+            Observation::Wrote(value) => (None, Some(Some(value)), true),
+            Observation::WroteIfAbsent(value) => (Some(Is(None)), Some(Some(value)), true),
+            Observation::AlreadyExists => (Some(IsNot(None)), None, true),
+            Observation::Removed => (None, Some(None), true),
+            Observation::MayHaveWritten(value) => (None, Some(Some(value)), false),
+            Observation::MayHaveWrittenIfAbsent(value) => (Some(Is(None)), Some(Some(value)), false),
+            Observation::MayHaveRemoved => (None, Some(None), false),
         };
-        for index in (0..history.len()).filter(open) {
-            // An operation cannot come before another one that had ended when it began.
-            if history[index].from > first_end {
-                break;
-            }
-            if let Some(after) = history[index].apply(value) {
-                let mut done = done.clone();
-                done[index] = true;
-                if visited.insert((done.clone(), after)) {
-                    states.push((done, after));
-                }
-            }
+        linearizability::Operation {
+            conditions: Vec::from_iter(condition.map(|condition| (0, condition))),
+            write: write.map(|value| (0, value)),
+            from: operation.from,
+            to: is_answered.then_some(operation.to),
         }
-    }
-    false
+    };
+    linearizability::check(&Vec::from_iter(history.iter().map(convert))).is_ok()
 }
 
 #[test]

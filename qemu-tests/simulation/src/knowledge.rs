@@ -1,0 +1,195 @@
+//! What is really the case, independent of what any node believes. Checks compare with this.
+//!
+//! [`crate::history`] has the clients' side: the values, and which writes were acknowledged.
+
+use crate::disk::BLOCK_BYTES;
+use crate::node::Node;
+use crate::services::STORE_SERVICES;
+use crate::world::{now, world};
+use protocol::block::BlockId;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+// The formats of `footer.rs` and `pack_format.rs` in block-store. The simulator reads them itself,
+// so that its knowledge does not depend on the code under test.
+const FOOTER_BYTES: usize = 64;
+const RECORD_MAGIC: &[u8] = b"trsREC1\n";
+const RECORD_HEADER_BYTES: usize = 112;
+
+/// One injected fault.
+#[derive(Debug, Clone)]
+pub struct FaultRecord {
+    /// See [`crate::faults::Fault::name`].
+    pub name: &'static str,
+    /// When it began.
+    pub from: Duration,
+    /// When it ended; `None` while it lasts.
+    pub to: Option<Duration>,
+}
+
+/// An intact copy of a block on a disk.
+#[derive(Debug, Clone)]
+pub struct StoredBlock {
+    /// Its name, which matches its bytes.
+    pub id: BlockId,
+    /// Its own file, or its pack.
+    pub path: PathBuf,
+    /// The position of its bytes in the file; 0 unless it is packed.
+    pub offset: usize,
+    /// Its length.
+    pub length: usize,
+}
+
+/// The simulator's knowledge.
+#[derive(Default)]
+pub struct Knowledge {
+    faults: RefCell<Vec<FaultRecord>>,
+    faulty_disks: RefCell<BTreeSet<usize>>,
+    damaged_copies: RefCell<BTreeSet<(usize, BlockId)>>,
+}
+
+impl Knowledge {
+    /// Whether all of the store's services run on the node, and none is paused.
+    pub fn is_running(&self, node: &Node) -> bool {
+        let runs = |name: &&str| {
+            node.process(name)
+                .is_some_and(|process| !process.is_paused())
+        };
+        STORE_SERVICES.iter().all(runs)
+    }
+
+    /// Whether both machines have power, and the line between them works in both directions.
+    pub fn has_route(&self, one: &Node, other: &Node) -> bool {
+        let works = |from: &Node, to| {
+            from.powered_since().is_some() && world().network.line(from, to).cuts.get() == 0
+        };
+        works(one, other) && works(other, one)
+    }
+
+    /// Whether both nodes are up and have a route.
+    pub fn can_talk(&self, one: &Node, other: &Node) -> bool {
+        one.is_up() && other.is_up() && self.has_route(one, other)
+    }
+
+    /// Whether the roster that `node` has stored lists `other` as a member.
+    pub fn trusts(&self, node: &Node, other: &Node) -> bool {
+        node.roster
+            .borrow()
+            .as_ref()
+            .is_some_and(|roster| roster.member(&other.key).is_some())
+    }
+
+    /// All faults so far, in the order in which they began.
+    pub fn faults(&self) -> Vec<FaultRecord> {
+        self.faults.borrow().clone()
+    }
+
+    /// Records the time during which `fault` runs.
+    pub async fn record_fault(&self, name: &'static str, fault: impl Future<Output = ()>) {
+        let index = self.faults.borrow().len();
+        self.faults.borrow_mut().push(FaultRecord {
+            name,
+            from: now(),
+            to: None,
+        });
+        fault.await;
+        self.faults.borrow_mut()[index].to = Some(now());
+    }
+
+    /// Records that a node's disk returns errors or has lost data. Its services may then exit.
+    pub fn record_disk_fault(&self, node: &Node) {
+        self.faulty_disks.borrow_mut().insert(node.index);
+    }
+
+    /// See [`Self::record_disk_fault`].
+    pub fn has_had_disk_fault(&self, node: &Node) -> bool {
+        self.faulty_disks.borrow().contains(&node.index)
+    }
+
+    /// Records that the simulator has damaged a copy behind the store's back.
+    pub fn record_damage(&self, node: &Node, block: BlockId) {
+        self.damaged_copies.borrow_mut().insert((node.index, block));
+    }
+
+    /// See [`Self::record_damage`]. The copy may have been repaired since.
+    pub fn was_damaged(&self, node: &Node, block: BlockId) -> bool {
+        self.damaged_copies.borrow().contains(&(node.index, block))
+    }
+
+    /// Whether the simulator has damaged what may have been the only copy of a block.
+    pub fn may_be_lost(&self, block: BlockId) -> bool {
+        let damaged = self.damaged_copies.borrow();
+        world().shape.copies == 1 && damaged.iter().any(|(_, damaged)| *damaged == block)
+    }
+
+    /// Reads a node's disk, and returns the copies whose bytes match their names. They need not be
+    /// synced.
+    pub fn stored_blocks(&self, node: &Node) -> Vec<StoredBlock> {
+        node.disk.apply_power_cut();
+        let (root, mut blocks) = (node.disk.blocks(), Vec::new());
+        for partition in list(&root.join("files")) {
+            blocks.extend(
+                list(&partition)
+                    .iter()
+                    .filter_map(|path| read_block_file(path)),
+            );
+        }
+        for pack in [list(&root.join("packs")), list(&root.join("named"))].concat() {
+            let bytes = std::fs::read(&pack).unwrap_or_default();
+            let pages = (0..bytes.len()).step_by(BLOCK_BYTES as usize);
+            blocks.extend(pages.filter_map(|at| read_record(&pack, &bytes, at)));
+        }
+        blocks.sort_by_key(|block| (block.id, block.path.clone(), block.offset));
+        blocks
+    }
+
+    /// The names of [`Self::stored_blocks`].
+    pub fn intact_blocks(&self, node: &Node) -> BTreeSet<BlockId> {
+        self.stored_blocks(node)
+            .iter()
+            .map(|block| block.id)
+            .collect()
+    }
+}
+
+fn list(directory: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path()).collect()
+}
+
+fn hash(key: &[u8], data: &[u8]) -> Option<BlockId> {
+    Some(BlockId(
+        *blake3::keyed_hash(key.try_into().ok()?, data).as_bytes(),
+    ))
+}
+
+fn read_block_file(path: &Path) -> Option<StoredBlock> {
+    let bytes = std::fs::read(path).ok()?;
+    let (data, footer) = bytes.split_last_chunk::<FOOTER_BYTES>()?;
+    let id = hash(&footer[16..48], data)?;
+    let name = hex::encode(id.0);
+    let is_intact = path.ends_with(format!("{}/{}", &name[..2], &name[2..]));
+    is_intact.then(|| StoredBlock {
+        id,
+        path: path.into(),
+        offset: 0,
+        length: data.len(),
+    })
+}
+
+fn read_record(path: &Path, pack: &[u8], at: usize) -> Option<StoredBlock> {
+    let offset = at + RECORD_HEADER_BYTES;
+    let header = pack
+        .get(at..offset)
+        .filter(|header| header.starts_with(RECORD_MAGIC))?;
+    let length = u32::from_le_bytes(header[24..28].try_into().ok()?) as usize;
+    let id = hash(&header[64..96], pack.get(offset..offset + length)?)?;
+    (id.0 == header[32..64]).then(|| StoredBlock {
+        id,
+        path: path.into(),
+        offset,
+        length,
+    })
+}

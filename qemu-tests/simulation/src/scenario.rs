@@ -1,0 +1,42 @@
+//! The steps of one run.
+
+use crate::world::{World, fail, world};
+use crate::{checks, faults, setup, sys, workload};
+use tokio::task::LocalSet;
+
+/// The futures of debug builds need a large stack.
+const STACK_BYTES: usize = 256 << 20;
+
+/// Runs one seed, prints the result, and exits the process.
+pub fn run(seed: u64, prints_trace: bool) -> ! {
+    // On a new thread, because thread-local state such as the keys of hash maps must not depend on
+    // what the process has done before.
+    let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+    let thread = thread.spawn(move || {
+        sys::activate(seed);
+        World::create(seed, prints_trace);
+        std::panic::set_hook(Box::new(|panic| fail("no panic", panic)));
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.enable_all().on_thread_start(|| {
+            // Use `metadata_raft::simulation::spawn_blocking`.
+            println!("FAILED: tokio started a thread, so the run is not deterministic");
+            std::process::abort();
+        });
+        let runtime = runtime.build().expect("the event loop");
+        LocalSet::new().block_on(&runtime, steps());
+    });
+    let _ = thread.expect("the simulation's thread").join();
+    std::process::exit(1)
+}
+
+async fn steps() {
+    setup::create_cluster().await;
+    let clients = workload::start();
+    faults::run().await;
+    clients.stop().await;
+    checks::check_history();
+    checks::check_healing().await;
+    checks::check_history();
+    checks::check_threads();
+    world().finish()
+}

@@ -1,0 +1,49 @@
+//! Runs fixed seeds, and checks that a seed repeats exactly.
+#![allow(clippy::unwrap_used, reason = "tests: a panic is the failure")]
+
+use std::process::Command;
+
+/// The output of a successful run.
+fn simulate(arguments: &[&str]) -> String {
+    let output = Command::new(env!("CARGO_BIN_EXE_simulation"))
+        .args(arguments)
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let last_lines = Vec::from_iter(text.lines().rev().take(60));
+    assert!(
+        output.status.success(),
+        "{}",
+        Vec::from_iter(last_lines.into_iter().rev()).join("\n")
+    );
+    text
+}
+
+#[test]
+fn fixed_seeds_keep_all_invariants() {
+    let summary = simulate(&["--seeds", "0..8", "--jobs", "1"]);
+    assert!(summary.starts_with("8 seeds from 0"), "{summary}");
+}
+
+#[test]
+fn seed_repeats_exactly_and_other_seeds_differ() {
+    let (first, second) = (
+        simulate(&["--seed", "1", "--trace"]),
+        simulate(&["--seed", "1", "--trace"]),
+    );
+    assert!(
+        first.contains("peers call") && first.contains("fault "),
+        "the seed needs peers and faults"
+    );
+    for (one, other) in first.lines().zip(second.lines()) {
+        assert_eq!(one, other);
+    }
+    let hash = |output: &str| output.rsplit_once("trace ").unwrap().1.to_owned();
+    assert_eq!(hash(&first), hash(&second));
+    assert_eq!(
+        hash(&first),
+        hash(&simulate(&["--seed", "1"])),
+        "printing changes the run"
+    );
+    assert_ne!(hash(&first), hash(&simulate(&["--seed", "2"])));
+}
