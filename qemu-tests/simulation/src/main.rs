@@ -20,7 +20,7 @@ struct Options {
     /// Run the seeds from A up to, but not including, B.
     #[arg(long, group = "which", value_name = "A..B", value_parser = parse_range)]
     seeds: Option<Range<u64>>,
-    /// Run new seeds for this long: 30s, 10m or 8h.
+    /// Run new seeds for this long: 10m or 8h.
     #[arg(long = "for", group = "which", value_name = "TIME", value_parser = parse_duration)]
     duration: Option<Duration>,
     /// The number of seeds that run at a time [default: the number of cores].
@@ -37,8 +37,8 @@ fn parse_range(text: &str) -> Result<Range<u64>, &'static str> {
 }
 
 fn parse_duration(text: &str) -> Result<Duration, &'static str> {
-    let duration = protocol::units::duration_ms(text).filter(|ms| *ms > 0).map(Duration::from_millis);
-    duration.ok_or("expected a time such as 30s, 10m or 8h")
+    let duration = protocol::units::duration_ms(text).map(Duration::from_millis);
+    duration.ok_or("expected a time such as 10m or 8h")
 }
 
 fn main() -> ExitCode {

@@ -43,7 +43,9 @@ pub(crate) fn is_linearizable(history: &[Operation]) -> bool {
             Observation::AlreadyExists => (Some(IsNot(None)), None, true),
             Observation::Removed => (None, Some(None), true),
             Observation::MayHaveWritten(value) => (None, Some(Some(value)), false),
-            Observation::MayHaveWrittenIfAbsent(value) => (Some(Is(None)), Some(Some(value)), false),
+            Observation::MayHaveWrittenIfAbsent(value) => {
+                (Some(Is(None)), Some(Some(value)), false)
+            }
             Observation::MayHaveRemoved => (None, Some(None), false),
         };
         linearizability::Operation {
