@@ -43,10 +43,11 @@ const HEARTBEAT_INTERVAL_MS: u64 = 500;
 /// The duration of the leader's lease, in milliseconds. Followers elect no other leader for this
 /// long after the last message from the leader. Until then the leader may answer reads without
 /// asking them.
-pub(super) const LEADER_LEASE_MS: u64 = 2_000;
+const LEADER_LEASE_MS: u64 = 2_000;
 /// The percentage of the lease that the leader relies on, to allow for clock drift.
 pub(super) const LEASE_USED_PERCENT: u64 = 90;
-const LEASE_USED: Duration = Duration::from_millis(LEADER_LEASE_MS * LEASE_USED_PERCENT / 100);
+pub(super) const LEASE_USED: Duration =
+    Duration::from_millis(LEADER_LEASE_MS * LEASE_USED_PERCENT / 100);
 /// How long a read waits for a majority after the lease has expired.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a command waits for a majority. After that its outcome is unknown.

@@ -7,7 +7,7 @@
 //! - It revokes all leases before it transfers the leadership or changes the voters.
 
 use super::Consensus;
-use super::group::{Group, LEADER_LEASE_MS, LEASE_USED_PERCENT, raft_error};
+use super::group::{Group, LEASE_USED, LEASE_USED_PERCENT, raft_error};
 use super::members::is_reachable;
 use crate::Error;
 use openraft::Instant as _;
@@ -167,8 +167,7 @@ impl Group {
         let acknowledged = metrics.last_quorum_acked.as_ref();
         let acknowledged = acknowledged.filter(|_| metrics.vote == vote);
         let acknowledged = acknowledged.ok_or(Error::NotLeader { leader: None })?;
-        let lease = Duration::from_millis(LEADER_LEASE_MS * LEASE_USED_PERCENT / 100);
-        let rest = lease.saturating_sub(acknowledged.elapsed());
+        let rest = LEASE_USED.saturating_sub(acknowledged.elapsed());
         Ok((index, u64::try_from(rest.as_millis()).unwrap_or(0)))
     }
 
