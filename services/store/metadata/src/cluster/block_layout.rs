@@ -38,6 +38,8 @@ pub(crate) struct BlockLayout {
     /// The version of the placement that the block-store has. `None` until it is known whether the
     /// block-store needs one.
     sent_version: watch::Sender<Option<u64>>,
+    /// The last version for which this node has reported that it has settled.
+    settled_version: Cell<Option<u64>>,
     /// Whether blocks are shared with other nodes. Set before the block-store is notified. `None`
     /// until first read.
     shared: Cell<Option<bool>>,
@@ -61,6 +63,7 @@ impl BlockLayout {
             key,
             initial_copies: Cell::new(initial_copies),
             sent_version: watch::Sender::new(None),
+            settled_version: Cell::new(None),
             shared: Cell::new(None),
             is_clustered: Cell::new(false),
         }
@@ -140,7 +143,7 @@ impl BlockLayout {
             self.send_placement(placement).await?;
         }
         if layout.awaits(&self.key) {
-            self.settle(&layout, version).await?;
+            self.settle(layout.placed, version).await?;
         }
         Ok(())
     }
@@ -148,10 +151,22 @@ impl BlockLayout {
     /// On a node without a replica (a gateway), fetches the placement from the leader of shard 0.
     async fn fetch_placement(&self) -> Result<(), Box<dyn Error>> {
         let ask = request::PlacementOf { key: self.key };
-        match self.proposer.ask_registry(ask).await?.flatten() {
-            Some(placement) => self.send_placement(placement).await,
-            None => Ok(()),
+        let Some(placement) = self.proposer.ask_registry(ask).await?.flatten() else {
+            return Ok(());
+        };
+        // A move waits for every node with a role, also for a gateway.
+        let is_awaited = placement.own.is_some() && placement.next.is_some();
+        let version = placement.version;
+        self.send_placement(placement).await?;
+        if is_awaited && self.settled_version.get() != Some(version) {
+            // The inverse of `version_of`. If the roster has changed since, the result is too low,
+            // and shard 0 ignores the report. Then the placement has a new version, too.
+            let roster = self.proposer.ask_registry(request::Roster).await?.flatten();
+            if let Some(placed) = roster.and_then(|roster| version.checked_sub(roster.version)) {
+                self.settle(placed, version).await?;
+            }
         }
+        Ok(())
     }
 
     async fn send_placement(&self, placement: Placement) -> Result<(), Box<dyn Error>> {
@@ -208,12 +223,13 @@ impl BlockLayout {
 
     /// Reports this node as settled once the block-store has confirmed that every local block
     /// exists on all of its assigned nodes.
-    async fn settle(&self, layout: &Layout, version: u64) -> Result<(), Box<dyn Error>> {
+    async fn settle(&self, placed: u64, version: u64) -> Result<(), Box<dyn Error>> {
         if block_store::usage(&self.blocks).await?.settled < version {
             return Ok(());
         }
-        let (key, placed) = (self.key, layout.placed);
+        let key = self.key;
         self.change(LayoutChange::Settled { key, placed }).await?;
+        self.settled_version.set(Some(version));
         Ok(())
     }
 
