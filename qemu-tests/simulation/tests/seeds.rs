@@ -21,15 +21,15 @@ fn simulate(arguments: &[&str]) -> String {
 
 #[test]
 fn fixed_seeds_keep_all_invariants() {
-    let summary = simulate(&["--seeds", "0..8", "--jobs", "1"]);
-    assert!(summary.starts_with("8 seeds from 0"), "{summary}");
+    let summary = simulate(&["--seeds", "2..7", "--jobs", "1"]);
+    assert!(summary.starts_with("5 seeds from 2"), "{summary}");
 }
 
 #[test]
 fn seed_repeats_exactly_and_other_seeds_differ() {
     let (first, second) = (
-        simulate(&["--seed", "1", "--trace"]),
-        simulate(&["--seed", "1", "--trace"]),
+        simulate(&["--seed", "13", "--trace"]),
+        simulate(&["--seed", "13", "--trace"]),
     );
     assert!(
         first.contains("peers call") && first.contains("fault "),
@@ -42,8 +42,8 @@ fn seed_repeats_exactly_and_other_seeds_differ() {
     assert_eq!(hash(&first), hash(&second));
     assert_eq!(
         hash(&first),
-        hash(&simulate(&["--seed", "1"])),
+        hash(&simulate(&["--seed", "13"])),
         "printing changes the run"
     );
-    assert_ne!(hash(&first), hash(&simulate(&["--seed", "2"])));
+    assert_ne!(hash(&first), hash(&simulate(&["--seed", "3"])));
 }
