@@ -16,6 +16,7 @@ use protocol::bus::{
     RESTART_TIMEOUT_MS,
 };
 use protocol::channel::ReceiveBuffer;
+use protocol::cluster::NODES_MAX;
 use protocol::membership::{self, Membership, MembershipAnswer, MembershipCall};
 use protocol::mesh::OpenRemote;
 use protocol::start::{HEARTBEAT_MS, SupervisorMessage};
@@ -361,6 +362,16 @@ impl Broker {
         Ok(())
     }
 
+    /// A service that calls itself on other nodes needs a further connection for each node.
+    fn connections_max(&self, client: &str) -> usize {
+        let manifest = self.policy.get(client);
+        let mut calls = manifest.iter().flat_map(|manifest| &manifest.calls);
+        match calls.any(|call| call.across && call.service == client) {
+            true => CONNECTIONS_MAX + NODES_MAX,
+            false => CONNECTIONS_MAX,
+        }
+    }
+
     /// Fails if a client has reached its limit of open and pending connections.
     pub(crate) fn check_quota(&self, client: &str) -> Result<(), BusError> {
         let waiting = self
@@ -370,7 +381,7 @@ impl Broker {
         let remote_nodes = self.remote_nodes.as_ref();
         let dialled = remote_nodes.map_or(0, |remote_nodes| remote_nodes.mesh.pending_for(client));
         let waiting = waiting.count() + dialled + self.host_names.waiting_for(client);
-        if self.connections.open_count(client) + waiting >= CONNECTIONS_MAX
+        if self.connections.open_count(client) + waiting >= self.connections_max(client)
             || waiting >= WAITING_MAX
         {
             return Err(BusError::Quota);

@@ -280,6 +280,17 @@ fn clients_of_a_dead_server_see_a_hang_up_and_wait_for_it() {
 }
 
 #[test]
+fn block_store_has_a_further_connection_for_each_node() {
+    let mut test_bus = TestBus::start();
+    let blocks = test_bus.pack("block-store");
+    let open_one = || open(&blocks["bus"], "block-store", "copies");
+    let _held: Vec<Channel> = (0..CONNECTIONS_MAX + protocol::cluster::NODES_MAX)
+        .map(|_| open_one().unwrap())
+        .collect();
+    assert_eq!(open_one().unwrap_err(), BusError::Quota);
+}
+
+#[test]
 fn open_connections_of_a_client_are_limited() {
     let mut test_bus = TestBus::start();
     let (front, _meta) = (test_bus.pack("s3-frontend"), test_bus.pack("metadata"));
