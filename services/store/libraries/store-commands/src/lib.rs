@@ -33,6 +33,7 @@ mod kms;
 mod layout;
 mod leaving;
 mod maintenance;
+pub mod offline;
 mod overview;
 mod policy_status;
 mod progress;

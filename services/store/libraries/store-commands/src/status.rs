@@ -346,7 +346,11 @@ Ok(safety) => Ok(*safety?),
     }
 }
 
-fn cluster(safety: &Safety, members: &[Member], assessment: Assessment) -> (Vec<Report>, Value) {
+pub(crate) fn cluster(
+    safety: &Safety,
+    members: &[Member],
+    assessment: Assessment,
+) -> (Vec<Report>, Value) {
     let health = &safety.health;
     let (table, rows) = rows(safety, members);
     let (state, summary) = (assessment.state(), &assessment.summary);
