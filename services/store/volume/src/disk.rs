@@ -36,7 +36,7 @@ const BATCH_DELAY: Duration = Duration::from_secs(1);
 /// the failover time and the service's memory use. Writes wait when the log is [`LOG_FACTOR_MAX`]
 /// times as large.
 const LOG_BYTES: usize = if cfg!(test) { 1 << 20 } else { 24 << 20 };
-const LOG_RECORDS: u64 = if cfg!(test) { 8 } else { 2_048 };
+pub(crate) const LOG_RECORDS: u64 = if cfg!(test) { 8 } else { 2_048 };
 const LOG_FACTOR_MAX: usize = 3;
 
 /// After this time without a write, the service frees its memory. It writes a checkpoint first if
@@ -96,6 +96,8 @@ struct State {
     /// The numbers of the records that may exist.
     records: std::ops::Range<u64>,
     log_bytes: usize,
+    /// Normally [`LOG_RECORDS`].
+    checkpoint_records: u64,
 }
 
 impl State {
@@ -114,7 +116,7 @@ impl State {
 
     fn log_exceeds(&self, factor: usize) -> bool {
         self.log_bytes.max(self.logged.memory_bytes()) >= factor * LOG_BYTES
-            || self.records.end - self.records.start >= factor as u64 * LOG_RECORDS
+            || self.records.end - self.records.start >= factor as u64 * self.checkpoint_records
     }
 }
 
@@ -135,6 +137,7 @@ impl<O: Objects> Disk<O> {
         // An interrupted checkpoint leaves older records, which the next checkpoint deletes.
         let mut state = State {
             records: numbers().fold(first, u64::min)..end,
+            checkpoint_records: LOG_RECORDS,
             ..State::default()
         };
         let read = async |key: String| Ok::<_, Error>((objects.get(&key).await?, key));
@@ -157,6 +160,12 @@ impl<O: Objects> Disk<O> {
             locks: std::array::from_fn(|_| Mutex::new(())),
             cache: RefCell::default(),
         })
+    }
+
+    /// Sets the number of records at which a checkpoint begins.
+    pub(crate) fn set_checkpoint_records(&self, records: u64) {
+        self.state
+            .send_modify(|state| state.checkpoint_records = records);
     }
 
     /// Reads `count` blocks starting at block `start`.

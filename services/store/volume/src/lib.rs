@@ -65,7 +65,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     let supervisor = given.finish()?;
     runtime::run(bus, async |bus| {
         let fuse = AsyncChannel::new(fuse).map_err(Error::Fuse)?;
-        let result = serve(bus, fuse, settings, &supervisor).await;
+        let result = serve(bus, fuse, settings, disk::LOG_RECORDS, &supervisor).await;
         if let Err(error) = &result {
             supervisor.failed(error)?;
         }
@@ -73,10 +73,16 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     })
 }
 
-async fn serve(
+/// Like [`run`], on the caller's event loop. A checkpoint begins when the log has
+/// `checkpoint_records` records, which must be at least 1.
+///
+/// # Errors
+/// See [`Error`].
+pub async fn serve(
     bus: Bus,
     fuse: AsyncChannel,
     settings: VolumeSettings,
+    checkpoint_records: u64,
     supervisor: &Supervisor,
 ) -> Result<(), Error> {
     let mut stopped = std::pin::pin!(runtime::supervise(supervisor, || true));
@@ -84,6 +90,7 @@ async fn serve(
         opened = open(bus, &settings) => Rc::new(opened?),
         stopped = &mut stopped => return Ok(stopped?),
     };
+    disk.set_checkpoint_records(checkpoint_records);
     supervisor.ready(format!("in epoch {}", disk.objects.epoch()))?;
     let stop = async {
         stopped.await?;
