@@ -146,6 +146,7 @@ impl Store {
             .first()
             .cloned()
             .ok_or(Error::Damaged("number of shards, which is 0"))?;
+        crate::simulation::register(raft_id, &groups);
         let disk_watch = hung_disk::watch(disk.clone(), groups.clone(), others.clone());
         Ok(Self {
             disk_watch: tokio::task::spawn_local(disk_watch).abort_handle(),
