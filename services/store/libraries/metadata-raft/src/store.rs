@@ -239,9 +239,11 @@ impl Store {
             .iter()
             .map(|group| Box::pin(group.wait_for_exit()));
         let mut end = self.end.subscribe();
+        // The result of `wait_for` holds the channel's read lock, so it must be dropped first.
+        let aborted = async { drop(end.wait_for(Option::is_some).await) };
         tokio::select! {
             error = self.disk.failure() => error,
-            _ = end.wait_for(Option::is_some) => self.end.send_replace(None).unwrap_or(Error::PromisesLost),
+            () = aborted => self.end.send_replace(None).unwrap_or(Error::PromisesLost),
             (error, ..) = futures_util::future::select_all(ended) => error,
         }
     }

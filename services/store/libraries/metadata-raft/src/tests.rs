@@ -279,6 +279,17 @@ fn concurrent_proposals_are_all_applied() {
 }
 
 #[test]
+fn failure_returns_the_reason_of_an_abort() {
+    let directory = tempfile::tempdir().unwrap();
+    on_one_thread(async {
+        let store = open(directory.path()).await;
+        store.abort(Error::Damaged("example"));
+        assert!(matches!(store.failure().await, Error::Damaged("example")));
+        store.close().await;
+    });
+}
+
+#[test]
 fn different_number_of_shards_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     on_one_thread(async { open(directory.path()).await.close().await });
