@@ -280,10 +280,10 @@ fn clients_of_a_dead_server_see_a_hang_up_and_wait_for_it() {
 }
 
 #[test]
-fn block_store_has_a_further_connection_for_each_node() {
+fn metadata_has_a_further_connection_for_each_node() {
     let mut test_bus = TestBus::start();
-    let blocks = test_bus.pack("block-store");
-    let open_one = || open(&blocks["bus"], "block-store", "copies");
+    let meta = test_bus.pack("metadata");
+    let open_one = || open(&meta["bus"], "membership", "roster");
     let _held: Vec<Channel> = (0..CONNECTIONS_MAX + protocol::cluster::NODES_MAX)
         .map(|_| open_one().unwrap())
         .collect();
