@@ -5,7 +5,7 @@ use crate::node::Node;
 use crate::setup::text;
 use crate::workload::{Client, Precondition, any_value};
 use crate::world::{fail, now, world};
-use crate::{event, random};
+use crate::{event, other_buckets, random};
 use protocol::block::BlockId;
 use protocol::metadata::Bucket;
 use protocol::metadata::request::{Health, Safety, Sweep};
@@ -162,9 +162,11 @@ fn client(node: &'static Node, bucket: &Rc<Bucket>) -> Client {
 
 async fn referenced_blocks() -> Result<BTreeSet<BlockId>, String> {
     let objects = visible_objects().await?;
+    let others = other_buckets::referenced_blocks().await?;
     Ok(objects
         .iter()
         .flat_map(|(bucket, _, value)| value.blocks(bucket))
+        .chain(others.iter().map(|block| block.id))
         .collect())
 }
 
@@ -215,7 +217,7 @@ async fn read_everything() -> Result<(), String> {
             }
         }
     }
-    Ok(())
+    other_buckets::read_damaged_copies().await
 }
 
 /// Blocks of interrupted uploads would otherwise stay for two hours.

@@ -4,7 +4,7 @@
 //!
 //! Start with [`scenario`], which lists the steps of a run.
 //!
-//! - the test: [`shape`], [`setup`], [`workload`], [`faults`], [`checks`]
+//! - the test: [`shape`], [`setup`], [`workload`], [`application`], [`faults`], [`checks`]
 //! - the facts that checks rely on: [`knowledge`], [`history`]
 //! - the environment: [`world`], [`node`], [`process`], [`services`], [`bus`], [`network`], [`disk`]
 //! - determinism: `sys`, [`random`], [`trace`]
@@ -17,6 +17,7 @@
     reason = "a test program: a panic is a failed run, and it reports on standard output"
 )]
 
+pub mod application;
 pub mod bus;
 pub mod checks;
 pub mod disk;
@@ -25,6 +26,7 @@ pub mod history;
 pub mod knowledge;
 pub mod network;
 pub mod node;
+mod other_buckets;
 pub mod process;
 pub mod random;
 pub mod runner;

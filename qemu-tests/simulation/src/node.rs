@@ -127,6 +127,14 @@ impl Node {
         self.start_service(name);
     }
 
+    /// Starts a process that is not restarted. Kills any other process with this name.
+    pub fn spawn(&'static self, name: &'static str, main: Main) -> Rc<Process> {
+        self.uninstall(name);
+        let process = Process::start(self, name, main);
+        self.processes.borrow_mut().insert(name, process.clone());
+        process
+    }
+
     pub(crate) fn is_installed(&self, name: &str) -> bool {
         self.services.borrow().contains_key(name)
     }

@@ -45,7 +45,8 @@ pub struct Process {
     pub name: &'static str,
     /// The bus's end of the door.
     pub(crate) door: AsyncChannel,
-    _start_channel: Channel,
+    /// The supervisor's end of the start channel.
+    pub(crate) start_channel: Channel,
     /// Duplicates of its connections, which are shut down when it dies.
     sockets: RefCell<Vec<Rc<OwnedFd>>>,
     is_dead: watch::Sender<bool>,
@@ -73,7 +74,7 @@ impl Process {
             node,
             name,
             door: AsyncChannel::new(our_door).expect("registering a door"),
-            _start_channel: our_start,
+            start_channel: our_start,
             sockets: RefCell::default(),
             is_dead: watch::Sender::new(false),
             pauses: Cell::new(0),

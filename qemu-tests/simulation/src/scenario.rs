@@ -1,5 +1,7 @@
 //! The steps of one run.
 
+use crate::application::Application;
+use crate::workload::uploads::Uploads;
 use crate::world::{World, fail, world};
 use crate::{checks, faults, setup, sys, workload};
 use tokio::task::LocalSet;
@@ -31,10 +33,23 @@ pub fn run(seed: u64, prints_trace: bool) -> ! {
 
 async fn steps() {
     setup::create_cluster().await;
-    let clients = workload::start();
+    let (application, uploads) = (Application::install().await, Uploads::prepare().await);
+    let mut clients = workload::start();
+    if let Some(application) = application {
+        clients.repeat(async move || application.disturb().await);
+    }
+    if let Some(uploads) = uploads {
+        clients.repeat(async move || uploads.upload().await);
+    }
     faults::run().await;
     clients.stop().await;
     checks::check_history();
+    if let Some(application) = application {
+        application.check_and_stop().await;
+    }
+    if let Some(uploads) = uploads {
+        uploads.check().await;
+    }
     checks::check_healing().await;
     checks::check_history();
     checks::check_threads();

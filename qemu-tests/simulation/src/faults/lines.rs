@@ -25,12 +25,25 @@ fn choose(what: &str, is_chosen: impl Fn(&Node, &Node) -> bool) -> Vec<Rc<Line>>
 }
 
 async fn cut(is_cut: impl Fn(&Node, &Node) -> bool) {
+    cut_during(is_cut, let_fault_last()).await;
+}
+
+/// Separates one node from the rest until `wait` returns.
+pub(crate) async fn isolate(node: &Node, wait: impl Future<Output = ()>) {
+    cut_during(
+        |from, to| [from.index, to.index].contains(&node.index),
+        wait,
+    )
+    .await;
+}
+
+async fn cut_during(is_cut: impl Fn(&Node, &Node) -> bool, wait: impl Future<Output = ()>) {
     let lines = choose("cut", is_cut);
     lines
         .iter()
         .for_each(|line| line.cuts.update(|cuts| cuts + 1));
     world().network.notify();
-    let_fault_last().await;
+    wait.await;
     lines
         .iter()
         .for_each(|line| line.cuts.update(|cuts| cuts - 1));

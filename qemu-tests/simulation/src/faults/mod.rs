@@ -7,6 +7,8 @@ mod disks;
 mod lines;
 mod machines;
 
+pub(crate) use lines::isolate;
+
 use crate::checks::{eventually, has_settled};
 use crate::shape::Shape;
 use crate::world::{now, world};

@@ -1,6 +1,7 @@
 //! The load during the faults: S3 clients on a few keys, and an operator who starts sweeps.
 
 mod client;
+pub mod uploads;
 
 pub use client::{Client, Precondition};
 
