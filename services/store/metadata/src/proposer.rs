@@ -208,6 +208,15 @@ impl Proposer {
         self.store.is_alone()
     }
 
+    /// Whether the cluster has no other node. [`Self::is_alone`] is also true beside gateways, and
+    /// beside nodes without a role.
+    pub(crate) fn is_only_node(&self) -> bool {
+        let has_one = |roster: Roster| roster.members().count() <= 1;
+        self.is_alone()
+            && metadata_state::roster(self.registry().rows())
+                .is_ok_and(|roster| roster.is_none_or(has_one))
+    }
+
     /// Shard 0, which holds keys and the names of buckets.
     pub(crate) fn registry(&self) -> &Rc<Group> {
         self.store.registry()

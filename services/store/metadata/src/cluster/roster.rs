@@ -243,7 +243,7 @@ impl Cluster {
     /// Tracks which release each member runs, until the service ends.
     pub(crate) async fn follow_releases(&self) {
         loop {
-            if !self.proposer.is_alone()
+            if !self.proposer.is_only_node()
                 && let Some(members) = self.members().await
             {
                 self.proposer.peer_links().learn_releases(&members);

@@ -103,7 +103,8 @@ impl ServiceSchedule {
         let mut has_no_offers = false;
         loop {
             tokio::time::sleep(self.interval()).await;
-            if has_no_offers && self.proposer.is_alone() && !self.app_spawner.has_offers().await {
+            if has_no_offers && self.proposer.is_only_node() && !self.app_spawner.has_offers().await
+            {
                 continue;
             }
             if self.proposer.registry().is_leader()
@@ -263,7 +264,7 @@ impl ServiceSchedule {
             return refused("this node is not a member of the cluster");
         };
         let mut node_table = self.node_table.borrow_mut();
-        node_table.observe(registry.term(), self.proposer.is_alone());
+        node_table.observe(registry.term(), self.proposer.is_only_node());
         let own = BTreeSet::from([entry.key]);
         let (mut services, mut elsewhere) = (Vec::new(), Vec::new());
         for (service, nodes) in &stored.services {
@@ -300,7 +301,7 @@ impl ServiceSchedule {
         };
         let next = {
             let mut node_table = self.node_table.borrow_mut();
-            node_table.observe(registry.term(), self.proposer.is_alone());
+            node_table.observe(registry.term(), self.proposer.is_only_node());
             self.next_schedule(&mut node_table, &stored, &roster)
         };
         if next == stored {

@@ -96,7 +96,7 @@ impl ServiceSchedule {
             return Err(refused("the node is drained").into());
         }
         let mut node_table = self.node_table.borrow_mut();
-        node_table.observe(registry.term(), self.proposer.is_alone());
+        node_table.observe(registry.term(), self.proposer.is_only_node());
         match node_table.request_move(name, key) {
             true => Ok(Reply::Done),
             false => Err(refused("the node does not respond, or has not installed this application; see `trousseau status` there").into()),
