@@ -63,6 +63,17 @@ pub(crate) fn next(current: &Services, nodes: &[Node]) -> Services {
     placed.collect()
 }
 
+/// Postpones the new nodes of each service that also loses a node in `next`. Until `next` is
+/// committed, the old node can still get a lease, which only a later round of planning sees.
+pub(crate) fn postpone_replacements(current: &Services, mut next: Services) -> Services {
+    for (service, nodes) in &mut next {
+        if let Some(old) = current.get(service).filter(|old| !old.is_subset(nodes)) {
+            nodes.retain(|key| old.contains(key));
+        }
+    }
+    next
+}
+
 /// Each service's instance count and zone rule, according to the manifests. If nodes have different
 /// manifests for a service, the stricter value applies.
 fn targets(nodes: &[Node]) -> BTreeMap<&str, Offer> {

@@ -326,7 +326,8 @@ impl ServiceSchedule {
         next.draining
             .retain(|key| roster.members().any(|node| node.key == *key));
         if let Some(nodes) = node_table.nodes(roster, &next.draining) {
-            next.services = service_plan::next(&stored.services, &nodes);
+            let planned = service_plan::next(&stored.services, &nodes);
+            next.services = service_plan::postpone_replacements(&stored.services, planned);
             let leaving = stored.rolling.as_ref().and_then(|rolling| rolling.now);
             node_table.plan_applications(&stored.services, &nodes, leaving, &mut next.services);
         }
@@ -508,7 +509,7 @@ fn log_changes(stored: &StoredSchedule, next: &StoredSchedule, roster: &Roster) 
     for (service, nodes) in &next.services {
         if stored.services.get(service) != Some(nodes) {
             match names_of(roster, nodes).as_slice() {
-                [] => runtime::info!("no node is available to run {service}"),
+                [] => runtime::info!("{service} is waiting for a node"),
                 names => runtime::info!("scheduled {service} on {}", names.join(", ")),
             }
         }

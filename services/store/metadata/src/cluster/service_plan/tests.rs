@@ -369,3 +369,15 @@ fn stricter_of_two_manifests_applies() {
     first.offers = vec![offer("s", 1, ZoneRule::Any)];
     assert_eq!(next(&assigned_to(&[]), &[first, second]), assigned_to(&[1]));
 }
+
+#[test]
+fn replacement_is_scheduled_only_after_the_removal_is_committed() {
+    let on = |nodes: &[u8]| {
+        let keys = nodes.iter().map(|number| NodeKey([*number; 32]));
+        Services::from([("db".to_owned(), BTreeSet::from_iter(keys))])
+    };
+    assert_eq!(postpone_replacements(&on(&[1]), on(&[2])), on(&[]));
+    assert_eq!(postpone_replacements(&on(&[]), on(&[2])), on(&[2]));
+    assert_eq!(postpone_replacements(&on(&[1, 2]), on(&[2, 3])), on(&[2]));
+    assert_eq!(postpone_replacements(&on(&[2]), on(&[2, 3])), on(&[2, 3]));
+}

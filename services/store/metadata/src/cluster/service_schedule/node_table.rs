@@ -3,7 +3,7 @@
 
 use crate::cluster::application_plan::Plan;
 use crate::cluster::rolling_restart::Member;
-use crate::cluster::service_plan::{Node, Services};
+use crate::cluster::service_plan::{Node, Services, postpone_replacements};
 use metadata_state::RollingRestart;
 use protocol::applications::{Activity, ApplicationStatus, LocalApplications};
 use protocol::cluster::{NodeEntry, NodeKey, Roster};
@@ -162,6 +162,7 @@ impl NodeTable {
         let planned = self
             .plan(current_schedule, nodes, leaving)
             .next(&requests.collect());
+        let planned = postpone_replacements(current_schedule, planned);
         self.moves.retain(|name, (key, at)| {
             at.elapsed() < MOVE_TIMEOUT
                 && planned.get(name).is_none_or(|nodes| !nodes.contains(key))
