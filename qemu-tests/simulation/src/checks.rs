@@ -5,7 +5,7 @@ use crate::node::Node;
 use crate::setup::text;
 use crate::workload::{Client, Precondition, any_value};
 use crate::world::{fail, now, world};
-use crate::{event, other_buckets, random};
+use crate::{event, other_buckets};
 use protocol::block::BlockId;
 use protocol::metadata::Bucket;
 use protocol::metadata::request::{Health, Safety, Sweep};
@@ -78,7 +78,7 @@ pub fn check_threads() {
 /// Without faults, all nodes serve, all blocks get their copies, and garbage is removed.
 pub async fn check_healing() {
     event!("the faults have ended");
-    let (nodes, buckets) = (world().nodes(), world().history.buckets());
+    let (nodes, buckets) = (world().members(), world().history.buckets());
     for (at, node) in nodes.iter().enumerate() {
         let client = client(node, &buckets[at % buckets.len()]);
         // One key only, so that most objects are from the time of the faults.
@@ -173,7 +173,7 @@ async fn referenced_blocks() -> Result<BTreeSet<BlockId>, String> {
 async fn has_all_copies(is_excused: impl Fn(&Node, BlockId) -> bool) -> Result<(), String> {
     let layout = world().any_node().ask(Health).await.map_err(text)?.layout;
     let referenced = referenced_blocks().await?;
-    for node in world().nodes() {
+    for node in world().members() {
         let is_holder = |block: &&BlockId| {
             layout.as_ref().is_none_or(|layout| {
                 let holders = &layout.placed.partitions[usize::from(block.partition())];
@@ -197,8 +197,8 @@ async fn read_everything() -> Result<(), String> {
     let knowledge = &world().knowledge;
     for (bucket, key, value) in visible_objects().await? {
         let blocks = value.blocks(&bucket);
-        let mut readers = world().nodes();
-        let any = random::index(readers.len());
+        let mut readers = world().members();
+        let any = world().any_node().index;
         readers.retain(|node| {
             node.index == any
                 || blocks
@@ -222,7 +222,7 @@ async fn read_everything() -> Result<(), String> {
 
 /// Blocks of interrupted uploads would otherwise stay for two hours.
 async fn sweep_everything() -> Result<(), String> {
-    for node in world().nodes() {
+    for node in world().members() {
         node.ask(Sweep { grace_ms: 0 })
             .await
             .map_err(|error| format!("sweep on {node}: {error}"))?;
@@ -230,7 +230,7 @@ async fn sweep_everything() -> Result<(), String> {
     // The store punches holes into packs a second after a removal.
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     let referenced = referenced_blocks().await?;
-    for node in world().nodes() {
+    for node in world().members() {
         let stored = world().knowledge.stored_blocks(node);
         if let Some(block) = stored.iter().find(|block| !referenced.contains(&block.id)) {
             return Err(format!("{node} still has {block:?}"));

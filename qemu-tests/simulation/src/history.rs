@@ -116,7 +116,8 @@ impl History {
             .cloned()
     }
 
-    fn tick(&self) -> u64 {
+    /// A new logical time.
+    pub fn tick(&self) -> u64 {
         self.logical_time.replace(self.logical_time.get() + 1)
     }
 

@@ -118,6 +118,13 @@ impl Knowledge {
         self.damaged_copies.borrow().contains(&(node.index, block))
     }
 
+    /// The blocks for which [`Self::was_damaged`] is true.
+    pub fn damaged_blocks(&self, node: &Node) -> BTreeSet<BlockId> {
+        let damaged = self.damaged_copies.borrow();
+        let here = damaged.iter().filter(|(index, _)| *index == node.index);
+        here.map(|(_, block)| *block).collect()
+    }
+
     /// Whether the simulator has damaged what may have been the only copy of a block.
     pub fn may_be_lost(&self, block: BlockId) -> bool {
         let damaged = self.damaged_copies.borrow();

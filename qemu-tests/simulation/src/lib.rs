@@ -4,7 +4,7 @@
 //!
 //! Start with [`scenario`], which lists the steps of a run.
 //!
-//! - the test: [`shape`], [`setup`], [`workload`], [`application`], [`faults`], [`checks`]
+//! - the test: [`shape`], [`setup`], [`workload`], [`faults`], [`checks`], [`status`]
 //! - the facts that checks rely on: [`knowledge`], [`history`]
 //! - the environment: [`world`], [`node`], [`process`], [`services`], [`bus`], [`network`], [`disk`]
 //! - determinism: `sys`, [`random`], [`trace`]
@@ -35,6 +35,7 @@ pub mod scenario;
 pub mod services;
 pub mod setup;
 pub mod shape;
+pub mod status;
 mod sys;
 pub mod trace;
 pub mod workload;

@@ -21,6 +21,17 @@ const DRIFT_PPM_MAX: u64 = 500;
 /// The time limit of [`Node::ask`].
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A machine's relation to the cluster, as the operator sees it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    /// It is joining or leaving, so clients do not use it.
+    Outside,
+    /// It belongs to the cluster.
+    Member,
+    /// It never starts again.
+    Gone,
+}
+
 /// One machine.
 pub struct Node {
     /// Its position in [`crate::world::World::nodes`].
@@ -29,8 +40,10 @@ pub struct Node {
     pub name: String,
     /// Its key.
     pub key: NodeKey,
-    /// Its configuration.
+    /// Its first configuration.
     pub shape: NodeShape,
+    /// Its relation to the cluster.
+    pub standing: Cell<Standing>,
     /// Its disk.
     pub disk: Disk,
     /// The offset of its wall clock, apart from drift.
@@ -39,6 +52,7 @@ pub struct Node {
     pub roster: RefCell<Option<Roster>>,
     /// The listener of its s3-frontend.
     pub(crate) s3_listener: RefCell<Option<mpsc::UnboundedSender<OwnedFd>>>,
+    zone: RefCell<String>,
     drift_ppm: i64,
     is_up: Cell<bool>,
     /// When the machine got power; `None` while it has none.
@@ -56,7 +70,9 @@ impl Node {
         Box::leak(Box::new(Self {
             index,
             key: NodeKey(key),
+            zone: RefCell::new(shape.zone.clone()),
             shape,
+            standing: Cell::new(Standing::Member),
             disk: Disk::new(&name),
             name,
             clock_ahead_ms: Cell::new(random::number(0..=400) as i64 - 200),
@@ -76,12 +92,38 @@ impl Node {
             key: self.key,
             gossip_key: GossipKey(self.key.0),
             name: self.name.clone(),
-            zone: self.shape.zone.clone(),
+            zone: self.zone(),
             capacity_bytes: self.shape.capacity_bytes,
             mesh: format!("192.0.2.{}:3901", self.index + 1),
             gossip: format!("192.0.2.{}:3902", self.index + 1),
             standing: NodeStatus::Member,
         }
+    }
+
+    /// Its configured zone. Latencies follow its first zone.
+    pub fn zone(&self) -> String {
+        self.zone.borrow().clone()
+    }
+
+    /// Changes the configured zone. The node must be down.
+    pub fn set_zone(&self, zone: String) {
+        self.zone.replace(zone);
+    }
+
+    /// See [`Standing::Member`].
+    pub fn is_member(&self) -> bool {
+        self.standing.get() == Standing::Member
+    }
+
+    /// See [`Standing::Gone`].
+    pub fn is_gone(&self) -> bool {
+        self.standing.get() == Standing::Gone
+    }
+
+    /// Cuts the power, and ignores [`Self::boot`] from now on.
+    pub fn switch_off_forever(&self) {
+        self.standing.set(Standing::Gone);
+        self.cut_power();
     }
 
     pub(crate) fn clocks(&self) -> sys::Clocks {
@@ -149,7 +191,7 @@ impl Node {
 
     /// Starts the node, unless it is up.
     pub fn boot(&'static self) {
-        if self.is_up.replace(true) {
+        if self.is_gone() || self.is_up.replace(true) {
             return;
         }
         event!("{self} boots");

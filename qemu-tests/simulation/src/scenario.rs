@@ -3,7 +3,7 @@
 use crate::application::Application;
 use crate::workload::uploads::Uploads;
 use crate::world::{World, fail, world};
-use crate::{checks, faults, setup, sys, workload};
+use crate::{checks, faults, setup, status, sys, workload};
 use tokio::task::LocalSet;
 
 /// The futures of debug builds need a large stack.
@@ -32,6 +32,7 @@ pub fn run(seed: u64, prints_trace: bool) -> ! {
 }
 
 async fn steps() {
+    let status = status::Oracle::start();
     setup::create_cluster().await;
     let (application, uploads) = (Application::install().await, Uploads::prepare().await);
     let mut clients = workload::start();
@@ -41,6 +42,7 @@ async fn steps() {
     if let Some(uploads) = uploads {
         clients.repeat(async move || uploads.upload().await);
     }
+    status.watch(&mut clients);
     faults::run().await;
     clients.stop().await;
     checks::check_history();
@@ -52,6 +54,7 @@ async fn steps() {
     }
     checks::check_healing().await;
     checks::check_history();
+    status.finish().await;
     checks::check_threads();
     world().finish()
 }

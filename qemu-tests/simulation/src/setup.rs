@@ -71,7 +71,7 @@ pub async fn create_cluster() {
 pub fn role_of(node: &Node) -> Role {
     Role {
         key: node.key,
-        zone: node.shape.zone.clone(),
+        zone: node.zone(),
         capacity_bytes: node.shape.capacity_bytes,
     }
 }

@@ -121,14 +121,21 @@ impl World {
         node
     }
 
-    /// All nodes, running or not. The first one has founded the cluster.
+    /// All nodes, also former members. The first one has founded the cluster.
     pub fn nodes(&self) -> Vec<&'static Node> {
         self.nodes.borrow().clone()
     }
 
-    /// A random node.
+    /// The nodes that belong to the cluster, running or not.
+    pub fn members(&self) -> Vec<&'static Node> {
+        let mut nodes = self.nodes();
+        nodes.retain(|node| node.is_member());
+        nodes
+    }
+
+    /// A random member.
     pub fn any_node(&self) -> &'static Node {
-        random::pick(&self.nodes.borrow())
+        random::pick(&self.members())
     }
 
     /// The node whose code is running.

@@ -47,3 +47,24 @@ fn seed_repeats_exactly_and_other_seeds_differ() {
     );
     assert_ne!(hash(&first), hash(&simulate(&["--seed", "3"])));
 }
+
+#[test]
+fn every_kind_of_finding_about_the_store_has_a_rule() {
+    let rules = include_str!("../src/status/findings.rs");
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+    let safety = root.join("../../services/store/libraries/store-commands/src/safety");
+    let files = std::fs::read_dir(&safety).unwrap();
+    let files = files.map(|entry| entry.unwrap().path());
+    let mut count = 0;
+    for file in files.chain([safety.with_extension("rs")]) {
+        if file.is_file() && !file.ends_with("tests.rs") {
+            let source = std::fs::read_to_string(&file).unwrap();
+            for rest in source.split("Kind::new(\"").skip(1) {
+                let (kind, _) = rest.split_once('"').unwrap();
+                assert!(rules.contains(&format!("\"{kind}\"")), "no rule for {kind}");
+                count += 1;
+            }
+        }
+    }
+    assert!(count > 20, "found only {count} findings");
+}

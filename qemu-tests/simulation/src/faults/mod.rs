@@ -6,6 +6,7 @@
 mod disks;
 mod lines;
 mod machines;
+pub mod operator;
 
 pub(crate) use lines::isolate;
 
@@ -84,6 +85,7 @@ pub static FAULTS: &[Fault] = &[
         || Box::pin(disks::damage_blocks()),
     ),
     fault("lost-files", has_copies, || Box::pin(disks::lose_files())),
+    fault("operator", always, || Box::pin(operator::act())),
     Fault {
         is_exclusive: true,
         ..fault("old-disk", has_copies, || Box::pin(disks::roll_back()))
@@ -124,7 +126,7 @@ pub async fn run() {
 /// Waits until all services run and all shards have their voters. No fault may be active.
 pub async fn wait_until_healthy() {
     let is_healthy = async || match world()
-        .nodes()
+        .members()
         .into_iter()
         .find(|node| !world().knowledge.is_running(node))
     {
