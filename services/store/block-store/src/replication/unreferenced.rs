@@ -4,7 +4,7 @@
 
 use super::Replication;
 use crate::disk::Disk;
-use protocol::block::{BlockId, BlockRef, LIST_MAX};
+use protocol::block::{BlockId, BlockLocation, BlockRef, LIST_MAX};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,8 +19,12 @@ impl<D: Disk> Replication<D> {
         blocks: &[BlockRef],
         unreferenced: &BTreeSet<BlockId>,
     ) {
-        for BlockRef { id, .. } in blocks {
-            self.shared.tallies.exclude(id, unreferenced.contains(id));
+        for BlockRef { id, place, .. } in blocks {
+            // A sweep may have removed the block during the inquiry. It must not be subtracted from
+            // the tally a second time.
+            let is_here = || *place != BlockLocation::File || self.local_block(id).is_some();
+            let is_excluded = unreferenced.contains(id) && is_here();
+            self.shared.tallies.exclude(id, is_excluded);
         }
     }
 

@@ -250,6 +250,14 @@ fn interrupted_upload_does_not_make_tallies_differ() {
         assert_eq!(cluster.replication(0).audit().await, Ok(0));
         assert_eq!(cluster.holders(&block), [0, 1, 2]);
         assert_eq!(tally(0, &block), tally(2, &block));
+        // The answer arrives after a sweep has removed the block.
+        let mut removed = block;
+        removed.id.0[8] ^= 1;
+        let unreferenced = BTreeSet::from([removed.id]);
+        cluster
+            .replication(0)
+            .record_unreferenced(&[removed], &unreferenced);
+        assert_eq!(tally(0, &block), tally(2, &block));
     });
 }
 
