@@ -71,7 +71,8 @@ fn has_cause(seen: &Observation, finding: &Value) -> bool {
                 })
                 || seen.report.health.layout.is_none()
         }
-        "metadata-trouble" => has_lost_files(asked),
+        // After a restart, a node waits for the others to confirm that its disk is current.
+        "metadata-trouble" => has_lost_files(asked) || world().nodes().iter().any(is_unreachable),
 
         "one-copy" => actions.copies_min() == 1 || seen.replays_setup,
         "layout-moving" | "layout-staged" => has_other_layout,

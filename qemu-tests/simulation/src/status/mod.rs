@@ -37,6 +37,8 @@ const VOTER_STALENESS: Duration = Duration::from_secs(3);
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
 /// Nodes that differ are undecided for three minutes, and are compared twice a minute.
 const CALM_TIMEOUT: Duration = Duration::from_secs(4 * 60);
+/// A store notices within this time that one of its files was removed.
+const RECOUNT_TIME: Duration = Duration::from_secs(9 * 60);
 
 /// Asks for the status, and checks the answers.
 #[derive(Default)]
@@ -89,8 +91,13 @@ impl Oracle {
     /// was false.
     pub async fn finish(&self) {
         let members = world().members();
+        let victim = world().nodes()[world().shape.victim];
+        let limit = match world().knowledge.damaged_blocks(victim).is_empty() {
+            true => CALM_TIMEOUT,
+            false => CALM_TIMEOUT + RECOUNT_TIME,
+        };
         for node in members.iter().filter(|_| members.len() > 1) {
-            eventually("status raises no false alarm", CALM_TIMEOUT, async || {
+            eventually("status raises no false alarm", limit, async || {
                 calm::check(&self.observe(node).await?).await
             })
             .await;
