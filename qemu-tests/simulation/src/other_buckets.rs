@@ -54,7 +54,7 @@ pub(crate) async fn referenced_blocks() -> Result<Vec<BlockRef>, String> {
 /// Opens each damaged copy as a reader does after a failed read, which repairs it.
 pub(crate) async fn read_damaged_copies() -> Result<(), String> {
     for block in referenced_blocks().await? {
-        for node in world().nodes() {
+        for node in world().members() {
             if !world().knowledge.was_damaged(node, block.id) {
                 continue;
             }
