@@ -24,7 +24,10 @@ pub(super) async fn check(seen: &Observation) -> Result<(), String> {
             })
         }))
     };
-    let (data, service) = (zones(|left, _| left == 0), zones(|left, all| left <= all / 2));
+    let (data, service) = (
+        zones(|left, _| left == 0),
+        zones(|left, all| left <= all / 2),
+    );
     let has_lost_blocks = world().nodes().into_iter().any(|node| {
         let mut damaged = world().knowledge.damaged_blocks(node).into_iter();
         damaged.any(|block| world().knowledge.may_be_lost(block))
@@ -32,7 +35,9 @@ pub(super) async fn check(seen: &Observation) -> Result<(), String> {
     for finding in seen.findings() {
         let is_expected = match findings::kind(finding) {
             "one-copy" => layout.present.copies == 1,
-            "zone-critical" => data.iter().any(|zone| finding["parameters"]["zone"] == *zone),
+            "zone-critical" => data
+                .iter()
+                .any(|zone| finding["parameters"]["zone"] == *zone),
             // A request that has timed out can still stage its change.
             "layout-staged" => layout.staged.is_some(),
             "damaged-blocks" | "unreadable-objects" => has_lost_blocks,

@@ -56,7 +56,8 @@ impl Promise {
 impl Disk {
     fn of(seen: &Observation, node: &'static Node) -> Self {
         let powered_since = node.powered_since();
-        let is_changed = (seen.during).node_ever(node, |state| state.powered_since != powered_since);
+        let is_changed =
+            (seen.during).node_ever(node, |state| state.powered_since != powered_since);
         Self {
             node,
             zone: node.zone(),
@@ -69,7 +70,10 @@ impl Disk {
 /// or the scrub notices damage (`docs/internals/damaged-disks.md`).
 fn believable_blocks(seen: &Observation, node: &Node) -> BTreeSet<BlockId> {
     let knowledge = &world().knowledge;
-    let (intact, damaged) = (knowledge.intact_blocks(node), knowledge.damaged_blocks(node));
+    let (intact, damaged) = (
+        knowledge.intact_blocks(node),
+        knowledge.damaged_blocks(node),
+    );
     let report = seen.report.health.node(&node.key);
     let usage = report.and_then(|report| report.said.as_ref()?.usage.as_ref().ok());
     match usage.is_some_and(|usage| usage.damaged >= damaged.len() as u64) {

@@ -24,7 +24,11 @@ pub(super) fn check(seen: &Observation) {
 fn check_nodes(seen: &Observation) {
     let (during, asked) = (&seen.during, seen.asked);
     // Between two faults, a node can be up for less than the interval of the samples.
-    let mut ends = world().knowledge.faults().into_iter().filter_map(|one| one.to);
+    let mut ends = world()
+        .knowledge
+        .faults()
+        .into_iter()
+        .filter_map(|one| one.to);
     let has_fault_ended = ends.any(|end| end >= during.first().at);
     for node in world().nodes() {
         let was_reachable = during.node_ever(node, |state| state.metadata.is_some())
@@ -117,6 +121,16 @@ fn check_uploads(seen: &Observation) {
     let mut sets = seen.replica_sets();
     for set in &mut sets {
         set.retain(|node| roster.member(&node.key).is_some());
+    }
+    // If uploads fail already, `status` says so instead of listing the zones of the refusing nodes.
+    let is_sure = |node: &Node| {
+        seen.recent.is_steady(node) && !seen.recent.node_ever(node, |state| state.is_full)
+    };
+    let work_now = sets
+        .iter()
+        .all(|set| has_majority(seen, set, None, is_sure));
+    if !work_now && !seen.promises_all_service() {
+        return;
     }
     check_service(seen, "a partition", |lost| {
         let mut sets = sets.iter();
