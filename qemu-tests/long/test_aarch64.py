@@ -151,7 +151,7 @@ def check_applications(pc, pi, files):
         note = f"{name}: {reason}"
         status = partial(status_text, node)
         wait_until(lambda status=status, note=note: note in status(), SPREAD_TIMEOUT, status)
-        state = state_of(other, name)
+        state = wait_until(partial(state_of, other, name), SPREAD_TIMEOUT, partial(status_text, other))
         assert (state["node"], state["can_restart_on"]) == (other.name, []), state
         assert "has not installed this application" in refusal(other, "move", name, node.name)
         assert reason in refusal(node, "restore", name, "--at", "latest", "--yes")
