@@ -122,16 +122,6 @@ fn check_uploads(seen: &Observation) {
     for set in &mut sets {
         set.retain(|node| roster.member(&node.key).is_some());
     }
-    // If uploads fail already, `status` says so instead of listing the zones of the refusing nodes.
-    let is_sure = |node: &Node| {
-        seen.recent.is_steady(node) && !seen.recent.node_ever(node, |state| state.is_full)
-    };
-    let work_now = sets
-        .iter()
-        .all(|set| has_majority(seen, set, None, is_sure));
-    if !work_now && !seen.promises_all_service() {
-        return;
-    }
     check_service(seen, "a partition", |lost| {
         let mut sets = sets.iter();
         sets.all(|set| has_majority(seen, set, lost, accepts))

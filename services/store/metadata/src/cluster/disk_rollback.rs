@@ -331,8 +331,12 @@ impl RollbackDetector {
                 "this node has no vote in shards {shards} until the other nodes readmit it: {reason}; {remedy}"
             ))
         } else {
+            let remedy = match unreachable.join(", ") {
+                names if names.is_empty() => names,
+                names => format!(": start {names}, if offline"),
+            };
             shards(PromiseState::Unverified).map(|shards| format!(
-                "this node is inactive in shards {shards} until enough nodes confirm that its disk is current: start {}", unreachable.join(", ")
+                "this node is inactive in shards {shards} until enough nodes confirm that its disk is current{remedy}"
             ))
         };
         self.problem.replace(problem);

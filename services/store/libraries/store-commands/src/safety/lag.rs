@@ -21,7 +21,7 @@ const LAG_MS_MAX: u64 = 3_600_000;
 pub(super) struct Uploads {
     /// Uploads already fail, because some partitions lack a majority of nodes that accept blocks.
     pub(super) fail_now: bool,
-    /// The zones whose loss would make uploads fail.
+    /// The zones after whose loss uploads would fail: all, if they fail already.
     pub(super) zones: BTreeSet<String>,
 }
 
@@ -122,6 +122,10 @@ impl Assessor<'_> {
                     uploads.zones.insert(zone.clone());
                 }
             }
+        }
+        if uploads.fail_now {
+            let holders = layout.placed.holders.iter();
+            uploads.zones.extend(holders.map(|one| one.zone.clone()));
         }
         uploads
     }

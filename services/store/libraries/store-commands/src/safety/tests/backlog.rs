@@ -132,6 +132,7 @@ fn full_node_does_not_count_for_uploads() {
     assert_eq!(assessment.service.zones.len(), 2);
     fill(&mut safety, 1);
     assert!(assess(&safety).summary.contains("Uploads fail now"));
+    assert_eq!(assess(&safety).service.zones.len(), 3);
 }
 
 #[test]
