@@ -16,7 +16,7 @@ def test_followers_read_under_a_lease_and_see_every_write(cluster):
         def both_followers_use_leases():
             for home in cluster:
                 assert [home.get("page") for _ in range(4)] == [body] * 4, home.name
-            return sum(leased_reads(home) > count for home, count in zip(cluster, before)) >= 2
+            return sum(leased_reads(home) > count for home, count in zip(cluster, before, strict=True)) >= 2
 
         wait_until(both_followers_use_leases, 60, "both followers read under a lease")
     cluster[1].put("page", b"third")

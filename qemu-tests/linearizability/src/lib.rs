@@ -105,7 +105,7 @@ pub fn check(history: &[Operation]) -> Result<(), usize> {
 
 /// The operations among `open` that are worth trying next.
 ///
-/// Writes with an unknown outcome stay open for ever, so trying all their subsets would take
+/// Writes with an unknown outcome stay open forever, so trying all their subsets would take
 /// exponential time. Such a write can always be postponed until an answered operation needs it.
 fn next_steps(history: &[Operation], open: &[usize], values: &[Value]) -> Vec<usize> {
     let (mut answered, unknown): (Vec<usize>, Vec<usize>) =

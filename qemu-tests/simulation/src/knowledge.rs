@@ -1,4 +1,4 @@
-//! What is really the case, independent of what any node believes. Checks compare with this.
+//! The actual state of the cluster, independent of what any node reports. Checks compare with this.
 //!
 //! [`crate::history`] has the clients' side: the values, and which writes were acknowledged.
 

@@ -138,7 +138,7 @@ impl Network {
         }
     }
 
-    /// Carries one direction of a connection, until its end.
+    /// Carries one direction of a connection, until it closes.
     async fn pump(
         &self,
         (from, mut reader): (End, ReadHalf<'_>),

@@ -18,7 +18,7 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(5);
 pub(super) struct GracePeriod(Cell<Option<Instant>>);
 
 impl GracePeriod {
-    /// Begins the period of a commit that has sent its copies at `start`. Returns its end.
+    /// Begins the period of a commit that has sent its copies at `start`. Returns its deadline.
     pub(super) fn begin(&self, start: Instant) -> Instant {
         let end = Instant::now() + start.elapsed().min(WAIT_MAX);
         self.0.set(Some(end));
