@@ -4,13 +4,20 @@ use crate::application::Application;
 use crate::workload::uploads::Uploads;
 use crate::world::{World, fail, world};
 use crate::{checks, faults, setup, status, sys, workload};
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
 use tokio::task::LocalSet;
 
 /// The futures of debug builds need a large stack.
 const STACK_BYTES: usize = 256 << 20;
+/// The simulation never waits for real time. If it uses no CPU for this long, it is deadlocked.
+const IDLE_SECONDS_MAX: u32 = 20;
 
 /// Runs one seed, prints the result, and exits the process.
 pub fn run(seed: u64, prints_trace: bool) -> ! {
+    // Opened first, so that the simulation's descriptors have the same numbers in each run.
+    let statistics = File::open("/proc/self/stat").expect("the statistics of this process");
     // On a new thread, because thread-local state such as the keys of hash maps must not depend on
     // what the process has done before.
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
@@ -27,8 +34,28 @@ pub fn run(seed: u64, prints_trace: bool) -> ! {
         let runtime = runtime.build().expect("the event loop");
         LocalSet::new().block_on(&runtime, steps());
     });
-    let _ = thread.expect("the simulation's thread").join();
+    let thread = thread.expect("the simulation's thread");
+    let (mut ticks, mut idle_seconds) = (Vec::new(), 0);
+    while !thread.is_finished() {
+        std::thread::sleep(Duration::from_secs(1));
+        let before = std::mem::replace(&mut ticks, cpu_ticks(&statistics));
+        idle_seconds = if ticks == before { idle_seconds + 1 } else { 0 };
+        // A trace may wait for its reader.
+        if idle_seconds == IDLE_SECONDS_MAX && !prints_trace {
+            println!("seed {seed} FAILED: no deadlock\n  the simulation's thread is blocked");
+            std::process::abort();
+        }
+    }
     std::process::exit(1)
+}
+
+/// The fields `utime` and `stime` of proc_pid_stat(5).
+fn cpu_ticks(statistics: &File) -> Vec<String> {
+    let mut bytes = [0; 512];
+    statistics.read_at(&mut bytes, 0).expect("reading statistics");
+    let text = String::from_utf8_lossy(&bytes);
+    let after_name = text.rsplit(')').next().unwrap_or_default();
+    Vec::from_iter(after_name.split_whitespace().skip(11).take(2).map(String::from))
 }
 
 async fn steps() {

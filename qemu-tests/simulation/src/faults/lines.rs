@@ -37,7 +37,7 @@ pub(crate) async fn isolate(node: &Node, wait: impl Future<Output = ()>) {
     .await;
 }
 
-async fn cut_during(is_cut: impl Fn(&Node, &Node) -> bool, wait: impl Future<Output = ()>) {
+pub(super) async fn cut_during(is_cut: impl Fn(&Node, &Node) -> bool, wait: impl Future<Output = ()>) {
     let lines = choose("cut", is_cut);
     lines
         .iter()

@@ -7,6 +7,7 @@ mod disks;
 mod lines;
 mod machines;
 pub mod operator;
+mod timed;
 
 pub(crate) use lines::isolate;
 
@@ -70,6 +71,9 @@ pub static FAULTS: &[Fault] = &[
         has_peers,
         || Box::pin(machines::cut_all_power()),
     ),
+    fault("blackout-after-write", always, || Box::pin(timed::cut_all_power_after_write())),
+    fault("stalled-upload", always, || Box::pin(timed::stall_upload())),
+    fault("isolated-reader", has_peers, || Box::pin(timed::isolate_reader())),
     fault("pause", always, || Box::pin(machines::pause())),
     fault("clock-jump", always, || Box::pin(machines::jump_clock())),
     fault("partition", has_peers, || Box::pin(lines::partition())),

@@ -3,6 +3,7 @@
 
 use super::Observation;
 use crate::node::Node;
+use crate::workload::ARCHIVE_KEYS_MAX;
 use crate::world::{fail, world};
 use linearizability::{Condition, Operation};
 use protocol::block::BlockId;
@@ -88,7 +89,7 @@ pub(super) fn check(promises: &[Promise]) {
         let entries = world().history.entries(&bucket).into_iter();
         let operations = Vec::from_iter(entries.map(|entry| entry.operation));
         for promise in promises {
-            for key in 0..world().shape.keys {
+            for key in 0..world().shape.keys + ARCHIVE_KEYS_MAX {
                 let Some(value) = constant_value(&operations, key, promise.period) else {
                     continue;
                 };

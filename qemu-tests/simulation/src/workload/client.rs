@@ -19,7 +19,7 @@ pub enum Precondition {
     Is(Rc<Value>),
 }
 
-/// A client of one bucket on one node. Keys are numbers below [`crate::shape::Shape::keys`].
+/// A client of one bucket on one node. Keys are small numbers.
 ///
 /// An error describes an outcome that the store may have during faults. Any other response fails
 /// the run.
@@ -149,7 +149,7 @@ impl Client {
         if response.status != 200 {
             self.unexpected(&request, response.status);
         }
-        let mut values = vec![None; world().shape.keys];
+        let mut values = vec![None; world().shape.keys + super::ARCHIVE_KEYS_MAX];
         for (name, etag) in response
             .elements("Key")
             .iter()

@@ -1,8 +1,10 @@
 //! The load during the faults: S3 clients on a few keys, and an operator who starts sweeps.
 
+mod archive;
 mod client;
 pub mod uploads;
 
+pub use archive::{ARCHIVE_KEYS_MAX, archive_object};
 pub use client::{Client, Precondition};
 
 use crate::history::Value;
@@ -14,6 +16,11 @@ use protocol::metadata::request::Sweep;
 use std::cell::Cell;
 use std::rc::Rc;
 use tokio::task::{JoinHandle, spawn_local};
+
+thread_local! {
+    /// The number of calls of [`without_writes`] in progress.
+    static WRITE_SUSPENSIONS: Cell<u32> = const { Cell::new(0) };
+}
 
 /// The running workloads.
 pub struct Workloads {
@@ -30,6 +37,7 @@ pub fn start() -> Workloads {
     for _ in 0..world().shape.clients {
         workloads.repeat(use_objects);
     }
+    workloads.repeat(archive::use_archive);
     workloads.repeat(sweep);
     workloads
 }
@@ -52,6 +60,17 @@ impl Workloads {
             task.await.expect("a workload");
         }
     }
+}
+
+/// The S3 clients only read until `during` has completed.
+pub async fn without_writes(during: impl Future<Output = ()>) {
+    WRITE_SUSPENSIONS.set(WRITE_SUSPENSIONS.get() + 1);
+    during.await;
+    WRITE_SUSPENSIONS.set(WRITE_SUSPENSIONS.get() - 1);
+}
+
+fn are_writes_suspended() -> bool {
+    WRITE_SUSPENSIONS.get() > 0
 }
 
 /// A value of any kind: inline, packed, a file, or a file that travels in parts. Some values are
@@ -84,8 +103,9 @@ async fn use_objects() {
             bucket: bucket.clone(),
             patience,
         };
+        let first_choice = if are_writes_suspended() { 51 } else { 1 }; // reads only, or all
         // The history has the outcomes.
-        let _ = match (number(1..=100), seen.clone()) {
+        let _ = match (number(first_choice..=100), seen.clone()) {
             (1..=25, Some(old)) => client.put(key, &any_value(), Precondition::Is(old)).await,
             (26..=50, Some(old)) => {
                 client
