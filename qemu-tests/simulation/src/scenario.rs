@@ -52,10 +52,18 @@ pub fn run(seed: u64, prints_trace: bool) -> ! {
 /// The fields `utime` and `stime` of proc_pid_stat(5).
 fn cpu_ticks(statistics: &File) -> Vec<String> {
     let mut bytes = [0; 512];
-    statistics.read_at(&mut bytes, 0).expect("reading statistics");
+    statistics
+        .read_at(&mut bytes, 0)
+        .expect("reading statistics");
     let text = String::from_utf8_lossy(&bytes);
     let after_name = text.rsplit(')').next().unwrap_or_default();
-    Vec::from_iter(after_name.split_whitespace().skip(11).take(2).map(String::from))
+    Vec::from_iter(
+        after_name
+            .split_whitespace()
+            .skip(11)
+            .take(2)
+            .map(String::from),
+    )
 }
 
 async fn steps() {

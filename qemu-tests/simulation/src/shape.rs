@@ -51,10 +51,10 @@ impl Shape {
     pub(crate) fn choose() -> Self {
         let count = pick(&[1, 2, 2, 3, 3, 3, 3, 3, 3, 4, 4, 4, 5, 6]);
         let storing = count - pick(&[0, 0, 0, 1, 1, 2]).min(count - 1);
-        let zones = if chance(70) {
-            storing.min(pick(&[3, 5]))
-        } else {
-            1 + index(storing)
+        let zones = match number(1..=10) {
+            1..=6 => storing.min(pick(&[3, 5])),
+            7 | 8 => storing.min(2), // one zone can acknowledge a write alone
+            _ => 1 + index(storing),
         };
         let node = |at: usize| NodeShape {
             zone: format!("z{}", 1 + at % if at < storing { zones } else { zones + 1 }),

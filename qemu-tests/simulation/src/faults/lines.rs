@@ -37,7 +37,10 @@ pub(crate) async fn isolate(node: &Node, wait: impl Future<Output = ()>) {
     .await;
 }
 
-pub(super) async fn cut_during(is_cut: impl Fn(&Node, &Node) -> bool, wait: impl Future<Output = ()>) {
+pub(super) async fn cut_during(
+    is_cut: impl Fn(&Node, &Node) -> bool,
+    wait: impl Future<Output = ()>,
+) {
     let lines = choose("cut", is_cut);
     lines
         .iter()

@@ -71,9 +71,16 @@ pub static FAULTS: &[Fault] = &[
         has_peers,
         || Box::pin(machines::cut_all_power()),
     ),
-    fault("blackout-after-write", always, || Box::pin(timed::cut_all_power_after_write())),
+    fault("blackout-after-write", always, || {
+        Box::pin(timed::cut_all_power_after_write())
+    }),
     fault("stalled-upload", always, || Box::pin(timed::stall_upload())),
-    fault("isolated-reader", has_peers, || Box::pin(timed::isolate_reader())),
+    fault("isolated-reader", has_peers, || {
+        Box::pin(timed::isolate_reader())
+    }),
+    fault("held-back-zone", has_copies, || {
+        Box::pin(timed::hold_back_zone())
+    }),
     fault("pause", always, || Box::pin(machines::pause())),
     fault("clock-jump", always, || Box::pin(machines::jump_clock())),
     fault("partition", has_peers, || Box::pin(lines::partition())),

@@ -43,6 +43,38 @@ pub(super) async fn stall_upload() {
     join(archive_object(node, 3 * PATIENCE), stall).await;
 }
 
+/// The smallest zone responds, but its disks are full or hang, while objects are written. If the
+/// other nodes are a majority, the objects exist only there.
+pub(super) async fn hold_back_zone() {
+    let members = world().members();
+    let in_zone = |zone: String| {
+        let nodes = members.iter().copied();
+        Vec::from_iter(nodes.filter(|node| node.shape.capacity_bytes > 0 && node.zone() == zone))
+    };
+    let zones = members.iter().map(|node| in_zone(node.zone()));
+    let smallest = zones.filter(|nodes| !nodes.is_empty()).min_by_key(Vec::len);
+    let (nodes, is_full) = (smallest.unwrap_or_default(), chance(50));
+    let change = |by: i32| {
+        for node in &nodes {
+            event!("the disk of {node} is held back: {by:+}, full: {is_full}");
+            let changed = |count: u32| count.saturating_add_signed(by);
+            match is_full {
+                true => node.disk.fills.update(changed),
+                false => node
+                    .disk
+                    .hangs
+                    .send_modify(|hangs| *hangs = changed(*hangs)),
+            }
+        }
+    };
+    change(1);
+    for _ in 0..2 {
+        archive_object(world().any_node(), PATIENCE).await;
+        random::sleep(1_000..=3_000).await;
+    }
+    change(-1);
+}
+
 /// A bucket is only read for a while, so that nodes get leases. Then one node is cut off, the
 /// others accept a write, and the node is asked for that key.
 pub(super) async fn isolate_reader() {

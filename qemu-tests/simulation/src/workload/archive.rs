@@ -46,7 +46,11 @@ pub async fn archive_object(node: &'static Node, patience: Duration) {
     };
     let key = world().shape.keys + used;
     if client.put(key, &value, Precondition::None).await.is_ok() {
-        check_majority(&client, &value, usize::from(operator::actions().copies_min()) / 2 + 1);
+        check_majority(
+            &client,
+            &value,
+            usize::from(operator::actions().copies_min()) / 2 + 1,
+        );
     }
 }
 
@@ -55,7 +59,9 @@ fn check_majority(client: &Client, value: &Value, majority: usize) {
     let knowledge = &world().knowledge;
     for block in value.blocks(&client.bucket) {
         let may_have_had = |node: &&Node| {
-            node.is_gone() || knowledge.has_had_disk_fault(node) || knowledge.intact_blocks(node).contains(&block)
+            node.is_gone()
+                || knowledge.has_had_disk_fault(node)
+                || knowledge.intact_blocks(node).contains(&block)
         };
         let nodes = world().nodes().into_iter();
         let copies = nodes.filter(may_have_had).take(majority).count();
