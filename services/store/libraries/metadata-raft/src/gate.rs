@@ -38,6 +38,8 @@ pub(crate) struct Gate {
     /// Set when this node rejoins the group: the vote of the leader that removed this node's vote.
     /// The node rejects earlier leaders.
     min_vote: Cell<Option<Vote>>,
+    /// When the current rejoin began, or last admitted a message.
+    rejoin_active_at: Cell<Instant>,
 }
 
 impl Gate {
@@ -47,6 +49,7 @@ impl Gate {
             state: watch::Sender::new(state),
             votes_from: Cell::new(Instant::now() + lease),
             min_vote: Cell::new(None),
+            rejoin_active_at: Cell::new(Instant::now()),
         }
     }
 
@@ -62,7 +65,14 @@ impl Gate {
     /// From now on, admits only messages from this leader and later ones.
     pub(crate) fn rejoin(&self, leader: Vote) {
         self.min_vote.set(Some(leader));
+        self.rejoin_active_at.set(Instant::now());
         self.set(PromiseState::Intact);
+    }
+
+    /// How long the current rejoin has received no message; `None` if this node is not rejoining.
+    pub(crate) fn rejoin_idle_time(&self) -> Option<Duration> {
+        let is_intact = self.promise_state() == PromiseState::Intact;
+        (is_intact && self.min_vote.get().is_some()).then(|| self.rejoin_active_at.get().elapsed())
     }
 
     /// The minimum vote set by [`Self::rejoin`]; `None` if every leader is admitted.
@@ -99,7 +109,12 @@ impl Gate {
             {
                 refuse("the request is from a former leader")
             }
-            PromiseState::Intact => Ok(()),
+            PromiseState::Intact => {
+                if self.min_vote.get().is_some() {
+                    self.rejoin_active_at.set(Instant::now());
+                }
+                Ok(())
+            }
         }
     }
 

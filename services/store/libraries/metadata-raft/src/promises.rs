@@ -22,6 +22,8 @@ use tokio::time::Instant;
 /// A member that has lost promises reports this repeatedly. The leader ignores a report that is
 /// older than this.
 const LOSS_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A leader that needs a removed node again contacts it within this time.
+const READMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The point from which a node rejoins a group after a committed membership change has removed it.
 /// [`Group::two_voter_rejoin_point`] describes the one case without a removal.
@@ -44,6 +46,14 @@ impl Group {
     /// while the node receives the shard again.
     pub fn loss_reason(&self) -> Option<String> {
         self.superblock.loss_reason(self.number())
+    }
+
+    /// Whether this node was removed after losing its promises, and no leader is sending it the
+    /// shard, usually because another node has taken its place. [`Self::loss_reason`] remains,
+    /// because the log is still the old one.
+    pub fn is_left_out(&self) -> bool {
+        let idle_time = self.gate.rejoin_idle_time();
+        idle_time.is_some_and(|time| time >= READMISSION_TIMEOUT)
     }
 
     /// Returns this node's durable progress.

@@ -347,9 +347,11 @@ impl RollbackDetector {
         self.problem.borrow().clone()
     }
 
-    /// Whether a disk rollback was detected, and the node has not recovered yet.
+    /// Whether a disk rollback was detected, and the node has not recovered yet. It has nothing to
+    /// recover in a shard that continues without it.
     pub(crate) fn is_rolled_back(&self) -> bool {
         self.groups()
+            .filter(|group| !group.is_left_out())
             .any(|group| group.loss_reason().as_deref() == Some(ROLLBACK_MESSAGE))
     }
 }

@@ -206,6 +206,35 @@ fn followers_know_the_latest_progress_of_their_leader() {
 }
 
 #[test]
+fn rollback_is_no_longer_reported_when_another_node_has_taken_the_vote() {
+    World::run(6, 4, |world| async move {
+        world.create_cluster(4).await;
+        // Shard 0 would readmit the node, because all storage nodes replicate it.
+        let mut bucket = world.bucket("n1", "home").await;
+        for number in 0..20 {
+            if world.shard_of(bucket) != 0 {
+                break;
+            }
+            bucket = world.bucket("n1", &format!("other{number}")).await;
+        }
+        let shard = world.shard_of(bucket);
+        wait_until_idle().await;
+        let (leader, voters) = world.voters(shard).unwrap();
+        let victim = voters.into_iter().find(|name| *name != leader).unwrap();
+        let copy = world.copy_of_disk(&victim);
+        write(&world, &leader, bucket, 1).await;
+        wait_until_idle().await;
+        world.kill(&victim);
+        world.restore_disk(&victim, &copy);
+        world.start(&victim).await;
+        let is_reported = || world.node(&victim).parts.service.rollback.is_rolled_back();
+        world.wait_until("it is reported", is_reported).await;
+        world.wait_until("it has ended", || !is_reported()).await;
+        assert!(world.node(&victim).parts.store.groups()[shard].is_left_out());
+    });
+}
+
+#[test]
 fn up_to_date_copy_is_accepted() {
     World::run(5, 4, |world| async move {
         world.create_cluster(3).await;
