@@ -197,6 +197,14 @@ impl HealthMonitor {
         }
     }
 
+    /// A node that has just joined replays old rosters, but has received a recent one on admission.
+    fn newest_roster(&self) -> Option<Roster> {
+        let applied = metadata_state::roster(self.proposer.registry().rows());
+        let received = self.proposer.roster().borrow().clone();
+        let rosters = received.into_iter().chain(applied.ok().flatten());
+        rosters.max_by_key(|roster| roster.version)
+    }
+
     /// The layout of blocks that this node has applied.
     fn applied_layout(&self) -> Option<metadata_state::Layout> {
         let layout = metadata_state::layout(self.proposer.registry().rows());
@@ -229,14 +237,16 @@ impl HealthMonitor {
 
     /// Asks every node once. The result includes only the damage that other nodes report.
     async fn poll(&self) -> Safety {
-        let rows = self.proposer.registry().rows();
-        let applied = metadata_state::roster(rows).ok().flatten();
-        let roster = applied.or_else(|| self.proposer.roster().borrow().clone());
+        let roster = self.newest_roster();
         let applied = self.applied_layout();
         let mut answers = self.ask_all(roster.as_ref(), applied.is_none()).await;
         let placed = applied.as_ref().map(block_placement).or_else(|| {
-            let mut reports = answers.reports.values();
-            reports.find_map(|report| report.health.layout.clone())
+            // A layout that is newer than the roster can have nodes that were not asked.
+            let is_known = |key: &NodeKey| roster.iter().any(|one| one.entry(key).is_some());
+            let reports = answers.reports.values();
+            let mut layouts = reports.filter_map(|report| report.health.layout.as_ref());
+            let usable = layouts.find(|one| one.holders.iter().all(|node| is_known(&node.key)));
+            usable.cloned()
         });
         for holder in placed.iter().flat_map(|placed| &placed.holders) {
             if !answers.reports.contains_key(&holder.key) {
