@@ -27,7 +27,7 @@ fn has_cause(seen: &Observation, finding: &Value) -> bool {
     let node = || {
         let mut nodes = world().nodes().into_iter();
         let named = nodes.find(|node| finding["parameters"]["node"] == node.name);
-        named.expect("the node of a finding")
+        named.unwrap_or_else(|| seen.refute(format_args!("no such node: {}", finding["what"])))
     };
     let (faults, actions) = (knowledge.faults(), operator::actions());
     let has_occurred = |name: &str| faults.iter().any(|fault| fault.name == name);
