@@ -86,6 +86,11 @@ impl Knowledge {
         self.faults.borrow().clone()
     }
 
+    /// Whether a fault with this name has begun.
+    pub fn has_occurred(&self, name: &str) -> bool {
+        self.faults.borrow().iter().any(|fault| fault.name == name)
+    }
+
     /// Records the time during which `fault` runs.
     pub async fn record_fault(&self, name: &'static str, fault: impl Future<Output = ()>) {
         let index = self.faults.borrow().len();

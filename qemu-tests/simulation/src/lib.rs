@@ -4,7 +4,8 @@
 //!
 //! Start with [`scenario`], which lists the steps of a run.
 //!
-//! - the test: [`shape`], [`setup`], [`workload`], [`faults`], [`checks`], [`status`]
+//! - the test: [`shape`], [`setup`], [`workload`], [`application`], [`faults`], [`checks`],
+//!   [`status`]
 //! - the facts that checks rely on: [`knowledge`], [`history`]
 //! - the environment: [`world`], [`node`], [`process`], [`services`], [`bus`], [`network`], [`disk`]
 //! - determinism: `sys`, [`random`], [`trace`]

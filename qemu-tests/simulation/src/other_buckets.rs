@@ -3,38 +3,29 @@
 
 use crate::checks::eventually;
 use crate::node::Node;
-use crate::setup::text;
+use crate::setup::{TIMEOUT, new_bucket, text};
 use crate::workload::uploads;
 use crate::world::world;
-use crate::{application, bus, random};
+use crate::{application, bus};
 use protocol::block::scope::OBJECT_BLOCKS;
-use protocol::block::{BlockCall, BlockRef, Blocks, HashKey};
+use protocol::block::{BlockCall, BlockRef, Blocks};
 use protocol::metadata::request::{
-    Authorize, CreateBucket, GetObject, GetPart, ListObjects, SnapshotVersions, Snapshots,
+    Authorize, GetObject, GetPart, ListObjects, SnapshotVersions, Snapshots,
 };
 use protocol::metadata::{BucketId, Content, Entry, MetadataError, PAGE_MAX};
 use runtime::Client;
-use std::time::Duration;
-
-const SETUP_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Whether this run is in the given third of the seeds, and cannot lose the only copy of a block.
 pub(crate) fn is_chosen(third: u64) -> bool {
     let shape = &world().shape;
-    let mut faults = shape.faults.iter();
-    let may_lose = shape.copies == 1 && faults.any(|fault| fault.name == "damaged-blocks");
+    let may_lose = shape.copies == 1 && shape.has_fault("damaged-blocks");
     world().seed % 3 == third && !may_lose
 }
 
 /// Creates a bucket that belongs to the access key `owner`.
 pub(crate) async fn create(name: String, owner: &str) {
-    eventually("setup: buckets", SETUP_TIMEOUT, async || {
-        let create = CreateBucket {
-            name: name.clone(),
-            owner: owner.into(),
-            hash_key: HashKey(std::array::from_fn(|_| random::index(256) as u8)),
-            locked: false,
-        };
+    eventually("setup: buckets", TIMEOUT, async || {
+        let create = new_bucket(name.clone(), owner);
         world().any_node().ask(create).await.map_err(text)
     })
     .await;

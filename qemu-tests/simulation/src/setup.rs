@@ -18,7 +18,7 @@ use runtime::AsyncChannel;
 use std::time::Duration;
 
 /// The time limit of each step.
-const TIMEOUT: Duration = Duration::from_secs(300);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Starts the nodes of the shape, creates the key and the buckets, and waits until the cluster has
 /// its layout and its voters.
@@ -125,17 +125,22 @@ async fn create_buckets(node: &'static Node) -> Result<(), String> {
     };
     node.ask(CreateKey { key }).await.map_err(text)?;
     for number in 0..world().shape.buckets {
-        let create = CreateBucket {
-            name: format!("bucket{number}"),
-            owner: CREDENTIALS.access_key.into(),
-            hash_key: HashKey(std::array::from_fn(|_| random::index(256) as u8)),
-            locked: false,
-        };
+        let create = new_bucket(format!("bucket{number}"), CREDENTIALS.access_key);
         world()
             .history
             .add_bucket(node.ask(create).await.map_err(text)?);
     }
     Ok(())
+}
+
+/// The request for a bucket that belongs to the access key `owner`.
+pub(crate) fn new_bucket(name: String, owner: &str) -> CreateBucket {
+    CreateBucket {
+        name,
+        owner: owner.into(),
+        hash_key: HashKey(std::array::from_fn(|_| random::index(256) as u8)),
+        locked: false,
+    }
 }
 
 /// An error as text.

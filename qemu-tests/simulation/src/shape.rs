@@ -90,6 +90,11 @@ impl Shape {
         shape.faults = faults.collect();
         shape
     }
+
+    /// Whether the kind of fault with this name can occur.
+    pub fn has_fault(&self, name: &str) -> bool {
+        self.faults.iter().any(|fault| fault.name == name)
+    }
 }
 
 impl fmt::Display for Shape {

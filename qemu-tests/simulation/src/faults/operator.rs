@@ -198,8 +198,7 @@ async fn remove_node() {
     apply(&edits_without(old).await).await;
     // `node leave` accepts that a shard is one voter short for a moment. If the victim lost its
     // log just then, two voters would be lost.
-    let mut faults = world().shape.faults.iter();
-    let needs_all_voters = faults.any(|fault| fault.name == "lost-files");
+    let needs_all_voters = world().shape.has_fault("lost-files");
     let may_leave = async |node: &'static Node| {
         if node.ask(Layout).await.map_err(text)?.moving.is_some() {
             return Err("blocks are moving".to_owned());

@@ -30,10 +30,9 @@ fn has_cause(seen: &Observation, finding: &Value) -> bool {
         named.unwrap_or_else(|| seen.refute(format_args!("no such node: {}", finding["what"])))
     };
     let (faults, actions) = (knowledge.faults(), operator::actions());
-    let has_occurred = |name: &str| faults.iter().any(|fault| fault.name == name);
     let has_lost_files = |node: &Node| {
         node.index == world().shape.victim
-            && (has_occurred("old-disk") || has_occurred("lost-files"))
+            && (knowledge.has_occurred("old-disk") || knowledge.has_occurred("lost-files"))
     };
     let is_unreachable = |node: &&Node| !lately.is_connected(asked, node);
     // A node describes the layout that it has applied, which may be an earlier one.

@@ -168,7 +168,10 @@ impl Window {
 
     /// Whether the same processes ran all the time, on a disk that worked.
     pub(super) fn is_steady(&self, node: &Node) -> bool {
-        let is_same = |one: &Option<Rc<Process>>, other: &Option<Rc<Process>>| matches!((one, other), (Some(one), Some(other)) if Rc::ptr_eq(one, other));
+        let is_same = |one: &Option<Rc<Process>>, other: &Option<Rc<Process>>| {
+            let both = one.as_ref().zip(other.as_ref());
+            both.is_some_and(|(one, other)| Rc::ptr_eq(one, other))
+        };
         self.first().of(node).is_some_and(|first| {
             !self.node_ever(node, |state| {
                 !(is_same(&first.metadata, &state.metadata)

@@ -213,13 +213,7 @@ impl Client {
             Ok(response) => {
                 let code = response.elements("Code").concat();
                 let reason = format!("{text}: {} {code}", response.status);
-                let has_clock_jumped = || {
-                    world()
-                        .knowledge
-                        .faults()
-                        .iter()
-                        .any(|fault| fault.name == "clock-jump")
-                };
+                let has_clock_jumped = || world().knowledge.has_occurred("clock-jump");
                 match (response.status, code.as_str()) {
                     (404, "NoSuchKey" | "") | (412, _) => return (started, Ok(response)),
                     (503 | 507, _) | (409, "OperationAborted") => {}
