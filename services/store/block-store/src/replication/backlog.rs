@@ -81,8 +81,10 @@ impl<D: Disk> Replication<D> {
     /// See [`protocol::block::BlockCall::Backlog`].
     pub(crate) fn backlog(&self) -> Result<StoreBacklog, BlockError> {
         let losses = self.shared.damage.borrow().total_found() + self.shared.missing_files.get();
+        // On an empty disk the epochs begin again, and only the store's identity differs.
+        let start = self.pending.first_epoch ^ self.shared.epochs.current().store;
         let mut backlog = StoreBacklog {
-            generation: self.pending.first_epoch.wrapping_add(losses),
+            generation: start.wrapping_add(losses),
             is_capped: self.shared.total_space()?.is_capped,
             ..StoreBacklog::default()
         };

@@ -35,6 +35,15 @@ fn large_and_small_blocks_are_pending_until_they_arrive() {
 }
 
 #[test]
+fn new_stores_have_different_generations() {
+    run(async {
+        let cluster = Cluster::of(2).await;
+        let generation = |node| cluster.replication(node).backlog().unwrap().generation;
+        assert_ne!(generation(0), generation(1));
+    });
+}
+
+#[test]
 fn holders_are_unknown_after_restart_until_queried() {
     run(async {
         let mut cluster = Cluster::of(3).await;
