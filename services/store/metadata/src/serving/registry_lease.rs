@@ -35,7 +35,7 @@
 use crate::error::unavailable;
 use crate::proposer::{Failure, Leader, Proposer, search_deadline, unexpected};
 use metadata_raft::{Consensus, Group, Shard};
-use protocol::metadata::MetadataError;
+use protocol::metadata::{Change, MetadataError, Operation};
 use protocol::peers::{LEASE_MS, PeersAnswer, PeersCall, RENEWAL_INTERVAL_MS};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,6 +67,8 @@ pub(crate) struct RegistryLease {
     /// Every write that was admitted under a revision before this one has ended.
     drained_revision: Cell<Option<u64>>,
     leases: RefCell<Leases>,
+    /// When this node last forwarded a change that does not raise the revision.
+    untracked_change_at: Cell<Option<Instant>>,
 }
 
 /// The leases, as the leader of shard 0 knows them.
@@ -99,6 +101,7 @@ impl RegistryLease {
             renewed: Notify::new(),
             drained_revision: Cell::new(None),
             leases: RefCell::default(),
+            untracked_change_at: Cell::new(None),
         }
     }
 
@@ -110,6 +113,28 @@ impl RegistryLease {
         let first = || store.standalone_until().map(|alone| alone + LEASE);
         let until = || self.until.get().or_else(first);
         store.is_alone() || until().is_some_and(|until| Instant::now() < until)
+    }
+
+    /// Whether this node's copy may answer this read of the registry. Changes of the vault and of
+    /// backup times do not raise the revision, so the copy may not have one that this node has just
+    /// forwarded.
+    pub(crate) fn covers(&self, read: &Operation) -> bool {
+        let is_untracked = matches!(
+            read,
+            Operation::VaultEntry { .. } | Operation::ListVault { .. } | Operation::BackupTimes
+        );
+        let is_recent = |at: Instant| at.elapsed() < LEASE;
+        self.is_held() && !(is_untracked && self.untracked_change_at.get().is_some_and(is_recent))
+    }
+
+    /// Records that a call to the leader has ended, for [`Self::covers`].
+    pub(crate) fn record_forwarded(&self, operation: &Operation) {
+        if let Operation::Change(
+            Change::PutVaultEntry(_) | Change::DeleteVaultEntry { .. } | Change::NoteBackup,
+        ) = operation
+        {
+            self.untracked_change_at.set(Some(Instant::now()));
+        }
     }
 
     /// The rows of shard 0, read by its leader or under the lease.

@@ -154,11 +154,12 @@ impl Service {
         let read = read_target(&call.operation);
         let is_read = read.is_some() || matches!(call.operation, Operation::GetFootprint { .. });
         loop {
-            let is_local_read =
-                matches!(read, Some(ReadTarget::Registry)) && self.registry_lease.is_held();
+            let is_local_read = matches!(read, Some(ReadTarget::Registry))
+                && self.registry_lease.covers(&call.operation);
             let found = if is_local_read || group.is_leader() {
                 Ok(Leader::Here)
             } else {
+                let operation = &call.operation;
                 let (client, call) = (scope.into(), call.clone());
                 let ask = match witness.map(<[Epoch]>::to_vec) {
                     None => PeersCall::Ask { client, call },
@@ -168,7 +169,9 @@ impl Service {
                         witness,
                     },
                 };
-                self.proposer.ask_leader(group, &ask, is_read, until).await
+                let found = self.proposer.ask_leader(group, &ask, is_read, until).await;
+                self.registry_lease.record_forwarded(operation);
+                found
             };
             match found {
                 Ok(Leader::Here) => {

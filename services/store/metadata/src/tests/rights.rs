@@ -1,7 +1,7 @@
 //! Once a revocation is confirmed, it applies on every node.
 
 use super::*;
-use protocol::metadata::AccessKey;
+use protocol::metadata::{AccessKey, VaultEntry, VaultSecret};
 
 pub(super) fn new_key(id: &str) -> Operation {
     Operation::Change(Change::CreateKey {
@@ -165,4 +165,26 @@ fn write_with_deleted_key_has_no_effect_after_the_deletion() {
             assert!(result.is_err() || later.is_ok());
         });
     }
+}
+
+#[test]
+fn node_reads_its_own_change_of_the_vault() {
+    World::run(9, 1, |world| async move {
+        world.create_cluster(3).await;
+        world.use_wan_delays();
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        for round in 0..12 {
+            let (node, name) = (format!("n{}", round % 3 + 1), format!("entry-{round}"));
+            let put = Change::PutVaultEntry(VaultEntry {
+                name: name.clone(),
+                revision: 0,
+                value: vec![1],
+                due_ms: None,
+                secret: VaultSecret::Plain(Vec::new()),
+            });
+            world.call(&node, put).await.unwrap();
+            let read = world.call(&node, Operation::VaultEntry { name }).await;
+            assert!(matches!(read, Ok(Reply::VaultEntry(Some(_)))), "{read:?}");
+        }
+    });
 }
