@@ -36,7 +36,7 @@ def test_cluster_survives_the_kill_of_each_process(cluster, name):
     assert home.launcher.poll() is None
     assert home.get("before") == cluster[0].get("before") == name.encode()
     wait_until(
-        lambda: all(service["state"] == "ready" for name, service in home.services().items() if name != "backup"),
+        lambda: all(service["state"] in ("ready", "idle") for service in home.services().values()),
         START_TIMEOUT,
         "all of its processes run",
     )

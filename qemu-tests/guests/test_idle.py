@@ -48,7 +48,8 @@ def test_idle_server_has_no_process_and_any_client_starts_it(node, tmp_path):
     ]:
         wait_until_idle(node)
         before = starts(node)
-        assert "nap" not in {item["name"] for item in node.run_json("caps")}
+        [listed] = [item for item in node.run_json("caps") if item["name"] == "nap"]
+        assert (listed["idle"], listed["pid"], listed["actual"]) == (True, None, [])
         assert client() == before + "x"
     wait_until_idle(node)
     status = node.run_json("status")

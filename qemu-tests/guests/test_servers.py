@@ -42,8 +42,7 @@ def test_nginx_serves_many_clients(tmp_path):
         root.write_text(home.certificate_authority())
         assert browse(https, "wiki.web.localhost", root, "/large")[1] == large.encode()
         assert home.run_json("caps", "--can", "web", "site")["can"]
-        running = home.services().keys() - {"backup"}
-        assert {item["name"]: item["alarm"] for item in home.run_json("caps")} == dict.fromkeys(running, False)
+        assert {item["name"]: item["alarm"] for item in home.run_json("caps")} == dict.fromkeys(home.services(), False)
 
 
 def test_image_update_succeeds_or_changes_nothing(own_home):

@@ -1,6 +1,7 @@
 """An idle node stays below its memory limit, because unused services have no process."""
 
 import os
+import re
 import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -71,10 +72,27 @@ def test_first_tls_connection_starts_pages(tmp_path):
         assert browse(port, "localhost", root)[0] == 200
 
 
+def test_caps_show_the_rights_of_an_idle_service(home):
+    def caps():
+        rows = home.run_json("caps")
+        assert sorted(row["name"] for row in rows) == sorted(home.services())
+        assert not [row for row in rows if row["alarm"]]
+        return next(row for row in rows if row["name"] == "backup")
+
+    idle, text = caps(), home.trousseau("caps").stdout
+    assert re.search(r"^backup +idle +0 +none +\d+ allowed +none$", text, re.MULTILINE), text
+    assert re.search(r"^  backup +metadata:backup block-store:object-blocks$", text, re.MULTILINE), text
+    with connect_to_backup(home):
+        running = caps()
+        assert (running["idle"], running["pid"]) == (False, home.pid("backup")) and running["actual"]
+    assert idle == running | {"idle": True, "pid": None, "given": [], "actual": [], "descriptors": 0}
+
+
 def test_commands_accept_an_idle_service(home):
     assert home.run_json("fds", "pages") == []
     assert home.run_json("trace", "pages", "--seconds", 1)["calls"] == []
-    assert "is idle; it may reach console:signed" in home.trousseau("caps").stdout
+    metrics = {row["metric"]: row["value"] for row in home.run_json("metrics") if row["of"] == "pages"}
+    assert (metrics["ready"], metrics["memory_proportional_bytes"], metrics["descriptors"]) == (1, 0, 0)
     assert home.run_json("restart", "pages") == {"restarted": "pages"}
     wait_until(lambda: state(home, "pages") == "ready", 60, "the service starts")
 

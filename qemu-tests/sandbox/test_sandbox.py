@@ -3,6 +3,7 @@
 import os
 import re
 import subprocess
+import time
 import tomllib
 from pathlib import Path
 
@@ -38,13 +39,13 @@ SERVICES = sorted(name for name in RUNNING if MANIFESTS[name]["rank"] >= 4)
 FILTERED = sorted(RUNNING - {"init"})
 OWN_NAMESPACES = ["user", "mnt", "pid", "ipc", "uts", "cgroup"]
 CAP_DAC_READ_SEARCH, CAP_SYS_ADMIN, CAP_SYS_RESOURCE = 1 << 2, 1 << 21, 1 << 24
-PIDS = {}
+PIDS, NEXT_CHALLENGE = {}, {}
 
 
 @pytest.fixture(scope="module", params=USERS)
 def home(request, tmp_path_factory):
     """Runs all services. The webhook enables the resolver, an import enables the importer, and a
-    challenge keeps accounts running for ten minutes."""
+    connection keeps backup running."""
     webhooks = ["hook=http://hook.example.test/"]
     options = ["--nameserver", f"127.0.0.1:{free_port()}"]
     options += [word for flag in ("--https", "--http") for word in (flag, f"127.0.0.1:{free_port()}")]
@@ -62,18 +63,19 @@ def home(request, tmp_path_factory):
             old.put("key", bucket="imported")
             command = home._as_user(["--data", home.data, "import", "--all", "--read-through"])
             subprocess.run(command, env=os.environ | old.aws_variables, check=True, timeout=60)
-        logins.post(home, "challenge")
-        yield home
+        with connect_to_backup(home):
+            yield home
 
 
 def pid_of(home, name):
     """Like `home.pid`, but queries the node again only if the process has exited. These tests need
     a thousand pids, and each query makes the node examine all its processes. A service
     that stops when it is idle gets a client first."""
-    if name == "backup":
-        connect_to_backup(home).close()
-    elif name == "pages":
+    if name == "pages":
         fetch(home, "/login/options")
+    elif name == "accounts" and time.monotonic() >= NEXT_CHALLENGE.get(home, 0):
+        logins.post(home, "challenge")  # It keeps the service running for ten minutes.
+        NEXT_CHALLENGE[home] = time.monotonic() + 60
     if (home, name) not in PIDS or not is_alive(PIDS[home, name]):
         PIDS[home, name] = home.pid(name)
     return PIDS[home, name]
@@ -251,8 +253,7 @@ def test_caps_show_declared_and_actual_descriptors(home):
         """
         pids = {name: pid_of(home, name) for name in SERVICES}
         caps = {process["name"]: process for process in home.run_json("caps")}
-        if not all(name in caps and is_alive(pid) for name, pid in pids.items()):
-            return None  # A service has become idle.
+        assert {name: caps[name]["pid"] for name in SERVICES} == pids
         more = {name: set(caps[name]["actual"]) ^ descriptors_of(pid) for name, pid in pids.items()}
         return caps if all(len(more[name]) <= (name == "console") for name in SERVICES) else None
 

@@ -22,6 +22,7 @@ mod descriptor_policy;
 mod encryption;
 pub mod exclusion;
 mod install;
+mod inventory;
 mod invitation;
 pub mod logs;
 pub mod metrics;

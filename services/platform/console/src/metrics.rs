@@ -1,8 +1,10 @@
 //! `metrics`: all metrics of the node, one per row.
 
 use crate::console::Console;
-use crate::node::{is_healthy, node, processes, supervised};
+use crate::inventory::Inventory;
+use crate::node::{is_healthy, is_waking, node};
 use crate::report::{CommandError, Report};
+use manifests::Policy;
 use protocol::inspect::{Process, Service};
 use serde_json::{Value, json};
 
@@ -10,16 +12,18 @@ pub(crate) async fn metrics(console: &Console) -> Result<Report, CommandError> {
     Ok(report(of_node(console).await?))
 }
 
-/// The metrics of the node, its processes and its services.
+/// The metrics of the node, its processes and its services. An idle service counts as a process
+/// that uses nothing, so that its time series have no gaps.
 pub async fn of_node(console: &Console) -> Result<Vec<Value>, CommandError> {
-    let (node, processes) = (node(console).await?, processes(console).await?);
-    let services = supervised(console).await?;
+    let (node, inventory) = (node(console).await?, Inventory::take(console).await?);
+    let grants = console.grants();
     let mut rows = vec![
         metric("uptime_ms", &node.name, node.uptime_ms),
         metric("ready", &node.name, u64::from(node.ready)),
     ];
-    rows.extend(processes.iter().flat_map(process_metrics));
-    rows.extend(services.iter().flat_map(service_metrics));
+    rows.extend(inventory.processes.iter().flat_map(process_metrics));
+    let services = inventory.services.iter();
+    rows.extend(services.flat_map(|service| service_metrics(&grants.policy, service)));
     Ok(rows)
 }
 
@@ -44,11 +48,13 @@ fn process_metrics(process: &Process) -> [Value; 5] {
     ]
 }
 
-fn service_metrics(service: &Service) -> [Value; 3] {
+fn service_metrics(policy: &Policy, service: &Service) -> [Value; 3] {
     let of = |name, value| metric(name, &service.name, value);
     let denied = service.denied.iter().map(|(_, count)| u64::from(*count));
+    let is_ready = is_healthy(&service.state)
+        || is_waking(policy, &service.name, &service.state, &service.last_reason);
     [
-        of("ready", u64::from(is_healthy(&service.state))),
+        of("ready", u64::from(is_ready)),
         of("restarts", u64::from(service.restarts)),
         of("denied_system_calls", denied.sum()),
     ]

@@ -2,9 +2,10 @@
 
 use crate::console::{Console, Supervisor};
 use crate::descriptor_policy::{self, KnownPeers};
+use crate::inventory::{Inventory, is_idle};
 use crate::report::{Answer, CommandError, Report, done, insert};
 use crate::{cluster, schedule};
-use manifests::{APP_SPAWNER, Destinations, Manifest};
+use manifests::{APP_SPAWNER, Destinations, Manifest, Policy};
 use protocol::inspect::{
     ELSEWHERE, IDLE, InspectAnswer, InspectCall, Node, Power, Process, Service, Upgrade,
 };
@@ -16,6 +17,8 @@ use std::net::{IpAddr, SocketAddr};
 const DECLARED_PER_LINE: usize = 3;
 
 const GRANTS_LEGEND: &str = "Granted by the manifests, as NAME:KIND (`outside`: connections out of the cluster; `across`: calls between members; `strangers`: calls from unknown nodes):";
+
+const IDLE_LEGEND: &str = "Idle services start when a client connects. They may then reach:";
 
 /// Queries init for the state of the node.
 pub async fn node(console: &Console) -> Result<Node, CommandError> {
@@ -108,16 +111,27 @@ pub(crate) fn is_healthy(state: &str) -> bool {
     state == "ready" || state == IDLE || state.starts_with(ELSEWHERE)
 }
 
+/// Whether a client has just woken a built-in service. That is part of normal operation, unlike a
+/// start after a failure, which has a `last_reason`.
+pub(crate) fn is_waking(policy: &Policy, name: &str, state: &str, last_reason: &str) -> bool {
+    let manifest = policy.get(name);
+    manifest.is_some_and(|manifest| manifest.stops_when_idle && manifest.is_built_in())
+        && matches!(state, "waiting" | "starting")
+        && last_reason.is_empty()
+}
+
 /// The node, and its output fields for `status`.
 pub(crate) async fn status(console: &Console) -> Result<(Node, Value), CommandError> {
     let node = node(console).await?;
     let (rows, schedule) = tokio::join!(rows(console), schedule::schedule(console));
     let rows = rows?;
     let (mut not_ready, mut memory_kb) = (Vec::new(), 0);
+    let grants = console.grants();
     for row in &rows {
-        let text = |name| row.get(name).and_then(Value::as_str);
-        if !text("state").is_some_and(is_healthy) {
-            not_ready.extend(text("name"));
+        let text = |name| row.get(name).and_then(Value::as_str).unwrap_or_default();
+        let (name, state) = (text("name"), text("state"));
+        if !is_healthy(state) && !is_waking(&grants.policy, name, state, text("last_reason")) {
+            not_ready.push(name);
         }
         memory_kb += row.get("memory_kb").and_then(Value::as_u64).unwrap_or(0);
     }
@@ -201,7 +215,7 @@ pub(crate) async fn power(console: &Console, then: Power) -> Answer {
 
 /// `fds [SERVICE]`. An idle service has no descriptors.
 pub(crate) async fn descriptors(console: &Console, service: Option<&str>) -> Answer {
-    let processes = processes(console).await?;
+    let processes = Inventory::take(console).await?.processes;
     let rows: Vec<Value> = processes
         .iter()
         .filter(|process| service.is_none_or(|service| process.name == service))
@@ -211,21 +225,21 @@ pub(crate) async fn descriptors(console: &Console, service: Option<&str>) -> Ans
             })
         })
         .collect();
-    if let Some(name) = service.filter(|_| rows.is_empty()) {
-        let is_idle = |one: &Service| one.name == name && one.state == IDLE;
-        if !supervised(console).await?.iter().any(is_idle) {
-            return Err(CommandError::Failed(format!("unknown process {name:?}")));
-        }
+    if let Some(name) = service.filter(|name| !processes.iter().any(|one| one.name == *name)) {
+        return Err(CommandError::Failed(format!("unknown process {name:?}")));
     }
     Ok(Report::Table(&["name", "descriptor", "what"], rows))
 }
 
-/// `caps`: for each process the rights that its manifest declares, the grants that it got, the
-/// descriptors that it holds, and the system calls that its seccomp filter allows.
+/// `caps`: for each process and each idle service the rights that its manifest declares, the grants
+/// that it got, the descriptors that it holds, and the system calls that its seccomp filter allows.
 pub(crate) async fn caps(console: &Console) -> Answer {
+    let Inventory {
+        services,
+        processes,
+    } = Inventory::take(console).await?;
     let grants = console.grants();
     let policy = &grants.policy;
-    let (services, processes) = (supervised(console).await?, processes(console).await?);
     let nodes = other_nodes(console).await;
     let known = KnownPeers {
         named: &grants.addresses,
@@ -233,7 +247,7 @@ pub(crate) async fn caps(console: &Console) -> Answer {
     };
     let mut table = Vec::new();
     let rows = processes.iter().map(|process| {
-        let service = services.iter().find(|service| service.pid == process.pid);
+        let service = services.iter().find(|service| service.pid == process.pid && !is_idle(process));
         let manifest = policy.get(&process.name);
         let profile = manifest.and_then(|manifest| sandbox_profiles::profile(&manifest.profile));
         let allowed: Vec<&str> = profile.map(|profile| {
@@ -250,7 +264,8 @@ pub(crate) async fn caps(console: &Console) -> Answer {
         table.push(summary(process, manifest, allowed.len(), &undeclared_fds));
         json!({
             "name": process.name,
-            "pid": process.host_pid,
+            "pid": (!is_idle(process)).then_some(process.host_pid),
+            "idle": is_idle(process),
             "declared": manifest.map(declared).unwrap_or_default(),
             "given": service.map(given).unwrap_or_default(),
             "calls": manifest.map(calls).unwrap_or_default(),
@@ -293,14 +308,14 @@ pub(crate) async fn caps(console: &Console) -> Answer {
         let disks = names.filter(|name| name.starts_with(protocol::disks::GRANT_PREFIX));
         lines.extend(disks.map(|name| format!("  {:13} {name}", service.name)));
     }
-    let idle = services.iter().filter(|service| service.state == IDLE);
-    let idle = idle.filter_map(|service| policy.get(&service.name));
-    for manifest in idle.filter(|manifest| manifest.is_built_in()) {
+    let idle = processes.iter().filter(|process| is_idle(process));
+    let idle = Vec::from_iter(idle.filter_map(|process| policy.get(&process.name)));
+    if !idle.is_empty() {
+        lines.extend([String::new(), IDLE_LEGEND.into()]);
+    }
+    for manifest in idle {
         let reached = [calls(manifest), outside(&grants.addresses, manifest)].concat();
-        lines.extend([
-            format!("  {:13} {}", manifest.name, declared(manifest).join(" ")),
-            format!("  {:13} is idle; it may reach {}", "", reached.join(" ")),
-        ]);
+        lines.push(format!("  {:13} {}", manifest.name, reached.join(" ")));
     }
     let parts = vec![Report::Table(columns, table), Report::Lines(lines)];
     Ok(Report::Page(parts, rows))
@@ -330,8 +345,12 @@ fn summary(
         }
         count => format!("{count} (privileged)"),
     };
+    let pid = match is_idle(process) {
+        true => json!(IDLE),
+        false => json!(process.host_pid),
+    };
     json!({
-        "name": process.name, "pid": process.host_pid, "descriptors": process.descriptors.len(),
+        "name": process.name, "pid": pid, "descriptors": process.descriptors.len(),
         "undeclared": undeclared, "system_calls": calls, "linux_capabilities": capabilities,
     })
 }
