@@ -81,7 +81,7 @@ impl<'a> Installer<'a> {
             sources,
             storage,
         } = plan;
-        replicated::choose_storage(self.data, &self.servers, &mut installation, storage)?;
+        self.choose_storage(&mut installation, storage)?;
         self.confirm(&installation)?;
         self.begin_deployment(&mut installation.server)?;
         // Rebuild the blueprint, because the site's URL is known only now.

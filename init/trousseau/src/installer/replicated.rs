@@ -61,6 +61,15 @@ impl Placement {
 }
 
 impl Installer<'_> {
+    /// See [`choose_storage`].
+    pub(super) fn choose_storage(
+        &self,
+        installation: &mut Installation,
+        demand: Storage,
+    ) -> Result<(), String> {
+        choose_storage(self.data, &self.servers, installation, demand)
+    }
+
     fn records(&self) -> Records<'_> {
         Records {
             data: self.data,

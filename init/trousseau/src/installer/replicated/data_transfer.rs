@@ -138,12 +138,7 @@ impl Installer<'_> {
         installation
             .storage
             .apply(&mut installation.server, Some(current))?;
-        super::choose_storage(
-            self.data,
-            &self.servers,
-            &mut installation,
-            Storage::Replicated,
-        )?;
+        self.choose_storage(&mut installation, Storage::Replicated)?;
         if current.volume.is_none() {
             self.confirm(&installation)?;
         }

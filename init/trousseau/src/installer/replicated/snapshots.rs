@@ -121,12 +121,7 @@ impl Installer<'_> {
             .volume
             .iter_mut()
             .for_each(|volume| volume.restore_from = snapshot.as_ref().map(|one| one.number));
-        super::choose_storage(
-            self.data,
-            &self.servers,
-            &mut installation,
-            Storage::Replicated,
-        )?;
+        self.choose_storage(&mut installation, Storage::Replicated)?;
         self.check_policy(&installation.server)?;
         self.confirm(&installation)?;
         self.begin_deployment(&mut installation.server)?;
