@@ -258,6 +258,11 @@ async fn wait_until_ready(
     {
         return Vec::new();
     }
+    if !restarts.whole_node {
+        // A supervisor answers only after it has passed the new settings on to the services that
+        // keep running, this one included. Without this, the next command could see the old ones.
+        let _ = node::supervised(console).await;
+    }
     let until = Instant::now() + READY_TIMEOUT;
     while !waiting.is_empty() && Instant::now() < until {
         sleep(POLL_INTERVAL).await;
