@@ -52,7 +52,7 @@ pub(crate) fn is_idle(process: &Process) -> bool {
 
 /// Whether the processes were measured while no service started or exited. A new process has its
 /// service's name only after its first instructions. Until then no manifest accounts for its
-/// descriptors, or for the sockets that lead to it.
+/// descriptors, or for the sockets connected to it.
 fn is_settled(before: &[Service], processes: &[Process], after: &[Service]) -> bool {
     let pids = |services: &[Service]| Vec::from_iter(services.iter().map(|one| one.pid));
     // The kernel truncates long names.
@@ -60,7 +60,15 @@ fn is_settled(before: &[Service], processes: &[Process], after: &[Service]) -> b
         let mut own = processes.iter().filter(|one| one.pid == service.pid);
         service.state == "starting" && own.any(|one| !service.name.starts_with(&one.name))
     };
-    pids(before) == pids(after) && !before.iter().any(is_unnamed)
+    pids(before) == pids(after)
+        && !before.iter().any(is_unnamed)
+        && !processes.iter().any(has_name_from_exec)
+}
+
+/// Finds the new sandboxes of functions, which no supervisor lists. The kernel names a process that
+/// executes a descriptor after its number or, since Linux 6.14, after its file.
+fn has_name_from_exec(process: &Process) -> bool {
+    process.name.parse::<u32>().is_ok() || process.name.starts_with("memfd:")
 }
 
 /// An entry for each service that starts on demand and has no process, even if a client has just
@@ -134,8 +142,11 @@ limits = { memory_mb = 1, processes = 1, open_files = 16 }
         let (idle, starting, ready) = (backup(0, IDLE), backup(7, "starting"), backup(7, "ready"));
         for (before, name, after, expected) in [
             (&idle, None, &idle, true),
+            (&idle, Some("function"), &idle, true),
+            (&idle, Some("4"), &idle, false),
+            (&idle, Some("memfd:trousseau"), &idle, false),
             (&idle, Some("orchestrator"), &starting, false),
-            (&starting, Some("4"), &starting, false),
+            (&starting, Some("orchestrator"), &starting, false),
             (&starting, Some("4"), &ready, false),
             (&starting, Some("backup"), &ready, true),
             (&ready, Some("backup"), &ready, true),
