@@ -4,8 +4,12 @@ from home import wait_until
 
 
 def leased_reads(home):
-    lines = home.run_json("metrics", "--prometheus")
-    return next(int(line.split()[1]) for line in lines if line.startswith("trousseau_leased_reads_total"))
+    def samples():
+        lines = home.run_json("metrics", "--prometheus")
+        return [line for line in lines if line.startswith("trousseau_leased_reads_total")]
+
+    [sample] = wait_until(samples, 60, "metadata reports its metrics in time")
+    return int(sample.split()[1])
 
 
 def test_followers_read_under_a_lease_and_see_every_write(cluster):

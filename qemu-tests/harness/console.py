@@ -146,6 +146,11 @@ class ConsoleUser:
             # The console reloads when its session ends.
             if "Execution context was destroyed" not in error.message:
                 raise
+        self.wait_for_rendering()
+
+    def wait_for_rendering(self):
+        """A view that is still loading, for example after an upload, replaces the current one. That
+        closes its menus and empties its fields."""
         expect(self.page.locator("[aria-busy=true]")).to_have_count(0)
 
     def go(self, *links):
@@ -158,6 +163,7 @@ class ConsoleUser:
         scope = self.main.get_by_role("row").filter(has_text=row) if row else self.main
         button = scope.get_by_role("button", name=name, exact=True)
         menu = scope.get_by_role("button", name=re.compile("^Actions for " if row else "^More actions"))
+        self.wait_for_rendering()
         expect(button.or_(menu).first).to_be_visible()
         if not button.count():
             menu.click()
@@ -216,6 +222,7 @@ class ConsoleUser:
         self.main.locator(".drop").dispatch_event("drop", {"dataTransfer": transfer})
 
     def search(self, text):
+        self.wait_for_rendering()
         self.main.get_by_role("searchbox").fill(text)
         self.settle()
 

@@ -89,6 +89,20 @@ def wait_until(condition, within, what, interval_max=POLL_INTERVAL_MAX):
         time.sleep(min(max(POLL_INTERVAL_MIN, waited / 10), interval_max))
 
 
+def wait_until_passes(check, within=60):
+    """Repeats `check` until its assertions hold, and returns its result; after `within` seconds
+    its last failure is raised. For reports that leave out what a busy node cannot collect in
+    time."""
+    deadline = time.monotonic() + within
+    while True:
+        try:
+            return check()
+        except (AssertionError, LookupError):
+            if time.monotonic() > deadline:
+                raise
+        time.sleep(POLL_INTERVAL_MAX / 2)
+
+
 def is_alive(pid):
     """Whether a process with this pid exists and is not a zombie."""
     try:

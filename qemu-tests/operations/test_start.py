@@ -273,13 +273,12 @@ def test_missing_limits_of_the_host_are_reported(own_home):
     for message in missing:
         assert message in own_home.log(), "the startup log also reports it"
     with connect_to_backup(own_home):
-        services = own_home.services()
-    for name, service in services.items():
-        if name == "init":
-            continue  # It creates the cgroups of the others.
-        groups = Path(f"/proc/{service['pid']}/cgroup").read_text()
-        limited = name in groups or "trousseau" in groups
-        assert limited or missing, f"{name} has no cgroup of its own, and no limit is reported as missing: {groups}"
+        for name, service in own_home.services().items():
+            if name == "init":
+                continue  # It creates the cgroups of the others.
+            groups = Path(f"/proc/{service['pid']}/cgroup").read_text()
+            limited = name in groups or "trousseau" in groups
+            assert limited or missing, f"{name} has no cgroup of its own, and no missing limit is reported: {groups}"
 
 
 def test_two_nodes_with_one_name_share_no_cgroup():
@@ -304,12 +303,11 @@ def test_two_nodes_with_one_name_share_no_cgroup():
 def test_services_show_state_and_pid(own_home):
     with connect_to_backup(own_home):
         wait_until(lambda: own_home.services()["backup"]["state"] == "ready", 30, "its client starts backup")
-        services = own_home.services()
-    for name, service in services.items():
-        assert service["state"] == "ready", service
-        assert is_alive(service["pid"])
-        assert Path(f"/proc/{service['pid']}/comm").read_text().strip() == name[:15]
-        assert service["restarts"] == 0
+        for name, service in own_home.services().items():
+            assert service["state"] == "ready", service
+            assert is_alive(service["pid"])
+            assert Path(f"/proc/{service['pid']}/comm").read_text().strip() == name[:15]
+            assert service["restarts"] == 0
 
 
 def test_services_show_the_reason_for_a_restart():
@@ -318,7 +316,7 @@ def test_services_show_the_reason_for_a_restart():
             old = home.kill(name)
             home.wait_until_serving()
             new = wait_until(
-                lambda: home.services()[name]["pid"] not in (0, old) and home.services()[name], 30, f"{name} runs again"
+                lambda: home.services()[name]["pid"] not in (None, old) and home.services()[name], 30, f"{name} runs"
             )
             assert new["restarts"] == 1
             assert "SIGKILL" in new["last_reason"], new

@@ -98,6 +98,7 @@ def test_user_accepts_stays_logged_in_and_manages_the_account(home, user):
         user.dialog, "Change the password", New_password="a better password", Repeat_the_password="a better password"
     )
     expect(user.dialog).to_have_count(0)
+    user.settle()
 
     home.run_json("user", "session", "end", "ana", "--all")
     page.evaluate("dispatchEvent(new Event('refresh'))")
@@ -189,6 +190,7 @@ def test_access_key_stays_only_on_request(home, user):
     new_user(home, "dan")
     open_invitation(home, user, "dan")
     user.sees("This replaces your password")
-    submit(page, "Set the password", New_password=PASSWORD, Repeat_the_password=PASSWORD)
+    with page.expect_event("load"):  # A change of the user reloads the page.
+        submit(page, "Set the password", New_password=PASSWORD, Repeat_the_password=PASSWORD)
     open_account(user)
     user.sees("You are logged in as dan")

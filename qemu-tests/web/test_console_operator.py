@@ -10,7 +10,7 @@ import pytest
 
 from console import command, node_fixtures, result
 from guests import HTTPD, get, image
-from home import free_port, wait_until
+from home import free_port, wait_until, wait_until_passes
 from logins import new_user
 from node_messages import translate
 from registry import Registry
@@ -40,13 +40,29 @@ def finish(run):
     return wait_until(lambda: not (job := run("server", "result"))["running"] and job, 120, "the command ends")
 
 
+def wait_for_finding(run, kind):
+    """The overview, and its only finding of this kind."""
+    def find():
+        overview = run("overview")
+        return [(overview, finding) for finding in overview["findings"] if finding["kind"] == kind]
+
+    [found] = wait_until(find, 60, f"the overview has the finding {kind}")
+    return found
+
+
 def test_overview_of_a_lone_node_asks_for_a_backup(home, run):
     home.put("a", b"abc")
     for name in "open", "blog":
         run("bucket", "create", name)
     run("bucket", "public", "open", "on")
     run("bucket", "website", "blog", "--public")
-    overview = run("overview")
+
+    def complete_overview():
+        overview = run("overview")
+        assert overview["stored"] and len(overview["findings"]) == 2, overview
+        return overview
+
+    overview = wait_until_passes(complete_overview)
     assert (overview["state"], overview["summary"]) == (
         "at risk",
         "This is the only copy of your data. Set up a backup.",
@@ -62,7 +78,8 @@ def test_overview_of_a_lone_node_asks_for_a_backup(home, run):
         {"bucket": "open"},
     )
     run(*public["fix"]["words"])
-    assert [finding["kind"] for finding in run("overview")["findings"]] == ["no-backup"]
+    assert not run("bucket", "info", "open")["public"]
+    wait_until(lambda: [one["kind"] for one in run("overview")["findings"]] == ["no-backup"], 60, "one finding is left")
 
 
 def test_bucket_list_has_details_in_pages(home, run):
@@ -168,9 +185,8 @@ def test_compose_file_is_reviewed_installed_and_removed(home, run, refusal, tmp_
     assert (row["name"], row["state"], row["version"]) == ("shop", "ready", 2)
     assert "started" in str(run("logs", "shop"))
     assert run("server", "exec", "shop", "--", "busybox", "cat", "/srv/note")["output"][0] == "1"
-    overview = run("overview")
+    overview, finding = wait_for_finding(run, "server-backup")
     assert overview["homes"][0]["if_lost"]["applications"] == [{"name": "shop", "outcome": "lost", "nodes": []}]
-    (finding,) = [finding for finding in overview["findings"] if finding["kind"] == "server-backup"]
     run(*finding["fix"]["words"])
     finish(run)
     run("server", "uninstall", "shop")
@@ -203,8 +219,12 @@ def test_test_alert_reaches_its_receiver(home, run, refusal):
         run("config", "set", f"webhooks.phone={hook.url}", "alerts=phone")
         assert run("alerts", "test") == {"receivers": ["phone"]}
         wait_until(lambda: "This is a test alert." in str(hook.alerts), 60, "the alert arrives")
-        shown = wait_until(lambda: "sent an alert" in str(shown := run("alerts", "show")) and shown, 30, "it is logged")
-        assert [finding["kind"] for finding in shown["findings"]] == ["test"]
+
+        def is_logged_and_open():
+            shown = run("alerts", "show")
+            assert "sent an alert" in str(shown) and [finding["kind"] for finding in shown["findings"]] == ["test"]
+
+        wait_until_passes(is_logged_and_open)
     run("config", "unset", "alerts", "webhooks")
 
 
@@ -222,7 +242,7 @@ def test_bucket_is_restored_from_a_scheduled_backup(home, run, refusal):
     assert "has no backups" in wait_until(
         lambda: "try again" not in (why := refusal("backups", "list")) and why, 30, "its turn"
     )
-    (finding,) = [finding for finding in run("overview")["findings"] if finding["kind"] == "backup-failed"]
+    _, finding = wait_for_finding(run, "backup-failed")
     assert finding["fix"] == {"words": ["backup", "now"], "node": "attic"}
     run("backup", "now", "--new")
     (backup,) = wait_until(lambda: command(home, home.ready, "backups", "list").get("done"), 120, "the backup ends")

@@ -2,7 +2,7 @@
 
 import json
 import re
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import pytest
 from playwright.sync_api import expect
@@ -147,7 +147,13 @@ def test_operator_installs_loses_a_home_and_replaces_it(log_in, wiki):
         cluster.homes.remove(lost := cluster[2])
         lost.__exit__(None, None, None)
         first.wait_until_moved()
-        assert new.get("photo") == photo and new.blocks() and get(address, "note") == "1"
+        assert new.get("photo") == photo and new.blocks()
+
+        def note():
+            with suppress(OSError):  # The overview shows the application on its node before it serves.
+                return get(address, "note")
+
+        assert wait_until(note, SLOW_MS / 1000, "the application serves again") == "1"
 
 
 def test_lone_node_shows_its_risks_and_fixes_one(home, log_in):
