@@ -17,6 +17,8 @@ use std::time::Duration;
 const SERVICE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The time limit of repairs. A node accepts no repair of a removed block for ten minutes.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(20 * 60);
+/// The longest pause between two attempts. An attempt costs about as much as an idle second.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The number of operations that a report shows before and after the impossible one.
 const CONTEXT_OPERATIONS: usize = 12;
 
@@ -33,7 +35,8 @@ pub async fn eventually<T>(
             Err(error) if now() - start > limit => fail(invariant, error),
             Err(error) => event!("waiting ({invariant}): {error}"),
         }
-        tokio::time::sleep(Duration::from_millis(500) + (now() - start) / 4).await;
+        let pause = Duration::from_millis(500) + (now() - start) / 4;
+        tokio::time::sleep(pause.min(PAUSE_MAX)).await;
     }
 }
 

@@ -6,9 +6,12 @@ use crate::disk::BLOCK_BYTES;
 use crate::node::Node;
 use crate::services::STORE_SERVICES;
 use crate::world::{now, world};
-use protocol::block::BlockId;
+use protocol::block::{BLOCK_BYTES_MAX, BlockId};
+use rustix::fs::{AtFlags, SeekFrom, seek, statat};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -17,6 +20,8 @@ use std::time::Duration;
 const FOOTER_BYTES: usize = 64;
 const RECORD_MAGIC: &[u8] = b"trsREC1\n";
 const RECORD_HEADER_BYTES: usize = 112;
+/// The size of an empty directory in tmpfs. Each entry adds 20.
+const EMPTY_DIRECTORY_BYTES: i64 = 40;
 
 /// One injected fault.
 #[derive(Debug, Clone)]
@@ -141,7 +146,7 @@ impl Knowledge {
     pub fn stored_blocks(&self, node: &Node) -> Vec<StoredBlock> {
         node.disk.apply_power_cut();
         let (root, mut blocks) = (node.disk.blocks(), Vec::new());
-        for partition in list(&root.join("files")) {
+        for partition in used_partitions(&root.join("files")) {
             blocks.extend(
                 list(&partition)
                     .iter()
@@ -149,9 +154,7 @@ impl Knowledge {
             );
         }
         for pack in [list(&root.join("packs")), list(&root.join("named"))].concat() {
-            let bytes = std::fs::read(&pack).unwrap_or_default();
-            let pages = (0..bytes.len()).step_by(BLOCK_BYTES as usize);
-            blocks.extend(pages.filter_map(|at| read_record(&pack, &bytes, at)));
+            blocks.extend(read_pack(&pack).into_iter().flatten());
         }
         blocks.sort_by_key(|block| (block.id, block.path.clone(), block.offset));
         blocks
@@ -169,6 +172,19 @@ impl Knowledge {
 fn list(directory: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     entries.map(|entry| entry.path()).collect()
+}
+
+/// The directories of block files that are not empty. Most are, and listing them all is slow.
+fn used_partitions(files: &Path) -> Vec<PathBuf> {
+    let Ok(directory) = File::open(files) else {
+        return Vec::new();
+    };
+    let is_used = |name: &String| {
+        let stat = statat(&directory, name, AtFlags::empty());
+        stat.is_ok_and(|stat| stat.st_size != EMPTY_DIRECTORY_BYTES)
+    };
+    let names = (0..=u8::MAX).map(|partition| hex::encode([partition]));
+    names.filter(is_used).map(|name| files.join(name)).collect()
 }
 
 fn hash(key: &[u8], data: &[u8]) -> Option<BlockId> {
@@ -191,13 +207,32 @@ fn read_block_file(path: &Path) -> Option<StoredBlock> {
     })
 }
 
-fn read_record(path: &Path, pack: &[u8], at: usize) -> Option<StoredBlock> {
-    let offset = at + RECORD_HEADER_BYTES;
-    let header = pack
-        .get(at..offset)
-        .filter(|header| header.starts_with(RECORD_MAGIC))?;
+/// Skips the holes, which make up most of a pack.
+fn read_pack(path: &Path) -> Option<Vec<StoredBlock>> {
+    let pack = File::open(path).ok()?;
+    let (mut blocks, mut end) = (Vec::new(), 0);
+    while let Ok(mut at) = seek(&pack, SeekFrom::Data(end)) {
+        end = seek(&pack, SeekFrom::Hole(at)).expect("the end of the data");
+        while at < end {
+            let block = read_record(path, &pack, at);
+            let bytes = RECORD_HEADER_BYTES + block.as_ref().map_or(0, |block| block.length);
+            at += (bytes as u64).next_multiple_of(BLOCK_BYTES);
+            blocks.extend(block);
+        }
+    }
+    Some(blocks)
+}
+
+fn read_record(path: &Path, pack: &File, at: u64) -> Option<StoredBlock> {
+    let mut header = [0; RECORD_HEADER_BYTES];
+    pack.read_exact_at(&mut header, at).ok()?;
     let length = u32::from_le_bytes(header[24..28].try_into().ok()?) as usize;
-    let id = hash(&header[64..96], pack.get(offset..offset + length)?)?;
+    if !header.starts_with(RECORD_MAGIC) || length as u64 > BLOCK_BYTES_MAX {
+        return None;
+    }
+    let (offset, mut data) = (at as usize + RECORD_HEADER_BYTES, vec![0; length]);
+    pack.read_exact_at(&mut data, offset as u64).ok()?;
+    let id = hash(&header[64..96], &data)?;
     (id.0 == header[32..64]).then(|| StoredBlock {
         id,
         path: path.into(),

@@ -1,7 +1,7 @@
 //! The command line of the simulation.
 
 use clap::Parser;
-use simulation::{runner, scenario};
+use simulation::{runner, scenario, world};
 use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::process::ExitCode;
@@ -43,6 +43,7 @@ fn parse_duration(text: &str) -> Result<Duration, &'static str> {
 
 fn main() -> ExitCode {
     let options = Options::parse();
+    world::remove_abandoned_data();
     if let Some(seed) = options.seed {
         scenario::run(seed, options.trace);
     }

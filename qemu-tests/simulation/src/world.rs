@@ -10,11 +10,13 @@ use crate::{disk, random, sys};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::cell::{Cell, RefCell};
 use std::fmt::Display;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// A run that needs more CPU time is caught in a loop, and the kernel kills it.
 const CPU_SECONDS_MAX: u64 = if cfg!(debug_assertions) { 120 } else { 60 };
+const MEMORY_DIRECTORY: &str = "/dev/shm";
+const DATA_PREFIX: &str = "trousseau-simulation-";
 
 thread_local! {
     static WORLD: Cell<Option<&'static World>> = const { Cell::new(None) };
@@ -63,7 +65,21 @@ pub fn fail(invariant: &str, details: impl Display) -> ! {
 
 /// The directory for the disks of the run in this process. It is in memory.
 pub(crate) fn data_directory(process_id: u32) -> PathBuf {
-    format!("/dev/shm/trousseau-simulation-{process_id}").into()
+    Path::new(MEMORY_DIRECTORY).join(format!("{DATA_PREFIX}{process_id}"))
+}
+
+/// Removes the disks of runs that were interrupted.
+pub fn remove_abandoned_data() {
+    let entries = std::fs::read_dir(MEMORY_DIRECTORY).into_iter().flatten();
+    let owners = entries.flatten().filter_map(|entry| {
+        let name = entry.file_name();
+        name.to_str()?.strip_prefix(DATA_PREFIX)?.parse().ok()
+    });
+    for owner in owners {
+        if !Path::new(&format!("/proc/{owner}")).exists() {
+            let _ = std::fs::remove_dir_all(data_directory(owner));
+        }
+    }
 }
 
 fn exit(status: i32) -> ! {
