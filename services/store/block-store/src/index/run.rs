@@ -10,7 +10,9 @@ use crate::pack_format::checksum;
 use protocol::block::BlockId;
 use protocol::text::os_error;
 use rustix::io::Errno;
+use std::cell::RefCell;
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 const MAGIC: &[u8; 8] = b"trsNAM1\n";
 const PAGE_BYTES: usize = 4_096;
@@ -59,6 +61,9 @@ pub(crate) struct Run<F> {
     pub(crate) count: u64,
     /// All records before this position had been indexed when the file was written.
     pub(crate) indexed_to: PackPosition,
+    /// The partitions that are known to have no entries. Each sweep and each audit asks for all
+    /// partitions, and would otherwise read the only page of a small file 256 times.
+    empty_partitions: RefCell<BTreeSet<u8>>,
 }
 
 impl<F: DiskFile> Run<F> {
@@ -72,6 +77,7 @@ impl<F: DiskFile> Run<F> {
             file,
             count,
             indexed_to,
+            empty_partitions: RefCell::default(),
         })
     }
 
@@ -144,6 +150,18 @@ impl<F: DiskFile> Run<F> {
         partition: u8,
         found: &mut Vec<Entry>,
     ) -> Result<(), RunError> {
+        if self.empty_partitions.borrow().contains(&partition) {
+            return Ok(());
+        }
+        let before = found.len();
+        self.read_partition(partition, found)?;
+        if found.len() == before {
+            self.empty_partitions.borrow_mut().insert(partition);
+        }
+        Ok(())
+    }
+
+    fn read_partition(&self, partition: u8, found: &mut Vec<Entry>) -> Result<(), RunError> {
         let mut buffer = [0; PAGE_BYTES];
         // Find the first page whose last entry is not before the partition.
         let (mut low, mut high) = (0, self.pages());
@@ -333,6 +351,7 @@ impl<F: DiskFile> Writer<F> {
             file: self.file,
             count: self.count,
             indexed_to,
+            empty_partitions: RefCell::default(),
         })
     }
 }
@@ -468,11 +487,14 @@ mod tests {
                     other.0[31] ^= 1;
                     assert_eq!(opened.find(&other), Ok(None));
                 }
-                let mut parts = Vec::new();
-                for first in 0..=u8::MAX {
-                    run.partition_entries(first, &mut parts).unwrap();
+                // The second round skips the empty partitions.
+                for _ in 0..2 {
+                    let mut parts = Vec::new();
+                    for first in 0..=u8::MAX {
+                        run.partition_entries(first, &mut parts).unwrap();
+                    }
+                    assert!(parts.iter().copied().eq(entries.clone()));
                 }
-                assert!(parts.iter().copied().eq(entries.clone()));
                 let (mut reader, mut read) = (Reader::new(&run), Vec::new());
                 while let Some(entry) = reader.next().await.unwrap() {
                     read.push(entry);
