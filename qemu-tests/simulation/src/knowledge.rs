@@ -6,14 +6,19 @@ use crate::disk::BLOCK_BYTES;
 use crate::node::Node;
 use crate::services::STORE_SERVICES;
 use crate::world::{now, world};
+use metadata_raft::raft_id_of;
+use metadata_raft::simulation::replica;
 use protocol::block::{BLOCK_BYTES_MAX, BlockId};
 use rustix::fs::{AtFlags, SeekFrom, seek, statat};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::future::poll_fn;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::time::Duration;
+use tokio::sync::Notify;
 
 // The formats of `footer.rs` and `pack_format.rs` in block-store. The simulator reads them itself,
 // so that its knowledge does not depend on the code under test.
@@ -53,6 +58,8 @@ pub struct Knowledge {
     faults: RefCell<Vec<FaultRecord>>,
     faulty_disks: RefCell<BTreeSet<usize>>,
     damaged_copies: RefCell<BTreeSet<(usize, BlockId)>>,
+    damage_count: Cell<usize>,
+    changed: Notify,
 }
 
 impl Knowledge {
@@ -86,6 +93,18 @@ impl Knowledge {
             .is_some_and(|roster| roster.member(&other.key).is_some())
     }
 
+    /// The running member that leads the shard in the highest term.
+    pub fn leader(&self, shard: usize) -> Option<&'static Node> {
+        let running = world()
+            .members()
+            .into_iter()
+            .filter(|node| self.is_running(node));
+        let replicas =
+            running.filter_map(|node| Some((node, replica(raft_id_of(&node.key), shard)?)));
+        let leaders = replicas.filter(|(_, replica)| replica.leads);
+        Some(leaders.max_by_key(|(_, replica)| replica.term)?.0)
+    }
+
     /// All faults so far, in the order in which they began.
     pub fn faults(&self) -> Vec<FaultRecord> {
         self.faults.borrow().clone()
@@ -104,8 +123,23 @@ impl Knowledge {
             from: now(),
             to: None,
         });
-        fault.await;
+        let mut fault = pin!(fault);
+        poll_fn(|context| {
+            self.record_change();
+            fault.as_mut().poll(context)
+        })
+        .await;
         self.faults.borrow_mut()[index].to = Some(now());
+    }
+
+    /// Records that a node or a line may have changed, perhaps only briefly.
+    pub fn record_change(&self) {
+        self.changed.notify_one();
+    }
+
+    /// Waits for [`Self::record_change`]. Only one task may wait.
+    pub async fn wait_for_change(&self) {
+        self.changed.notified().await;
     }
 
     /// Records that a node's disk returns errors or has lost data. Its services may then exit.
@@ -121,6 +155,12 @@ impl Knowledge {
     /// Records that the simulator has damaged a copy behind the store's back.
     pub fn record_damage(&self, node: &Node, block: BlockId) {
         self.damaged_copies.borrow_mut().insert((node.index, block));
+        self.damage_count.update(|count| count + 1);
+    }
+
+    /// The number of calls of [`Self::record_damage`].
+    pub fn damage_count(&self) -> usize {
+        self.damage_count.get()
     }
 
     /// See [`Self::record_damage`]. The copy may have been repaired since.

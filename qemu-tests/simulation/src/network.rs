@@ -188,6 +188,11 @@ impl Network {
 }
 
 impl Line {
+    /// Whether bytes are waiting that were sent while the bandwidth was limited.
+    pub fn has_queue(&self) -> bool {
+        self.busy_until.get() > Some(Instant::now())
+    }
+
     /// Queues bytes, and returns when the last one has left.
     fn transmit(&self, bytes: usize) -> Instant {
         let Some(rate) = self.bytes_per_ms.get() else {

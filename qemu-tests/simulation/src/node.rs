@@ -18,6 +18,9 @@ use tokio::sync::mpsc;
 
 /// The largest drift of a wall clock, in parts per million.
 const DRIFT_PPM_MAX: u64 = 500;
+/// How much slower the time since boot may pass. Leases allow their holder's clock 10 % less than
+/// the grantor's, and the schedule's lease is extended by 10 %.
+const BOOT_CLOCK_LAG_PERCENT_MAX: u32 = 9;
 /// The time limit of [`Node::ask`].
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -54,6 +57,7 @@ pub struct Node {
     pub(crate) s3_listener: RefCell<Option<mpsc::UnboundedSender<OwnedFd>>>,
     zone: RefCell<String>,
     drift_ppm: i64,
+    boot_clock_lag_percent: u32,
     is_up: Cell<bool>,
     /// When the machine got power; `None` while it has none.
     powered_since: Cell<Option<Duration>>,
@@ -79,6 +83,7 @@ impl Node {
             roster: RefCell::default(),
             s3_listener: RefCell::default(),
             drift_ppm: random::number(0..=2 * DRIFT_PPM_MAX) as i64 - DRIFT_PPM_MAX as i64,
+            boot_clock_lag_percent: random::pick(&[0, BOOT_CLOCK_LAG_PERCENT_MAX]),
             is_up: Cell::new(false),
             powered_since: Cell::new(None),
             services: RefCell::new(services::built_in()),
@@ -128,10 +133,17 @@ impl Node {
 
     pub(crate) fn clocks(&self) -> sys::Clocks {
         let drift_ms = now().as_millis() as i64 * self.drift_ppm / 1_000_000;
+        let powered_since = self.powered_since.get().unwrap_or_default();
+        let lag = (now() - powered_since) * self.boot_clock_lag_percent / 100;
         sys::Clocks {
             ahead_ms: self.clock_ahead_ms.get() + drift_ms,
-            booted_at: self.powered_since.get().unwrap_or_default(),
+            booted_at: powered_since + lag,
         }
+    }
+
+    /// The true time in which its time since boot advances by `duration`.
+    pub fn true_duration(&self, duration: Duration) -> Duration {
+        duration * 100 / (100 - self.boot_clock_lag_percent)
     }
 
     /// Whether the node is started. Single processes may still be dead or paused.

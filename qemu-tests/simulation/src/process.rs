@@ -82,6 +82,7 @@ impl Process {
             steps_until_crash: Cell::new(None),
         });
         crate::bus::serve(&process, our_bus);
+        world().knowledge.record_change();
         // Never dropped: a killed process runs no destructors.
         let mut tasks = ManuallyDrop::new(LocalSet::new());
         let this = process.clone();

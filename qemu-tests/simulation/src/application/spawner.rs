@@ -148,7 +148,8 @@ impl Replica {
         }
         let left_ms = assignment.until_ms.saturating_sub(runtime::since_boot_ms());
         state.is_assigned = is_assigned;
-        state.lease_until = (now() + Duration::from_millis(left_ms)).max(state.lease_until);
+        let left = self.node.true_duration(Duration::from_millis(left_ms));
+        state.lease_until = (now() + left).max(state.lease_until);
     }
 }
 

@@ -59,6 +59,10 @@ fn has_copies(shape: &Shape) -> bool {
     shape.copies > 1
 }
 
+fn can_elect(shape: &Shape) -> bool {
+    shape.copies > 2
+}
+
 /// All kinds of faults.
 pub static FAULTS: &[Fault] = &[
     fault("process-crash", always, || {
@@ -77,6 +81,9 @@ pub static FAULTS: &[Fault] = &[
     fault("stalled-upload", always, || Box::pin(timed::stall_upload())),
     fault("isolated-reader", has_peers, || {
         Box::pin(timed::isolate_reader())
+    }),
+    fault("isolated-leader", can_elect, || {
+        Box::pin(timed::isolate_leader())
     }),
     fault("held-back-zone", has_copies, || {
         Box::pin(timed::hold_back_zone())

@@ -28,6 +28,8 @@ const TIMEOUT: Duration = Duration::from_secs(30 * 60);
 pub struct Actions {
     /// Whether any change of the layout or of the members has begun.
     pub has_changed_layout: bool,
+    /// Whether the victim is lost for good, and is being revoked.
+    pub has_revoked_victim: bool,
     /// The nodes that have been members without a role.
     pub unassigned: BTreeSet<usize>,
     copies: Vec<u8>,
@@ -222,7 +224,7 @@ async fn replace_node(victim: &'static Node) {
         run("wait for the voters", has_settled).await;
     }
     event!("{victim} is lost for good");
-    record(|actions| actions.has_changed_layout = true);
+    record(|actions| (actions.has_changed_layout, actions.has_revoked_victim) = (true, true));
     victim.switch_off_forever();
     let_fault_last().await;
     set_standing(victim, NodeStatus::Revoked).await;

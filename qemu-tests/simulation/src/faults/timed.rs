@@ -8,7 +8,9 @@ use crate::random::{self, chance, index, pick};
 use crate::workload::{Client, Precondition, any_value, archive_object, without_writes};
 use crate::world::{now, world};
 use futures_util::future::{join, join_all};
+use protocol::metadata::Bucket;
 use protocol::metadata::request::Sweep;
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -17,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(3);
 /// The number of reads after which a node asks for a read lease.
 const READS_FOR_LEASE: usize = 4;
 /// How long a write is retried: enough for an election.
-const ELECTION_TIME: Duration = Duration::from_secs(8);
+const ELECTION_TIME: Duration = Duration::from_secs(10);
 
 /// All nodes lose power at the moment at which a write is acknowledged.
 pub(super) async fn cut_all_power_after_write() {
@@ -79,16 +81,7 @@ pub(super) async fn hold_back_zone() {
 /// others accept a write, and the node is asked for that key.
 pub(super) async fn isolate_reader() {
     let (bucket, key) = (pick(&world().history.buckets()), index(world().shape.keys));
-    let client = |node| Client {
-        node,
-        bucket: bucket.clone(),
-        patience: PATIENCE,
-    };
-    let mut others = world().members();
-    let reader = client(others.swap_remove(index(others.len())));
-    if others.is_empty() {
-        return;
-    }
+    let reader = client(world().any_node(), &bucket);
     // The history has the outcomes of all requests.
     without_writes(async {
         random::sleep(2_000..=2_500).await;
@@ -99,19 +92,45 @@ pub(super) async fn isolate_reader() {
     })
     .await;
     let is_one_way = chance(30);
-    let write_and_read = async {
-        let end = now() + ELECTION_TIME;
-        while now() < end {
-            let writer = client(pick(&others));
-            let written = writer.put(key, &any_value(), Precondition::None).await;
-            if written.is_ok() {
-                let _ = reader.head(key).await;
-                return;
-            }
-            random::sleep(100..=1_000).await;
-        }
-    };
     let is_reader = |node: &Node| node.index == reader.node.index;
     let is_cut = |from: &Node, to: &Node| is_reader(to) || (is_reader(from) && !is_one_way);
-    lines::cut_during(is_cut, write_and_read).await;
+    lines::cut_during(is_cut, read_after_write(&reader, key)).await;
+}
+
+/// A leader is cut off, the others elect a new one and accept writes, and the old one is asked for
+/// those keys. Mostly it leads shard 0, because any other node stops serving before the election,
+/// when its registry lease expires.
+pub(super) async fn isolate_leader() {
+    let shard = pick(&[0, index(world().shape.shards as usize)]);
+    let Some(leader) = world().knowledge.leader(shard) else {
+        return;
+    };
+    let reads = world().history.buckets().into_iter().map(async |bucket| {
+        read_after_write(&client(leader, &bucket), index(world().shape.keys)).await;
+    });
+    lines::isolate(leader, async { drop(join_all(reads).await) }).await;
+}
+
+/// Writes a key through other nodes until that succeeds, and reads it at once.
+async fn read_after_write(reader: &Client, key: usize) {
+    let mut others = world().members();
+    others.retain(|node| node.index != reader.node.index);
+    let end = now() + ELECTION_TIME;
+    while now() < end && !others.is_empty() {
+        let writer = client(pick(&others), &reader.bucket);
+        let written = writer.put(key, &any_value(), Precondition::None).await;
+        if written.is_ok() {
+            let _ = reader.head(key).await;
+            return;
+        }
+        random::sleep(100..=1_000).await;
+    }
+}
+
+fn client(node: &'static Node, bucket: &Rc<Bucket>) -> Client {
+    Client {
+        node,
+        bucket: bucket.clone(),
+        patience: PATIENCE,
+    }
 }

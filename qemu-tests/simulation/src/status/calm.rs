@@ -1,6 +1,7 @@
 //! The exact verdict on a cluster that has healed: only its layout decides.
 
-use super::{Observation, findings};
+use super::sentences::{Names, names_of};
+use super::{Observation, damage};
 use crate::node::Node;
 use crate::setup::text;
 use crate::world::world;
@@ -8,8 +9,48 @@ use protocol::metadata::request::Layout;
 use std::collections::BTreeSet;
 
 pub(super) async fn check(seen: &Observation) -> Result<(), String> {
+    if damage::has_lost_blocks() {
+        damage::check_names(seen).await?;
+    }
+    if world().nodes().len() > 1 {
+        check_verdict(seen).await?;
+        return check_table(seen);
+    }
+    match seen.findings().find(|one| !is_about_lost_blocks(one.kind)) {
+        Some(finding) => Err(finding.what.into()),
+        None => Ok(()),
+    }
+}
+
+fn is_about_lost_blocks(kind: &str) -> bool {
+    matches!(kind, "damaged-blocks" | "unreadable-objects") && damage::has_lost_blocks()
+}
+
+/// The table lists the members, and the asked node's blocks are those on its disk.
+fn check_table(seen: &Observation) -> Result<(), String> {
+    let (knowledge, node) = (&world().knowledge, seen.asked);
+    let rows = seen.status["nodes"].as_array().expect("the table").iter();
+    let listed = Names::from_iter(rows.filter_map(|row| Some(row["node"].as_str()?.into())));
+    if listed != names_of(world().members()) {
+        return Err(format!("{node} lists {listed:?}"));
+    }
+    let said = seen.usage(node).map(|usage| usage.files as usize);
+    let stored = knowledge.stored_blocks(node);
+    let all = BTreeSet::from_iter(stored.iter().map(|block| block.id));
+    // The small blocks of a standalone node have no names, and damage may be unnoticed.
+    let unnamed = node.disk.blocks().join("packs");
+    let named = stored.iter().filter(|one| !one.path.starts_with(&unnamed));
+    let least = BTreeSet::from_iter(named.map(|block| block.id)).len();
+    let most = (&all | &knowledge.damaged_blocks(node)).len();
+    match said.is_some_and(|said| (least..=most).contains(&said)) {
+        true => Ok(()),
+        false => Err(format!("{node} has {least} to {most} blocks, not {said:?}")),
+    }
+}
+
+async fn check_verdict(seen: &Observation) -> Result<(), String> {
     let layout = seen.asked.ask(Layout).await.map_err(text)?;
-    let mut sets = seen.replica_sets();
+    let mut sets = seen.upload_sets();
     for shard in 0..world().shape.shards as usize {
         let group = seen.during.stable_group(shard);
         sets.push(group.ok_or("a shard is changing")?.1);
@@ -28,31 +69,25 @@ pub(super) async fn check(seen: &Observation) -> Result<(), String> {
         zones(|left, _| left == 0),
         zones(|left, all| left <= all / 2),
     );
-    let has_lost_blocks = world().nodes().into_iter().any(|node| {
-        let mut damaged = world().knowledge.damaged_blocks(node).into_iter();
-        damaged.any(|block| world().knowledge.may_be_lost(block))
-    });
     for finding in seen.findings() {
-        let is_expected = match findings::kind(finding) {
+        let is_expected = match finding.kind {
             "one-copy" => layout.present.copies == 1,
-            "zone-critical" => data
-                .iter()
-                .any(|zone| finding["parameters"]["zone"] == *zone),
+            "zone-critical" => finding.zone.is_some_and(|zone| data.contains(zone)),
             // A request that has timed out can still stage its change.
             "layout-staged" => layout.staged.is_some(),
-            "damaged-blocks" | "unreadable-objects" => has_lost_blocks,
-            _ => false,
+            kind => is_about_lost_blocks(kind),
         };
         if !is_expected {
-            return Err(format!("{} {}", finding["what"], seen.describe()));
+            return Err(format!("{} {}", finding.what, seen.describe()));
         }
     }
     let has_verdict = seen.is_complete() && seen.status["safe"] == data.is_empty();
     let is_exact = seen.losses("data") == data
         && seen.losses("service") == service
         && seen.status["done"] == true
+        && seen.status["copies"] == layout.present.copies
         && seen.knows_zones()
-        && (has_verdict || has_lost_blocks);
+        && (has_verdict || damage::has_lost_blocks());
     match is_exact {
         true => Ok(()),
         false => Err(format!(

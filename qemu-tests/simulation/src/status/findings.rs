@@ -1,96 +1,80 @@
-//! Checks that each finding has a cause. A test makes sure that every kind is listed here.
+//! Checks each finding. A test makes sure that every kind is listed here.
 
-use super::Observation;
+use super::sentences::{Finding, nodes_in};
+use super::{Observation, advice, damage, nodes, voters};
 use crate::faults::operator;
 use crate::node::Node;
-use crate::world::{now, world};
-use serde_json::Value;
-use std::time::Duration;
-
-/// A node is stalled after it has accepted nothing for this long.
-const STALL_TIME: Duration = Duration::from_secs(90);
-
-pub(super) fn kind(finding: &Value) -> &str {
-    finding["kind"].as_str().expect("the kind of a finding")
-}
+use crate::world::world;
 
 pub(super) fn check(seen: &Observation) {
     for finding in seen.findings() {
-        if !has_cause(seen, finding) {
-            seen.refute(format_args!("nothing explains {}", finding["what"]));
+        if !is_true(seen, finding) {
+            seen.refute(format_args!("this is false: {}", finding.what));
         }
+        advice::check(seen, finding);
     }
 }
 
-fn has_cause(seen: &Observation, finding: &Value) -> bool {
-    let (knowledge, lately, asked) = (&world().knowledge, &seen.lately, seen.asked);
-    let node = || {
-        let mut nodes = world().nodes().into_iter();
-        let named = nodes.find(|node| finding["parameters"]["node"] == node.name);
-        named.unwrap_or_else(|| seen.refute(format_args!("no such node: {}", finding["what"])))
-    };
-    let (faults, actions) = (knowledge.faults(), operator::actions());
-    let has_lost_files = |node: &Node| {
-        node.index == world().shape.victim
-            && (knowledge.has_occurred("old-disk") || knowledge.has_occurred("lost-files"))
-    };
-    let is_unreachable = |node: &&Node| !lately.is_connected(asked, node);
+fn is_true(seen: &Observation, finding: Finding<'_>) -> bool {
+    let (what, actions) = (finding.what, operator::actions());
+    let named = nodes_in(what);
+    if finding.node.is_some() && !named.first().is_some_and(|one| finding.is_about(one)) {
+        return false;
+    }
+    let node = || finding.node.expect("the node of a finding");
+    let is_any_unreachable = || world().nodes().iter().any(|one| seen.is_unreachable(one));
     // A node describes the layout that it has applied, which may be an earlier one.
     let has_other_layout = actions.has_changed_layout || seen.replays_setup;
-    let shards = || (0..world().shape.shards as usize).map(|shard| lately.stable_group(shard));
-    match kind(finding) {
-        "node-offline" => is_unreachable(&node()),
-        "block-store-down" => !lately.is_steady(node()),
-        "disk-full" => seen.recent.node_ever(node(), |state| state.is_full),
-        "damaged-blocks" => !knowledge.damaged_blocks(node()).is_empty() || has_lost_files(node()),
-        "older-disk" => has_lost_files(node()),
-        "node-stalled" => faults.iter().any(|fault| fault.from + STALL_TIME <= now()),
-        "node-removed" => !node().is_member(),
-        "node-unused" => actions.unassigned.contains(&node().index) || seen.replays_setup,
-
-        "no-quorum" => shards().any(|group| {
-            group.is_none_or(|(leader, voters)| {
-                let connected = voters.iter().filter(|one| lately.is_connected(leader, one));
-                is_unreachable(&leader) || connected.count() <= voters.len() / 2
-            })
-        }),
-        "voters-missing" => shards().any(|group| {
-            group.is_none_or(|(leader, voters)| {
-                let mut voters = voters.iter();
-                voters.any(|one| is_unreachable(one) || !lately.is_connected(leader, one))
-            })
-        }),
-        "voters-changing" => {
-            let copies = usize::from(world().shape.copies);
-            has_other_layout
-                || shards().any(|group| {
-                    group.is_none_or(|(leader, voters)| {
-                        voters.len() != copies || is_unreachable(&leader)
-                    })
-                })
-                || seen.report.health.layout.is_none()
+    let is_revoked = |node: &Node| actions.has_revoked_victim && node.index == world().shape.victim;
+    match finding.kind {
+        "node-offline" => nodes::is_offline(seen, finding, node()),
+        "block-store-down" => !seen.lately.is_steady(node()),
+        "disk-full" => nodes::is_full(seen, finding, node()),
+        "node-stalled" => nodes::is_stalled(seen, finding, node()),
+        "node-behind" => nodes::is_behind(seen, finding, node()),
+        "node-removed" => {
+            !node().is_member()
+                && what.contains("was revoked") == is_revoked(node())
+                && nodes::has_partitions(seen, finding, node())
         }
+        "node-unused" => named.iter().all(|node| {
+            let was_unassigned = actions.unassigned.contains(&node.index) || is_revoked(node);
+            (was_unassigned || seen.replays_setup)
+                && node.shape.capacity_bytes > 0
+                && seen.holder(node).is_none_or(|holder| !holder.stays)
+        }),
+
+        "damaged-blocks" => damage::has_damaged_blocks(finding, node()),
+        "unreadable-objects" => damage::are_unreadable(seen, finding),
+        "older-disk" => damage::has_lost_files(node()),
         // After a restart, a node waits for the others to confirm that its disk is current.
-        "metadata-trouble" => has_lost_files(asked) || world().nodes().iter().any(is_unreachable),
+        "metadata-trouble" => damage::has_lost_files(seen.asked) || is_any_unreachable(),
+
+        "no-quorum" => voters::have_no_leader(seen, finding),
+        "voters-missing" => voters::are_missing(seen, finding),
+        "voters-changing" => voters::are_changing(seen, finding, has_other_layout),
 
         "one-copy" => actions.copies_min() == 1 || seen.replays_setup,
         "layout-moving" | "layout-staged" => has_other_layout,
         // The operator stages only valid layouts, but the setup begins with one node.
         "layout-impossible" => seen.replays_setup,
-        "layout-unknown" => has_other_layout || world().nodes().iter().any(is_unreachable),
-        "partitions-unreachable" => {
-            let mut sets = seen.replica_sets().into_iter();
-            sets.any(|set| set.iter().all(is_unreachable))
+        "layout-unknown" => has_other_layout || is_any_unreachable(),
+
+        "zone-critical" if what.contains("voters of shard") => {
+            voters::are_in_one_zone(seen, finding)
         }
-        // The copies are compared over minutes, so any earlier fault may be the cause.
-        "single-copies" | "incomplete-copies" | "unreadable-objects" => !faults.is_empty(),
-        "zone-critical" => {
-            let is_there = |node: &&Node| finding["parameters"]["zone"] == node.zone();
-            let mut sets = seen.replica_sets().into_iter();
-            !faults.is_empty() || seen.replays_setup || sets.any(|set| set.iter().all(is_there))
+        "zone-critical" if what.ends_with(" only.") => nodes::is_lag_stuck(seen, finding),
+        // `partitions` checks these, and that none of them is missing.
+        "partitions-unreachable" | "single-copies" | "incomplete-copies" | "zone-critical" => {
+            what.contains(" partitions ")
         }
+        "copies-pending" if what.contains("offline nodes") => is_any_unreachable(),
+        // A node that has just ceased to lead reports no progress either.
+        "copies-unknown" if what.contains("earlier release") => voters::is_any_changing(seen),
         // Any write in progress causes these. They must disappear afterwards (`calm`).
-        "node-behind" | "copies-pending" | "copies-unknown" => true,
+        "copies-pending" | "copies-unknown" => {
+            !named.is_empty() && named.iter().all(|node| seen.has_store(node))
+        }
         _ => false,
     }
 }

@@ -1,5 +1,5 @@
-//! Checks the promise that the loss of a zone would lose no object, against the intact copies on
-//! the disks. Only the complete history shows which objects existed at the time.
+//! Checks the promise that the loss of a zone would lose no object, or only the stated amount,
+//! against the intact copies on the disks. Only the complete history shows which objects existed at the time.
 
 use super::Observation;
 use crate::node::Node;
@@ -7,20 +7,19 @@ use crate::workload::ARCHIVE_KEYS_MAX;
 use crate::world::{fail, world};
 use linearizability::{Condition, Operation};
 use protocol::block::BlockId;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What `status` has promised, and what the disks contained when it ended.
 pub(super) struct Promise {
     description: String,
     /// The logical times of the command's start and end.
     period: (u64, u64),
-    /// The zones that may be lost.
-    zones: BTreeSet<String>,
+    /// Zones, each with the most blocks and bytes that its loss would cost.
+    zones: Vec<(String, u64, u64)>,
     disks: Vec<Disk>,
 }
 
 struct Disk {
-    node: &'static Node,
     zone: String,
     /// `None` if the node has lost power during the command, and with it perhaps its files.
     blocks: Option<BTreeSet<BlockId>>,
@@ -28,7 +27,11 @@ struct Disk {
 
 impl Promise {
     pub(super) fn of(seen: &Observation, start: u64) -> Option<Self> {
-        let zones = seen.survived("data");
+        let survived = seen.survived("data").into_iter();
+        let mut zones = Vec::from_iter(survived.map(|zone| (zone, 0, 0)));
+        if seen.status["state"] == "catching up" && seen.is_complete() && seen.knows_zones() {
+            zones.extend(seen.lags());
+        }
         (!zones.is_empty()).then(|| Self {
             description: seen.describe(),
             period: (start, world().history.tick()),
@@ -37,19 +40,21 @@ impl Promise {
         })
     }
 
-    fn check(&self, block: BlockId, object: &str) {
-        let has = |disk: &&Disk| disk.blocks.as_ref().is_none_or(|all| all.contains(&block));
-        let holders = Vec::from_iter(self.disks.iter().filter(has));
-        let mut zones = self.zones.iter();
-        if let Some(zone) = zones.find(|zone| holders.iter().all(|disk| disk.zone == **zone)) {
-            let names = Vec::from_iter(holders.iter().map(|disk| &disk.node.name));
-            fail(
-                "status is true",
-                format_args!(
-                    "losing {zone} loses {object}: {block:?} is only on {names:?}\n  {}",
-                    self.description
-                ),
-            );
+    /// `blocks` has the length and the object of each block.
+    fn check(&self, blocks: &BTreeMap<BlockId, (u64, String)>) {
+        for (zone, blocks_max, bytes_max) in &self.zones {
+            let is_elsewhere = |block: &BlockId| {
+                let mut others = self.disks.iter().filter(|disk| disk.zone != *zone);
+                others.any(|disk| disk.blocks.as_ref().is_none_or(|all| all.contains(block)))
+            };
+            let lost = Vec::from_iter(blocks.iter().filter(|(block, _)| !is_elsewhere(block)));
+            let bytes: u64 = lost.iter().map(|(_, (length, _))| length).sum();
+            if lost.len() as u64 > *blocks_max || bytes > *bytes_max {
+                fail(
+                    "status is true",
+                    format_args!("losing {zone} loses {lost:?}\n  {}", self.description),
+                );
+            }
         }
     }
 }
@@ -60,7 +65,6 @@ impl Disk {
         let is_changed =
             (seen.during).node_ever(node, |state| state.powered_since != powered_since);
         Self {
-            node,
             zone: node.zone(),
             blocks: (!is_changed).then(|| believable_blocks(seen, node)),
         }
@@ -75,9 +79,7 @@ fn believable_blocks(seen: &Observation, node: &Node) -> BTreeSet<BlockId> {
         knowledge.intact_blocks(node),
         knowledge.damaged_blocks(node),
     );
-    let report = seen.report.health.node(&node.key);
-    let usage = report.and_then(|report| report.said.as_ref()?.usage.as_ref().ok());
-    match usage.is_some_and(|usage| usage.damaged >= damaged.len() as u64) {
+    match (seen.usage(node)).is_some_and(|usage| usage.damaged >= damaged.len() as u64) {
         true => intact,
         false => &intact | &damaged,
     }
@@ -85,19 +87,28 @@ fn believable_blocks(seen: &Observation, node: &Node) -> BTreeSet<BlockId> {
 
 pub(super) fn check(promises: &[Promise]) {
     let values = world().history.values();
+    let mut existing = vec![BTreeMap::new(); promises.len()];
     for bucket in world().history.buckets() {
         let entries = world().history.entries(&bucket).into_iter();
         let operations = Vec::from_iter(entries.map(|entry| entry.operation));
-        for promise in promises {
+        // No value has several blocks.
+        let mut blocks = BTreeMap::new();
+        for (promise, existing) in promises.iter().zip(&mut existing) {
             for key in 0..world().shape.keys + ARCHIVE_KEYS_MAX {
-                let Some(value) = constant_value(&operations, key, promise.period) else {
+                let Some(number) = constant_value(&operations, key, promise.period) else {
                     continue;
                 };
-                for block in values[value as usize].blocks(&bucket) {
-                    promise.check(block, &format!("{}/k{key} (value {value})", bucket.name));
-                }
+                let value = &values[number as usize];
+                let block = blocks
+                    .entry(number)
+                    .or_insert_with(|| value.blocks(&bucket).pop());
+                let object = format!("{}/k{key} (value {number})", bucket.name);
+                existing.extend(block.map(|block| (block, (value.bytes.len() as u64, object))));
             }
         }
+    }
+    for (promise, existing) in promises.iter().zip(&existing) {
+        promise.check(existing);
     }
 }
 

@@ -37,15 +37,16 @@ fn check_nodes(seen: &Observation) {
         if seen.has_answered(node) && !was_reachable && !has_fault_ended {
             seen.refute(format_args!("{node} cannot have answered"));
         }
-        let mut roster = seen.report.health.roster.iter();
-        let is_listed = roster.any(|roster| roster.member(&node.key).is_some());
-        if seen.status["safe"] == true && is_listed {
-            let has_store = seen.recent.node_ever(node, |state| {
-                state.block_store.is_some() && (!state.is_full || node.shape.capacity_bytes == 0)
-            });
-            if !seen.has_answered(node) || !(has_store || has_fault_ended) {
-                seen.refute(format_args!("{node} is offline, or accepts no blocks"));
-            }
+        let has_run = during.node_ever(node, |state| state.block_store.is_some());
+        if seen.has_store(node) && !has_run {
+            seen.refute(format_args!("the store of {node} cannot have answered"));
+        }
+        let is_healthy = match node.shape.capacity_bytes {
+            0 => seen.has_store(node),
+            _ => seen.may_accept_blocks(node),
+        };
+        if seen.status["safe"] == true && seen.is_member(node) && !is_healthy {
+            seen.refute(format_args!("{node} is offline, or accepts no blocks"));
         }
     }
 }
@@ -104,28 +105,23 @@ fn check_voters(seen: &Observation, shard: usize) {
     });
 }
 
-/// A node with a hung disk counts until it has been stalled for 90 s, which is not checked.
+/// A node with a hung disk counts until it is stalled.
 fn check_uploads(seen: &Observation) {
-    let health = &seen.report.health;
-    let (Some(layout), Some(roster)) = (&health.layout, &health.roster) else {
-        return;
-    };
-    if layout.placed.moving_since_ms.is_some() {
+    if seen.is_moving() {
         return;
     }
-    let accepts = |node: &Node| {
-        let recent = &seen.recent;
-        recent.node_ever(node, |state| state.block_store.is_some())
-            && recent.node_ever(node, |state| !state.is_full)
-    };
-    let mut sets = seen.replica_sets();
-    for set in &mut sets {
-        set.retain(|node| roster.member(&node.key).is_some());
-    }
-    check_service(seen, "a partition", |lost| {
+    let sets = seen.upload_sets();
+    let works = |lost: Option<&str>| {
         let mut sets = sets.iter();
-        sets.all(|set| has_majority(seen, set, lost, accepts))
-    });
+        sets.all(|set| has_majority(seen, set, lost, |node| seen.may_accept_blocks(node)))
+    };
+    let summary = seen.summary();
+    let expects_uploads =
+        summary.starts_with("No single failure") && !summary.contains("Uploads fail now");
+    if expects_uploads && !works(None) {
+        seen.refute("uploads fail already");
+    }
+    check_service(seen, "a partition", works);
 }
 
 fn has_majority(

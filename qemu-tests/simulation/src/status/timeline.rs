@@ -10,7 +10,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// No pause is shorter. Restarts and resets are seen even between two samples.
+/// Each step of a fault and each start of a process cause a sample, too.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One node at one instant.
@@ -21,7 +21,7 @@ pub(super) struct NodeState {
     /// Like `metadata`.
     pub(super) block_store: Option<Rc<Process>>,
     pub(super) powered_since: Option<Duration>,
-    pub(super) is_full: bool,
+    pub(super) free_bytes: u64,
     is_disk_working: bool,
     /// By shard. Those of a dead process keep their last state.
     pub(super) replicas: Vec<Replica>,
@@ -64,7 +64,8 @@ impl Timeline {
     pub(super) async fn run(&self) {
         loop {
             self.record();
-            tokio::time::sleep(SAMPLE_INTERVAL).await;
+            let _ =
+                tokio::time::timeout(SAMPLE_INTERVAL, world().knowledge.wait_for_change()).await;
         }
     }
 
@@ -83,6 +84,14 @@ impl Timeline {
         Window(samples[samples.partition_point(|sample| sample.at < start)..].to_vec())
     }
 
+    /// Begins with the last sample before `start`.
+    pub(super) fn between(&self, start: Duration, end: Duration) -> Window {
+        let samples = self.0.borrow();
+        let first = samples.partition_point(|sample| sample.at <= start).max(1) - 1;
+        let end = samples.partition_point(|sample| sample.at <= end);
+        Window(samples[first..end.max(first + 1)].to_vec())
+    }
+
     /// From `margin` before `start` until now.
     pub(super) fn before(&self, start: Duration, margin: Duration) -> Window {
         self.since(start.saturating_sub(margin + SAMPLE_INTERVAL))
@@ -90,6 +99,10 @@ impl Timeline {
 }
 
 impl NodeState {
+    pub(super) fn is_full(&self) -> bool {
+        self.free_bytes == 0
+    }
+
     fn of(node: &'static Node, all: &[&'static Node]) -> Self {
         let running = |name: &str| node.process(name).filter(|process| !process.is_paused());
         let line = |to: &&Node| {
@@ -98,6 +111,7 @@ impl NodeState {
                 is_cut: line.cuts.get() > 0,
                 is_normal: line.delay_ms.get() == 0
                     && line.bytes_per_ms.get().is_none()
+                    && !line.has_queue()
                     && world().knowledge.trusts(node, to),
                 resets: line.resets.get(),
             }
@@ -109,7 +123,7 @@ impl NodeState {
             metadata: running("metadata"),
             block_store: running("block-store"),
             powered_since: node.powered_since(),
-            is_full: node.disk.fills.get() > 0,
+            free_bytes: node.disk.free_bytes(),
             is_disk_working: *node.disk.hangs.borrow() == 0 && node.disk.sync_failures.get() == 0,
             replicas: replicas.map(Option::unwrap_or_default).collect(),
             lines: all.iter().map(line).collect(),
@@ -190,6 +204,15 @@ impl Window {
                 && !self.ever(|sample| sample.line(from, to) != first)
         };
         self.is_steady(one) && self.is_steady(other) && works(one, other) && works(other, one)
+    }
+
+    /// Whether all nodes were connected to each other, and had space.
+    pub(super) fn is_undisturbed(&self) -> bool {
+        let nodes = world().nodes();
+        nodes.iter().all(|one| {
+            !self.node_ever(one, NodeState::is_full)
+                && nodes.iter().all(|other| self.is_connected(one, other))
+        })
     }
 
     /// The leader and the voters of a shard, if neither they nor the term have changed.

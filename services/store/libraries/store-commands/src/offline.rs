@@ -2,13 +2,21 @@
 //! cluster (`qemu-tests/simulation`) checks them.
 
 use crate::{leaving, safety, status};
+use protocol::block::Usage;
 use protocol::cluster::NodeKey;
 use protocol::health::{Health, Safety};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// The field `cluster` of `status --json`, for a cluster without applications or extra disks.
 pub fn cluster_status(safety: &Safety) -> Value {
     status::cluster(safety, &[], safety::assess(safety)).1
+}
+
+/// The summary and the findings of a standalone node without a configured capacity.
+pub fn single_node_status(name: &str, usage: Usage, safety: &Safety) -> Value {
+    let assessment = safety::assess_single_node(name, usage, false, safety.damage.clone());
+    let findings = Vec::from_iter(assessment.findings.iter().map(status::finding_json));
+    json!({"state": assessment.state(), "summary": assessment.summary, "findings": findings})
 }
 
 /// Why `node leave` refuses to remove this node; `None` if it may leave.
