@@ -6,8 +6,8 @@
 //! acknowledged block is missing: a write is in progress, or one node has removed garbage that
 //! another will remove soon. So a node has one of three states:
 //! - *Complete*: it agrees with the others, apart from its pending copies. Or it has agreed
-//!   recently, it has lost no block since, and all nodes have reported their pending copies since
-//!   then.
+//!   recently, and since then it has lost no block, no move has begun, and all nodes have reported
+//!   their pending copies.
 //! - *Undecided*: it differs, and either it has just come back online or it may lack copies that no
 //!   node has reported.
 //! - *Incomplete*: it has differed for longer than any write or removal takes.
@@ -77,6 +77,8 @@ pub(super) struct History {
     nodes: BTreeMap<NodeKey, Node>,
     /// The members whose block-stores answered at the last comparison.
     responding: BTreeSet<NodeKey>,
+    /// The start of the move that was in progress at the last comparison.
+    moving_since_ms: Option<u64>,
 }
 
 /// A node that stores blocks.
@@ -190,6 +192,10 @@ impl History {
         holder_states: &[HolderState<'_>],
     ) {
         let holders = &placed.holders;
+        // A move can return a partition to a node that has missed its writes since they agreed.
+        let earlier_move = std::mem::replace(&mut self.moving_since_ms, placed.moving_since_ms);
+        let is_new_move =
+            placed.moving_since_ms.is_some() && placed.moving_since_ms != earlier_move;
         self.nodes
             .retain(|key, _| holders.iter().any(|holder| holder.key == *key));
         for (holder, holding) in holders.iter().zip(holder_states) {
@@ -209,7 +215,7 @@ impl History {
             if was_offline || has_lost_much || has_lost_most {
                 *node = Node::new(now);
             }
-            if node.generation != holding.generation {
+            if node.generation != holding.generation || is_new_move {
                 (node.generation, node.valid_from) = (holding.generation, now);
             }
             node.blocks = blocks;

@@ -123,6 +123,25 @@ fn equal_majority_is_complete_and_others_are_decided_later() {
 }
 
 #[test]
+fn agreement_before_a_move_proves_no_completeness() {
+    let moving = |since_ms| BlockPlacement {
+        moving_since_ms: Some(since_ms),
+        ..placement(3, &[0, 1, 2])
+    };
+    let (old, new, now) = (set(&[1]), set(&[1, 2]), Instant::now());
+    let at = |seconds| now + Duration::from_secs(seconds);
+    let mut history = History::default();
+    compare(&mut history, now, &moving(1), &[Some(&old); 3]);
+    let nodes = [Some(&new), Some(&new), Some(&old)];
+    // During the same move, the difference is a write in progress.
+    let same_move = compare(&mut history, at(1), &moving(1), &nodes);
+    assert_eq!(same_move.0, [0, 1, 2]);
+    // Between two moves, the third node may not have had the partition.
+    let next_move = compare(&mut history, at(2), &moving(2), &nodes);
+    assert_eq!((next_move.0, next_move.1), (vec![0, 1], vec![2]));
+}
+
+#[test]
 fn history_is_reset_after_downtime_or_lost_blocks() {
     let placement = placement(2, &[0, 1]);
     let (whole, less) = (set(&(0..100).collect::<Vec<u64>>()), set(&[1, 2]));
