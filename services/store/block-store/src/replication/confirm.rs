@@ -14,6 +14,7 @@ use super::{Holders, Lane, ReplicaSet, Replication};
 use crate::disk::Disk;
 use crate::peers::PeerError;
 use crate::pins::LocalId;
+use futures_util::future::try_join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use protocol::block::{BlockError, BlockId, BlockLocation, BlockRef, Epoch, ROLLBACK_MESSAGE};
 use protocol::copies::IDS_MAX;
@@ -36,7 +37,7 @@ struct Candidate {
 impl<D: Disk> Replication<D> {
     /// See [`protocol::block::BlockCall::Confirm`].
     pub(crate) async fn confirm(
-        &self,
+        self: &Rc<Self>,
         blocks: Vec<BlockRef>,
         recheck: Option<Vec<Epoch>>,
     ) -> Result<Vec<Epoch>, BlockError> {
@@ -58,13 +59,34 @@ impl<D: Disk> Replication<D> {
             }
         }
         if !unconfirmed.is_empty() {
-            let sweep_epochs = recheck.unwrap_or_default();
-            confirmed_epochs.extend(
-                self.collect_confirmations(&placement, unconfirmed, &sweep_epochs)
-                    .await?,
-            );
+            let sweep_epochs = recheck.as_deref().unwrap_or_default();
+            let confirmed = self
+                .collect_confirmations(&placement, unconfirmed, sweep_epochs)
+                .await?;
+            if recheck.is_some() {
+                self.mark_unconfirmed_copies(&confirmed).await?;
+            }
+            let holders = confirmed.into_iter().map(|one| one.holders);
+            confirmed_epochs.extend(holders.flat_map(Holders::into_values));
         }
         Ok(Epoch::earliest(confirmed_epochs))
+    }
+
+    /// A sweep has overlapped the write, and may have removed the blocks from the replicas that have
+    /// not confirmed them. So those copies are pending again.
+    async fn mark_unconfirmed_copies(
+        self: &Rc<Self>,
+        candidates: &[Candidate],
+    ) -> Result<(), BlockError> {
+        let incomplete = candidates.iter().filter(|one| {
+            let others = one.replicas.others();
+            others.iter().any(|node| !one.holders.contains_key(node))
+        });
+        let marks = incomplete.map(|one| {
+            let holders = one.holders.keys().map(|node| one.replicas.name(*node));
+            self.mark_pending(&one.block, holders)
+        });
+        try_join_all(marks).await.map(drop)
     }
 
     fn refresh_epoch(&self, epoch: Epoch) -> Epoch {
@@ -82,7 +104,7 @@ impl<D: Disk> Replication<D> {
         placement: &Rc<Placement>,
         blocks: Vec<BlockRef>,
         sweep_epochs: &[Epoch],
-    ) -> Result<Vec<Epoch>, BlockError> {
+    ) -> Result<Vec<Candidate>, BlockError> {
         let mut candidates: BTreeMap<BlockId, Candidate> = BTreeMap::new();
         let rollback =
             self.detect_rollback("this node", self.shared.epochs.current(), sweep_epochs);
@@ -143,10 +165,7 @@ impl<D: Disk> Replication<D> {
                 pins.set_confirmed(LocalId::from(&candidate.block), epochs);
             }
         }
-        let epochs = candidates
-            .into_values()
-            .flat_map(|candidate| candidate.holders.into_values());
-        Ok(epochs.collect())
+        Ok(candidates.into_values().collect())
     }
 
     /// Queries all nodes concurrently, and stops once every block has a quorum. Returns the errors

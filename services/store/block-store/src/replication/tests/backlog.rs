@@ -71,3 +71,19 @@ fn holders_are_unknown_after_restart_until_queried() {
         assert_eq!(pending_copies(&cluster), [(1, 100_000), (0, 0), (0, 0)]);
     });
 }
+
+#[test]
+fn copy_that_a_recheck_does_not_confirm_is_pending() {
+    run(async {
+        let cluster = Cluster::of(3).await;
+        cluster.set_placement(1, THREE, None).await;
+        let (client, replication) = (cluster.client(0), cluster.replication(0));
+        let block = put_file(&client, &test_bytes(1, 100_000)).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert_eq!(pending_copies(&cluster), [(0, 0); 3]);
+        cluster.isolate(2);
+        let recheck = Some(Vec::new());
+        replication.confirm(vec![block], recheck).await.unwrap();
+        assert_eq!(pending_copies(&cluster), [(0, 0), (0, 0), (1, 100_000)]);
+    });
+}
