@@ -19,7 +19,7 @@ use crate::proposer::Proposer;
 use backlog::{Report, Reports, SlowVoters};
 use comparison::{Comparison, History, HolderState};
 use futures_util::future::join_all;
-use metadata_raft::{Group, Members, raft_id_of};
+use metadata_raft::{Group, Members, PromiseState, raft_id_of};
 use protocol::backlog::{NodeBacklog, StoreBacklog};
 use protocol::block::{BlockAnswer, BlockCall, Blocks, Usage};
 use protocol::cluster::{NODE_NAME_BYTES_MAX, NODES_MAX, NodeEntry, NodeKey, Roster};
@@ -157,7 +157,7 @@ impl HealthMonitor {
         let groups = self.proposer.groups().iter();
         NodeHealth {
             blocks,
-            shards: groups.map(|group| group.health()).collect(),
+            shards: groups.map(|group| shard_health(group)).collect(),
             sealing: self.bus.sealing(),
             older_disk: self.sweep.is_rolled_back() || self.rollback.is_rolled_back(),
             layout: match with_layout {
@@ -435,6 +435,16 @@ impl HealthMonitor {
     }
 }
 
+/// A replica that has lost its Raft state reports that it has applied nothing. Its leader still
+/// remembers the entries that it once acknowledged.
+fn shard_health(group: &Group) -> ShardHealth {
+    let mut health = group.health();
+    if group.promise_state() == PromiseState::PromisesLost {
+        health.applied = 0;
+    }
+    health
+}
+
 fn inventory(report: &Report) -> Option<&Inventory> {
     let (_, inventory) = report.health.blocks.as_ref().ok()?;
     Some(inventory)
@@ -604,11 +614,16 @@ fn shards(parts: &[(u64, &[ShardHealth])], wanted: u8) -> Vec<ShardReport> {
             .or(newest.copied())
             .map(|(_, one)| one.voters.clone());
         let voters = voters.unwrap_or_default();
-        let is_reachable = |raft_id: &u64| reports.iter().any(|(node, _)| node == raft_id);
-        // A leader takes a few seconds to notice that a voter is down.
+        // A leader takes a few seconds to notice that a voter is down, or has lost its log.
+        let leader_applied = leader.map_or(0, |(_, one)| one.applied);
+        let has_log = |one: &ShardHealth| one.applied > 0 || leader_applied == 0;
+        let is_working = |raft_id: &u64| {
+            let mut reports = reports.iter();
+            reports.any(|(node, one)| node == raft_id && has_log(one))
+        };
         let current = leader.and_then(|(_, one)| one.current.as_ref());
         let current = current.unwrap_or(&voters).iter().copied();
-        let current = current.filter(is_reachable).collect();
+        let current = current.filter(is_working).collect();
         ShardReport {
             shard,
             leader: leader.map(|(node, _)| node),

@@ -185,12 +185,19 @@ impl<'a> Totals<'a> {
             Some((*key, self.zone_of(key)?, stored))
         });
         let voters: Vec<(NodeKey, &str, u64)> = voters.collect();
+        // The leader still remembers the acknowledgements of a voter that has lost its log.
+        let has_log = |key: &NodeKey| {
+            let report = reports.get(key);
+            report.is_some_and(|report| report.applied(shard.shard) > 0)
+        };
         for zone in BTreeSet::from_iter(voters.iter().map(|(_, zone, _)| *zone)) {
             let outside = voters.iter().filter(|(_, other, _)| *other != zone);
             // If every majority includes a voter outside the zone, so does every acknowledged
             // entry.
-            let is_safe = shard.voters.len() - outside.clone().count() <= shard.voters.len() / 2;
-            let stored = outside.map(|(_, _, stored)| *stored).max();
+            let intact = outside.clone().filter(|(key, ..)| has_log(key)).count();
+            let is_safe = shard.voters.len() - intact <= shard.voters.len() / 2;
+            let stored = outside.map(|(key, _, stored)| if has_log(key) { *stored } else { 0 });
+            let stored = stored.max();
             match (
                 stored.map(|stored| applied.saturating_sub(stored)),
                 progress,
@@ -372,6 +379,14 @@ mod tests {
         assert_eq!(zones(&cluster(["a", "b", "c"]).0, &reports), []);
         lead(&mut reports, 60);
         assert_eq!(zones(&health, &reports), []);
+    }
+
+    #[test]
+    fn voter_that_has_lost_its_log_stores_no_entry() {
+        let (health, mut reports) = cluster(["a", "a", "b"]);
+        lead(&mut reports, 60);
+        reports.get_mut(&key(2)).unwrap().health.shards[0].applied = 0;
+        assert_eq!(zones(&health, &reports), [("a".into(), 0, 60)]);
     }
 
     #[test]

@@ -93,6 +93,16 @@ fn leader_needs_a_majority_and_the_newest_term() {
         Some(2),
         &[2, 3],
     );
+    // Nor that the third voter has lost its log.
+    check(
+        &[
+            (1, report(5, Some(&[1, 2, 3]))),
+            (2, report(5, None)),
+            (3, report(0, None)),
+        ],
+        Some(1),
+        &[1, 2],
+    );
     check(&[(1, report(5, Some(&[1])))], None, &[1]);
     check(&[(2, report(5, None)), (4, report(5, None))], None, &[2]);
 }
