@@ -16,7 +16,7 @@ use crate::cluster::disk_rollback::RollbackDetector;
 use crate::cluster::voter_changes::{StorageNodes, VoterCandidates};
 use crate::garbage::sweep::{self, Sweep};
 use crate::proposer::Proposer;
-use backlog::{Report, Reports, SlowVoters};
+use backlog::{Report, Reports, SilentMembers, SlowVoters};
 use comparison::{Comparison, History, HolderState};
 use futures_util::future::join_all;
 use metadata_raft::{Group, Members, PromiseState, raft_id_of};
@@ -74,6 +74,7 @@ pub(crate) struct HealthMonitor {
     last_reports: RefCell<BTreeMap<NodeKey, (Instant, LastReport)>>,
     history: RefCell<History>,
     slow_voters: RefCell<SlowVoters>,
+    silent_members: RefCell<SilentMembers>,
     /// Whether this node's blocks differed from the others' at the last comparison.
     was_divergent: Cell<bool>,
 }
@@ -105,6 +106,7 @@ impl HealthMonitor {
             bus,
             damage,
             slow_voters: RefCell::default(),
+            silent_members: RefCell::default(),
             last_reports: RefCell::default(),
             history: RefCell::default(),
             was_divergent: Cell::new(false),
@@ -367,7 +369,8 @@ impl HealthMonitor {
             history.forget();
         }
         let responding = reports.iter().filter(|(_, one)| one.health.blocks.is_ok());
-        let unreported = reports.values().any(Report::has_unreported_backlog);
+        let has_hidden_writer = self.silent_members.borrow_mut().update(reports);
+        let unreported = has_hidden_writer || reports.values().any(Report::has_unreported_backlog);
         history.record_members(now, responding.map(|(key, _)| *key).collect(), unreported);
         history.compare(
             now,

@@ -59,6 +59,29 @@ impl Report {
 #[derive(Debug, Default)]
 pub(super) struct SlowVoters(BTreeMap<(u16, u64), (u64, Instant)>);
 
+/// The members that did not respond to the last comparison, and their progress according to the
+/// leaders: shard, Raft ID and last log index.
+#[derive(Debug, Default)]
+pub(super) struct SilentMembers(BTreeSet<(u16, u64, u64)>);
+
+impl SilentMembers {
+    /// Whether a member that has not responded to this node is in contact with a leader, or was
+    /// since the last comparison. It may then have accepted writes, and only it knows their pending
+    /// copies.
+    pub(super) fn update(&mut self, reports: &Reports) -> bool {
+        let responding = BTreeSet::from_iter(reports.keys().map(raft_id_of));
+        let backlogs = reports.values().flat_map(|report| &report.backlog);
+        let progress = backlogs.flat_map(|backlog| &backlog.shards).flat_map(|log| {
+            let silent = log.stored.iter().filter(|(id, _)| !responding.contains(id));
+            silent.map(|(id, index)| (log.shard, *id, *index))
+        });
+        let before = std::mem::replace(&mut self.0, progress.collect());
+        let shards = reports.values().flat_map(|report| &report.health.shards);
+        let mut current = shards.flat_map(|shard| shard.current.iter().flatten());
+        !self.0.is_subset(&before) || current.any(|id| !responding.contains(id))
+    }
+}
+
 /// The backlog of the cluster that `health` describes.
 pub(super) fn combine(
     health: &Health,
@@ -387,6 +410,22 @@ mod tests {
         lead(&mut reports, 60);
         reports.get_mut(&key(2)).unwrap().health.shards[0].applied = 0;
         assert_eq!(zones(&health, &reports), [("a".into(), 0, 60)]);
+    }
+
+    #[test]
+    fn silent_member_is_active_while_a_leader_hears_from_it() {
+        let (_, mut reports) = cluster(["a", "b", "c"]);
+        let mut silent = SilentMembers::default();
+        lead(&mut reports, 55);
+        assert!(!silent.update(&reports));
+        reports.remove(&key(2));
+        for (stored, is_active) in [(55, true), (55, false), (56, true), (56, false)] {
+            lead(&mut reports, stored);
+            assert_eq!(silent.update(&reports), is_active, "{stored}");
+        }
+        let leader = &mut reports.get_mut(&key(0)).unwrap().health.shards[0];
+        leader.current = Some(leader.voters.clone());
+        assert!(silent.update(&reports));
     }
 
     #[test]
