@@ -30,13 +30,13 @@ pub(super) fn has_lost_blocks() -> bool {
     world().shape.copies == 1 && world().knowledge.damage_count() > 0
 }
 
-/// "n2 has 2 damaged blocks".
+/// "n2 has 2 damaged blocks". A node also counts a block that its reader finds on no node.
 pub(super) fn has_damaged_blocks(finding: Finding<'_>, node: &Node) -> bool {
     let most = match has_lost_files(node) {
         true => usize::MAX,
         false => world().knowledge.damage_count(),
     };
-    node.index == world().shape.victim
+    (node.index == world().shape.victim || has_lost_blocks())
         && matches!(numbers_in(finding.what)[..], [count] if (1..=most).contains(&count))
 }
 

@@ -71,10 +71,12 @@ impl SilentMembers {
     pub(super) fn update(&mut self, reports: &Reports) -> bool {
         let responding = BTreeSet::from_iter(reports.keys().map(raft_id_of));
         let backlogs = reports.values().flat_map(|report| &report.backlog);
-        let progress = backlogs.flat_map(|backlog| &backlog.shards).flat_map(|log| {
-            let silent = log.stored.iter().filter(|(id, _)| !responding.contains(id));
-            silent.map(|(id, index)| (log.shard, *id, *index))
-        });
+        let progress = backlogs
+            .flat_map(|backlog| &backlog.shards)
+            .flat_map(|log| {
+                let silent = log.stored.iter().filter(|(id, _)| !responding.contains(id));
+                silent.map(|(id, index)| (log.shard, *id, *index))
+            });
         let before = std::mem::replace(&mut self.0, progress.collect());
         let shards = reports.values().flat_map(|report| &report.health.shards);
         let mut current = shards.flat_map(|shard| shard.current.iter().flatten());
