@@ -63,7 +63,8 @@ impl<D: Disk + Clone> Packs<D> {
         // number, which must not be used again.
         packs.next_number_min.set(indexed_to.0.saturating_add(1));
         let packs = Rc::new(packs);
-        packs.index_since(indexed_to).await?;
+        let replay_start = packs.replay_start(indexed_to).await?;
+        packs.index_since(replay_start).await?;
         packs.reclaim_queue.is_running.set(false);
         packs.schedule_reclaim();
         Ok(packs)
@@ -71,10 +72,36 @@ impl<D: Disk + Clone> Packs<D> {
 }
 
 impl<D: Disk> Packs<D> {
-    /// Indexes the records after `indexed_to`. Flushes periodically, so that an interrupted start
-    /// does not start over.
-    async fn index_since(self: &Rc<Self>, indexed_to: PackPosition) -> Result<(), BlockError> {
-        let mut walk = RecordWalk::from(indexed_to);
+    /// The position of the first record that may have been written after the last index flush.
+    ///
+    /// It can be before `indexed_to`, the write position of that flush: a start continues after the
+    /// last record that still exists, so it reuses the pages of the records removed after that one.
+    async fn replay_start(&self, indexed_to: PackPosition) -> Result<PackPosition, BlockError> {
+        let last = self.numbers.borrow().range(..=indexed_to.0).next_back().copied();
+        let Some(number) = last else {
+            return Ok(indexed_to);
+        };
+        let (mut walk, mut records) = (RecordWalk::from((number, 0)), Vec::new());
+        while let Some((pack, page, header)) = self.next_record(&mut walk).await?
+            && (pack, page) < indexed_to
+        {
+            let length = header.length;
+            records.push((header.id, Location { pack, page, length }));
+        }
+        // Backwards, because each lookup may read from the disk.
+        let mut start = indexed_to;
+        while let Some((id, location)) = records.pop()
+            && self.locate(&id)? != Some(location)
+        {
+            start = (location.pack, location.page);
+        }
+        Ok(start)
+    }
+
+    /// Indexes the records from `start` on. Flushes periodically, so that an interrupted start does
+    /// not start over.
+    async fn index_since(self: &Rc<Self>, start: PackPosition) -> Result<(), BlockError> {
+        let mut walk = RecordWalk::from(start);
         while let Some((pack, page, header)) = self.next_record(&mut walk).await? {
             let place = BlockLocation::Packed { pack, page };
             let (id, length) = (header.id, header.length);

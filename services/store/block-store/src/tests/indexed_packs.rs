@@ -2,6 +2,7 @@
 
 use super::full::SmallDisk;
 use super::*;
+use crate::pack_format::PAGE_BYTES;
 use std::time::Duration;
 
 /// A node in a cluster, on a directory that may contain blocks.
@@ -55,6 +56,43 @@ fn small_blocks_in_a_cluster_survive_a_crash_in_packs() {
         let index = files_below(&data.path().join("names"));
         assert!((1..5).contains(&index.len()), "{index:?}");
     });
+}
+
+#[test]
+fn block_in_the_pages_of_removed_ones_survives_a_restart() {
+    for kept in [0, 2] {
+        run(async {
+            tokio::time::pause();
+            let data = tempfile::tempdir().unwrap();
+            let node = start_clustered(data.path()).await;
+            let blocks = put_all(&node, 6, 9_000).await;
+            sweep(&node, &blocks[kept..]).await;
+            let is_on_disk = |seed: usize| {
+                let pack = std::fs::read(only_file(data.path(), "named")).unwrap();
+                pack.chunks(PAGE_BYTES)
+                    .any(|page| page[32..64] == blocks[seed].id.0)
+            };
+            assert!(is_on_disk(kept));
+            let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+            while (kept..blocks.len()).any(is_on_disk) {
+                assert!(tokio::time::Instant::now() < deadline, "no space is freed");
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            node.crash().await;
+            let node = start_clustered(data.path()).await;
+            let new = put_all(&node, 2, 10_000).await;
+            node.crash().await;
+            let node = start_clustered(data.path()).await;
+            let client = node.connect();
+            for (seed, block) in new.iter().enumerate() {
+                let expected = test_bytes(seed as u64, 10_000);
+                assert_eq!(get(&client, *block).await, Ok(expected));
+            }
+            for (seed, block) in blocks.iter().enumerate() {
+                assert_eq!(get(&client, *block).await.is_ok(), seed < kept);
+            }
+        });
+    }
 }
 
 #[test]
