@@ -192,12 +192,10 @@ impl ServiceSchedule {
     ) -> Result<ServiceAssignment, String> {
         let registry = self.proposer.registry();
         let until = Instant::now() + SEARCH_TIMEOUT;
-        let call = match applications.offers.is_empty()
-            || !self.proposer.all_support(protocol::release::V0_3)
-        {
-            true => PeersCall::Report(report.clone()),
-            false => PeersCall::ReportApplications(report.clone(), applications.clone()),
-        };
+        // Not `all_support`: the release of a new member is unknown for a moment, and a report
+        // without the applications stops them.
+        let has_old_member = self.proposer.has_member_before(protocol::release::V0_3);
+        let call = applications::report_call(report.clone(), &applications, has_old_member);
         let found = self.proposer.ask_leader(registry, &call, true, until);
         let answer = match timeout(2 * SEARCH_TIMEOUT, found).await {
             Ok(Ok(Leader::Here)) => {

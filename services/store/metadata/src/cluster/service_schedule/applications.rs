@@ -5,9 +5,11 @@ use super::{LOCAL_TIMEOUT, ServiceSchedule};
 use crate::error::refused;
 use crate::proposer::Failure;
 use protocol::Conversation;
-use protocol::applications::{Applications, Assignment, LocalApplications};
+use protocol::applications::{Activity, Applications, Assignment, LocalApplications};
 use protocol::cluster::NodeKey;
 use protocol::metadata::{MetadataError, Reply};
+use protocol::peers::PeersCall;
+use protocol::schedule::Report;
 use runtime::{Bus, Client};
 use std::cell::RefCell;
 use std::time::Duration;
@@ -69,6 +71,23 @@ impl AppSpawner {
     }
 }
 
+/// The message that carries a report. Nodes before release 0.3 accept no offers of applications.
+/// The report still names those that are running, so that the leader does not start them elsewhere.
+pub(super) fn report_call(
+    mut report: Report,
+    applications: &LocalApplications,
+    has_old_member: bool,
+) -> PeersCall {
+    if !applications.offers.is_empty() && !has_old_member {
+        return PeersCall::ReportApplications(report, applications.clone());
+    }
+    let offers = applications.offers.iter();
+    let active = offers.filter(|offer| offer.activity != Activity::Standby);
+    let names = active.map(|offer| offer.name.clone());
+    report.here.running.extend(names);
+    PeersCall::Report(report)
+}
+
 impl ServiceSchedule {
     /// See [`protocol::metadata::Operation::Applications`].
     pub(crate) async fn applications(&self) -> Result<Reply, Failure> {
@@ -101,5 +120,43 @@ impl ServiceSchedule {
             true => Ok(Reply::Done),
             false => Err(refused("the node does not respond, or has not installed this application; see `trousseau status` there").into()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::applications::ApplicationOffer;
+    use protocol::schedule::LocalServices;
+
+    #[test]
+    fn report_without_offers_names_the_running_applications() {
+        let offer = |name: &str, activity| ApplicationOffer {
+            name: name.into(),
+            serial: 1,
+            memory_mb: 64,
+            uses: Vec::new(),
+            activity,
+            is_fit: true,
+        };
+        let applications = LocalApplications {
+            memory_mb: 1_024,
+            offers: vec![
+                offer("db", Activity::Serving),
+                offer("mail", Activity::Standby),
+                offer("wiki", Activity::Changing),
+            ],
+        };
+        let report = Report {
+            life: 1,
+            number: 1,
+            here: LocalServices::default(),
+            leads: Vec::new(),
+            behind: 0,
+        };
+        let call = report_call(report.clone(), &applications, false);
+        assert!(matches!(call, PeersCall::ReportApplications(_, sent) if sent == applications));
+        let call = report_call(report, &applications, true);
+        assert!(matches!(call, PeersCall::Report(sent) if sent.here.running == ["db", "wiki"]));
     }
 }
