@@ -91,8 +91,13 @@ pub async fn check_healing() {
     let settled = async || has_settled(world().any_node()).await;
     eventually("every shard gets its voters", REPAIR_TIMEOUT, settled).await;
     // Reads repair blocks, so the first check must come before them. Only a reader or the daily
-    // scrub finds a damaged copy.
-    let is_damaged = |node: &Node, block| world().knowledge.was_damaged(node, block);
+    // scrub finds a damaged copy. A move cannot bring a block whose only copy was destroyed.
+    let knowledge = &world().knowledge;
+    let is_damaged = |node: &Node, block| {
+        let lacks = |other: &&Node| !knowledge.intact_blocks(other).contains(&block);
+        knowledge.was_damaged(node, block)
+            || (knowledge.may_be_lost(block) && world().members().iter().all(lacks))
+    };
     eventually("every block gets its copies", REPAIR_TIMEOUT, async || {
         has_all_copies(is_damaged).await
     })

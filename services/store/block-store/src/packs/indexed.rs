@@ -77,7 +77,12 @@ impl<D: Disk> Packs<D> {
     /// It can be before `indexed_to`, the write position of that flush: a start continues after the
     /// last record that still exists, so it reuses the pages of the records removed after that one.
     async fn replay_start(&self, indexed_to: PackPosition) -> Result<PackPosition, BlockError> {
-        let last = self.numbers.borrow().range(..=indexed_to.0).next_back().copied();
+        let last = self
+            .numbers
+            .borrow()
+            .range(..=indexed_to.0)
+            .next_back()
+            .copied();
         let Some(number) = last else {
             return Ok(indexed_to);
         };
