@@ -331,7 +331,7 @@ impl Proposer {
         is_idempotent: bool,
         until: Instant,
     ) -> Result<Leader, MetadataError> {
-        let mut why = String::new();
+        let (mut why, mut is_retry) = (String::new(), false);
         loop {
             if group.is_leader() {
                 return Ok(Leader::Here);
@@ -342,7 +342,8 @@ impl Proposer {
                     "shard {number} has no leader{why}; try again"
                 )));
             }
-            if let Some(leader) = self.leader(group) {
+            let is_outdated = is_retry && !group.has_recent_contact();
+            if let Some(leader) = self.leader(group, is_outdated) {
                 let timeout = if is_idempotent {
                     READ_TIMEOUT
                 } else {
@@ -359,8 +360,14 @@ impl Proposer {
                     Ok(PeersAnswer::NotLeader { leader: other }) => {
                         self.set_leader_hint(group, other.filter(|other| *other != leader));
                     }
-                    Ok(answer) => return Ok(Leader::Answer(answer)),
+                    Ok(answer) => {
+                        if is_outdated {
+                            self.set_leader_hint(group, Some(leader));
+                        }
+                        return Ok(Leader::Answer(answer));
+                    }
                     Err(PeerLinkError::Lost(lost)) if !is_idempotent => {
+                        self.set_leader_hint(group, None);
                         return Err(MetadataError::Unavailable(format!(
                             "{lost}; the request may or may not have taken effect"
                         )));
@@ -371,6 +378,7 @@ impl Proposer {
                     }
                 }
             }
+            is_retry = true;
             tokio::time::sleep(SEARCH_INTERVAL).await;
         }
     }
@@ -393,13 +401,13 @@ impl Proposer {
     }
 
     /// Picks the node to try as a shard's leader: the hint, else the leader known to the local Raft
-    /// group, else the next peer in round-robin order.
-    fn leader(&self, group: &Group) -> Option<String> {
+    /// group unless that `is_outdated`, else the next peer in round-robin order.
+    fn leader(&self, group: &Group, is_outdated: bool) -> Option<String> {
         if let Some(hint) = self.leader_hints.borrow().get(&group.number()) {
             return Some(hint.clone());
         }
         let own = self.store.name();
-        if let Some(leader) = group.leader() {
+        if let Some(leader) = group.leader().filter(|_| !is_outdated) {
             return Some(leader).filter(|leader| leader != own);
         }
         self.next_peer.set(self.next_peer.get().wrapping_add(1));

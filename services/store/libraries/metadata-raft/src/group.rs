@@ -48,6 +48,9 @@ const LEADER_LEASE_MS: u64 = 2_000;
 pub(super) const LEASE_USED_PERCENT: u64 = 90;
 pub(super) const LEASE_USED: Duration =
     Duration::from_millis(LEADER_LEASE_MS * LEASE_USED_PERCENT / 100);
+/// A node that has received nothing from a leader for this long may have been removed from the
+/// group. An election takes less time.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a read waits for a majority after the lease has expired.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a command waits for a majority. After that its outcome is unknown.
@@ -82,6 +85,8 @@ pub struct Group {
     pub(super) leader_marks: RefCell<BTreeMap<u64, Mark>>,
     /// On the leader: the members that have lost promises, with the time of their latest report.
     pub(super) loss_reports: RefCell<BTreeMap<u64, Instant>>,
+    /// When this node last received an append from a leader, or else when it started.
+    pub(super) last_contact: Cell<Instant>,
     pub(super) incoming_snapshot: Mutex<Option<IncomingSnapshot>>,
     /// The read leases that this node has granted.
     pub(super) grants: Grants,
@@ -178,6 +183,7 @@ impl Group {
             rejoin_point: Cell::new(None),
             leader_marks: RefCell::default(),
             loss_reports: RefCell::default(),
+            last_contact: Cell::new(Instant::now()),
             incoming_snapshot: Mutex::new(None),
             grants: Grants::default(),
             demand: RefCell::default(),
@@ -233,6 +239,12 @@ impl Group {
         let raft_id = metrics.current_leader?;
         let leader = members.get_node(&raft_id)?;
         Some(self.peer_links.name(raft_id, &leader.name))
+    }
+
+    /// Whether a leader has contacted this node recently. If not, [`Self::leader`] may stay outdated
+    /// forever, because a node that was removed from the group learns of no election.
+    pub fn has_recent_contact(&self) -> bool {
+        self.last_contact.get().elapsed() < CONTACT_TIMEOUT
     }
 
     /// The current term. A node that has lost the leadership of a term never leads that term again.

@@ -8,6 +8,7 @@ use crate::Error;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use protocol::peers::{Chunk, PeersAnswer, RaftMessage, SnapshotPart};
 use serde::Serialize;
+use tokio::time::Instant;
 
 /// A snapshot that is being received.
 pub(crate) struct IncomingSnapshot {
@@ -60,6 +61,7 @@ impl Group {
 
     async fn append(&self, request: AppendEntriesRequest<Types>) -> Result<Vec<u8>, Error> {
         self.gate.admit(&request.vote).await?;
+        self.last_contact.set(Instant::now());
         let answer = self.raft.append_entries(request).await;
         encode(&answer.map_err(raft_error)?)
     }

@@ -16,6 +16,7 @@ mod clock;
 mod disk_rollback;
 mod faults;
 mod guarantees;
+mod leaders;
 mod linearizability;
 mod quotas;
 mod read_leases;
