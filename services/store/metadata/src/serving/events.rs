@@ -1,7 +1,7 @@
 //! Pending notification events: pages through all shards' queues, and removes delivered events.
 
 use crate::error::{refused, unavailable};
-use crate::proposer::{Failure, Leader, Proposer};
+use crate::proposer::{Failure, Proposer};
 use protocol::metadata::{reply::Events, request::NextEvents};
 
 use metadata_state::{AnyChange, Outcome, PageBudget};
@@ -11,10 +11,9 @@ use protocol::peers::{PeersAnswer, PeersCall};
 use protocol::release;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tokio::time::Instant;
 
-/// The timeout for finding one shard's leader.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout for another node's page of events.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// See [`protocol::metadata::Operation::NextEvents`]: the events of all shards whose leaders
 /// answer. If any node runs the first release, returns only the events of the shards that this node
@@ -25,22 +24,16 @@ pub(crate) async fn next_from_cluster(proposer: &Proposer, webhook: &str) -> Out
         return Ok(Reply::Events { events, lost });
     }
     let mut pages = vec![events];
-    let mut asked = BTreeSet::new();
-    for group in proposer.groups() {
-        let leader = group.leader().filter(|_| !group.is_leader());
-        let Some(leader) = leader.filter(|leader| !asked.contains(leader)) else {
-            continue;
-        };
-        asked.insert(leader);
-        let webhook = webhook.to_owned();
-        let call = PeersCall::Ask {
-            client: EVENTS.into(),
-            call: NextEvents { webhook }.into(),
-        };
+    let webhook = webhook.to_owned();
+    let call = PeersCall::Ask {
+        client: EVENTS.into(),
+        call: NextEvents { webhook }.into(),
+    };
+    let (nodes, links) = (possible_leaders(proposer), proposer.peer_links());
+    let calls = nodes.iter().map(|node| links.call(node, &call, CALL_TIMEOUT));
+    for answer in futures_util::future::join_all(calls).await {
         // An unreachable node's events stay queued.
-        let until = Instant::now() + SEARCH_TIMEOUT;
-        if let Ok(Leader::Answer(PeersAnswer::Asked(answer))) =
-            proposer.ask_leader(group, &call, true, until).await
+        if let Ok(PeersAnswer::Asked(answer)) = answer
             && let Ok(page) = answer.result.and_then(NextEvents::unpack)
         {
             lost = lost.saturating_add(page.lost);
@@ -51,6 +44,18 @@ pub(crate) async fn next_from_cluster(proposer: &Proposer, webhook: &str) -> Out
         events: interleave(pages),
         lost,
     })
+}
+
+/// The other nodes that may lead a shard. A node knows only the leaders of the groups that it is a
+/// member of.
+fn possible_leaders(proposer: &Proposer) -> BTreeSet<String> {
+    let followed = proposer.groups().iter().filter(|group| !group.is_leader());
+    let known: Option<BTreeSet<String>> = followed
+        .map(|group| group.leader().filter(|_| group.has_recent_contact()))
+        .collect();
+    let mut nodes = known.unwrap_or_else(|| proposer.others().into_iter().collect());
+    nodes.remove(proposer.store().name());
+    nodes
 }
 
 /// The events of the shards that this node leads.

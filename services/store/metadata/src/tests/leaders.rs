@@ -1,6 +1,7 @@
 //! Tests that calls reach a shard's leader, and that the leader keeps its majority.
 
 use super::*;
+use protocol::metadata::{Destination, EventPattern, Notification, NotificationRule};
 
 #[test]
 fn former_voter_finds_the_next_leader() {
@@ -24,5 +25,36 @@ fn former_voter_finds_the_next_leader() {
         let put = put(bucket, "k", 1, Precondition::None);
         world.call(&former, put).await.unwrap();
         assert_eq!(group(&former).leader(), Some(known));
+    });
+}
+
+#[test]
+fn node_outside_a_group_gets_its_events() {
+    World::run(2, 4, |world| async move {
+        world.create_cluster(3).await;
+        world.join("n4", "zone-4", 0).await;
+        let bucket = world.bucket("n1", "home").await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let rule = NotificationRule {
+            id: "all".into(),
+            destination: Destination::Queue,
+            webhook: "hook".into(),
+            events: vec![EventPattern::Family(EventKind::Put)],
+            prefix: None,
+            suffix: None,
+        };
+        let change = Change::PutNotification {
+            bucket,
+            notification: Notification { rules: vec![rule] },
+        };
+        world.call("n1", change).await.unwrap();
+        let put = put(bucket, "k", 1, Precondition::None);
+        world.call("n1", put).await.unwrap();
+        for node in world.names() {
+            let webhook = "hook".into();
+            let page = world.get(&node, request::NextEvents { webhook }).await;
+            let keys = Vec::from_iter(page.events.into_iter().map(|(_, event)| event.key));
+            assert_eq!(keys, ["k"], "{node}");
+        }
     });
 }
