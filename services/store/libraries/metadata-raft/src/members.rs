@@ -1,9 +1,10 @@
 //! The members of a group: the leader's view of them, and membership changes.
 
-use super::group::{Group, PROPOSE_TIMEOUT, write_error};
+use super::group::{Group, PROPOSE_TIMEOUT, raft_error, write_error};
 use super::types::{Peer, Types};
 use crate::Error;
 use openraft::async_runtime::WatchReceiver;
+use openraft::type_config::TypeConfigExt;
 use openraft::{ChangeMembers, Instant as _, RaftMetrics};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -94,8 +95,33 @@ impl Group {
     pub async fn set_voters(&self, voters: BTreeSet<u64>) -> Result<(), Error> {
         // Read leases rely on the current voters. A removed leader, for example, hands over at once.
         let _pause = self.pause_read_leases(None).await;
+        self.confirm_majority_of(&voters).await?;
         self.change_membership(ChangeMembers::ReplaceAllVoters(voters))
             .await
+    }
+
+    /// Waits until a majority of `voters` has answered a new heartbeat. A joint configuration cannot
+    /// be withdrawn, and a member counts as reachable for a few seconds after it has failed. If the
+    /// new majority needed a member that has just lost its log, the shard would stop for good.
+    async fn confirm_majority_of(&self, voters: &BTreeSet<u64>) -> Result<(), Error> {
+        let began = Types::now();
+        self.raft.trigger().heartbeat().await.map_err(raft_error)?;
+        let is_decided = |metrics: &RaftMetrics<Types>| {
+            // If this node no longer leads, the membership change reports that.
+            let Some(times) = &metrics.heartbeat else {
+                return true;
+            };
+            let has_answered = |id: &&u64| {
+                let sent = times.get(*id).copied().flatten();
+                **id == metrics.id || sent.is_some_and(|sent| sent.into_inner() >= began)
+            };
+            voters.iter().filter(has_answered).count() > voters.len() / 2
+        };
+        let wait = self.raft.wait(Some(UNREACHABLE_TIMEOUT));
+        match wait.metrics(is_decided, "the new voters answer").await {
+            Ok(_) => Ok(()),
+            Err(_) => Err(raft_error("a majority of the new voters is unreachable")),
+        }
     }
 
     async fn change_membership(&self, change: ChangeMembers<u64, Peer>) -> Result<(), Error> {

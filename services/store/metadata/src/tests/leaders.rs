@@ -58,3 +58,23 @@ fn node_outside_a_group_gets_its_events() {
         }
     });
 }
+
+#[test]
+fn new_majority_never_needs_a_voter_that_has_just_failed() {
+    World::run(3, 1, |world| async move {
+        world.create_cluster(3).await;
+        let bucket = world.bucket("n1", "home").await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let leader = world.leader(0).unwrap();
+        let failed = world.other_than(&leader);
+        world.kill(&failed);
+        let voters = [&leader, &failed].map(|name| raft_id_of(&key_of(name)));
+        let node = world.node(&leader);
+        let group = node.parts.store.registry().clone();
+        let change = async move { group.set_voters(voters.into()).await };
+        assert!(node.set.spawn_local(change).await.unwrap().is_err());
+        let put = put(bucket, "k", 1, Precondition::None);
+        world.call(&leader, put).await.unwrap();
+        assert!(world.voters_are(3));
+    });
+}
