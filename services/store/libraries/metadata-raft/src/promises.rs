@@ -14,6 +14,7 @@ use super::marks::Mark;
 use super::types::{LogId, Vote};
 use crate::Error;
 use openraft::async_runtime::WatchReceiver;
+use openraft::raft::VoteRequest;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -221,12 +222,9 @@ impl Group {
     /// [`Error::NotLeader`]; [`Error::Raft`] if no majority answers.
     pub async fn handle_loss_report(&self, node: u64) -> Result<Option<Vec<u8>>, Error> {
         if let Some(rejoin_point) = self.two_voter_rejoin_point(node) {
-            // The reporting node's log is now shorter than before. Without this permission, a
-            // leader would treat that as a damaged disk.
-            let allowed = self.raft.trigger().allow_next_revert(&node, true).await;
-            // An error means that this node does not lead, so it does not track the other node's
-            // log.
-            let _ = allowed.map_err(raft_error)?;
+            if self.raft.is_leader() {
+                self.step_down_for(node).await?;
+            }
             return Ok(Some(encoding::encode(&rejoin_point)?.to_vec()));
         }
         // Verifies that this node leads.
@@ -252,6 +250,21 @@ impl Group {
                 Ok(None)
             }
         }
+    }
+
+    /// Ends this node's term before `node`, the other of two voters, rejoins. Within the term,
+    /// openraft relies on the entries that `node` has lost, and may wait forever for `node` to
+    /// complete a leadership transfer. This node is elected again, as the only one that may stand.
+    async fn step_down_for(&self, node: u64) -> Result<(), Error> {
+        // openraft steps down only by granting another node's request for a vote. Nobody receives
+        // the response.
+        let vote = Vote::new(self.term().saturating_add(1), node);
+        let request = VoteRequest {
+            vote,
+            last_log_id: Some(LogId::new(vote.leader_id, 0)),
+            leadership_transfer: true,
+        };
+        self.raft.vote(request).await.map(drop).map_err(raft_error)
     }
 
     /// Returns the point from which `node` can rejoin a group of two voters without a removal.
