@@ -5,7 +5,7 @@
 //! - On a full disk only removals are written, and they are too small to fill a memtable. Without a
 //!   merge of all tables, the removed rows would stay on the disk forever.
 
-use super::tables::{BatchLock, Tables, seal_memtable};
+use super::tables::{BatchLock, Tables, seal_memtable, sync_blob_directory};
 use crate::Error;
 use fjall::{AbstractTree, Keyspace};
 use std::sync::Arc;
@@ -199,5 +199,5 @@ fn flush(
             state.insert(DUMMY_KEY, [])?;
         }
     }
-    Ok(())
+    sync_blob_directory(state)
 }

@@ -21,6 +21,8 @@ use fjall::{
     Slice,
 };
 use std::collections::{BTreeMap, VecDeque};
+use std::fs::File;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -171,7 +173,7 @@ impl Tables {
             std::thread::sleep(POLL_INTERVAL);
             self.database.persist(PersistMode::Buffer)?;
         }
-        Ok(())
+        Ok(sync_blob_directory(&self.state)?)
     }
 
     /// Reads every row.
@@ -200,10 +202,22 @@ pub(super) fn seal_memtable(keyspace: &Keyspace) -> Result<(), fjall::Error> {
     Ok(())
 }
 
+/// Makes the names of all blob files durable. fjall syncs each new blob file, but not its directory,
+/// and cannot open a database that lacks one.
+pub(super) fn sync_blob_directory(keyspace: &Keyspace) -> Result<(), fjall::Error> {
+    match File::open(keyspace.path().join("blobs")) {
+        // The keyspace was created without blob files.
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        directory => Ok(directory?.sync_all()?),
+    }
+}
+
 /// The last entry of each shard whose effects are in table files. At startup these are the last
 /// applied entries. Later they advance when batches reach files.
 pub(super) struct FlushedEntries {
     flushed: BTreeMap<u16, LogId>,
+    /// The last flushed batch at the previous check.
+    in_files: Option<u64>,
     /// The last applied entry of each shard after the latest batch, and after some earlier ones,
     /// with the numbers of the batches.
     latest: BTreeMap<u16, Slice>,
@@ -221,6 +235,7 @@ impl FlushedEntries {
         }
         Ok(Self {
             flushed,
+            in_files: None,
             latest: BTreeMap::new(),
             last: 0,
             samples: VecDeque::new(),
@@ -236,6 +251,9 @@ impl FlushedEntries {
     /// Checks which batches are flushed, and returns each shard's last flushed entry.
     pub(super) fn refresh(&mut self, tables: &Tables) -> Result<&BTreeMap<u16, LogId>, Error> {
         let in_files = tables.last_flushed_batch();
+        if std::mem::replace(&mut self.in_files, in_files) != in_files {
+            sync_blob_directory(&tables.state)?;
+        }
         while let Some((number, applied)) = self.samples.pop_front() {
             if Some(number) > in_files {
                 self.samples.push_front((number, applied));
