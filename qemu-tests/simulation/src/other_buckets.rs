@@ -24,9 +24,17 @@ pub(crate) fn is_chosen(third: u64) -> bool {
 
 /// Creates a bucket that belongs to the access key `owner`.
 pub(crate) async fn create(name: String, owner: &str) {
+    let mut may_exist = false;
     eventually("setup: buckets", TIMEOUT, async || {
         let create = new_bucket(name.clone(), owner);
-        world().any_node().ask(create).await.map_err(text)
+        match world().any_node().ask(create).await {
+            Ok(_) => Ok(()),
+            Err(MetadataError::BucketExists { .. }) if may_exist => Ok(()),
+            Err(error) => {
+                may_exist |= matches!(error, MetadataError::Unavailable(_));
+                Err(text(error))
+            }
+        }
     })
     .await;
 }

@@ -313,7 +313,13 @@ impl RegistryLease {
         let revision = registry.revision();
         // The change was made by the leader. If this node has lost the leadership, it does not know
         // the leases that the next leader grants.
-        self.proposer.read(registry).await?;
+        match self.proposer.read(registry).await {
+            Err(Failure::NotLeader(_)) => {
+                let why = "the leader has changed; the request may or may not have taken effect";
+                return Err(unavailable(why));
+            }
+            confirmed => confirmed?,
+        };
         self.observe(registry.term());
         let unknown_until = self.leases.borrow().unknown_until;
         if let Some(until) = unknown_until {
