@@ -30,7 +30,9 @@ pub(crate) async fn next_from_cluster(proposer: &Proposer, webhook: &str) -> Out
         call: NextEvents { webhook }.into(),
     };
     let (nodes, links) = (possible_leaders(proposer), proposer.peer_links());
-    let calls = nodes.iter().map(|node| links.call(node, &call, CALL_TIMEOUT));
+    let calls = nodes
+        .iter()
+        .map(|node| links.call(node, &call, CALL_TIMEOUT));
     for answer in futures_util::future::join_all(calls).await {
         // An unreachable node's events stay queued.
         if let Ok(PeersAnswer::Asked(answer)) = answer
