@@ -23,7 +23,7 @@ use protocol::applications::{Assignment, LocalApplications};
 use protocol::block::Blocks;
 use protocol::cluster::{NodeKey, Roster};
 use protocol::metadata::{MetadataError, Reply};
-use protocol::peers::{PeersAnswer, PeersCall};
+use protocol::peers::PeersAnswer;
 use protocol::schedule::{
     LEASE_MS, LedShard, LocalServices, REPORT_INTERVAL_MS, Report, RollingReport, ScheduleAnswer,
     ScheduleCall, ScheduleReport, ServiceAssignment,
