@@ -203,7 +203,7 @@ pub(super) fn seal_memtable(keyspace: &Keyspace) -> Result<(), fjall::Error> {
 }
 
 /// Makes the names of all blob files durable. fjall syncs each new blob file, but not its directory,
-/// and cannot open a database that lacks one.
+/// and cannot open the database if one is missing.
 pub(super) fn sync_blob_directory(keyspace: &Keyspace) -> Result<(), fjall::Error> {
     match File::open(keyspace.path().join("blobs")) {
         // The keyspace was created without blob files.
