@@ -246,6 +246,30 @@ def test_node_can_leave_only_after_its_data_has_moved():
         assert cluster[1].get("k") == bytes_of(MIB, 1)
 
 
+def test_returning_node_finds_a_leader_that_joined_meanwhile():
+    with Cluster.of(2, copies=1) as cluster:
+        first, absent = cluster
+
+        def leads_registry(home):
+            return any(node["node"] == home.name and 0 in node["leads"] for node in cluster_status(home)["nodes"])
+
+        def remove_from_layout(home):
+            for args in (("remove", home.name), ("apply",)):
+                wait_until(lambda: first.trousseau("layout", *args).returncode == 0, RECOVERY_TIMEOUT, args[0])
+
+        remove_from_layout(absent)
+        first.wait_until_moved(RECOVERY_TIMEOUT)
+        wait_until(lambda: len(cluster_status(first)["nodes"][0]["leads"]) == SHARDS, RECOVERY_TIMEOUT, "n0 leads")
+        absent.kill_tree()
+        newcomer = cluster.add(zone="z2")
+        cluster.assign(newcomer, 60)
+        remove_from_layout(first)
+        wait_until(lambda: leads_registry(newcomer), RECOVERY_TIMEOUT, "the new node leads shard 0")
+        cluster.restart(1)
+        wait_until(lambda: absent.trousseau("layout").returncode == 0, RECOVERY_TIMEOUT, "n1 reaches the leader")
+        assert newcomer.name in [member["name"] for member in absent.run_json("members")]
+
+
 def test_layout_shows_the_progress_of_a_move():
     with Cluster.of(3) as cluster:
         first = cluster[0]

@@ -12,7 +12,8 @@ use metadata_raft::Error;
 use metadata_state::{AnyChange, ClusterChange, Outcome};
 use protocol::cluster::{ClusterId, NodeEntry, NodeKey, NodeStatus, Roster, address_of};
 use protocol::membership::{Member, Membership, MembershipAnswer, MembershipCall};
-use protocol::metadata::{MetadataError, Reply, request};
+use protocol::metadata::{MetadataError, Reply, request, scope};
+use protocol::peers::{PeersAnswer, PeersCall};
 use protocol::token::Token;
 use runtime::{CallError, Client, Link};
 use std::rc::Rc;
@@ -22,6 +23,10 @@ use tokio::time::{sleep, timeout};
 
 /// The interval at which this node checks the applied roster. Its own changes are sent at once.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which a node that hears from no leader asks another member for the roster.
+const CATCH_UP_INTERVAL: Duration = Duration::from_secs(3);
+/// The timeout of that request. The other member may have to ask the leader.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maintains the roster on this node.
 pub(crate) struct Cluster {
@@ -119,6 +124,43 @@ impl Cluster {
     /// `known` receives the newest roster that this node knows, so that the node can reach others
     /// before it has any metadata.
     pub(crate) async fn run(&self, known: watch::Sender<Option<Roster>>) {
+        tokio::join!(self.maintain(&known), self.catch_up(&known));
+    }
+
+    /// While no leader of shard 0 contacts this node's replica, asks the other members in turn for
+    /// the roster. The leader may have joined while this node was offline, and this node refuses its
+    /// connections until it knows the leader's key.
+    async fn catch_up(&self, known: &watch::Sender<Option<Roster>>) {
+        self.proposer.store().wait_for_other_members().await;
+        let (registry, links) = (self.proposer.registry(), self.proposer.peer_links());
+        let ask = PeersCall::Ask {
+            client: scope::NODE.into(),
+            call: request::Roster.into(),
+        };
+        for turn in 0_usize.. {
+            sleep(CATCH_UP_INTERVAL).await;
+            // A node without a replica polls anyway: see `newest`.
+            let has_replica = matches!(self.applied(), Ok(Some(_)));
+            if !has_replica || registry.is_leader() || registry.has_recent_contact() {
+                continue;
+            }
+            let others = self.proposer.others();
+            let Some(other) = turn.checked_rem(others.len()).and_then(|at| others.get(at)) else {
+                continue;
+            };
+            if let Ok(PeersAnswer::Asked(answer)) = links.call(other, &ask, CATCH_UP_TIMEOUT).await
+                && let Ok(Reply::Roster(Some(roster))) = answer.result
+                && let Some(stored) = self.stored_roster().await
+                && stored.version < roster.version
+            {
+                runtime::info!("received roster version {} from {other}", roster.version);
+                self.publish(known, Some(roster.clone()));
+                self.send_roster(roster).await;
+            }
+        }
+    }
+
+    async fn maintain(&self, known: &watch::Sender<Option<Roster>>) {
         let mut last_error = None;
         loop {
             let stored = self.stored_roster().await;
@@ -127,7 +169,7 @@ impl Cluster {
                 self.wait_for_change().await;
                 continue;
             }
-            self.publish(&known, stored);
+            self.publish(known, stored);
             match self.update_own_entry().await {
                 Ok(true) => break,
                 // A joining node waits here until it has its replica.
@@ -144,7 +186,7 @@ impl Cluster {
         loop {
             match self.newest().await {
                 Ok(Some(roster)) => {
-                    self.publish(&known, Some(roster.clone()));
+                    self.publish(known, Some(roster.clone()));
                     // A restarted `membership` service gets the roster again, because its disk may
                     // have lost it.
                     let is_current = sent.as_ref().is_some_and(|(client, version)| {

@@ -1,8 +1,8 @@
 //! Sends a call to the node that leads the call's shard, which may be this one.
 //!
 //! In most cases that is one message to another node. There, [`Service::answer_forwarded`] checks
-//! the call again, and forwards it no further. A write is retried only if it is known to have had
-//! no effect.
+//! the call again, and forwards it no further, except for a node's request for the roster.
+//! A write is retried only if it is known to have had no effect.
 
 use crate::error::{refused, unavailable};
 use crate::proposer::{Failure, Leader, search_deadline, unexpected};
@@ -13,7 +13,7 @@ use metadata_raft::first_release;
 use protocol::block::Epoch;
 use protocol::bucket_settings::{Lifecycle, SettingKind};
 use protocol::metadata::request::GetUsage;
-use protocol::metadata::scope::{KEYS, OBJECTS};
+use protocol::metadata::scope::{CLUSTER, KEYS, NODE, OBJECTS};
 use protocol::metadata::{
     Answer, AttributeChange, BucketId, BucketUsage, Call, Change, Encryption, KeySource, KmsKey,
     MetadataError, Operation, Reply, Request, UserRead,
@@ -22,9 +22,12 @@ use protocol::peers::{PeersAnswer, PeersCall};
 use protocol::release;
 use protocol::volumes::VAULT_PREFIX;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// The maximum number of attempts for a write whose blocks were confirmed before a sweep began.
 const WITNESS_ATTEMPTS_MAX: u32 = 6;
+/// The timeout for the leader's response to a relayed call. It is shorter than the caller's.
+const RELAY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Service {
     /// Carries out a call in a cluster where other nodes lead shards, too.
@@ -240,6 +243,12 @@ impl Service {
             return fail(refused("this call cannot be forwarded"));
         };
         if !group.is_leader() {
+            if scope == NODE
+                && matches!(call.operation, Operation::Roster)
+                && let Some(answer) = Box::pin(self.relay_roster(call)).await
+            {
+                return answer;
+            }
             let leader = group.leader();
             return PeersAnswer::NotLeader { leader };
         }
@@ -257,6 +266,20 @@ impl Service {
             Err(Failure::NotLeader(leader)) => PeersAnswer::NotLeader { leader },
             done => PeersAnswer::Asked(self.answer_with(done.map_err(MetadataError::from))),
         }
+    }
+
+    /// Asks the leader of shard 0 for the roster on behalf of another node. A redirect would not
+    /// help a node whose own roster is older than the leader's admission.
+    async fn relay_roster(&self, call: Call) -> Option<PeersAnswer> {
+        let registry = self.proposer.registry();
+        let leader = registry
+            .leader()
+            .filter(|_| registry.has_recent_contact())?;
+        // In this scope, the call is not relayed again.
+        let client = CLUSTER.into();
+        let (ask, links) = (PeersCall::Ask { client, call }, self.proposer.peer_links());
+        let answer = links.call(&leader, &ask, RELAY_TIMEOUT).await.ok();
+        answer.filter(|answer| matches!(answer, PeersAnswer::Asked(_)))
     }
 
     /// The shard of an operation. `None` for operations that each node carries out itself.
