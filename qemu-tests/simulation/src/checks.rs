@@ -160,6 +160,11 @@ pub async fn visible_objects() -> Result<Vec<(Rc<Bucket>, usize, Rc<Value>)>, St
     Ok(objects)
 }
 
+/// Whether a GET through `node` succeeds.
+pub async fn is_readable(node: &'static Node, bucket: &Rc<Bucket>, key: usize) -> bool {
+    client(node, bucket).get(key).await.is_ok()
+}
+
 fn client(node: &'static Node, bucket: &Rc<Bucket>) -> Client {
     Client {
         node,

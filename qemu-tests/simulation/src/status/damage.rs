@@ -2,7 +2,7 @@
 
 use super::Observation;
 use super::sentences::{Finding, Names, numbers_in};
-use crate::checks::visible_objects;
+use crate::checks::{is_readable, visible_objects};
 use crate::faults::operator;
 use crate::node::Node;
 use crate::world::{now, world};
@@ -75,7 +75,13 @@ pub(super) async fn check_names(seen: &Observation) -> Result<(), String> {
     let intact = BTreeSet::from_iter(members.flat_map(|node| knowledge.intact_blocks(node)));
     let mut lost = Names::new();
     for (bucket, key, value) in visible_objects().await? {
-        if !value.blocks(&bucket).iter().all(|one| intact.contains(one)) {
+        let blocks = value.blocks(&bucket);
+        // A standalone node addresses small blocks by position, so an intact record with the same
+        // bytes may belong to another object.
+        let may_have_twin = blocks.iter().any(|one| knowledge.may_be_lost(*one));
+        if !blocks.iter().all(|one| intact.contains(one))
+            || (may_have_twin && !is_readable(seen.asked, &bucket, key).await)
+        {
             lost.insert(format!("{}/k{key}", bucket.name));
         }
     }

@@ -40,6 +40,12 @@ impl Promise {
         })
     }
 
+    /// Whether the simulator has destroyed the only copy, so that no further loss can cost it.
+    fn is_destroyed(&self, block: &BlockId) -> bool {
+        let mut disks = self.disks.iter().flat_map(|disk| &disk.blocks);
+        world().knowledge.may_be_lost(*block) && !disks.any(|all| all.contains(block))
+    }
+
     /// `blocks` has the length and the object of each block.
     fn check(&self, blocks: &BTreeMap<BlockId, (u64, String)>) {
         for (zone, blocks_max, bytes_max) in &self.zones {
@@ -47,7 +53,8 @@ impl Promise {
                 let mut others = self.disks.iter().filter(|disk| disk.zone != *zone);
                 others.any(|disk| disk.blocks.as_ref().is_none_or(|all| all.contains(block)))
             };
-            let lost = Vec::from_iter(blocks.iter().filter(|(block, _)| !is_elsewhere(block)));
+            let is_lost = |block: &BlockId| !is_elsewhere(block) && !self.is_destroyed(block);
+            let lost = Vec::from_iter(blocks.iter().filter(|(block, _)| is_lost(block)));
             let bytes: u64 = lost.iter().map(|(_, (length, _))| length).sum();
             if lost.len() as u64 > *blocks_max || bytes > *bytes_max {
                 fail(
