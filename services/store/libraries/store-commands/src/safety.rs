@@ -329,7 +329,7 @@ impl<'a> Assessor<'a> {
             self.few_copies(&count, all);
         }
         Losses {
-            unknown: count.undecided > 0 || count.unreachable > 0,
+            unknown: count.undecided > 0 || count.unreachable > 0 || count.may_need_offline_nodes,
             zones: count.critical_zones.into_keys().collect(),
         }
     }

@@ -19,6 +19,9 @@ pub(super) struct Copies {
     /// Partitions that may or may not survive the next loss; counting and comparing must finish
     /// first.
     pub(super) undecided: usize,
+    /// Whether offline nodes may have the only copy of some blocks, because no reachable node is
+    /// known to be complete.
+    pub(super) may_need_offline_nodes: bool,
     /// Partitions that are complete on one reachable node only.
     pub(super) single: usize,
     /// The nodes that hold the only copy of a `single` partition.
@@ -95,6 +98,7 @@ impl Copies {
         };
         self.counting.extend(keys(&holders.counting));
         self.comparing.extend(keys(&holders.comparing));
+        self.may_need_offline_nodes |= holders.complete.is_empty() && !holders.offline.is_empty();
         if zones(&holders.complete).len() > 1 {
             return;
         }

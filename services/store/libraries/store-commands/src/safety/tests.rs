@@ -209,6 +209,17 @@ fn node_with_missing_blocks_does_not_count_as_a_copy() {
 }
 
 #[test]
+fn offline_zone_may_be_needed_while_no_copy_is_complete() {
+    let mut health = cluster(&["lille", "lille", "brest"]);
+    take_offline(&mut health, 3);
+    assert!(!assess(&health).data.unknown);
+    let layout = health.layout.as_mut().unwrap();
+    (layout.complete[7], layout.undecided[7]) = (Vec::new(), vec![0, 1]);
+    let data = assess(&health).data;
+    assert!(data.unknown && data.zones.contains("lille"), "{data:?}");
+}
+
+#[test]
 fn partition_complete_on_no_node_is_at_risk() {
     let mut health = cluster(&["lille", "nantes", "brest"]);
     health.layout.as_mut().unwrap().complete[9].clear();
