@@ -8,7 +8,8 @@ import subprocess
 import pytest
 
 from clients import JAVASCRIPT
-from home import REPOSITORY, TARGET, free_port
+from home import REPOSITORY, TARGET
+from ports import free_port
 from registry import REGISTRY
 
 PROGRAMS = sorted((REPOSITORY / "qemu-tests/applications").glob("*_*"))

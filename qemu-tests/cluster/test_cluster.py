@@ -13,7 +13,8 @@ import pytest
 from botocore.exceptions import ClientError
 
 from cluster import Cluster, Writers
-from home import Home, free_port, program, wait_until
+from home import Home, program, wait_until
+from ports import free_port
 from samples import MIB, bytes_of
 from variants import PAUSES
 

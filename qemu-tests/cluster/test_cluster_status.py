@@ -6,7 +6,8 @@ import time
 import pytest
 
 from cluster import SHARDS, Cluster, Writers
-from home import Home, free_port, wait_until
+from home import Home, wait_until
+from ports import free_port
 from samples import MIB, bytes_of
 from variants import LONGER_PAUSES, long
 

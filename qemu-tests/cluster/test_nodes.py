@@ -8,7 +8,8 @@ import subprocess
 import pytest
 
 from cluster import Cluster
-from home import Home, free_port, wait_until
+from home import Home, wait_until
+from ports import free_port
 
 
 def new_node(**options):

@@ -4,7 +4,8 @@ and backups."""
 import pytest
 
 from guests import get
-from home import Home, free_port, s3_client, wait_until
+from home import Home, s3_client, wait_until
+from ports import free_port
 from stored import (
     QUOTA_OBJECTS,
     RELEASED,

@@ -10,7 +10,8 @@ import subprocess
 
 import pytest
 
-from home import Home, free_port, program, wait_until
+from home import Home, program, wait_until
+from ports import free_port
 from stored import RELEASED, commit_of
 
 POLICY = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}]}

@@ -11,7 +11,8 @@ import pytest
 
 from cluster import Cluster
 from guests import HTTPD, get, image, install
-from home import Home, free_port, wait_until
+from home import Home, wait_until
+from ports import free_port
 from registry import Registry
 
 ACCOUNTS = {

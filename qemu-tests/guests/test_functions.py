@@ -13,7 +13,8 @@ from PIL import Image
 from browser import browse
 from cluster import Cluster, Writers
 from guests import compiled, probe_in
-from home import REPOSITORY, Home, free_port, program, wait_until
+from home import REPOSITORY, Home, program, wait_until
+from ports import free_port
 from samples import MIB
 
 

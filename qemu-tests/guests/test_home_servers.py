@@ -15,7 +15,8 @@ from urllib.parse import urlencode
 import pytest
 
 from guests import HTTPD, archive, get, image, install, minimal_packages, wheels
-from home import Home, free_port, wait_until
+from home import Home, wait_until
+from ports import free_port
 
 
 @pytest.fixture

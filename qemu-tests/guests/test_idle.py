@@ -7,7 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from guests import HTTPD, get, image, install
-from home import Home, free_port, wait_until
+from home import Home, wait_until
+from ports import free_port
 
 SLOW_TO_STOP = """echo -n x >>/srv/starts; trap 'touch /srv/stopping; sleep 1; exit' TERM
 httpd -p 8080 -h /srv; (sleep 0.5; nc -ll -p 7 -e cat) & while :; do sleep 0.1; done"""

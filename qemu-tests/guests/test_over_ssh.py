@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from guests import HTTPD, archive, counter_in, get, image, install
-from home import USERS, Home, free_port, wait_until
+from home import USERS, Home, wait_until
+from ports import free_port
 from registry import Registry
 from ssh import Keys, SshHome, server_command
 

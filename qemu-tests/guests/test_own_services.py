@@ -11,7 +11,8 @@ import urllib.request
 import pytest
 
 from guests import DEBIANS_PYTHON, EXAMPLES, archive, at_free_port, counter_in, get, install, python
-from home import REPOSITORY, TARGET, Home, free_port, program, wait_until
+from home import REPOSITORY, TARGET, Home, program, wait_until
+from ports import free_port
 
 FETCH_MANIFEST_TAIL = """[settings]
 object = "home/greeting"

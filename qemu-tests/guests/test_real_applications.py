@@ -17,8 +17,9 @@ from playwright.sync_api import expect, sync_playwright
 
 import images
 from guests import get, install
-from home import Home, free_port, wait_until
+from home import Home, wait_until
 from internet import Network
+from ports import free_port
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="containers need a node that runs as root")
 

@@ -5,7 +5,8 @@ import pytest
 
 from cluster import Cluster
 from guests import HTTPD, get, image, install
-from home import free_port, wait_until
+from home import wait_until
+from ports import free_port
 
 
 @pytest.fixture(scope="module")

@@ -11,9 +11,10 @@ from contextlib import ExitStack, closing
 import pytest
 
 from guests import HTTPD, archive, counter_in, get, image, install, python
-from home import Home, free_port, wait_until
+from home import Home, wait_until
 from idle_services import permanent_pids
 from internet import Network
+from ports import free_port
 from variants import long
 
 REMOTE = "198.51.100.7"

@@ -8,7 +8,8 @@ import pytest
 
 from browser import connect
 from guests import image, install
-from home import Home, free_port
+from home import Home
+from ports import free_port
 from samples import MIB, bytes_of
 
 ECHO_SERVER = "printf '#!/bin/busybox sh\\necho ready; cat' >/serve; chmod +x /serve; nc -ll -p 143 -e /serve"

@@ -16,9 +16,10 @@ import pytest
 from browser import browse
 from cluster import Cluster
 from guests import HTTPD, POSTGRES, archive, get, image, install, minimal_packages, packages
-from home import REPOSITORY, Home, free_port, wait_until
+from home import REPOSITORY, Home, wait_until
 from internet import SERVERS, Internet
 from outside import DOMAIN
+from ports import free_port
 from router import Router
 from samples import MIB
 from small_disk import small_disk

@@ -13,7 +13,8 @@ import pytest
 
 from cluster import Cluster
 from guests import archive, image, install, minimal_packages, python
-from home import Home, free_port, wait_until
+from home import Home, wait_until
+from ports import free_port
 from replicated import SERVE, append_and_sync, output, owner, shell, shell_image, state_of
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a volume")

@@ -12,7 +12,8 @@ import pytest
 
 from browser import connect
 from guests import HTTPD, archive, image, install, python
-from home import Home, free_port, wait_until
+from home import Home, wait_until
+from ports import free_port
 from samples import MIB
 from variants import long
 

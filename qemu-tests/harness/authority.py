@@ -17,8 +17,9 @@ from http.client import HTTPSConnection
 from pathlib import Path
 
 from clients import need
-from home import free_port, wait_until
+from home import wait_until
 from outside import DOMAIN, WebServer
+from ports import free_port
 
 
 class Authority:

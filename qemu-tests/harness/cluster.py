@@ -9,7 +9,8 @@
 import itertools
 import threading
 
-from home import Home, free_port, wait_until
+from home import Home, wait_until
+from ports import free_port
 
 MEMBERSHIP_TIMEOUT = 120
 """Seconds allowed for all nodes to discover each other."""

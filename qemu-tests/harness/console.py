@@ -19,7 +19,8 @@ import pytest
 from playwright.sync_api import Browser, BrowserContext, Error, Route, expect, sync_playwright
 
 from clients import JAVASCRIPT
-from home import REPOSITORY, Home, free_port
+from home import REPOSITORY, Home
+from ports import free_port
 
 PICTURES = os.environ.get("PICTURES")
 """A directory for screenshots of each view that a test checks."""

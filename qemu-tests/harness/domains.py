@@ -16,8 +16,9 @@ from dataclasses import dataclass, field
 from authority import Authority
 from browser import browse
 from console import console_options
-from home import Home, free_port
+from home import Home
 from outside import DOMAIN, Outside
+from ports import free_port
 
 
 @dataclass

@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from cluster import Cluster
-from home import free_port
 from internet import Network
+from ports import free_port
 
 HOSTS = "192.0.2.1"
 """The address of the nodes on the host. QEMU puts the appliance behind NAT."""

@@ -14,8 +14,9 @@ import urllib.request
 from contextlib import contextmanager
 from pathlib import Path
 
-from home import REPOSITORY, TARGET, free_port
+from home import REPOSITORY, TARGET
 from internet import host_network
+from ports import free_port
 
 POSTGRES = (
     "PATH=$(echo /usr/lib/postgresql/*/bin):$PATH; test -d /data/db || initdb -U postgres /data/db; "

@@ -13,21 +13,21 @@ Processes are killed one by one, by the pids that the node itself reports, and n
 import http.client
 import json
 import os
-import random
 import selectors
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import threading
 import time
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import ClassVar
 
 import boto3
 from botocore.config import Config
+
+from ports import free_port
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target"))
@@ -50,26 +50,11 @@ times are printed instead."""
 
 POLL_INTERVAL_MIN, POLL_INTERVAL_MAX = 0.02, 1
 
-PORTS = range(20_000, 32_000)
-"""These are below the ephemeral port range (ip_local_port_range), so a restarted node finds its
-port still free."""
-
 
 def program(name="trousseau"):
     """The path of a built program. TROUSSEAU or HOSTILE in the environment overrides it."""
     override = os.environ.get(name.upper())
     return Path(override) if override else TARGET / TRIPLE / "release" / name
-
-
-def free_port(*offsets):
-    """A free port on 127.0.0.1. The ports at the given `offsets` from it are also free."""
-    for _ in PORTS:
-        port = random.choice(PORTS)
-        with ExitStack() as probes, suppress(OSError):
-            for offset in (0, *offsets):
-                probes.enter_context(socket.socket()).bind(("127.0.0.1", port + offset))
-            return port
-    raise AssertionError("no port is free")
 
 
 def wait_until(condition, within, what, interval_max=POLL_INTERVAL_MAX):

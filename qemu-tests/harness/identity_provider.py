@@ -23,7 +23,8 @@ from pathlib import Path
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
 from clients import JAVASCRIPT
-from home import REPOSITORY, free_port, wait_until
+from home import REPOSITORY, wait_until
+from ports import free_port
 
 CLIENT_ID, OTHER_CLIENT_ID = "trousseau", "another-application"
 CLIENT_SECRET = "secret of the client: +&%"

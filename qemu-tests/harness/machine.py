@@ -26,7 +26,8 @@ from typing import ClassVar
 
 from botocore.exceptions import BotoCoreError, ClientError, HTTPClientError
 
-from home import Store, free_port, program, s3_client, wait_until
+from home import Store, program, s3_client, wait_until
+from ports import free_port
 
 FIRMWARE = Path("/usr/share/OVMF")
 ACCESS_KEY = "GKaaaabbbbccccdddd"

@@ -9,7 +9,8 @@ import tempfile
 from contextlib import suppress
 from pathlib import Path
 
-from home import CONDA, free_port, s3_client, wait_until
+from home import CONDA, s3_client, wait_until
+from ports import free_port
 
 
 class OtherStore:

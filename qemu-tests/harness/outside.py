@@ -19,7 +19,7 @@ import trustme
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import AuthResult
 
-from home import free_port
+from ports import free_port
 
 DOMAIN = "example.test"
 """Each name in this domain has the address 127.0.0.1. Other names do not exist."""

@@ -14,7 +14,8 @@ from typing import Self
 import trustme
 
 from clients import need
-from home import TARGET, free_port, wait_until
+from home import TARGET, wait_until
+from ports import free_port
 
 REGISTRY = TARGET / "qemu-tests/docker-registry/usr/bin/docker-registry"
 

@@ -8,7 +8,8 @@ import os
 import subprocess
 from pathlib import Path
 
-from home import NOBODY, Home, free_port, wait_until
+from home import NOBODY, Home, wait_until
+from ports import free_port
 
 ROLES = {"admin": "admin", "inspect": "inspect", "rsa": "admin", "ecdsa": "inspect", "no-role": "", "weak": "admin"}
 """Name of each authorised key → the role that prefixes its line. The key `unknown` is not

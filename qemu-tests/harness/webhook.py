@@ -15,7 +15,7 @@ from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import unquote_plus
 
-from home import free_port
+from ports import free_port
 
 HANG = "hang"
 """A pseudo-status: the server sends no response until `release()` or `stop()`."""

@@ -15,8 +15,9 @@ import pytest
 from arm_host import ADDRESS, BOARDS, BUSYBOX, GATEWAY, TAP, TIMEOUT, ArmHost, package
 from cluster import Cluster
 from guests import image, install, probe_in
-from home import Home, free_port, wait_until
+from home import Home, wait_until
 from internet import Network
+from ports import free_port
 from replicated import SERVE, SHELL, append_and_sync, output, shell_image, state_of
 from samples import MIB, bytes_of
 

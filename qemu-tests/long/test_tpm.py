@@ -11,9 +11,10 @@ from contextlib import ExitStack, closing
 import pytest
 
 from encrypted import HEADER_BYTES, HOSTS, Helpers, extract_data_partition
-from home import free_port, wait_until
+from home import wait_until
 from internet import Network
 from machine import FIRMWARE, READY, Image, Machine, node_toml, public, ssh_key
+from ports import free_port
 from systems import install, make_system
 from tpm import Tpm
 from unconfigured import SETUP, generic_stick, sees, setup_page

@@ -22,7 +22,7 @@ import pytest
 from browser import browse
 from cable import DhcpCable
 from damage import crash, hang
-from home import free_port, s3_client, wait_until
+from home import s3_client, wait_until
 from machine import (
     ACCESS_KEY,
     FIRMWARE_LINE,
@@ -34,6 +34,7 @@ from machine import (
     public,
     ssh_key,
 )
+from ports import free_port
 from samples import bytes_of
 from systems import install, make_system, with_correct_digest, without_sections
 from time_server import TimeServer

@@ -12,8 +12,9 @@ from playwright.sync_api import expect
 from cable import CLIENT
 from console import PICTURES, check_view
 from drives import extra_disk
-from home import Home, free_port, wait_until
+from home import Home, wait_until
 from machine import SCREEN, public, ssh_key
+from ports import free_port
 from unconfigured import SETUP, Laptop, generic_stick, sees, setup_page, switched_on
 
 MEMBER = "10.0.2.100:3901"

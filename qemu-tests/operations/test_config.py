@@ -10,8 +10,9 @@ import time
 import pytest
 
 from console import command, console_options
-from home import Home, free_port, wait_until
+from home import Home, wait_until
 from idle_services import permanent_pids
+from ports import free_port
 from ssh import Keys, SshHome
 from webhook import Receiver, notification_to
 

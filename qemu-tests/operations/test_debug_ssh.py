@@ -14,7 +14,8 @@ from contextlib import suppress
 
 import pytest
 
-from home import USERS, free_port, is_alive, program, wait_until
+from home import USERS, is_alive, program, wait_until
+from ports import free_port
 from ssh import Keys, SshHome
 
 INSPECT_COMMANDS = [

@@ -13,8 +13,9 @@ import pytest
 
 from browser import browse
 from console import console_options, fetch
-from home import Home, free_port, is_alive, program, wait_until
+from home import Home, is_alive, program, wait_until
 from idle_services import connect_to_backup
+from ports import free_port
 
 IDLE_KB_MAX = 40 * 1024
 SETTLE_S = 30

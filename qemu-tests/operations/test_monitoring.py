@@ -11,7 +11,8 @@ import pytest
 
 from cluster import SHARDS, Cluster
 from console import command, console_options, scrape
-from home import REPOSITORY, TARGET, free_port, wait_until
+from home import REPOSITORY, TARGET, wait_until
+from ports import free_port
 from samples import MIB, bytes_of, refused
 from ssh import Keys, SshHome
 

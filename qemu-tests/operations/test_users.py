@@ -9,8 +9,9 @@ import pytest
 
 from cluster import Cluster
 from console import command, console_options
-from home import Home, free_port, wait_until
+from home import Home, wait_until
 from logins import LoginRefused, invite, log_in, new_user
+from ports import free_port
 from samples import refused
 
 

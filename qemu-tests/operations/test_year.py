@@ -12,7 +12,8 @@ import pytest
 from botocore.exceptions import ClientError
 
 from cluster import Cluster, Writers
-from home import Home, free_port, program, wait_until
+from home import Home, program, wait_until
+from ports import free_port
 from samples import MIB, bytes_of, refused
 from small_disk import small_disk
 from test_upgrade import default_client, install, with_own_program

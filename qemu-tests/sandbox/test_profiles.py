@@ -27,12 +27,13 @@ from cable import CLIENT, DhcpCable
 from console import console_options, fetch, scrape
 from crash_load import Load
 from guests import counter_in, install, probe_in
-from home import REPOSITORY, TARGET, TRIPLE, Home, free_port, wait_until
+from home import REPOSITORY, TARGET, TRIPLE, Home, wait_until
 from identity_provider import IdentityProvider
 from idle_services import connect_to_backup
 from machine import Image, Machine, node_toml
 from multiplexed import Http2, Http3
 from outside import DOMAIN, Outside
+from ports import free_port
 from public_homes import home_behind_carrier_nat, public_homes
 from replicated import output, shell_image
 from samples import KIB, MIB, PART_MIN, bytes_of

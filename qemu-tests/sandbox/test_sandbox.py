@@ -12,8 +12,9 @@ import pytest
 import logins
 from console import console_options, fetch
 from guests import install
-from home import REPOSITORY, USERS, Home, free_port, is_alive, wait_until
+from home import REPOSITORY, USERS, Home, is_alive, wait_until
 from idle_services import connect_to_backup
+from ports import free_port
 from public_homes import RFC_2136, public_homes
 from replicated import shell_image
 from ssh import Keys, SshHome

@@ -8,7 +8,8 @@ import pytest
 from playwright.sync_api import expect
 
 from console import ConsoleUser, browser_profile, console_options, launch_chromium
-from home import Home, free_port, wait_until
+from home import Home, wait_until
+from ports import free_port
 from samples import MIB, bytes_of, refused
 
 MARKUP = "<img src=x onerror=alert(1)> é+&%20#?'.txt"

@@ -9,7 +9,8 @@ import pytest
 
 from console import ConsoleUser, browser_profile, launch_chromium
 from guests import packages
-from home import REPOSITORY, Home, free_port, wait_until
+from home import REPOSITORY, Home, wait_until
+from ports import free_port
 
 HOSTS = ["*.example.org", "attic.lan"]
 UPLOAD = """async () => {

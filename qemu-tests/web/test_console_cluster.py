@@ -5,9 +5,10 @@ from functools import partial
 
 from cluster import Cluster
 from console import command, fetch, result, sign
-from home import free_port, wait_until, wait_until_passes
+from home import wait_until, wait_until_passes
 from logins import new_user
 from node_messages import translate
+from ports import free_port
 
 
 def check_french(overview):

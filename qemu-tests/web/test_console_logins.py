@@ -4,9 +4,10 @@ import pytest
 from playwright.sync_api import expect
 
 from console import ConsoleUser, browser_profile, command, launch_chromium
-from home import Home, free_port
+from home import Home
 from identity_provider import IdentityProvider
 from logins import PASSWORD, log_in, new_user
+from ports import free_port
 
 PORT = free_port()
 CONSOLE = f"http://localhost:{PORT}"

@@ -10,9 +10,10 @@ import pytest
 
 from console import command, node_fixtures, result
 from guests import HTTPD, get, image
-from home import free_port, wait_until, wait_until_passes
+from home import wait_until, wait_until_passes
 from logins import new_user
 from node_messages import translate
+from ports import free_port
 from registry import Registry
 from webhook import Receiver
 

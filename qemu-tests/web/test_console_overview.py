@@ -10,7 +10,8 @@ from playwright.sync_api import expect
 from cluster import Cluster
 from console import ConsoleUser, browser_profile, console_options, launch_chromium, node_fixtures
 from guests import HTTPD, get, image
-from home import Home, free_port, wait_until
+from home import Home, wait_until
+from ports import free_port
 from registry import Registry
 from samples import bytes_of
 from webhook import Receiver

@@ -5,9 +5,10 @@ import pytest
 
 from authority import Authority
 from dns_providers import SECRET, Cloudflare, DuckDns, Gandi, Ovh
-from home import Home, free_port, wait_until
+from home import Home, wait_until
 from internet import Network
 from outside import DOMAIN, Outside, WebServer
+from ports import free_port
 from variants import long
 
 V4, V6 = "9.9.0.2", "2a01:9::2"

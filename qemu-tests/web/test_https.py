@@ -16,8 +16,9 @@ from botocore.exceptions import SSLError
 from authority import Authority
 from browser import browse, connect
 from cluster import Cluster
-from home import Home, free_port, wait_until
+from home import Home, wait_until
 from outside import DOMAIN, Outside
+from ports import free_port
 from samples import KIB, MIB, PART_MIN, SIZES, bytes_of
 from test_website import publish
 

@@ -17,10 +17,11 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 
 import logins
 from console import command, fetch
-from home import Home, free_port, wait_until
+from home import Home, wait_until
 from identity_provider import CLIENT_ID, CLIENT_SECRET, IdentityProvider
 from logins import PASSWORD, LoginRefused, invite, new_user
 from outside import DOMAIN, Outside, WebServer
+from ports import free_port
 from variants import long
 
 ORIGIN = "https://console.example.test"
