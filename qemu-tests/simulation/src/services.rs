@@ -122,12 +122,20 @@ where
 struct StandIn(&'static Node);
 
 impl StandIn {
-    /// The members as a perfect failure detector sees them.
+    /// The members as a perfect failure detector sees them. Like gossip, it also probes through
+    /// other members.
     fn members(&self) -> Vec<Member> {
         let (own, nodes) = (self.0, world().nodes());
+        let knowledge = &world().knowledge;
+        let mut helpers = world().members();
+        helpers.retain(|helper| knowledge.can_talk(own, helper));
+        let is_reached = |node: &Node| {
+            knowledge.can_talk(own, node)
+                || helpers.iter().any(|helper| knowledge.can_talk(helper, node))
+        };
         let member = |entry: NodeEntry| {
             let node = nodes.iter().find(|node| node.key == entry.key);
-            let is_alive = node.is_some_and(|node| world().knowledge.can_talk(own, node));
+            let is_alive = node.is_some_and(|node| is_reached(node));
             Member {
                 key: entry.key,
                 name: entry.name,

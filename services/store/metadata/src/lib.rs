@@ -56,6 +56,7 @@ use proposer::Proposer;
 use protocol::Channel;
 use protocol::block::scope::UPKEEP;
 use protocol::cluster::{Admission, NodeKey, Roster};
+use protocol::membership::Member;
 use protocol::membership::scope::ROSTER;
 use protocol::metadata::Metadata;
 use protocol::peers::Peers;
@@ -277,7 +278,10 @@ impl Parts {
     /// Starts the tasks that connect this node with the cluster. They publish the newest roster.
     fn start_cluster_tasks(&self, roster_sender: watch::Sender<Option<Roster>>) {
         self.spawn(async move |service| service.cluster.run(roster_sender).await);
-        self.spawn(async |service| service.cluster.follow_releases().await);
+        self.spawn(async |service| {
+            let observe = |members: &[Member]| service.health.record_gossip(members);
+            service.cluster.follow_gossip(observe).await;
+        });
         self.spawn(async |service| service.block_layout.run().await);
         self.spawn(async |service| service.service_schedule.run().await);
         self.spawn(async |service| service.service_schedule.app_spawner.connect().await);

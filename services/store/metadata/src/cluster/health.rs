@@ -29,6 +29,7 @@ use protocol::health::{
     ShardHealth, ShardReport,
 };
 use protocol::inventory::{Inventory, Received};
+use protocol::membership::Member;
 use protocol::metadata::HEALTH_TIMEOUT_MS;
 use protocol::peers::{PeersAnswer, PeersCall};
 use protocol::placement::PARTITIONS;
@@ -129,6 +130,12 @@ impl HealthMonitor {
                 let _ = timeout(BLOCKS_TIMEOUT, self.blocks.repeat(&BlockCall::Audit)).await;
             }
         }
+    }
+
+    /// Records which members are running, according to gossip.
+    pub(crate) fn record_gossip(&self, members: &[Member]) {
+        let states = members.iter().map(|member| (member.key, member.state));
+        self.silent_members.borrow_mut().record_gossip(states);
     }
 
     /// The other nodes whose disk was full at their last report.

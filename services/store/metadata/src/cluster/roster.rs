@@ -282,12 +282,14 @@ impl Cluster {
         }
     }
 
-    /// Tracks which release each member runs, until the service ends.
-    pub(crate) async fn follow_releases(&self) {
+    /// Tracks which release each member runs, and passes each result of gossip to `observe`, until
+    /// the service ends.
+    pub(crate) async fn follow_gossip(&self, observe: impl Fn(&[Member])) {
         loop {
             if !self.proposer.is_only_node()
                 && let Some(members) = self.members().await
             {
+                observe(&members);
                 self.proposer.peer_links().learn_releases(&members);
                 self.proposer.save_releases().await;
             }

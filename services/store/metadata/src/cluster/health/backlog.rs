@@ -7,6 +7,7 @@ use protocol::backlog::{
 };
 use protocol::cluster::{NODE_NAME_BYTES_MAX, NODES_MAX, NodeEntry, NodeKey, Roster};
 use protocol::health::{Health, NodeHealth, ShardReport};
+use protocol::membership::MemberState;
 use protocol::placement::{PARTITIONS, PLACED_NODES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
@@ -59,14 +60,30 @@ impl Report {
 #[derive(Debug, Default)]
 pub(super) struct SlowVoters(BTreeMap<(u16, u64), (u64, Instant)>);
 
-/// The members that did not respond to the last comparison, and their progress according to the
-/// leaders: shard, Raft ID and last log index.
+/// What other nodes know about the members that do not respond to this one.
 #[derive(Debug, Default)]
-pub(super) struct SilentMembers(BTreeSet<(u16, u64, u64)>);
+pub(super) struct SilentMembers {
+    /// Their progress at the last comparison, according to the leaders: shard, Raft ID and last log
+    /// index.
+    progress: BTreeSet<(u16, u64, u64)>,
+    /// The members that may be running, according to gossip. No leader tracks a member without a
+    /// replica, such as a gateway.
+    running: BTreeSet<NodeKey>,
+    /// The members that were in `running` at any time since the last comparison.
+    recently_running: BTreeSet<NodeKey>,
+}
 
 impl SilentMembers {
-    /// Whether a member that has not responded to this node is in contact with a leader, or was
-    /// since the last comparison. It may then have accepted writes, and only it knows their pending
+    /// Records the current state of each member according to gossip.
+    pub(super) fn record_gossip(&mut self, members: impl Iterator<Item = (NodeKey, MemberState)>) {
+        let running =
+            members.filter(|(_, state)| matches!(state, MemberState::Alive | MemberState::Suspect));
+        self.running = running.map(|(key, _)| key).collect();
+        self.recently_running.extend(&self.running);
+    }
+
+    /// Whether a member that has not responded to this node is in contact with others, or was since
+    /// the last comparison. It may then have accepted writes, and only it knows their pending
     /// copies.
     pub(super) fn update(&mut self, reports: &Reports) -> bool {
         let responding = BTreeSet::from_iter(reports.keys().map(raft_id_of));
@@ -77,10 +94,13 @@ impl SilentMembers {
                 let silent = log.stored.iter().filter(|(id, _)| !responding.contains(id));
                 silent.map(|(id, index)| (log.shard, *id, *index))
             });
-        let before = std::mem::replace(&mut self.0, progress.collect());
+        let before = std::mem::replace(&mut self.progress, progress.collect());
+        let running = std::mem::replace(&mut self.recently_running, self.running.clone());
         let shards = reports.values().flat_map(|report| &report.health.shards);
         let mut current = shards.flat_map(|shard| shard.current.iter().flatten());
-        !self.0.is_subset(&before) || current.any(|id| !responding.contains(id))
+        !self.progress.is_subset(&before)
+            || current.any(|id| !responding.contains(id))
+            || running.iter().any(|key| !reports.contains_key(key))
     }
 }
 
@@ -428,6 +448,29 @@ mod tests {
         let leader = &mut reports.get_mut(&key(0)).unwrap().health.shards[0];
         leader.current = Some(leader.voters.clone());
         assert!(silent.update(&reports));
+    }
+
+    #[test]
+    fn silent_gateway_is_active_while_gossip_reaches_it() {
+        use MemberState::{Alive, Gone, Left, Suspect};
+        let (_, reports) = cluster(["a", "b", "c"]);
+        let mut silent = SilentMembers::default();
+        // The gateway's states between two comparisons.
+        for (states, is_active) in [
+            (&[Gone][..], false),
+            (&[Alive], true),
+            (&[], true),
+            (&[Suspect], true),
+            (&[Gone], true),
+            (&[Gone], false),
+            (&[Alive, Gone], true),
+            (&[Left], false),
+        ] {
+            for state in states {
+                silent.record_gossip([(key(0), Alive), (key(3), *state)].into_iter());
+            }
+            assert_eq!(silent.update(&reports), is_active, "{states:?}");
+        }
     }
 
     #[test]
