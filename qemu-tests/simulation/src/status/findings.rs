@@ -69,8 +69,7 @@ fn is_true(seen: &Observation, finding: Finding<'_>) -> bool {
             what.contains(" partitions ")
         }
         "copies-pending" if what.contains("offline nodes") => is_any_unreachable(),
-        // A node that has just ceased to lead reports no progress either.
-        "copies-unknown" if what.contains("earlier release") => voters::is_any_changing(seen),
+        "copies-unknown" if what.contains("the leader of") => voters::may_have_unknown_leader(seen),
         // Any write in progress causes these. They must disappear afterwards (`calm`).
         "copies-pending" | "copies-unknown" => {
             !named.is_empty() && named.iter().all(|node| seen.has_store(node))

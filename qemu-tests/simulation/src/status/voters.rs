@@ -23,9 +23,12 @@ fn silent_voters<'a>(seen: &Observation, shards: impl Iterator<Item = &'a ShardR
     names_of(voters.filter(|node| is_listed(node) && !seen.has_answered(node)))
 }
 
-/// Whether a leader or the voters have changed lately.
-pub(super) fn is_any_changing(seen: &Observation) -> bool {
-    (0..shard_count()).any(|shard| seen.lately.stable_group(shard).is_none())
+/// Whether the asked node may not know the release of a leader yet, and so cannot ask for its
+/// progress.
+pub(super) fn may_have_unknown_leader(seen: &Observation) -> bool {
+    let shards = seen.report.health.shards.iter();
+    let mut leaders = shards.filter_map(|shard| shard.leader).map(node_numbered);
+    leaders.any(|leader| seen.is_unreachable(leader))
 }
 
 /// "Shards 0, 2 have no leader", and the voters to bring back.

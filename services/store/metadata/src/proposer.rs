@@ -181,11 +181,17 @@ impl Proposer {
         self.other_members().into_iter().map(|one| one.1).collect()
     }
 
+    /// Whether another member is known to support `release`, from gossip or from before this node's
+    /// start.
+    pub(crate) fn peer_supports(&self, raft_id: u64, release: u32) -> bool {
+        self.releases.of(&self.peer_links, raft_id) >= Some(release)
+    }
+
     /// The names of the other members that support `release`.
     pub(crate) fn peers_supporting(&self, release: u32) -> Vec<String> {
         let others = self.other_members().into_iter();
         let supporting =
-            others.filter(|one| self.releases.of(&self.peer_links, one.0) >= Some(release));
+            others.filter(|one| self.peer_supports(one.0, release));
         supporting.map(|one| one.1).collect()
     }
 

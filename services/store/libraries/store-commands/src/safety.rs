@@ -12,6 +12,7 @@ use protocol::backlog::{Amount, Backlog, NodeLag};
 use protocol::block::Usage;
 use protocol::cluster::{ClusterId, GossipKey, NodeEntry, NodeKey, NodeStatus, Roster};
 use protocol::damage::Damage;
+use protocol::membership::Member;
 use protocol::health::{Health, LastReport, NodeReport, Safety};
 use protocol::inventory::Received;
 use std::cmp::Reverse;
@@ -200,16 +201,17 @@ pub(crate) fn has_unreachable_partitions(health: &Health) -> bool {
 
 /// Assesses the state of a cluster whose only data is in the store.
 pub(crate) fn assess(safety: &Safety) -> Assessment {
-    assess_with(safety, "data", None)
+    assess_with(safety, "data", None, &[])
 }
 
 /// Assesses the store. `noun` is the summary's word for the store's content. `relay_zone` is a zone
-/// that is the only path between some nodes.
-pub(crate) fn assess_with(safety: &Safety, noun: &str, relay_zone: Option<&str>) -> Assessment {
+/// that is the only path between some nodes. `members` are the nodes according to gossip.
+pub(crate) fn assess_with(safety: &Safety, noun: &str, relay_zone: Option<&str>, members: &[Member]) -> Assessment {
     let health = &safety.health;
     let mut assessor = Assessor {
         health,
         backlog: &safety.backlog,
+        members,
         findings: Vec::new(),
         settled: true,
     };
@@ -263,6 +265,7 @@ pub(crate) struct Losses {
 struct Assessor<'a> {
     health: &'a Health,
     backlog: &'a Backlog,
+    members: &'a [Member],
     findings: Vec<Finding>,
     settled: bool,
 }

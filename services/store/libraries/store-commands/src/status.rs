@@ -96,9 +96,8 @@ impl Membership {
         }
     }
 
-    /// Assesses the store. `name` is this node's name. For the other arguments, see
-    /// [`safety::assess_with`].
-    fn assess(&self, name: &str, noun: &str, relay_zone: Option<&str>) -> Assessment {
+    /// Assesses the store. For `noun` and `relay_zone`, see [`safety::assess_with`].
+    fn assess(&self, node: &OwnStatus, noun: &str, relay_zone: Option<&str>) -> Assessment {
         match self {
             Self::Alone {
                 disk,
@@ -110,9 +109,9 @@ impl Membership {
                     return Assessment::default();
                 };
                 let is_capped = backlog.nodes.iter().any(|node| node.is_capped);
-                safety::assess_single_node(name, *usage, is_capped, damage.clone())
+                safety::assess_single_node(node.name(), *usage, is_capped, damage.clone())
             }
-            Self::Cluster(safety) => safety::assess_with(safety, noun, relay_zone),
+            Self::Cluster(safety) => safety::assess_with(safety, noun, relay_zone, &node.members),
             Self::Excluded(exclusion) => Assessment::of(Finding {
                 kind: Kind::new("excluded"),
                 level: Level::Unavailable,
@@ -168,7 +167,7 @@ pub(crate) async fn collect(console: &Console) -> Result<Collected, CommandError
         node.add("disks", disks.rows().into());
     }
     let relay_zone = paths.only_relay.as_ref().map(|relay| relay.zone.as_str());
-    let store = membership.assess(node.name(), servers.noun(), relay_zone);
+    let store = membership.assess(&node, servers.noun(), relay_zone);
     let object_losses = store.data.clone();
     let mut assessment = applications.amend(servers.amend(disks.amend(store)));
     assessment

@@ -163,10 +163,9 @@ impl HealthMonitor {
             Ok(answered) => answered,
             Err(_) => Err("its block-store is not responding".into()),
         };
-        let groups = self.proposer.groups().iter();
         NodeHealth {
             blocks,
-            shards: groups.map(|group| shard_health(group)).collect(),
+            shards: self.local_shards(),
             sealing: self.bus.sealing(),
             older_disk: self.sweep.is_rolled_back() || self.rollback.is_rolled_back(),
             layout: match with_layout {
@@ -176,13 +175,20 @@ impl HealthMonitor {
         }
     }
 
+    fn local_shards(&self) -> Vec<ShardHealth> {
+        let groups = self.proposer.groups().iter();
+        groups.map(|group| shard_health(group)).collect()
+    }
+
     /// See [`PeersCall::Safety`].
     pub(crate) async fn local_safety(
         &self,
         with_layout: bool,
     ) -> (NodeHealth, NodeBacklog, Damage) {
         let store = timeout(BLOCKS_TIMEOUT, self.ask_backlog());
-        let (health, store) = tokio::join!(self.local_health(with_layout), store);
+        let (mut health, store) = tokio::join!(self.local_health(with_layout), store);
+        // Read together with the progress, because this node may have stepped down meanwhile.
+        health.shards = self.local_shards();
         let groups = self.proposer.groups().iter();
         let backlog = NodeBacklog {
             store: store.ok().flatten(),
@@ -317,7 +323,7 @@ impl HealthMonitor {
 
     async fn ask(&self, node: &NodeEntry, layout: bool) -> Result<(Report, Damage), String> {
         let links = self.proposer.peer_links();
-        let call = match links.release_of(raft_id_of(&node.key)) >= release::V0_3 {
+        let call = match self.proposer.peer_supports(raft_id_of(&node.key), release::V0_3) {
             true => PeersCall::Safety { layout },
             false => PeersCall::Health { layout },
         };

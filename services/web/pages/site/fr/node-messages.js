@@ -279,6 +279,8 @@ export const FINDINGS = {
   "Pause large uploads until they are complete": "Suspendez les gros envois jusqu’à ce qu’elles soient terminées",
   "The newest changes of metadata may be in one zone only: a node of an earlier release leads their shard, and does not report this":
     "Les dernières modifications des métadonnées ne sont peut-être que dans une zone : un nœud d’une version antérieure dirige leur shard et ne le signale pas",
+  "The newest changes of metadata may be in one zone only: the leader of their shard has not reported its progress yet":
+    "Les dernières modifications des métadonnées ne sont peut-être que dans une zone : le nœud qui dirige leur shard n’a pas encore signalé sa progression",
   "Run `trousseau status` again in a minute": "Relancez `trousseau status` dans une minute",
   "Copies of blocks on {} are still to be made": "Des blocs de {} restent à copier",
   "Nodes of an earlier release, and nodes that have just started, do not report where these are missing":

@@ -8,6 +8,7 @@ use console::report::{format_bytes, format_duration_up};
 use protocol::backlog::ZoneLag;
 use protocol::cluster::{NodeKey, NodeStatus};
 use protocol::health::Layout;
+use protocol::release;
 use std::collections::BTreeSet;
 
 /// A node that is behind and has accepted nothing for this long is stalled. A transfer of one block
@@ -81,9 +82,14 @@ impl Assessor<'_> {
         }
         if backlog.is_metadata_unknown {
             data.unknown = true;
-            self.add(Kind::new("copies-unknown"), 
+            let message = match self.has_leader_of_earlier_release() {
+                true => "The newest changes of metadata may be in one zone only: a node of an earlier release leads their shard, and does not report this.",
+                false => "The newest changes of metadata may be in one zone only: the leader of their shard has not reported its progress yet.",
+            };
+            self.add(
+                Kind::new("copies-unknown"),
                 Level::Unknown,
-                "The newest changes of metadata may be in one zone only: a node of an earlier release leads their shard, and does not report this.",
+                message,
                 "Run `trousseau status` again in a minute.",
             );
         }
@@ -96,6 +102,16 @@ impl Assessor<'_> {
             );
         }
         normal
+    }
+
+    /// Whether gossip reports a release before 0.3 for the leader of a shard. A leader is also not
+    /// asked for its progress until its release is known.
+    fn has_leader_of_earlier_release(&self) -> bool {
+        let known = self.members.iter().filter(|one| !one.version.is_empty());
+        let earlier = known.filter(|one| release::of_version(&one.version) < release::V0_3);
+        let mut earlier = earlier.filter_map(|member| self.health.node(&member.key));
+        let shards = &self.health.shards;
+        earlier.any(|node| shards.iter().any(|one| one.leader == Some(node.number)))
     }
 
     /// Simulates the loss of each zone to find its effect on block writes.

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 #[derive(Debug, Clone)]
 pub(super) struct Report {
     pub(super) health: NodeHealth,
-    /// `None` if the node runs a release before 0.3.
+    /// `None` if the node runs a release before 0.3, or its release is not known yet.
     pub(super) backlog: Option<NodeBacklog>,
 }
 

@@ -112,6 +112,37 @@ fn metadata_lag_is_reported_or_unknown() {
 }
 
 #[test]
+fn earlier_release_is_blamed_only_if_a_leader_runs_it() {
+    let mut safety = Safety::from(cluster(&["lille", "lille", "brest"]));
+    safety.backlog.is_metadata_unknown = true;
+    // n1 leads.
+    for (number, version, is_blamed) in [
+        (1, "0.2.0", true),
+        (1, "0.3.0", false),
+        (1, "", false),
+        (2, "0.2.0", false),
+    ] {
+        let entry = safety.health.entry(&NodeKey([number; 32])).unwrap().clone();
+        let member = Member {
+            key: entry.key,
+            name: entry.name,
+            zone: entry.zone,
+            address: entry.gossip,
+            mesh: entry.mesh,
+            capacity_bytes: entry.capacity_bytes,
+            state: protocol::membership::MemberState::Alive,
+            incarnation: 0,
+            version: version.into(),
+            services: String::new(),
+        };
+        let findings = assess_with(&safety, "data", None, &[member]).findings;
+        let is_about_metadata = |one: &&Finding| one.message.starts_with("The newest changes");
+        let message = &findings.iter().find(is_about_metadata).unwrap().message;
+        assert_eq!(message.contains("earlier release"), is_blamed, "n{number} {version}");
+    }
+}
+
+#[test]
 fn shard_with_all_voters_in_one_zone_is_at_risk() {
     let mut health = cluster(&["lille", "nantes", "brest"]);
     (health.shards[1].voters, health.shards[1].current) = (vec![1], vec![1]);
