@@ -263,6 +263,7 @@ impl Parts {
             rollback,
             exclusions: Exclusions::default(),
             last_changes: Default::default(),
+            hung_nodes: Default::default(),
         });
         Ok((Self { store, service }, requests))
     }

@@ -9,16 +9,37 @@ use protocol::metadata::scope::EVENTS;
 use protocol::metadata::{EVENTS_PAGE_MAX, Event, EventId, MetadataError, Reply, Request};
 use protocol::peers::{PeersAnswer, PeersCall};
 use protocol::release;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The timeout for another node's page of events.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a node is not asked after a timeout.
+const SKIP_TIME: Duration = Duration::from_secs(10);
+
+/// The nodes whose page of events has recently timed out, and when. Each would delay every page.
+/// Their events stay queued, and a queue is always read from its start, so the order is kept.
+#[derive(Default)]
+pub(crate) struct HungNodes(RefCell<BTreeMap<String, Instant>>);
+
+impl HungNodes {
+    fn remove_from(&self, nodes: &mut BTreeSet<String>) {
+        let mut hung = self.0.borrow_mut();
+        hung.retain(|_, timed_out| timed_out.elapsed() < SKIP_TIME);
+        nodes.retain(|node| !hung.contains_key(node));
+    }
+
+    fn insert(&self, node: &str) {
+        self.0.borrow_mut().insert(node.to_owned(), Instant::now());
+    }
+}
 
 /// See [`protocol::metadata::Operation::NextEvents`]: the events of all shards whose leaders
 /// answer. If any node runs the first release, returns only the events of the shards that this node
 /// leads, because each node then delivers its own.
-pub(crate) async fn next_from_cluster(proposer: &Proposer, webhook: &str) -> Outcome {
+pub(crate) async fn next_from_cluster(proposer: &Proposer, hung: &HungNodes, webhook: &str) -> Outcome {
     let Events { events, mut lost } = NextEvents::unpack(next(proposer, webhook).await?)?;
     if proposer.is_alone() || proposer.release() == release::FIRST {
         return Ok(Reply::Events { events, lost });
@@ -29,10 +50,16 @@ pub(crate) async fn next_from_cluster(proposer: &Proposer, webhook: &str) -> Out
         client: EVENTS.into(),
         call: NextEvents { webhook }.into(),
     };
-    let (nodes, links) = (possible_leaders(proposer), proposer.peer_links());
-    let calls = nodes
-        .iter()
-        .map(|node| links.call(node, &call, CALL_TIMEOUT));
+    let mut nodes = possible_leaders(proposer);
+    hung.remove_from(&mut nodes);
+    let (links, call, began) = (proposer.peer_links(), &call, Instant::now());
+    let calls = nodes.iter().map(|node| async move {
+        let answer = links.call(node, call, CALL_TIMEOUT).await;
+        if answer.is_err() && began.elapsed() >= CALL_TIMEOUT {
+            hung.insert(node);
+        }
+        answer
+    });
     for answer in futures_util::future::join_all(calls).await {
         // An unreachable node's events stay queued.
         if let Ok(PeersAnswer::Asked(answer)) = answer

@@ -15,7 +15,7 @@ use crate::garbage::space::Space;
 use crate::garbage::sweep::{self, PassRequests, Sweep};
 use crate::proposer::{Failure, Proposer};
 use crate::serving::buckets::Buckets;
-use crate::serving::events;
+use crate::serving::events::{self, HungNodes};
 use crate::serving::key_uses::KeyUses;
 use crate::serving::keyring::Keyring;
 use crate::serving::last_changes::LastChanges;
@@ -58,6 +58,7 @@ pub(crate) struct Service {
     pub(crate) rollback: Rc<RollbackDetector>,
     pub(crate) exclusions: Exclusions,
     pub(crate) last_changes: LastChanges,
+    pub(crate) hung_nodes: HungNodes,
 }
 
 impl Serve<Metadata> for Service {
@@ -244,7 +245,7 @@ impl Service {
             }
             Operation::RunLifecycle => self.lifecycle.pass().await?,
             Operation::NextEvents { webhook } => {
-                events::next_from_cluster(&self.proposer, &webhook).await?
+                events::next_from_cluster(&self.proposer, &self.hung_nodes, &webhook).await?
             }
             Operation::ForgetEvents { webhook, events } => {
                 events::forget(&self.proposer, &webhook, &events).await?

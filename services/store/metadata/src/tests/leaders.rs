@@ -28,34 +28,62 @@ fn former_voter_finds_the_next_leader() {
     });
 }
 
+/// Creates three voters, the gateway `n4`, and a bucket with an event for each of `keys`.
+async fn create_events(world: &World, keys: &[&str]) -> BucketId {
+    world.create_cluster(3).await;
+    world.join("n4", "zone-4", 0).await;
+    let bucket = world.bucket("n1", "home").await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    let rule = NotificationRule {
+        id: "all".into(),
+        destination: Destination::Queue,
+        webhook: "hook".into(),
+        events: vec![EventPattern::Family(EventKind::Put)],
+        prefix: None,
+        suffix: None,
+    };
+    let change = Change::PutNotification {
+        bucket,
+        notification: Notification { rules: vec![rule] },
+    };
+    world.call("n1", change).await.unwrap();
+    for key in keys {
+        let put = put(bucket, key, 1, Precondition::None);
+        world.call("n1", put).await.unwrap();
+    }
+    bucket
+}
+
+/// The keys in the next page of events.
+async fn event_keys(world: &World, node: &str) -> Vec<String> {
+    let webhook = "hook".into();
+    let page = world.get(node, request::NextEvents { webhook }).await;
+    Vec::from_iter(page.events.into_iter().map(|(_, event)| event.key))
+}
+
 #[test]
 fn node_outside_a_group_gets_its_events() {
     World::run(2, 4, |world| async move {
-        world.create_cluster(3).await;
-        world.join("n4", "zone-4", 0).await;
-        let bucket = world.bucket("n1", "home").await;
-        tokio::time::sleep(Duration::from_secs(10)).await;
-        let rule = NotificationRule {
-            id: "all".into(),
-            destination: Destination::Queue,
-            webhook: "hook".into(),
-            events: vec![EventPattern::Family(EventKind::Put)],
-            prefix: None,
-            suffix: None,
-        };
-        let change = Change::PutNotification {
-            bucket,
-            notification: Notification { rules: vec![rule] },
-        };
-        world.call("n1", change).await.unwrap();
-        let put = put(bucket, "k", 1, Precondition::None);
-        world.call("n1", put).await.unwrap();
+        create_events(&world, &["k"]).await;
         for node in world.names() {
-            let webhook = "hook".into();
-            let page = world.get(&node, request::NextEvents { webhook }).await;
-            let keys = Vec::from_iter(page.events.into_iter().map(|(_, event)| event.key));
-            assert_eq!(keys, ["k"], "{node}");
+            assert_eq!(event_keys(&world, &node).await, ["k"], "{node}");
         }
+    });
+}
+
+#[test]
+fn hung_member_delays_one_page_and_loses_no_event() {
+    World::run(2, 1, |world| async move {
+        let bucket = create_events(&world, &["a", "b"]).await;
+        let leader = world.leader(world.shard_of(bucket)).unwrap();
+        world.cut("n4", &leader);
+        assert!(event_keys(&world, "n4").await.is_empty());
+        let began = Instant::now();
+        assert!(event_keys(&world, "n4").await.is_empty());
+        assert!(began.elapsed() < Duration::from_secs(1), "in virtual time");
+        world.heal();
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert_eq!(event_keys(&world, "n4").await, ["a", "b"]);
     });
 }
 
