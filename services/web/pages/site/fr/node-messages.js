@@ -305,6 +305,10 @@ export const FINDINGS = {
   "{} has {}, not repaired yet": "{} a {*}, en attente de réparation",
   "See `trousseau logs block-store` on {}": "Consultez `trousseau logs block-store` sur {}",
   "If the number grows, the disk is failing: replace it": "Si ce nombre augmente, le disque est défaillant : remplacez-le",
+  "The number can include blocks of other nodes that a client requested and that no node has":
+    "Ce nombre peut inclure des blocs d’autres nœuds, demandés par un client et introuvables sur tous les nœuds",
+  "If the log shows growing damage apart from those, the disk is failing: replace it":
+    "Si le journal montre de plus en plus d’autres dommages, le disque est défaillant : remplacez-le",
   "It is full, and refuses new blocks": "Il est plein, et refuse les nouveaux blocs",
   "Or start {} with a larger --capacity": "Ou démarrez {} avec une valeur de --capacity plus grande",
   "{} has {} free of its capacity of {}": "{} a {*} libres sur sa capacité de {*}",

@@ -89,7 +89,7 @@ impl<'a> Assessor<'a> {
         }
         match &report.usage {
             Ok(usage) => {
-                self.check_damage(usage, name);
+                self.check_damage(node, usage, name);
                 self.check_space(node, usage, name);
             }
             Err(why) => {
@@ -118,15 +118,31 @@ impl<'a> Assessor<'a> {
         );
     }
 
-    fn check_damage(&mut self, usage: &Usage, name: &str) {
+    fn check_damage(&mut self, node: &NodeReport, usage: &Usage, name: &str) {
         if usage.damaged > 0 {
+            let advice = match self.reads_from_other_nodes(node) {
+                true => "The number can include blocks of other nodes that a client requested and that no node has. If the log shows growing damage apart from those, the disk is failing: replace it.",
+                false => "If the number grows, the disk is failing: replace it.",
+            };
             self.add_alert(Kind::new("damaged-blocks").with("node", name), 
                 Level::Degraded,
                 format!("damage {name}"),
                 format!("{name} has {}, not repaired yet.", count(usage.damaged, "damaged block")),
-                format!("See `trousseau logs block-store` on {name}. If the number grows, the disk is failing: replace it."),
+                format!("See `trousseau logs block-store` on {name}. {advice}"),
             );
         }
+    }
+
+    /// Whether some partitions are not assigned to the node. If it finds one of their blocks on no
+    /// node, it counts that block as damaged.
+    fn reads_from_other_nodes(&self, node: &NodeReport) -> bool {
+        self.health.layout.as_ref().is_some_and(|layout| {
+            let holders = &layout.placed.holders;
+            let own = holders.iter().position(|holder| holder.key == node.key);
+            let is_own = |index: &u8| Some(usize::from(*index)) == own;
+            let mut partitions = layout.placed.partitions.iter();
+            partitions.any(|nodes| !nodes.iter().any(is_own))
+        })
     }
 
     fn check_space(&mut self, node: &NodeReport, usage: &Usage, name: &str) {

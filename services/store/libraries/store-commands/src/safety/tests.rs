@@ -417,6 +417,21 @@ fn revoked_node_has_to_leave_the_layout() {
 }
 
 #[test]
+fn reader_is_not_blamed_for_blocks_of_other_nodes() {
+    let mut health = cluster(&["lille", "nantes", "brest"]);
+    let report = health.nodes[0].said.as_mut().unwrap();
+    report.usage.as_mut().unwrap().damaged = 1;
+    let blames_disk = |health: &Health| {
+        let mut findings = assess(health).findings.into_iter();
+        let finding = findings.find(|one| one.subject == "damage n1").unwrap();
+        finding.remedy.contains("If the number grows")
+    };
+    assert!(blames_disk(&health));
+    health.layout.as_mut().unwrap().placed.partitions[7] = vec![1, 2];
+    assert!(!blames_disk(&health));
+}
+
+#[test]
 fn problems_of_single_nodes_are_reported() {
     let mut health = cluster(&["lille", "nantes", "brest"]);
     let report = health.nodes[0].said.as_mut().unwrap();
