@@ -19,6 +19,8 @@ const SERVICE_TIMEOUT: Duration = Duration::from_secs(120);
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 /// The longest pause between two attempts. An attempt costs about as much as an idle second.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// How long a client waits for a response.
+const PATIENCE: Duration = Duration::from_secs(30);
 /// The number of operations that a report shows before and after the impossible one.
 const CONTEXT_OPERATIONS: usize = 12;
 
@@ -83,7 +85,7 @@ pub async fn check_healing() {
     event!("the faults have ended");
     let (nodes, buckets) = (world().members(), world().history.buckets());
     for (at, node) in nodes.iter().enumerate() {
-        let client = client(node, &buckets[at % buckets.len()]);
+        let client = Client::new(node, &buckets[at % buckets.len()], PATIENCE);
         // One key only, so that most objects are from the time of the faults.
         let put = async || client.put(0, &any_value(), Precondition::None).await;
         eventually("writes work through every node", SERVICE_TIMEOUT, put).await;
@@ -150,7 +152,7 @@ pub async fn has_settled(node: &'static Node) -> Result<(), String> {
 pub async fn visible_objects() -> Result<Vec<(Rc<Bucket>, usize, Rc<Value>)>, String> {
     let mut objects = Vec::new();
     for bucket in world().history.buckets() {
-        let values = client(world().any_node(), &bucket)
+        let values = Client::new(world().any_node(), &bucket, PATIENCE)
             .list()
             .await?
             .into_iter()
@@ -162,15 +164,7 @@ pub async fn visible_objects() -> Result<Vec<(Rc<Bucket>, usize, Rc<Value>)>, St
 
 /// Whether a GET through `node` succeeds.
 pub async fn is_readable(node: &'static Node, bucket: &Rc<Bucket>, key: usize) -> bool {
-    client(node, bucket).get(key).await.is_ok()
-}
-
-fn client(node: &'static Node, bucket: &Rc<Bucket>) -> Client {
-    Client {
-        node,
-        bucket: bucket.clone(),
-        patience: Duration::from_secs(30),
-    }
+    Client::new(node, bucket, PATIENCE).get(key).await.is_ok()
 }
 
 async fn referenced_blocks() -> Result<BTreeSet<BlockId>, String> {
@@ -219,7 +213,7 @@ async fn read_everything() -> Result<(), String> {
                     .any(|block| knowledge.was_damaged(node, *block))
         });
         for node in readers {
-            let Err(error) = client(node, &bucket).get(key).await else {
+            let Err(error) = Client::new(node, &bucket, PATIENCE).get(key).await else {
                 continue;
             };
             if !blocks.iter().any(|block| knowledge.may_be_lost(*block)) {

@@ -31,11 +31,7 @@ pub async fn create_cluster() {
     .await;
     if shape.starts_standalone {
         for bucket in world().history.buckets() {
-            let client = Client {
-                node: founder,
-                bucket,
-                patience: TIMEOUT,
-            };
+            let client = Client::new(founder, &bucket, TIMEOUT);
             for key in 0..shape.keys {
                 let put = async || client.put(key, &any_value(), Precondition::None).await;
                 eventually("setup: objects", TIMEOUT, put).await;

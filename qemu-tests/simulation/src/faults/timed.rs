@@ -8,9 +8,7 @@ use crate::random::{self, chance, index, pick};
 use crate::workload::{Client, Precondition, any_value, archive_object, without_writes};
 use crate::world::{now, world};
 use futures_util::future::{join, join_all};
-use protocol::metadata::Bucket;
 use protocol::metadata::request::Sweep;
-use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -81,7 +79,7 @@ pub(super) async fn hold_back_zone() {
 /// others accept a write, and the node is asked for that key.
 pub(super) async fn isolate_reader() {
     let (bucket, key) = (pick(&world().history.buckets()), index(world().shape.keys));
-    let reader = client(world().any_node(), &bucket);
+    let reader = Client::new(world().any_node(), &bucket, PATIENCE);
     // The history has the outcomes of all requests.
     without_writes(async {
         random::sleep(2_000..=2_500).await;
@@ -106,7 +104,7 @@ pub(super) async fn isolate_leader() {
         return;
     };
     let reads = world().history.buckets().into_iter().map(async |bucket| {
-        read_after_write(&client(leader, &bucket), index(world().shape.keys)).await;
+        read_after_write(&Client::new(leader, &bucket, PATIENCE), index(world().shape.keys)).await;
     });
     lines::isolate(leader, async { drop(join_all(reads).await) }).await;
 }
@@ -117,20 +115,12 @@ async fn read_after_write(reader: &Client, key: usize) {
     others.retain(|node| node.index != reader.node.index);
     let end = now() + ELECTION_TIME;
     while now() < end && !others.is_empty() {
-        let writer = client(pick(&others), &reader.bucket);
+        let writer = Client::new(pick(&others), &reader.bucket, PATIENCE);
         let written = writer.put(key, &any_value(), Precondition::None).await;
         if written.is_ok() {
             let _ = reader.head(key).await;
             return;
         }
         random::sleep(100..=1_000).await;
-    }
-}
-
-fn client(node: &'static Node, bucket: &Rc<Bucket>) -> Client {
-    Client {
-        node,
-        bucket: bucket.clone(),
-        patience: PATIENCE,
     }
 }

@@ -33,11 +33,7 @@ pub(super) async fn check(oracle: &Oracle) {
     let holder = |at: &u8| node_with(&layout.placed.holders[usize::from(*at)].key);
     let mut others = Vec::from_iter(holders.iter().map(holder));
     let stalled = others.swap_remove(random::index(others.len()));
-    let client = Client {
-        node: random::pick(&others),
-        bucket,
-        patience: RECOVERY_TIME,
-    };
+    let client = Client::new(random::pick(&others), &bucket, RECOVERY_TIME);
     let fault = async {
         event!("the disk of {stalled} hangs until the node is stalled");
         stalled.disk.hangs.send_modify(|hangs| *hangs += 1);

@@ -39,11 +39,7 @@ pub async fn archive_object(node: &'static Node, patience: Duration) {
     USED_KEYS.set(used + 1);
     let length = pick(&[INLINE_BYTES_MAX as u64, PACKED_BYTES_MAX as u64]) + number(1..=4_000);
     let value = world().history.new_value(length);
-    let client = Client {
-        node,
-        bucket: pick(&world().history.buckets()),
-        patience,
-    };
+    let client = Client::new(node, &pick(&world().history.buckets()), patience);
     let key = world().shape.keys + used;
     if client.put(key, &value, Precondition::None).await.is_ok() {
         check_majority(

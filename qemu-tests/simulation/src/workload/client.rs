@@ -39,6 +39,15 @@ struct Indefinite {
 }
 
 impl Client {
+    /// A client that waits `patience` for each response.
+    pub fn new(node: &'static Node, bucket: &Rc<Bucket>, patience: Duration) -> Self {
+        Self {
+            node,
+            bucket: bucket.clone(),
+            patience,
+        }
+    }
+
     /// PutObject. A failed precondition counts as success.
     pub async fn put(
         &self,

@@ -98,11 +98,7 @@ async fn use_objects() {
     for _ in 0..number(1..=4) {
         // Some clients give up in the middle of a request.
         let patience = random::duration(if chance(5) { 1..=100 } else { 1_000..=6_000 });
-        let client = Client {
-            node: world().any_node(),
-            bucket: bucket.clone(),
-            patience,
-        };
+        let client = Client::new(world().any_node(), &bucket, patience);
         let first_choice = if are_writes_suspended() { 51 } else { 1 }; // reads only, or all
         // The history has the outcomes.
         let _ = match (number(first_choice..=100), seen.clone()) {
