@@ -1,5 +1,4 @@
-//! The node's processes and the services that they belong to, measured at a moment when no service
-//! starts or exits.
+//! The node's processes and the services that they belong to.
 
 use crate::console::Console;
 use crate::node::{processes, supervised};
@@ -24,8 +23,28 @@ pub(crate) struct Inventory {
 }
 
 impl Inventory {
-    /// Queries init and the other supervisors.
+    /// Queries init and the other supervisors once. Omits processes that have no name yet.
     pub(crate) async fn take(console: &Console) -> Result<Self, CommandError> {
+        let processes = processes(console).await?;
+        let services = supervised(console).await?;
+        Ok(Self::of_named(&console.grants().policy, services, processes))
+    }
+
+    fn of_named(policy: &Policy, services: Vec<Service>, mut processes: Vec<Process>) -> Self {
+        processes.retain(|one| !is_unnamed(one, &services));
+        let mut idle = placeholders(policy, &services, &processes);
+        // A service may have exited after its process was measured.
+        idle.retain(|idle| !processes.iter().any(|one| one.name == idle.name));
+        processes.extend(idle);
+        Self {
+            services,
+            processes,
+        }
+    }
+
+    /// Measures at a moment when no service starts or exits, so that a manifest accounts for each
+    /// descriptor.
+    pub(crate) async fn take_settled(console: &Console) -> Result<Self, CommandError> {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
             let before = supervised(console).await?;
@@ -55,14 +74,15 @@ pub(crate) fn is_idle(process: &Process) -> bool {
 /// descriptors, or for the sockets connected to it.
 fn is_settled(before: &[Service], processes: &[Process], after: &[Service]) -> bool {
     let pids = |services: &[Service]| Vec::from_iter(services.iter().map(|one| one.pid));
+    pids(before) == pids(after) && !processes.iter().any(|one| is_unnamed(one, before))
+}
+
+/// Whether the process is so new that it does not have its own name yet.
+fn is_unnamed(process: &Process, services: &[Service]) -> bool {
+    let mut own = services.iter().filter(|one| one.pid == process.pid);
     // The kernel truncates long names.
-    let is_unnamed = |service: &Service| {
-        let mut own = processes.iter().filter(|one| one.pid == service.pid);
-        service.state == "starting" && own.any(|one| !service.name.starts_with(&one.name))
-    };
-    pids(before) == pids(after)
-        && !before.iter().any(is_unnamed)
-        && !processes.iter().any(has_name_from_exec)
+    own.any(|service| service.state == "starting" && !service.name.starts_with(&process.name))
+        || has_name_from_exec(process)
 }
 
 /// Finds the new sandboxes of functions, which no supervisor lists. The kernel names a process that
@@ -135,6 +155,26 @@ limits = { memory_mb = 1, processes = 1, open_files = 16 }
         assert!(is_waking(&policy, "backup", "starting", ""));
         assert!(!is_waking(&policy, "backup", "starting", "exit 1"));
         assert!(!is_waking(&policy, "metadata", "starting", ""));
+    }
+
+    #[test]
+    fn single_measurement_lists_a_changing_service_once() {
+        let policy = manifests::testing::policy(&[("backup.toml", BACKUP)]).unwrap();
+        for (name, services) in [
+            ("orchestrator", backup(7, "starting")),
+            ("4", backup(7, "ready")),
+            ("backup", backup(7, "ready")),
+            ("backup", backup(0, IDLE)),
+        ] {
+            let process = Process {
+                name: name.into(),
+                pid: 7,
+                ..Process::default()
+            };
+            let listed = Inventory::of_named(&policy, services.into(), vec![process]).processes;
+            let names = Vec::from_iter(listed.into_iter().map(|one| one.name));
+            assert_eq!(names, ["backup"], "{name}");
+        }
     }
 
     #[test]

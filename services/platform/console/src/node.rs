@@ -215,7 +215,7 @@ pub(crate) async fn power(console: &Console, then: Power) -> Answer {
 
 /// `fds [SERVICE]`. An idle service has no descriptors.
 pub(crate) async fn descriptors(console: &Console, service: Option<&str>) -> Answer {
-    let processes = Inventory::take(console).await?.processes;
+    let processes = Inventory::take_settled(console).await?.processes;
     let rows: Vec<Value> = processes
         .iter()
         .filter(|process| service.is_none_or(|service| process.name == service))
@@ -237,7 +237,7 @@ pub(crate) async fn caps(console: &Console) -> Answer {
     let Inventory {
         services,
         processes,
-    } = Inventory::take(console).await?;
+    } = Inventory::take_settled(console).await?;
     let grants = console.grants();
     let policy = &grants.policy;
     let nodes = other_nodes(console).await;
