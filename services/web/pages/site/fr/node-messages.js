@@ -305,8 +305,8 @@ export const FINDINGS = {
   "{} has {}, not repaired yet": "{} a {*}, en attente de réparation",
   "See `trousseau logs block-store` on {}": "Consultez `trousseau logs block-store` sur {}",
   "If the number grows, the disk is failing: replace it": "Si ce nombre augmente, le disque est défaillant : remplacez-le",
-  "The number can include blocks of other nodes that a client requested and that no node has":
-    "Ce nombre peut inclure des blocs d’autres nœuds, demandés par un client et introuvables sur tous les nœuds",
+  "The number can include requested blocks that no node has, even if they were never on this disk":
+    "Ce nombre peut inclure des blocs demandés qu’aucun nœud ne possède, même s’ils n’ont jamais été sur ce disque",
   "If the log shows growing damage apart from those, the disk is failing: replace it":
     "Si le journal montre de plus en plus d’autres dommages, le disque est défaillant : remplacez-le",
   "It is full, and refuses new blocks": "Il est plein, et refuse les nouveaux blocs",

@@ -120,8 +120,8 @@ impl<'a> Assessor<'a> {
 
     fn check_damage(&mut self, node: &NodeReport, usage: &Usage, name: &str) {
         if usage.damaged > 0 {
-            let advice = match self.reads_from_other_nodes(node) {
-                true => "The number can include blocks of other nodes that a client requested and that no node has. If the log shows growing damage apart from those, the disk is failing: replace it.",
+            let advice = match self.may_count_foreign_blocks(node) {
+                true => "The number can include requested blocks that no node has, even if they were never on this disk. If the log shows growing damage apart from those, the disk is failing: replace it.",
                 false => "If the number grows, the disk is failing: replace it.",
             };
             self.add_alert(Kind::new("damaged-blocks").with("node", name), 
@@ -133,15 +133,16 @@ impl<'a> Assessor<'a> {
         }
     }
 
-    /// Whether some partitions are not assigned to the node. If it finds one of their blocks on no
-    /// node, it counts that block as damaged.
-    fn reads_from_other_nodes(&self, node: &NodeReport) -> bool {
+    /// Whether the node may count a block that it has never stored: it counts each requested block
+    /// that it finds on no node. That needs a partition of other nodes, or a block that was lost
+    /// before it was copied.
+    fn may_count_foreign_blocks(&self, node: &NodeReport) -> bool {
         self.health.layout.as_ref().is_some_and(|layout| {
             let holders = &layout.placed.holders;
             let own = holders.iter().position(|holder| holder.key == node.key);
             let is_own = |index: &u8| Some(usize::from(*index)) == own;
             let mut partitions = layout.placed.partitions.iter();
-            partitions.any(|nodes| !nodes.iter().any(is_own))
+            self.health.unreadable > 0 || partitions.any(|nodes| !nodes.iter().any(is_own))
         })
     }
 

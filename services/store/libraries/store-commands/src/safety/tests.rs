@@ -427,6 +427,9 @@ fn reader_is_not_blamed_for_blocks_of_other_nodes() {
         finding.remedy.contains("If the number grows")
     };
     assert!(blames_disk(&health));
+    health.unreadable = 1;
+    assert!(!blames_disk(&health));
+    health.unreadable = 0;
     health.layout.as_mut().unwrap().placed.partitions[7] = vec![1, 2];
     assert!(!blames_disk(&health));
 }
