@@ -131,7 +131,9 @@ impl StandIn {
         helpers.retain(|helper| knowledge.can_talk(own, helper));
         let is_reached = |node: &Node| {
             knowledge.can_talk(own, node)
-                || helpers.iter().any(|helper| knowledge.can_talk(helper, node))
+                || helpers
+                    .iter()
+                    .any(|helper| knowledge.can_talk(helper, node))
         };
         let member = |entry: NodeEntry| {
             let node = nodes.iter().find(|node| node.key == entry.key);

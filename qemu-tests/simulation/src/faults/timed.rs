@@ -104,7 +104,11 @@ pub(super) async fn isolate_leader() {
         return;
     };
     let reads = world().history.buckets().into_iter().map(async |bucket| {
-        read_after_write(&Client::new(leader, &bucket, PATIENCE), index(world().shape.keys)).await;
+        read_after_write(
+            &Client::new(leader, &bucket, PATIENCE),
+            index(world().shape.keys),
+        )
+        .await;
     });
     lines::isolate(leader, async { drop(join_all(reads).await) }).await;
 }

@@ -27,7 +27,11 @@ impl Inventory {
     pub(crate) async fn take(console: &Console) -> Result<Self, CommandError> {
         let processes = processes(console).await?;
         let services = supervised(console).await?;
-        Ok(Self::of_named(&console.grants().policy, services, processes))
+        Ok(Self::of_named(
+            &console.grants().policy,
+            services,
+            processes,
+        ))
     }
 
     fn of_named(policy: &Policy, services: Vec<Service>, mut processes: Vec<Process>) -> Self {

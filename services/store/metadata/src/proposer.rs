@@ -190,8 +190,7 @@ impl Proposer {
     /// The names of the other members that support `release`.
     pub(crate) fn peers_supporting(&self, release: u32) -> Vec<String> {
         let others = self.other_members().into_iter();
-        let supporting =
-            others.filter(|one| self.peer_supports(one.0, release));
+        let supporting = others.filter(|one| self.peer_supports(one.0, release));
         supporting.map(|one| one.1).collect()
     }
 

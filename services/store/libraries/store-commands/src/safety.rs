@@ -12,9 +12,9 @@ use protocol::backlog::{Amount, Backlog, NodeLag};
 use protocol::block::Usage;
 use protocol::cluster::{ClusterId, GossipKey, NodeEntry, NodeKey, NodeStatus, Roster};
 use protocol::damage::Damage;
-use protocol::membership::Member;
 use protocol::health::{Health, LastReport, NodeReport, Safety};
 use protocol::inventory::Received;
+use protocol::membership::Member;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -206,7 +206,12 @@ pub(crate) fn assess(safety: &Safety) -> Assessment {
 
 /// Assesses the store. `noun` is the summary's word for the store's content. `relay_zone` is a zone
 /// that is the only path between some nodes. `members` are the nodes according to gossip.
-pub(crate) fn assess_with(safety: &Safety, noun: &str, relay_zone: Option<&str>, members: &[Member]) -> Assessment {
+pub(crate) fn assess_with(
+    safety: &Safety,
+    noun: &str,
+    relay_zone: Option<&str>,
+    members: &[Member],
+) -> Assessment {
     let health = &safety.health;
     let mut assessor = Assessor {
         health,

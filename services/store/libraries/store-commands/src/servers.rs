@@ -194,7 +194,12 @@ mod tests {
             is_standalone: false,
             now_ms: 5 * HOUR_MS,
         };
-        servers.amend(assess_with(&cluster(zones).into(), servers.noun(), None, &[]))
+        servers.amend(assess_with(
+            &cluster(zones).into(),
+            servers.noun(),
+            None,
+            &[],
+        ))
     }
 
     #[test]

@@ -323,7 +323,10 @@ impl HealthMonitor {
 
     async fn ask(&self, node: &NodeEntry, layout: bool) -> Result<(Report, Damage), String> {
         let links = self.proposer.peer_links();
-        let call = match self.proposer.peer_supports(raft_id_of(&node.key), release::V0_3) {
+        let call = match self
+            .proposer
+            .peer_supports(raft_id_of(&node.key), release::V0_3)
+        {
             true => PeersCall::Safety { layout },
             false => PeersCall::Health { layout },
         };

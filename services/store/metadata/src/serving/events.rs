@@ -39,7 +39,11 @@ impl HungNodes {
 /// See [`protocol::metadata::Operation::NextEvents`]: the events of all shards whose leaders
 /// answer. If any node runs the first release, returns only the events of the shards that this node
 /// leads, because each node then delivers its own.
-pub(crate) async fn next_from_cluster(proposer: &Proposer, hung: &HungNodes, webhook: &str) -> Outcome {
+pub(crate) async fn next_from_cluster(
+    proposer: &Proposer,
+    hung: &HungNodes,
+    webhook: &str,
+) -> Outcome {
     let Events { events, mut lost } = NextEvents::unpack(next(proposer, webhook).await?)?;
     if proposer.is_alone() || proposer.release() == release::FIRST {
         return Ok(Reply::Events { events, lost });

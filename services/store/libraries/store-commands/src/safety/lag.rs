@@ -83,8 +83,12 @@ impl Assessor<'_> {
         if backlog.is_metadata_unknown {
             data.unknown = true;
             let message = match self.has_leader_of_earlier_release() {
-                true => "The newest changes of metadata may be in one zone only: a node of an earlier release leads their shard, and does not report this.",
-                false => "The newest changes of metadata may be in one zone only: the leader of their shard has not reported its progress yet.",
+                true => {
+                    "The newest changes of metadata may be in one zone only: a node of an earlier release leads their shard, and does not report this."
+                }
+                false => {
+                    "The newest changes of metadata may be in one zone only: the leader of their shard has not reported its progress yet."
+                }
             };
             self.add(
                 Kind::new("copies-unknown"),

@@ -121,13 +121,19 @@ impl<'a> Assessor<'a> {
     fn check_damage(&mut self, node: &NodeReport, usage: &Usage, name: &str) {
         if usage.damaged > 0 {
             let advice = match self.may_count_foreign_blocks(node) {
-                true => "The number can include requested blocks that no node has, even if they were never on this disk. If the log shows growing damage apart from those, the disk is failing: replace it.",
+                true => {
+                    "The number can include requested blocks that no node has, even if they were never on this disk. If the log shows growing damage apart from those, the disk is failing: replace it."
+                }
                 false => "If the number grows, the disk is failing: replace it.",
             };
-            self.add_alert(Kind::new("damaged-blocks").with("node", name), 
+            self.add_alert(
+                Kind::new("damaged-blocks").with("node", name),
                 Level::Degraded,
                 format!("damage {name}"),
-                format!("{name} has {}, not repaired yet.", count(usage.damaged, "damaged block")),
+                format!(
+                    "{name} has {}, not repaired yet.",
+                    count(usage.damaged, "damaged block")
+                ),
                 format!("See `trousseau logs block-store` on {name}. {advice}"),
             );
         }

@@ -138,7 +138,11 @@ fn earlier_release_is_blamed_only_if_a_leader_runs_it() {
         let findings = assess_with(&safety, "data", None, &[member]).findings;
         let is_about_metadata = |one: &&Finding| one.message.starts_with("The newest changes");
         let message = &findings.iter().find(is_about_metadata).unwrap().message;
-        assert_eq!(message.contains("earlier release"), is_blamed, "n{number} {version}");
+        assert_eq!(
+            message.contains("earlier release"),
+            is_blamed,
+            "n{number} {version}"
+        );
     }
 }
 
