@@ -88,10 +88,10 @@ fn check_log(seen: &Observation, shard: &ShardReport) {
 }
 
 fn check_voters(seen: &Observation, shard: usize) {
-    // During a change of voters, `status` describes the new ones.
+    // During a change of voters, `status` describes the old ones.
     let leaders = seen.recent.samples().flat_map(|one| one.replicas(shard));
     let leaders = leaders.filter(|(_, replica)| replica.leads);
-    let sets = BTreeSet::from_iter(leaders.filter_map(|(_, replica)| replica.voters.last()));
+    let sets = BTreeSet::from_iter(leaders.filter_map(|(_, replica)| replica.voters.first()));
     let nodes = |set: &Vec<u64>| Vec::from_iter(set.iter().copied().map(node_numbered));
     let sets = Vec::from_iter(sets.into_iter().map(nodes));
     let can_vote = |node: &Node| {

@@ -2,7 +2,7 @@
 //! during membership changes.
 
 use super::Group;
-use super::members::is_within_lag;
+use super::members::{is_within_lag, voter_sets};
 use openraft::async_runtime::WatchReceiver;
 use protocol::backlog::LogProgress;
 use protocol::health::ShardHealth;
@@ -14,23 +14,30 @@ const CURRENT_LAG_MAX: u64 = 1_024;
 
 impl Group {
     /// Returns the state of the shard, as this node knows it.
+    ///
+    /// A change of voters needs the old ones until it is complete, so the leader reports them until
+    /// then. Other nodes report the old and the new voters, because an election may need any of
+    /// them. So does a leader that lacks either majority, since it can decide nothing.
     pub fn health(&self) -> ShardHealth {
         let leads = self.is_leader();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let members = metrics.membership_config.membership();
-        let configurations = members.get_joint_config();
-        let voters: BTreeSet<u64> = configurations.last().cloned().unwrap_or_default();
+        let sets = voter_sets(&metrics);
+        let current_of = |voters: &BTreeSet<u64>| -> Vec<u64> {
+            let is_current = |id: &u64| is_within_lag(&metrics, *id, CURRENT_LAG_MAX);
+            voters.iter().copied().filter(is_current).collect()
+        };
+        let has_majority = |voters: &BTreeSet<u64>| current_of(voters).len() > voters.len() / 2;
+        let is_blocked = sets.len() > 1 && !sets.iter().all(has_majority);
+        let (voters, current) = match sets.first().filter(|_| leads && !is_blocked) {
+            Some(old) => (old.clone(), Some(current_of(old))),
+            None => (sets.iter().flatten().copied().collect(), None),
+        };
         ShardHealth {
             shard: self.number(),
             term: metrics.current_term,
             applied: metrics.last_applied.map_or(0, |applied| applied.index),
-            current: leads.then(|| {
-                let current = voters.iter().copied();
-                current
-                    .filter(|id| is_within_lag(&metrics, *id, CURRENT_LAG_MAX))
-                    .collect()
-            }),
+            current,
             voters: voters.into_iter().collect(),
         }
     }

@@ -145,6 +145,21 @@ impl Group {
     }
 }
 
+/// The sets of voters whose majorities the group may need, the oldest first. There are several from
+/// the beginning of a change until its last entry is committed: a member that lacks that entry is
+/// still in the joint configuration.
+pub(super) fn voter_sets(metrics: &RaftMetrics<Types>) -> Vec<BTreeSet<u64>> {
+    let committed = metrics.committed_membership_config.membership();
+    let effective = metrics.membership_config.membership();
+    let mut sets = Vec::new();
+    for set in [committed, effective].into_iter().flat_map(|one| one.get_joint_config()) {
+        if !set.is_empty() && !sets.contains(set) {
+            sets.push(set.clone());
+        }
+    }
+    sets
+}
+
 /// Whether a member has responded to this node, the leader, within [`UNREACHABLE_TIMEOUT`]. Always
 /// true for the leader itself.
 pub(super) fn is_reachable(metrics: &RaftMetrics<Types>, id: u64) -> bool {

@@ -64,7 +64,7 @@ pub struct Replica {
     pub stored: u64,
     /// The index of its last applied entry.
     pub applied: u64,
-    /// The voters according to its log: two sets during a change, otherwise one.
+    /// The voters according to its log: the old and the new set until a change is committed.
     pub voters: Vec<Vec<u64>>,
     /// Whether it knows that its disk has lost votes or entries.
     pub has_lost_promises: bool,
@@ -94,7 +94,7 @@ pub fn replica(node: u64, shard: usize) -> Option<Replica> {
     let group = GROUPS.with_borrow(|all| all.get(&node)?.get(shard)?.upgrade())?;
     let metrics = group.raft.metrics();
     let metrics = metrics.borrow_watched();
-    let voters = metrics.membership_config.membership().get_joint_config();
+    let voters = crate::members::voter_sets(&metrics);
     let voters = voters.iter().map(|set| set.iter().copied().collect());
     Some(Replica {
         term: metrics.current_term,

@@ -65,5 +65,13 @@ pub(crate) fn blocking_reason(health: &Health, key: &NodeKey, name: &str) -> Opt
             blocked_shards.join(", ")
         ));
     }
-    None
+    // Only a leader knows the current voters. This node may even have the only replica.
+    let leaderless = health.shards.iter().filter(|one| one.leader.is_none());
+    let leaderless: Vec<String> = leaderless.map(|one| one.shard.to_string()).collect();
+    (!leaderless.is_empty()).then(|| {
+        format!(
+            "shard {} has no leader, and may need {name} to elect one: wait a few seconds, or bring the offline nodes back{force_hint}",
+            leaderless.join(", ")
+        )
+    })
 }

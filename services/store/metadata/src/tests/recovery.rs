@@ -1,10 +1,10 @@
 //! Disaster recovery of the shards. The exclusion and the layout need membership and block-stores,
 //! so `qemu-tests/cluster/test_recovery.py` tests them.
 
-use super::{World, get, put, value_of};
+use super::{World, get, key_of, put, value_of};
 use crate::cluster::recovery::Coordinator;
 use crate::serving::service::Service;
-use metadata_raft::{Mark, Peer};
+use metadata_raft::{Mark, Peer, raft_id_of};
 use protocol::cluster::{NodeEntry, NodeStatus};
 use protocol::metadata::{BucketId, MetadataError, Operation, Precondition, Reply};
 use protocol::recovery::Ballot;
@@ -145,6 +145,47 @@ fn interrupted_recovery_is_overridden_by_the_next() {
         assert_eq!(world.load("n3", bucket).await, Ok(1));
         world.store("n3", bucket, 2).await;
     });
+}
+
+#[test]
+fn interrupted_change_of_voters_is_reported_and_recovered() {
+    // From two voters to one, and from three to two. Both changes need the lost node.
+    for nodes in [2, 3] {
+        World::run(6, 1, async |world| {
+            world.create_cluster(nodes).await;
+            let bucket = world.bucket("n1", "home").await;
+            world.store("n1", bucket, 1).await;
+            world.use_wan_delays();
+            sleep(Duration::from_secs(10)).await;
+            let leader = world.leader(0).unwrap();
+            let lost = world.other_than(&leader);
+            let raft_id = |name: &String| raft_id_of(&key_of(name));
+            let old = Vec::from_iter(world.names().iter().map(raft_id));
+            let new = [&leader, &lost].into_iter().take(old.len() - 1);
+            let new = new.map(raft_id).collect();
+            let group = world.node(&leader).parts.store.registry().clone();
+            let changing = group.clone();
+            let change = async move { changing.set_voters(new).await };
+            world.node(&leader).set.spawn_local(change);
+            let has_begun = || group.members().is_none();
+            world.wait_until("the change begins", has_begun).await;
+            world.kill(&lost);
+            let health = group.health();
+            assert_eq!((&health.voters, health.current.as_ref()), (&old, Some(&old)));
+
+            world.delete_database(&lost);
+            world.start(&lost).await;
+            sleep(Duration::from_secs(20)).await;
+            let health = group.health();
+            assert_eq!((health.voters, health.current), (old, None));
+
+            world.kill(&lost);
+            world.restore_quorums(&leader).await.unwrap();
+            world.finish_recovery().await;
+            assert_eq!(world.load(&leader, bucket).await, Ok(1));
+            world.store(&leader, bucket, 2).await;
+        });
+    }
 }
 
 #[test]

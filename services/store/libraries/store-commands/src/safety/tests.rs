@@ -527,6 +527,19 @@ mod leaving {
     }
 
     #[test]
+    fn node_may_not_leave_while_a_shard_has_no_leader() {
+        let mut health = cluster(&["a", "b", "c"]);
+        health.layout.as_mut().unwrap().placed.partitions = vec![vec![0]; PARTITIONS];
+        // Its voters are changing, or its only replica is unreachable.
+        for voters in [vec![1, 2, 3], Vec::new()] {
+            let shard = &mut health.shards[1];
+            (shard.leader, shard.current, shard.voters) = (None, voters.clone(), voters);
+            let why = reason(&health).unwrap();
+            assert!(why.contains("shard 1 has no leader"), "{why}");
+        }
+    }
+
+    #[test]
     fn node_may_not_leave_while_the_layout_is_unknown() {
         let mut health = cluster(&["a", "b", "c"]);
         health.layout = None;
