@@ -151,7 +151,7 @@ impl Cluster {
             if let Ok(PeersAnswer::Asked(answer)) = links.call(other, &ask, CATCH_UP_TIMEOUT).await
                 && let Ok(Reply::Roster(Some(roster))) = answer.result
                 && let Some(stored) = self.stored_roster().await
-                && stored.version < roster.version
+                && may_replace(&stored, &roster)
             {
                 runtime::info!("received roster version {} from {other}", roster.version);
                 self.publish(known, Some(roster.clone()));
@@ -367,7 +367,35 @@ impl Cluster {
     }
 }
 
+/// Whether a roster from another member is a valid, newer version of the stored one. Once published,
+/// it can only be replaced by a still newer one.
+fn may_replace(stored: &Roster, received: &Roster) -> bool {
+    received.cluster == stored.cluster
+        && received.version > stored.version
+        && received.validation_error().is_none()
+}
+
 fn failed(error: impl std::fmt::Display) -> MetadataError {
     runtime::error!("cannot read the roster: {error}");
     unavailable(error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::node_entry;
+
+    #[test]
+    fn received_roster_must_be_valid_newer_and_of_this_cluster() {
+        let roster = |cluster: u8, version: u64, nodes: [u8; 2]| Roster {
+            cluster: ClusterId([cluster; 16]),
+            version,
+            nodes: nodes.map(node_entry).into(),
+        };
+        let stored = roster(1, 5, [1, 2]);
+        assert!(may_replace(&stored, &roster(1, 6, [1, 3])));
+        assert!(!may_replace(&stored, &roster(1, 5, [1, 3])));
+        assert!(!may_replace(&stored, &roster(2, 6, [1, 3])));
+        assert!(!may_replace(&stored, &roster(1, 6, [1, 1])));
+    }
 }
