@@ -355,7 +355,7 @@ impl Proposer {
                     WRITE_TIMEOUT
                 };
                 let answer = tokio::select! {
-                    answer = self.peer_links.call(&leader, call, timeout) => answer,
+                    answer = self.call_if_supported(&leader, call, timeout) => answer,
                     other = wait_for_new_leader(group, &leader) => {
                         let why = format!("node {leader} did not respond, and {other} is now the leader");
                         Err(PeerLinkError::Lost(why))
@@ -386,6 +386,22 @@ impl Proposer {
             is_retry = true;
             tokio::time::sleep(SEARCH_INTERVAL).await;
         }
+    }
+
+    /// Sends a call, unless the node may be too old to decode it and would close the connection.
+    /// Reports are the only calls that are built before the release of every member is known.
+    async fn call_if_supported(
+        &self,
+        node: &str,
+        call: &PeersCall,
+        timeout: Duration,
+    ) -> Result<PeersAnswer, PeerLinkError> {
+        let is_upgraded = || self.peers_supporting(release::V0_3).iter().any(|one| one == node);
+        if matches!(call, PeersCall::ReportApplications(..)) && !is_upgraded() {
+            let why = format!("node {node}: its release is not known yet");
+            return Err(PeerLinkError::NotSent(why));
+        }
+        self.peer_links.call(node, call, timeout).await
     }
 
     /// Asks the leader of shard 0 on behalf of this node, which has no replica. `None` if this node

@@ -88,6 +88,30 @@ fn hung_member_delays_one_page_and_loses_no_event() {
 }
 
 #[test]
+fn applications_are_not_reported_to_a_node_of_unknown_release() {
+    World::run(4, 1, |world| async move {
+        world.create_cluster(2).await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let follower = world.other_than(&world.leader(0).unwrap());
+        let proposer = world.node(&follower).parts.service.proposer.clone();
+        let report = protocol::schedule::Report {
+            life: 1,
+            number: 1,
+            here: Default::default(),
+            leads: Vec::new(),
+            behind: 0,
+        };
+        let call = PeersCall::ReportApplications(report, Default::default());
+        for (assumed, is_sent) in [(release::FIRST, false), (release::CURRENT, true)] {
+            proposer.peer_links().assume_release(assumed);
+            let until = Instant::now() + Duration::from_secs(1);
+            let asked = proposer.ask_leader(proposer.registry(), &call, true, until);
+            assert_eq!(asked.await.is_ok(), is_sent);
+        }
+    });
+}
+
+#[test]
 fn new_majority_never_needs_a_voter_that_has_just_failed() {
     World::run(3, 1, |world| async move {
         world.create_cluster(3).await;
