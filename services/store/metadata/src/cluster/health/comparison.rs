@@ -35,6 +35,9 @@ const SETTLE_TIME: Duration = Duration::from_secs(3 * 60);
 /// A node that does not respond for this long is assumed to have missed writes. A shorter delay
 /// counts as a slow response.
 const OFFLINE_TIMEOUT: Duration = Duration::from_secs(10);
+/// For this long after the start of a move, a store may still use the previous placement. It then
+/// neither sends its new blocks to the targets of the move nor marks those copies as pending.
+const PLACEMENT_DELAY: Duration = Duration::from_secs(10);
 /// A node has probably lost files or its disk if, between two comparisons, it has lost more than
 /// 1/N of its blocks and more than [`LOST_BLOCKS`], or has less than 1/N left. Its history is then
 /// discarded.
@@ -79,6 +82,8 @@ pub(super) struct History {
     responding: BTreeSet<NodeKey>,
     /// The start of the move that was in progress at the last comparison.
     moving_since_ms: Option<u64>,
+    /// Agreements before this time do not prove that the target of a move is complete.
+    targets_valid_from: Option<Instant>,
 }
 
 /// A node that stores blocks.
@@ -196,6 +201,9 @@ impl History {
         let earlier_move = std::mem::replace(&mut self.moving_since_ms, placed.moving_since_ms);
         let is_new_move =
             placed.moving_since_ms.is_some() && placed.moving_since_ms != earlier_move;
+        if is_new_move {
+            self.targets_valid_from = Some(now + PLACEMENT_DELAY);
+        }
         self.nodes
             .retain(|key, _| holders.iter().any(|holder| holder.key == *key));
         for (holder, holding) in holders.iter().zip(holder_states) {
@@ -235,7 +243,11 @@ impl History {
         let is_old = |at: Instant| now - at >= SETTLE_TIME;
         let agreed_at = |node: u8| seen(node).and_then(|node| *node.agreed_at.get(partition)?);
         let agreed_recently = |node: u8| agreed_at(node).is_some_and(|at| !is_old(at));
-        let is_valid = |node: u8| agreed_at(node) >= seen(node).map(|node| node.valid_from);
+        let is_valid = |node: u8| {
+            let is_target = !one.current_replicas.contains(&node);
+            let as_target = self.targets_valid_from.filter(|_| is_target);
+            agreed_at(node) >= seen(node).map(|node| node.valid_from).max(as_target)
+        };
         // If one of the nodes has only just joined the comparison, the difference may be due to
         // writes or removals in progress.
         let begun = one.known.iter().filter_map(|(node, _)| seen(*node));

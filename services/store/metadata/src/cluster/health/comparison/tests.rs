@@ -142,6 +142,30 @@ fn agreement_before_a_move_proves_no_completeness() {
 }
 
 #[test]
+fn early_agreement_of_a_move_target_proves_no_completeness() {
+    let moving = BlockPlacement {
+        moving_since_ms: Some(1),
+        ..placement(2, &[0, 1])
+    };
+    let current_replicas = vec![vec![0]; PARTITIONS];
+    let (old, new, now) = (set(&[1]), set(&[1, 2]), Instant::now());
+    let mut history = History::default();
+    let mut complete = |after: Duration, source: &BTreeSet<u64>| {
+        let tallies = tallies(&[Some(source), Some(&old)]);
+        let states = Vec::from_iter(tallies.iter().map(|tallies| HolderState {
+            tallies,
+            ..HolderState::default()
+        }));
+        let found = history.compare(now + after, &moving, Some(&current_replicas), &states);
+        found.complete[0].clone()
+    };
+    assert_eq!(complete(Duration::ZERO, &old), [0, 1]);
+    assert_eq!(complete(Duration::from_secs(1), &new), [0]);
+    assert_eq!(complete(PLACEMENT_DELAY, &old), [0, 1]);
+    assert_eq!(complete(2 * PLACEMENT_DELAY, &new), [0, 1]);
+}
+
+#[test]
 fn history_is_reset_after_downtime_or_lost_blocks() {
     let placement = placement(2, &[0, 1]);
     let (whole, less) = (set(&(0..100).collect::<Vec<u64>>()), set(&[1, 2]));
