@@ -152,7 +152,8 @@ impl<D: Disk> Index<D> {
     }
 
     /// Flushes the memtable. `indexed_to` returns the position up to which all records have been
-    /// indexed. If the disk is full, the entries stay in memory.
+    /// indexed; if it has moved back, it is recorded even without entries. If the disk is full, the
+    /// entries stay in memory.
     pub(crate) async fn flush(
         &self,
         indexed_to: impl Fn() -> PackPosition,
@@ -160,7 +161,8 @@ impl<D: Disk> Index<D> {
         let _permit = self.flush_lock.acquire().await;
         // Captured atomically, so that the position matches exactly these entries.
         let (indexed_to, flushing) = (indexed_to(), Rc::new(self.memtable.take()));
-        if flushing.is_empty() {
+        let recorded = self.runs.borrow().last().map(|run| run.indexed_to);
+        if flushing.is_empty() && recorded <= Some(indexed_to) {
             return Ok(());
         }
         self.flushing.replace(flushing.clone());

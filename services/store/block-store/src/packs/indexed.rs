@@ -65,6 +65,7 @@ impl<D: Disk + Clone> Packs<D> {
         let packs = Rc::new(packs);
         let replay_start = packs.replay_start(indexed_to).await?;
         packs.index_since(replay_start).await?;
+        packs.record_reuse(indexed_to).await?;
         packs.reclaim_queue.is_running.set(false);
         packs.schedule_reclaim();
         Ok(packs)
@@ -72,10 +73,27 @@ impl<D: Disk + Clone> Packs<D> {
 }
 
 impl<D: Disk> Packs<D> {
+    /// Records the write position in the index if it is before `indexed_to`, so that the next start
+    /// replays all new records. A start continues after the last intact record, so it reuses the
+    /// pages of the removed and damaged records after that one.
+    async fn record_reuse(self: &Rc<Self>, indexed_to: PackPosition) -> Result<(), BlockError> {
+        let (pack, page) = self.end_position();
+        match &self.index {
+            Some(index) if pack == indexed_to.0 && page < indexed_to.1 => {
+                match self.flush_index(index).await {
+                    // The store must start on a full disk. `replay_start` covers that case.
+                    Err(BlockError::Full) => Ok(()),
+                    flushed => flushed,
+                }
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// The position of the first record that may have been written after the last index flush.
     ///
-    /// It can be before `indexed_to`, the write position of that flush: a start continues after the
-    /// last record that still exists, so it reuses the pages of the records removed after that one.
+    /// It is before `indexed_to`, the write position of that flush, if pages were reused without
+    /// [`Self::record_reuse`]: by release 0.2, or after a start on a full disk.
     async fn replay_start(&self, indexed_to: PackPosition) -> Result<PackPosition, BlockError> {
         let last = self
             .numbers

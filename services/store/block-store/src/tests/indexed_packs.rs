@@ -60,7 +60,7 @@ fn small_blocks_in_a_cluster_survive_a_crash_in_packs() {
 
 #[test]
 fn block_in_the_pages_of_removed_ones_survives_a_restart() {
-    for kept in [0, 2] {
+    for (kept, is_release_0_2) in [(0, false), (2, false), (0, true), (2, true)] {
         run(async {
             tokio::time::pause();
             let data = tempfile::tempdir().unwrap();
@@ -79,9 +79,19 @@ fn block_in_the_pages_of_removed_ones_survives_a_restart() {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
             node.crash().await;
+            let index = || files_below(&data.path().join("names")).into_iter();
+            let read = |path: PathBuf| (std::fs::read(&path).unwrap(), path);
+            let old_index = Vec::from_iter(index().map(read));
             let node = start_clustered(data.path()).await;
             let new = put_all(&node, 2, 10_000).await;
             node.crash().await;
+            if is_release_0_2 {
+                // That release does not write the index at startup.
+                index().for_each(|path| std::fs::remove_file(path).unwrap());
+                for (bytes, path) in old_index {
+                    std::fs::write(path, bytes).unwrap();
+                }
+            }
             let node = start_clustered(data.path()).await;
             let client = node.connect();
             for (seed, block) in new.iter().enumerate() {
@@ -93,6 +103,41 @@ fn block_in_the_pages_of_removed_ones_survives_a_restart() {
             }
         });
     }
+}
+
+#[test]
+fn repair_into_the_same_page_hides_no_earlier_record() {
+    run(async {
+        tokio::time::pause();
+        let data = tempfile::tempdir().unwrap();
+        let node = start_clustered(data.path()).await;
+        let blocks = put_all(&node, 3, 9_000).await;
+        let pack = only_file(data.path(), "named");
+        let page_of = |block: &BlockRef| {
+            let bytes = std::fs::read(&pack).unwrap();
+            let mut pages = bytes.chunks(PAGE_BYTES);
+            pages.position(|page| page[32..64] == block.id.0)
+        };
+        sweep(&node, &blocks[1..2]).await;
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+        while page_of(&blocks[1]).is_some() {
+            assert!(tokio::time::Instant::now() < deadline, "no space is freed");
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        node.crash().await;
+        let page = page_of(&blocks[2]).unwrap();
+        flip_bit(&pack, (page * PAGE_BYTES + 5_000) as u64);
+
+        let node = start_clustered(data.path()).await;
+        let (client, bytes) = (node.connect(), test_bytes(7, 9_000));
+        let new = put_small(&client, &bytes).await.unwrap();
+        put_small(&client, &test_bytes(2, 9_000)).await.unwrap();
+        assert_eq!(page_of(&blocks[2]), Some(page));
+        drop(client);
+        node.crash().await;
+        let node = start_clustered(data.path()).await;
+        assert_eq!(get(&node.connect(), new).await, Ok(bytes));
+    });
 }
 
 #[test]
