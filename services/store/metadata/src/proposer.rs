@@ -396,7 +396,11 @@ impl Proposer {
         call: &PeersCall,
         timeout: Duration,
     ) -> Result<PeersAnswer, PeerLinkError> {
-        let is_upgraded = || self.peers_supporting(release::V0_3).iter().any(|one| one == node);
+        let is_upgraded = || {
+            self.peers_supporting(release::V0_3)
+                .iter()
+                .any(|one| one == node)
+        };
         if matches!(call, PeersCall::ReportApplications(..)) && !is_upgraded() {
             let why = format!("node {node}: its release is not known yet");
             return Err(PeerLinkError::NotSent(why));

@@ -152,7 +152,10 @@ pub(super) fn voter_sets(metrics: &RaftMetrics<Types>) -> Vec<BTreeSet<u64>> {
     let committed = metrics.committed_membership_config.membership();
     let effective = metrics.membership_config.membership();
     let mut sets = Vec::new();
-    for set in [committed, effective].into_iter().flat_map(|one| one.get_joint_config()) {
+    for set in [committed, effective]
+        .into_iter()
+        .flat_map(|one| one.get_joint_config())
+    {
         if !set.is_empty() && !sets.contains(set) {
             sets.push(set.clone());
         }

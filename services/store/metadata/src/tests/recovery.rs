@@ -171,7 +171,10 @@ fn interrupted_change_of_voters_is_reported_and_recovered() {
             world.wait_until("the change begins", has_begun).await;
             world.kill(&lost);
             let health = group.health();
-            assert_eq!((&health.voters, health.current.as_ref()), (&old, Some(&old)));
+            assert_eq!(
+                (&health.voters, health.current.as_ref()),
+                (&old, Some(&old))
+            );
 
             world.delete_database(&lost);
             world.start(&lost).await;
