@@ -76,11 +76,14 @@ fn hung_member_delays_one_page_and_loses_no_event() {
     World::run(2, 1, |world| async move {
         let bucket = create_events(&world, &["a", "b"]).await;
         let leader = world.leader(world.shard_of(bucket)).unwrap();
+        world.cut("n4", &world.other_than(&leader));
+        for is_delayed in [true, false] {
+            let began = Instant::now();
+            assert_eq!(event_keys(&world, "n4").await, ["a", "b"]);
+            assert_eq!(began.elapsed() >= Duration::from_secs(2), is_delayed);
+        }
         world.cut("n4", &leader);
         assert!(event_keys(&world, "n4").await.is_empty());
-        let began = Instant::now();
-        assert!(event_keys(&world, "n4").await.is_empty());
-        assert!(began.elapsed() < Duration::from_secs(1), "in virtual time");
         world.heal();
         tokio::time::sleep(Duration::from_secs(10)).await;
         assert_eq!(event_keys(&world, "n4").await, ["a", "b"]);
