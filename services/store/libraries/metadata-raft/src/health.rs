@@ -17,7 +17,7 @@ impl Group {
     ///
     /// A change of voters needs the old ones until it is complete, so the leader reports them until
     /// then. Other nodes report the old and the new voters, because an election may need any of
-    /// them. So does a leader that lacks either majority, since it can decide nothing.
+    /// them. So does a leader without both majorities, since it can decide nothing.
     pub fn health(&self) -> ShardHealth {
         let leads = self.is_leader();
         let metrics = self.raft.metrics();

@@ -146,7 +146,7 @@ impl Group {
 }
 
 /// The sets of voters whose majorities the group may need, the oldest first. There are several from
-/// the beginning of a change until its last entry is committed: a member that lacks that entry is
+/// the beginning of a change until its last entry is committed: a member without that entry is
 /// still in the joint configuration.
 pub(super) fn voter_sets(metrics: &RaftMetrics<Types>) -> Vec<BTreeSet<u64>> {
     let committed = metrics.committed_membership_config.membership();
