@@ -39,7 +39,7 @@ const LOG_ENTRIES_KEPT_FOR_FOLLOWERS: u64 = if cfg!(test) { 8 } else { 2_048 };
 /// How long a lone voter may take to become the leader at startup.
 const LONE_ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval of the leader's heartbeats, in milliseconds.
-const HEARTBEAT_INTERVAL_MS: u64 = 500;
+pub(super) const HEARTBEAT_INTERVAL_MS: u64 = 500;
 /// The duration of the leader's lease, in milliseconds. Followers elect no other leader for this
 /// long after the last message from the leader. Until then the leader may answer reads without
 /// asking them.
@@ -87,6 +87,8 @@ pub struct Group {
     pub(super) loss_reports: RefCell<BTreeMap<u64, Instant>>,
     /// When this node last received an append from a leader, or else when it started.
     pub(super) last_contact: Cell<Instant>,
+    /// When this node last received an append that was not from an outdated leader.
+    pub(super) last_accepted: Cell<Option<Instant>>,
     pub(super) incoming_snapshot: Mutex<Option<IncomingSnapshot>>,
     /// The read leases that this node has granted.
     pub(super) grants: Grants,
@@ -184,6 +186,7 @@ impl Group {
             leader_marks: RefCell::default(),
             loss_reports: RefCell::default(),
             last_contact: Cell::new(Instant::now()),
+            last_accepted: Cell::new(None),
             incoming_snapshot: Mutex::new(None),
             grants: Grants::default(),
             demand: RefCell::default(),

@@ -18,7 +18,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const CHECKS_MAX: u32 = 8;
 
 /// Watches the disk until the task is aborted.
-pub(crate) async fn watch(disk: Rc<Disk>, groups: Vec<Rc<Group>>, others: Rc<OtherMembers>) {
+pub(crate) async fn watch(disk: &Disk, groups: &[Rc<Group>], others: &OtherMembers) {
     others.wait().await;
     let (mut oldest, mut checks) = (None, 0_u32);
     loop {
@@ -32,7 +32,7 @@ pub(crate) async fn watch(disk: Rc<Disk>, groups: Vec<Rc<Group>>, others: Rc<Oth
             // Concurrently, because each group may have to revoke read leases first.
             futures_util::future::join_all(groups.iter().map(|group| group.resign())).await;
         } else {
-            for group in &groups {
+            for group in groups {
                 group.successor.take();
             }
         }

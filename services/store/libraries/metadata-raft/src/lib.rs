@@ -17,6 +17,7 @@ mod gaps;
 mod gate;
 mod group;
 mod health;
+mod heartbeats;
 mod hung_disk;
 mod log;
 mod marks;

@@ -5,7 +5,7 @@ use super::group::{Group, raft_error};
 use super::snapshot::{RaftSnapshot, Snapshot, Staged};
 use super::types::{SnapshotMeta, Types, Vote};
 use crate::Error;
-use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
 use protocol::peers::{Chunk, PeersAnswer, RaftMessage, SnapshotPart};
 use serde::Serialize;
 use tokio::time::Instant;
@@ -61,9 +61,14 @@ impl Group {
 
     async fn append(&self, request: AppendEntriesRequest<Types>) -> Result<Vec<u8>, Error> {
         self.gate.admit(&request.vote).await?;
-        self.last_contact.set(Instant::now());
+        let received = Instant::now();
+        self.last_contact.set(received);
         let answer = self.raft.append_entries(request).await;
-        encode(&answer.map_err(raft_error)?)
+        let answer = answer.map_err(raft_error)?;
+        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+            self.last_accepted.set(Some(received));
+        }
+        encode(&answer)
     }
 
     /// Stores a part of a snapshot. On return it is in the database, which applies backpressure to

@@ -3,7 +3,7 @@
 use super::data_dir::{DataDir, NodeConfig};
 use super::disk::Disk;
 use super::group::Group;
-use super::hung_disk;
+use super::{heartbeats, hung_disk};
 use super::queue::Record;
 use crate::Error;
 use crate::peer_links::PeerLinks;
@@ -99,13 +99,20 @@ pub struct Store {
     others: Rc<OtherMembers>,
     /// A fatal error that comes from neither the disk nor a Raft group.
     end: watch::Sender<Option<Error>>,
-    disk_watch: AbortHandle,
+    timers: AbortHandle,
 }
 
 impl Drop for Store {
     fn drop(&mut self) {
-        self.disk_watch.abort();
+        self.timers.abort();
     }
+}
+
+async fn run_timers(disk: Rc<Disk>, groups: Vec<Rc<Group>>, others: Rc<OtherMembers>) {
+    tokio::join!(
+        heartbeats::run(&groups, &others),
+        hung_disk::watch(&disk, &groups, &others)
+    );
 }
 
 impl Store {
@@ -147,9 +154,9 @@ impl Store {
             .cloned()
             .ok_or(Error::Damaged("number of shards, which is 0"))?;
         crate::simulation::register(raft_id, &groups);
-        let disk_watch = hung_disk::watch(disk.clone(), groups.clone(), others.clone());
+        let timers = run_timers(disk.clone(), groups.clone(), others.clone());
         Ok(Self {
-            disk_watch: tokio::task::spawn_local(disk_watch).abort_handle(),
+            timers: tokio::task::spawn_local(timers).abort_handle(),
             disk,
             groups,
             registry,
@@ -250,7 +257,7 @@ impl Store {
 
     /// Stops all groups and closes the database.
     pub async fn close(&self) {
-        self.disk_watch.abort();
+        self.timers.abort();
         for group in &self.groups {
             group.close().await;
         }
@@ -260,7 +267,7 @@ impl Store {
     /// Stops this store as if the process were killed: all queued writes are lost.
     #[cfg(any(test, feature = "testing"))]
     pub fn kill(&self) {
-        self.disk_watch.abort();
+        self.timers.abort();
         self.disk.abandon();
         self.disk.close();
     }
