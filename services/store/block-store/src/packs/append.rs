@@ -9,13 +9,15 @@ use crate::index::Index;
 use crate::pack_format::{HEAD_PAGES, Header, PAGE_BYTES, PackKey, encode_head, record_pages};
 use crate::pins::{LocalId, SessionId};
 use crate::shared::{Shared, cancelled, random_bytes};
-use protocol::block::{BlockError, BlockId, BlockLocation, BlockRef, HashKey};
+use protocol::block::{BlockError, BlockId, BlockLocation, BlockRef, HashKey, PACKED_BYTES_MAX};
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
-use tokio::sync::oneshot;
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, timeout_at};
 
 /// The largest pack in bytes.
 /// Simulated clusters keep hundreds of packs in memory, so packs are smaller in tests.
@@ -31,9 +33,17 @@ const GROUP_PAGES_MAX: u32 = 256;
 /// A buffer of up to this size is kept for the next group, in bytes.
 const RETAINED_BUFFER_BYTES_MAX: usize = 256 * 1024;
 
+/// In a cluster, how long a group waits for its next block.
+const GAP_MAX: Duration = Duration::from_millis(1);
+/// How long a group waits while further blocks keep arriving.
+const GATHER_MAX: Duration = Duration::from_millis(10);
+
 /// The blocks waiting to be appended (bounded by the calls in progress), and the write position.
 pub(crate) struct AppendQueue<F> {
     requests: RefCell<VecDeque<AppendRequest>>,
+    added: Notify,
+    /// The blocks of the last group, plus those that arrived during its sync.
+    recent_writers: Cell<usize>,
     is_running: Cell<bool>,
     pub(super) position: RefCell<Option<WritePosition<F>>>,
     buffer: RefCell<Vec<u8>>,
@@ -70,10 +80,31 @@ impl<F> AppendQueue<F> {
     fn new() -> Self {
         Self {
             requests: RefCell::default(),
+            added: Notify::new(),
+            recent_writers: Cell::new(0),
             is_running: Cell::new(false),
             position: RefCell::default(),
             buffer: RefCell::default(),
         }
+    }
+
+    /// Waits for one block of each recent writer, as long as blocks keep arriving. A single writer
+    /// never waits.
+    async fn gather(&self) {
+        let end = Instant::now() + GATHER_MAX;
+        while !self.is_complete() {
+            let until = end.min(Instant::now() + GAP_MAX);
+            if timeout_at(until, self.added.notified()).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn is_complete(&self) -> bool {
+        let requests = self.requests.borrow();
+        let bytes: usize = requests.iter().map(|request| request.bytes.len()).sum();
+        requests.len() >= self.recent_writers.get()
+            || bytes >= (GROUP_PAGES_MAX as usize * PAGE_BYTES - PACKED_BYTES_MAX)
     }
 
     /// Sets the position for the next group.
@@ -135,6 +166,7 @@ impl<D: Disk> Packs<D> {
                 bytes,
                 reply,
             });
+        self.append_queue.added.notify_waiters();
         if !self.append_queue.is_running.replace(true) {
             tokio::task::spawn_local(append_groups(self.clone()));
         }
@@ -224,6 +256,8 @@ impl<D: Disk> Packs<D> {
             // in the index.
             result = self.index_records(group.replies.iter().map(|(block, _)| block));
         }
+        let writers = group.replies.len() + self.append_queue.requests.borrow().len();
+        self.append_queue.recent_writers.set(writers);
         for (block, reply) in group.replies {
             let _ = reply.send(result.clone().map(|()| block)); // the caller may have disconnected
         }
@@ -335,6 +369,10 @@ async fn append_groups<D: Disk>(packs: Rc<Packs<D>>) {
         if packs.append_queue.requests.borrow().is_empty() {
             packs.append_queue.is_running.set(false);
             return;
+        }
+        // In a cluster, the blocks arrive one by one from several nodes.
+        if packs.index.is_some() {
+            packs.append_queue.gather().await;
         }
         let result = match packs.next_group() {
             Some(group) if packs.shared.ensure_healthy().is_ok() => {
