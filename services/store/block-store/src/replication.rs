@@ -343,7 +343,7 @@ impl<D: Disk> Replication<D> {
     }
 
     /// Whether there is space for a block of this size.
-    fn has_space_for(&self, bytes: usize) -> Result<bool, BlockError> {
+    pub(crate) fn has_space_for(&self, bytes: usize) -> Result<bool, BlockError> {
         let space = match bytes <= protocol::block::PACKED_BYTES_MAX {
             true => self.shared.space()?,
             false => self.shared.total_space()?,

@@ -27,6 +27,7 @@ use protocol::bus::Accept;
 use runtime::Serve;
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
+use std::future::ready;
 use std::num::NonZeroU64;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
@@ -188,7 +189,7 @@ impl<D: Disk> Store<D> {
             return Err(error);
         }
         match self.files.commit(session.id, writer, id, footer).await {
-            Ok(block) => self.replicate_pinned(session, block).await,
+            Ok(block) => self.replicate_pinned(session, block, ready(Ok(()))).await,
             Err(error) => {
                 if error == BlockError::StillOpen {
                     // The file is unchanged. The caller can close its descriptor and try again.
@@ -221,26 +222,28 @@ impl<D: Disk> Store<D> {
         }
         // A position in a pack is valid on one node only. In a cluster, blocks are addressed by id.
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        // Checked before anything is sent, so that a refused upload uses no space on other nodes.
+        if !self.replication.has_space_for(bytes.len())? {
+            return Err(BlockError::Full);
+        }
         let local_id = LocalId::ById(id);
         self.shared.pins.borrow_mut().pin(session.id, local_id);
         let _upload = self.replication.keep_upload(&id, key, bytes.clone());
-        if let Err(error) = self
-            .replication
-            .store_verified(&id, key, bytes.into())
-            .await
-        {
-            self.shared.pins.borrow_mut().unpin(session.id, local_id);
-            return Err(error);
-        }
+        let stored_here = self.files.store_block(&id, key, bytes.into());
         let place = BlockLocation::File;
-        self.replicate_pinned(session, BlockRef { id, length, place })
+        self.replicate_pinned(session, BlockRef { id, length, place }, stored_here)
             .await
     }
 
-    /// Replicates a pinned local block, and waits for a quorum.
-    async fn replicate_pinned(&self, session: &Session, block: BlockRef) -> CallResult {
+    /// Replicates a pinned block, and waits for a quorum. See [`Replication::replicate`].
+    async fn replicate_pinned(
+        &self,
+        session: &Session,
+        block: BlockRef,
+        stored_here: impl Future<Output = Result<(), BlockError>>,
+    ) -> CallResult {
         let lane = Lane::of(block.length, session.is_volume);
-        if let Err(error) = self.replication.replicate(&block, lane).await {
+        if let Err(error) = self.replication.replicate(&block, lane, stored_here).await {
             let local_id = LocalId::from(&block);
             self.shared.pins.borrow_mut().unpin(session.id, local_id);
             return Err(error);

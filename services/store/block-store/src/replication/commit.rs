@@ -43,8 +43,11 @@ impl<D: Disk> Replication<D> {
         upload
     }
 
-    /// Copies a block from this disk to its replicas. On success a majority has the block, and a
-    /// durable marker records any copies that are still pending.
+    /// Copies a block to its replicas. On success a majority has the block, and a durable marker
+    /// records any copies that are still pending.
+    ///
+    /// The block is on this disk once `stored_here` succeeds. Until then it must be an
+    /// [upload](Self::keep_upload), so that the disks of all nodes work at the same time.
     ///
     /// Fails with [`BlockError::TooFewCopies`] if too few nodes accept the block. Some may
     /// have stored it nevertheless.
@@ -52,14 +55,11 @@ impl<D: Disk> Replication<D> {
         self: &Rc<Self>,
         block: &BlockRef,
         lane: Lane,
+        stored_here: impl Future<Output = Result<(), BlockError>>,
     ) -> Result<(), BlockError> {
         let Some(replicas) = self.replicas(&block.id) else {
-            return Ok(());
+            return stored_here.await;
         };
-        let own = replicas
-            .own_node()
-            .map(|own| (own, self.shared.epochs.current()));
-        let mut holders: Holders = own.into_iter().collect();
         let others = replicas.others();
         let (results, mut finished) = mpsc::unbounded_channel();
         let grace = Rc::new(GracePeriod::default());
@@ -83,6 +83,11 @@ impl<D: Disk> Replication<D> {
             send(*node, false);
         }
         let start_time = Instant::now();
+        // The other nodes may store the block nevertheless.
+        stored_here.await.inspect_err(|_| self.request_audit())?;
+        let own = replicas.own_node();
+        let own = own.map(|own| (own, self.shared.epochs.current()));
+        let mut holders: Holders = own.into_iter().collect();
         let mut retries = 0;
         let (mut failures, mut all_full) = (Vec::new(), true);
         let mut outstanding = BTreeSet::from_iter(others.iter().copied());
