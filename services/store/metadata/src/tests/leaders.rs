@@ -28,6 +28,33 @@ fn former_voter_finds_the_next_leader() {
     });
 }
 
+#[test]
+fn heartbeats_of_an_outdated_leader_prevent_no_election() {
+    World::run(3, 1, |world| async move {
+        world.create_cluster(3).await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let (outdated, mut others) = world.voters(0).unwrap();
+        others.retain(|name| *name != outdated);
+        let leader = || {
+            let leads = |name: &&String| world.node(name).parts.store.registry().is_leader();
+            others.iter().find(leads)
+        };
+        world.isolate(&outdated);
+        world.wait_until("a second leader", || leader().is_some()).await;
+        // The first leader reaches the others again, but gets no response.
+        world.heal();
+        others.iter().for_each(|name| world.cut(name, &outdated));
+        tokio::time::sleep(Duration::from_secs(10)).await;
+
+        let second = leader().unwrap();
+        world.kill(second);
+        world.start(second).await;
+        assert_eq!(leader(), None);
+        world.wait_until("a third leader", || leader().is_some()).await;
+        assert!(world.node(&outdated).parts.store.registry().is_leader());
+    });
+}
+
 /// Creates three voters, the gateway `n4`, and a bucket with an event for each of `keys`.
 async fn create_events(world: &World, keys: &[&str]) -> BucketId {
     world.create_cluster(3).await;
