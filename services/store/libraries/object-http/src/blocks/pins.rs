@@ -16,8 +16,13 @@ use std::cell::RefCell;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout_at};
+
+/// How long a release of pins waits for others that can share its call.
+const UNPIN_DELAY: Duration = Duration::from_millis(20);
 
 /// One connection to the block-store. Its pins and writers end with it.
 pub(crate) type Connection = Client<Blocks>;
@@ -42,10 +47,12 @@ impl Pins {
         let (releases, mut queue) = mpsc::unbounded_channel::<Release>();
         tokio::task::spawn_local(async move {
             while let Some(mut batch) = queue.recv().await {
-                let mut other = None;
+                let (mut other, end) = (None, Instant::now() + UNPIN_DELAY);
                 while other.is_none()
-                    && batch.blocks.len() + batch.writers.len() < LIST_MAX
-                    && let Ok(next) = queue.try_recv()
+                    // Writers are limited, and hold disk space, so they do not wait.
+                    && batch.writers.is_empty()
+                    && batch.blocks.len() < LIST_MAX
+                    && let Ok(Some(next)) = timeout_at(end, queue.recv()).await
                 {
                     if Rc::ptr_eq(&next.connection, &batch.connection) {
                         batch.blocks.extend(next.blocks);
