@@ -36,7 +36,7 @@ const RETAINED_BUFFER_BYTES_MAX: usize = 256 * 1024;
 /// In a cluster, how long a group waits for its next block.
 const GAP_MAX: Duration = Duration::from_millis(1);
 /// How long a group waits while further blocks keep arriving.
-const GATHER_MAX: Duration = Duration::from_millis(10);
+const GATHER_MAX: Duration = Duration::from_millis(5);
 
 /// The blocks waiting to be appended (bounded by the calls in progress), and the write position.
 pub(crate) struct AppendQueue<F> {
@@ -86,6 +86,11 @@ impl<F> AppendQueue<F> {
             position: RefCell::default(),
             buffer: RefCell::default(),
         }
+    }
+
+    fn add(&self, request: AppendRequest) {
+        self.requests.borrow_mut().push_back(request);
+        self.added.notify_waiters();
     }
 
     /// Waits for one block of each recent writer, as long as blocks keep arriving. A single writer
@@ -156,17 +161,13 @@ impl<D: Disk> Packs<D> {
         bytes: Vec<u8>,
     ) -> Result<BlockRef, BlockError> {
         let (reply, response) = oneshot::channel();
-        self.append_queue
-            .requests
-            .borrow_mut()
-            .push_back(AppendRequest {
-                session,
-                id,
-                key,
-                bytes,
-                reply,
-            });
-        self.append_queue.added.notify_waiters();
+        self.append_queue.add(AppendRequest {
+            session,
+            id,
+            key,
+            bytes,
+            reply,
+        });
         if !self.append_queue.is_running.replace(true) {
             tokio::task::spawn_local(append_groups(self.clone()));
         }
@@ -405,6 +406,38 @@ fn pack_bytes(space: crate::shared::DiskSpace) -> Option<u64> {
 mod tests {
     use super::*;
     use crate::shared::DiskSpace;
+
+    /// The size of a group and its waiting time, if a block arrives every `interval`.
+    async fn gathered(recent_writers: usize, interval: Duration) -> (usize, Duration) {
+        let (queue, start) = (AppendQueue::<()>::new(), Instant::now());
+        queue.recent_writers.set(recent_writers);
+        let arrivals = async {
+            loop {
+                queue.add(AppendRequest {
+                    session: None,
+                    id: BlockId([0; 32]),
+                    key: HashKey([0; 32]),
+                    bytes: vec![0],
+                    reply: oneshot::channel().0,
+                });
+                tokio::time::sleep(interval).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = arrivals => {}
+            () = queue.gather() => {}
+        }
+        (queue.requests.borrow().len(), start.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn group_waits_for_recent_writers_while_blocks_arrive() {
+        assert_eq!(gathered(1, GAP_MAX).await, (1, Duration::ZERO));
+        assert_eq!(gathered(3, GAP_MAX).await, (3, 2 * GAP_MAX));
+        assert_eq!(gathered(3, 2 * GAP_MAX).await, (1, GAP_MAX));
+        assert_eq!(gathered(100, GAP_MAX).await.1, GATHER_MAX);
+    }
 
     #[test]
     fn pack_size_depends_on_disk_size_and_free_space() {

@@ -5,7 +5,9 @@ use super::group::{Group, raft_error};
 use super::snapshot::{RaftSnapshot, Snapshot, Staged};
 use super::types::{SnapshotMeta, Types, Vote};
 use crate::Error;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
+};
 use protocol::peers::{Chunk, PeersAnswer, RaftMessage, SnapshotPart};
 use serde::Serialize;
 use tokio::time::Instant;

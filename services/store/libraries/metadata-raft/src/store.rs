@@ -3,8 +3,8 @@
 use super::data_dir::{DataDir, NodeConfig};
 use super::disk::Disk;
 use super::group::Group;
-use super::{heartbeats, hung_disk};
 use super::queue::Record;
+use super::{heartbeats, hung_disk};
 use crate::Error;
 use crate::peer_links::PeerLinks;
 use protocol::cluster::NodeKey;

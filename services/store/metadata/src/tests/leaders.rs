@@ -40,7 +40,9 @@ fn heartbeats_of_an_outdated_leader_prevent_no_election() {
             others.iter().find(leads)
         };
         world.isolate(&outdated);
-        world.wait_until("a second leader", || leader().is_some()).await;
+        world
+            .wait_until("a second leader", || leader().is_some())
+            .await;
         // The first leader reaches the others again, but gets no response.
         world.heal();
         others.iter().for_each(|name| world.cut(name, &outdated));
@@ -50,7 +52,9 @@ fn heartbeats_of_an_outdated_leader_prevent_no_election() {
         world.kill(second);
         world.start(second).await;
         assert_eq!(leader(), None);
-        world.wait_until("a third leader", || leader().is_some()).await;
+        world
+            .wait_until("a third leader", || leader().is_some())
+            .await;
         assert!(world.node(&outdated).parts.store.registry().is_leader());
     });
 }

@@ -31,6 +31,23 @@ fn write_reaches_all_replicas() {
 }
 
 #[test]
+fn small_block_is_sent_during_the_local_sync_and_acknowledged_after_it() {
+    run(async {
+        let cluster = Cluster::of(3).await;
+        cluster.set_placement(1, THREE, None).await;
+        let (client, bytes) = (cluster.client(0), test_bytes(1, 20_000));
+        let disk = cluster.replication(0).files.disk.clone();
+        disk.0.hold_syncs.set(true);
+        let mut put = std::pin::pin!(put_small(&client, &bytes));
+        let early = tokio::time::timeout(Duration::from_secs(1), &mut put).await;
+        assert!(early.is_err());
+        assert_eq!([0, 1, 2].map(|node| cluster.blocks(node).len()), [0, 1, 1]);
+        disk.release();
+        assert_eq!(cluster.holders(&put.await.unwrap()), [0, 1, 2]);
+    });
+}
+
+#[test]
 fn write_succeeds_with_a_majority_and_completes_later() {
     run(async {
         let cluster = Cluster::of(3).await;
