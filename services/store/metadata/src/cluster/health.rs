@@ -373,11 +373,10 @@ impl HealthMonitor {
                 }
             }
             let report = reports.get(&holder.key);
-            let store = report.and_then(Report::store);
             HolderState {
                 tallies: report.and_then(inventory).map_or(&[], |one| &one.tallies),
                 pending,
-                generation: store.map_or(0, |store| store.generation),
+                generation: report.map_or(0, Report::generation),
             }
         });
         let (mut history, now) = (self.history.borrow_mut(), Instant::now());
@@ -385,9 +384,10 @@ impl HealthMonitor {
             history.forget();
         }
         let responding = reports.iter().filter(|(_, one)| one.health.blocks.is_ok());
+        let responding = responding.map(|(key, one)| (*key, one.generation()));
         let has_hidden_writer = self.silent_members.borrow_mut().update(reports);
         let unreported = has_hidden_writer || reports.values().any(Report::has_unreported_backlog);
-        history.record_members(now, responding.map(|(key, _)| *key).collect(), unreported);
+        history.record_members(now, responding.collect(), unreported);
         history.compare(
             now,
             placed,

@@ -28,6 +28,11 @@ impl Report {
         self.backlog.as_ref()?.store.as_ref()
     }
 
+    /// See [`StoreBacklog::generation`]; 0 if it is not reported.
+    pub(super) fn generation(&self) -> u64 {
+        self.store().map_or(0, |store| store.generation)
+    }
+
     /// Whether the node has pending copies whose destinations it does not report.
     pub(super) fn has_unreported_backlog(&self) -> bool {
         match (self.store(), &self.health.blocks) {

@@ -6,8 +6,8 @@
 //! acknowledged block is missing: a write is in progress, or one node has removed garbage that
 //! another will remove soon. So a node has one of three states:
 //! - *Complete*: it agrees with the others, apart from its pending copies. Or it has agreed
-//!   recently, and since then it has lost no block, no move has begun, and all nodes have reported
-//!   their pending copies.
+//!   recently, and since then no store has restarted or lost a block, no move has begun, and all
+//!   nodes have reported their pending copies.
 //! - *Undecided*: it differs, and either it has just come back online or it may lack copies that no
 //!   node has reported.
 //! - *Incomplete*: it has differed for longer than any write or removal takes.
@@ -20,6 +20,7 @@
 //! After an earlier copy of a disk was restored, this does not hold: an acknowledged write may
 //! exist on only one node. So no node is complete while another node has as many blocks or more,
 //! until the extra blocks are removed or replicated, or have existed for too long to be garbage.
+//! The same applies if one of the identical nodes may have lost blocks since it last agreed.
 
 use protocol::cluster::NodeKey;
 use protocol::health::BlockPlacement;
@@ -78,8 +79,8 @@ impl HolderState<'_> {
 #[derive(Debug, Default)]
 pub(super) struct History {
     nodes: BTreeMap<NodeKey, Node>,
-    /// The members whose block-stores answered at the last comparison.
-    responding: BTreeSet<NodeKey>,
+    /// The members whose block-stores answered at the last comparison, with their generations.
+    responding: BTreeSet<(NodeKey, u64)>,
     /// The start of the move that was in progress at the last comparison.
     moving_since_ms: Option<u64>,
     /// Agreements before this time do not prove that the target of a move is complete.
@@ -99,6 +100,8 @@ struct Node {
     /// Agreements before this time do not prove that the node is complete.
     valid_from: Instant,
     generation: u64,
+    /// When the generation last changed. The store may have lost blocks then.
+    generation_since: Option<Instant>,
 }
 
 impl Node {
@@ -110,7 +113,15 @@ impl Node {
             agreed_at: vec![None; PARTITIONS],
             valid_from: now,
             generation: 0,
+            generation_since: None,
         }
+    }
+
+    /// Whether the store has recently restarted or lost blocks, and has not agreed since.
+    fn may_have_lost_blocks(&self, now: Instant, partition: usize) -> bool {
+        let agreed_at = self.agreed_at.get(partition).copied().flatten();
+        self.generation_since
+            .is_some_and(|since| now - since < SETTLE_TIME && agreed_at < Some(since))
     }
 }
 
@@ -121,16 +132,19 @@ struct Partition<'a> {
     known: Vec<(u8, Tally)>,
     /// The number of pending copies for each holder.
     pending: Vec<u64>,
+    /// The current replicas that may have lost acknowledged blocks since they last agreed.
+    suspect: Vec<u8>,
 }
 
 impl History {
-    /// Records the members whose block-stores respond, and whether any of them has unreported
-    /// pending copies. If there are such copies, or if a member has stopped responding, any node
-    /// may lack blocks that were written since it last agreed.
+    /// Records the members whose block-stores respond, their generations, and whether any of them
+    /// has unreported pending copies. If there are such copies, if a member has stopped responding,
+    /// or if it may have lost its pending copies in a restart, any node may lack blocks that were
+    /// written since it last agreed.
     pub(super) fn record_members(
         &mut self,
         now: Instant,
-        responding: BTreeSet<NodeKey>,
+        responding: BTreeSet<(NodeKey, u64)>,
         unreported: bool,
     ) {
         if unreported || !self.responding.is_subset(&responding) {
@@ -167,10 +181,17 @@ impl History {
                     .get(partition)?;
                 Some((*node, *tally))
             });
+            let current_replicas = current_replicas
+                .and_then(|current_replicas| current_replicas.get(partition))
+                .unwrap_or(holders);
+            let suspect = current_replicas.iter().copied().filter(|node| {
+                let holder = placed.holders.get(usize::from(*node));
+                let node = holder.and_then(|holder| self.nodes.get(&holder.key));
+                node.is_some_and(|node| node.may_have_lost_blocks(now, partition))
+            });
             let mut one = Partition {
-                current_replicas: current_replicas
-                    .and_then(|current_replicas| current_replicas.get(partition))
-                    .unwrap_or(holders),
+                current_replicas,
+                suspect: suspect.collect(),
                 known: known.collect(),
                 pending: holder_states
                     .iter()
@@ -221,10 +242,18 @@ impl History {
             let has_lost_much = lost > LOST_BLOCKS.max(node.blocks / LOST_DIVISOR);
             let has_lost_most = blocks < node.blocks / LOST_DIVISOR;
             if was_offline || has_lost_much || has_lost_most {
-                *node = Node::new(now);
+                *node = Node {
+                    generation: node.generation,
+                    generation_since: node.generation_since,
+                    ..Node::new(now)
+                };
             }
-            if node.generation != holding.generation || is_new_move {
-                (node.generation, node.valid_from) = (holding.generation, now);
+            if node.generation != holding.generation {
+                (node.generation, node.generation_since) = (holding.generation, Some(now));
+                node.valid_from = now;
+            }
+            if is_new_move {
+                node.valid_from = now;
             }
             node.blocks = blocks;
         }
@@ -255,12 +284,14 @@ impl History {
         let most = one.known.iter().map(|(_, tally)| tally.blocks).max();
         let most = most.unwrap_or(0);
         // Another node may have blocks that the agreeing ones lack. That is certain once it has had
-        // more blocks for longer than garbage survives.
+        // more blocks for longer than garbage survives. Its recent agreement rules that out only if
+        // the agreeing nodes have lost nothing.
         let is_exceeded = |tally: &Tally| {
+            let is_suspect = one.suspect_tallies().any(|suspect| suspect == *tally);
             let mut others = one.known.iter().filter(|(_, other)| other != tally);
             others.any(|(node, other)| {
-                let is_doubtful = is_recent && other.blocks == tally.blocks;
-                (other.blocks > tally.blocks || is_doubtful) && !agreed_recently(*node)
+                let is_doubtful = (is_recent || is_suspect) && other.blocks == tally.blocks;
+                (other.blocks > tally.blocks || is_doubtful) && (is_suspect || !agreed_recently(*node))
             })
         };
         let agreeing = one.majority_tally().filter(|tally| !is_exceeded(tally));
@@ -302,6 +333,10 @@ impl History {
             let agreed_at = node.and_then(|node| node.agreed_at.get_mut(partition));
             agreed_at.into_iter().for_each(|at| *at = Some(now));
         }
+        // The report of a pending copy may still list a holder that has lost the block.
+        if one.suspect_tallies().any(|suspect| suspect.blocks < most) {
+            undecided.extend(complete.extract_if(.., |node| one.pending_for(*node) > 0));
+        }
         result.complete.push(complete);
         result.undecided.push(undecided);
     }
@@ -310,6 +345,11 @@ impl History {
 impl Partition<'_> {
     fn pending_for(&self, node: u8) -> u64 {
         self.pending.get(usize::from(node)).copied().unwrap_or(0)
+    }
+
+    fn suspect_tallies(&self) -> impl Iterator<Item = Tally> {
+        let known = self.known.iter();
+        known.filter_map(|(node, tally)| self.suspect.contains(node).then_some(*tally))
     }
 
     /// Raises a node's tally to the highest tally if its pending copies explain the difference.

@@ -225,7 +225,7 @@ fn pending_copies_are_counted_immediately_and_indefinitely() {
 fn earlier_agreement_needs_all_reports_and_no_loss() {
     let (placement, now) = (placement(3, &[0, 1, 2]), Instant::now());
     let (old, new) = (set(&[1]), set(&[1, 2, 3]));
-    let members = |count: u8| (0..count).map(|node| NodeKey([node; 32])).collect();
+    let members = |count: u8| (0..count).map(|node| (NodeKey([node; 32]), 0)).collect();
     // The fourth member is a gateway.
     let check = |responding: u8, unreported: bool, generation: u64, undecided: &[u8]| {
         let mut history = History::default();
@@ -243,6 +243,59 @@ fn earlier_agreement_needs_all_reports_and_no_loss() {
     check(3, false, 0, &[2]);
     check(4, true, 0, &[2]);
     check(4, false, 1, &[2]);
+}
+
+/// Three nodes have agreed on 20 blocks. Compares them again, after the third has changed to
+/// `generation`. Returns the complete and the undecided nodes.
+fn compare_after_restart(
+    nodes: [&[u64]; 3],
+    generation: u64,
+    pending_for_second: u64,
+) -> (Vec<u8>, Vec<u8>) {
+    let (placement, now) = (placement(3, &[0, 1, 2]), Instant::now());
+    let mut history = History::default();
+    let mut round = |at: Instant, nodes: [&[u64]; 3], generation: u64, pending: u64| {
+        let sets = nodes.map(set);
+        let tallies = tallies(&sets.each_ref().map(Some));
+        let mut states = Vec::from_iter(tallies.iter().map(|tallies| HolderState {
+            tallies,
+            pending: Vec::new(),
+            generation: 1,
+        }));
+        (states[1].pending, states[2].generation) = (vec![pending], generation);
+        let members = placement.holders.iter().zip(&states);
+        let members = members.map(|(holder, state)| (holder.key, state.generation));
+        history.record_members(at, members.collect(), false);
+        let found = history.compare(at, &placement, None, &states);
+        (found.complete[0].clone(), found.undecided[0].clone())
+    };
+    let before = Vec::from_iter(1..=20);
+    round(now, [before.as_slice(); 3], 1, 0);
+    let later = now + Duration::from_secs(1);
+    round(later, nodes, generation, pending_for_second)
+}
+
+/// Block 3 was acknowledged by the first and the third node, which has then lost it.
+#[test]
+fn last_copy_after_a_loss_of_blocks_is_not_taken_for_garbage() {
+    let all = vec![0, 1, 2];
+    let (unknown, complete) = ((vec![], all.clone()), (all, vec![]));
+    // The third node has also lost the pending copy, and is as good as the second or worse.
+    let same: [&[u64]; 3] = [&[1, 2, 3], &[1, 2], &[1, 2]];
+    let emptied: [&[u64]; 3] = [&[1, 2, 3], &[1, 2], &[]];
+    let later_write: [&[u64]; 3] = [&[1, 2, 3], &[1, 2, 4], &[1, 2, 4]];
+    for nodes in [same, emptied, later_write] {
+        assert_eq!(compare_after_restart(nodes, 2, 0), unknown, "{nodes:?}");
+    }
+    // The first node reports the pending copy, but has not noticed the loss.
+    assert_eq!(compare_after_restart(same, 2, 1), (vec![0], vec![2, 1]));
+    // Without a restart, the block is garbage or is being written.
+    assert_eq!(compare_after_restart(same, 1, 0), complete);
+    // A restart without a loss causes no doubt.
+    let kept: [&[u64]; 3] = [&[1, 2, 3], &[1, 2], &[1, 2, 3]];
+    assert_eq!(compare_after_restart(kept, 2, 1), complete);
+    // Nor does a sweep that has emptied two nodes before the third.
+    assert_eq!(compare_after_restart([&[1, 2], &[], &[]], 1, 0), complete);
 }
 
 /// The second node was offline during a write, and the third has lost it in a disk rollback.
