@@ -165,17 +165,20 @@ impl<D: Disk> Packs<D> {
         }
         let record_bytes = HEADER_BYTES + length as usize;
         let (read, mut bytes) = pack.read(page, record_bytes).await;
-        let local_id = self.local_id(id, number, page);
+        let damaged = |reason: &str| {
+            if self.kind == PackKind::Standalone {
+                self.shared.tallies.remove_damaged_record(id, number, page);
+            }
+            let local_id = self.local_id(id, number, page);
+            Err(self.shared.report_damage(local_id, reason))
+        };
         if let Err(errno) = read {
-            let reason = format!("read error: {}", os_error(&errno));
-            return Err(self.shared.report_damage(local_id, &reason));
+            return damaged(&format!("read error: {}", os_error(&errno)));
         }
         let header = match pack.identify(&bytes, page, id, length) {
             RecordState::Record(header) => header,
             RecordState::Absent => return Err(BlockError::NoSuchBlock),
-            RecordState::Damaged => {
-                return Err(self.shared.report_damage(local_id, "its header is damaged"));
-            }
+            RecordState::Damaged => return damaged("its header is damaged"),
         };
         bytes.drain(..HEADER_BYTES.min(bytes.len()));
         if bytes.len() == length as usize && check::matches_id(id, &header.key, &bytes) {
@@ -184,7 +187,7 @@ impl<D: Disk> Packs<D> {
         // The record may have been removed during the read. Then it is not damaged.
         match self.find(&pack, page, id, length).await? {
             RecordState::Absent => Err(BlockError::NoSuchBlock),
-            _ => Err(self.shared.report_damage(local_id, "checksum mismatch")),
+            _ => damaged("checksum mismatch"),
         }
     }
 

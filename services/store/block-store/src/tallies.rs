@@ -28,6 +28,9 @@ struct TallyState {
     records: usize,
     /// Blocks here that are left out of the reported tallies.
     excluded: BTreeSet<BlockId>,
+    /// The packs and pages of damaged records, at most [`RECORDS_MAX`]. They stay on the disk, but
+    /// do not count.
+    damaged: BTreeSet<(u32, u32)>,
 }
 
 impl Default for TallyState {
@@ -37,6 +40,7 @@ impl Default for TallyState {
             packed: RecordsState::default(),
             records: 0,
             excluded: BTreeSet::new(),
+            damaged: BTreeSet::new(),
         }
     }
 }
@@ -186,6 +190,9 @@ impl Tallies {
     /// Counts a record. `is_file` means that the block is also stored as a file. Returns false if
     /// there are too many records. All files must have been counted first.
     pub(crate) fn count_record(&self, id: &BlockId, pack: u32, page: u32, is_file: bool) -> bool {
+        if self.is_record_damaged(pack, page) {
+            return true;
+        }
         let state = &mut *self.state.borrow_mut();
         let (partition, short) = (id.partition(), short_id(id));
         let Some(Some(count)) = state.partitions.get_mut(usize::from(partition)) else {
@@ -226,6 +233,20 @@ impl Tallies {
             subtract(&mut count.tally, short);
             state.excluded.remove(id);
         }
+    }
+
+    /// Removes a damaged record from the count, even if the records are counted only later.
+    pub(crate) fn remove_damaged_record(&self, id: &BlockId, pack: u32, page: u32) {
+        self.remove_record(id, pack, page);
+        let damaged = &mut self.state.borrow_mut().damaged;
+        if damaged.len() < RECORDS_MAX {
+            damaged.insert((pack, page));
+        }
+    }
+
+    /// Whether the record was removed from the count because it is damaged.
+    pub(crate) fn is_record_damaged(&self, pack: u32, page: u32) -> bool {
+        self.state.borrow().damaged.contains(&(pack, page))
     }
 
     /// Marks the record count as complete.

@@ -3,7 +3,8 @@
 
 use super::*;
 use crate::check::Unthrottled;
-use crate::tests::DAMAGES;
+use crate::pack_format::{HEAD_PAGES, HEADER_BYTES, PAGE_BYTES};
+use crate::tests::{DAMAGES, only_file};
 use std::os::unix::fs::MetadataExt;
 
 #[test]
@@ -173,6 +174,41 @@ fn lost_file_is_not_counted_until_restored() {
             assert_eq!(counted(node), 1, "n{node}");
         }
     });
+}
+
+#[test]
+fn damaged_record_of_a_standalone_node_is_not_counted() {
+    for is_found_before_count in [false, true] {
+        run(async {
+            let cluster = Cluster::of(2).await;
+            let (client, first) = (cluster.client(0), cluster.replication(0));
+            let block = put_small(&client, &test_bytes(1, 9_000)).await.unwrap();
+            let record = HEAD_PAGES as usize * PAGE_BYTES + HEADER_BYTES;
+            let pack = only_file(cluster.directories[0].path(), "packs");
+            flip_bit(&pack, record as u64 + 5);
+            if is_found_before_count {
+                assert_eq!(get(&client, block).await, Err(BlockError::Damaged));
+            }
+            cluster.set_placement(1, &[&[0, 1]], None).await;
+            for node in 0..2 {
+                let files = &cluster.replication(node).files;
+                for partition in 0..=u8::MAX {
+                    files.count_partition(partition).unwrap();
+                }
+            }
+            first.clone().count_packed_records().await;
+            let tally = |node: usize| {
+                let tallies = cluster.replication(node).inventory().tallies;
+                tallies[usize::from(block.id.partition())]
+            };
+            assert_eq!(tally(0).blocks, u64::from(!is_found_before_count));
+            first.audit().await.unwrap();
+            assert_eq!(tally(0), tally(1));
+            // After the deletion of its object, it is not subtracted again.
+            first.record_unreferenced(&[block], &BTreeSet::from([block.id]));
+            assert_eq!(tally(0), tally(1));
+        });
+    }
 }
 
 #[test]
