@@ -15,7 +15,7 @@ use crate::{event, faults, other_buckets};
 use ledger::Ledger;
 use protocol::applications::VolumeSpec;
 use protocol::metadata::request::{MoveApplication, PutVaultEntry};
-use protocol::metadata::{VaultEntry, VaultSecret};
+use protocol::metadata::{MetadataError, VaultEntry, VaultSecret};
 use protocol::volumes::{RECORD_PREFIX, VOLUME_PREFIX, bucket_of};
 use spawner::Replica;
 use std::cell::{Cell, RefCell};
@@ -136,6 +136,7 @@ impl Application {
 }
 
 async fn put_in_vault(name: &str, value: &str) {
+    let mut may_exist = false;
     eventually("setup: vault", START_TIMEOUT, async || {
         let entry = VaultEntry {
             name: name.into(),
@@ -144,8 +145,13 @@ async fn put_in_vault(name: &str, value: &str) {
             due_ms: None,
             secret: VaultSecret::Plain(vec![7; 32]),
         };
-        let put = world().any_node().ask(PutVaultEntry(entry));
-        put.await.map_err(text)
+        match world().any_node().ask(PutVaultEntry(entry)).await {
+            Err(MetadataError::PreconditionFailed) if may_exist => Ok(()),
+            result => {
+                may_exist |= matches!(result, Err(MetadataError::Unavailable(_)));
+                result.map_err(text)
+            }
+        }
     })
     .await;
 }

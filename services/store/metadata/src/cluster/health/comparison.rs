@@ -291,7 +291,8 @@ impl History {
             let mut others = one.known.iter().filter(|(_, other)| other != tally);
             others.any(|(node, other)| {
                 let is_doubtful = (is_recent || is_suspect) && other.blocks == tally.blocks;
-                (other.blocks > tally.blocks || is_doubtful) && (is_suspect || !agreed_recently(*node))
+                (other.blocks > tally.blocks || is_doubtful)
+                    && (is_suspect || !agreed_recently(*node))
             })
         };
         let agreeing = one.majority_tally().filter(|tally| !is_exceeded(tally));
