@@ -100,8 +100,8 @@ struct Node {
     /// Agreements before this time do not prove that the node is complete.
     valid_from: Instant,
     generation: u64,
-    /// When the generation last changed. The store may have lost blocks then.
-    generation_since: Option<Instant>,
+    /// For each partition, when the generation changed, unless the node has agreed since.
+    suspect_since: Vec<Option<Instant>>,
 }
 
 impl Node {
@@ -113,15 +113,21 @@ impl Node {
             agreed_at: vec![None; PARTITIONS],
             valid_from: now,
             generation: 0,
-            generation_since: None,
+            suspect_since: vec![None; PARTITIONS],
         }
     }
 
     /// Whether the store has recently restarted or lost blocks, and has not agreed since.
     fn may_have_lost_blocks(&self, now: Instant, partition: usize) -> bool {
-        let agreed_at = self.agreed_at.get(partition).copied().flatten();
-        self.generation_since
-            .is_some_and(|since| now - since < SETTLE_TIME && agreed_at < Some(since))
+        let since = self.suspect_since.get(partition).copied().flatten();
+        since.is_some_and(|since| now - since < SETTLE_TIME)
+    }
+
+    fn record_agreement(&mut self, now: Instant, partition: usize) {
+        let agreed_at = self.agreed_at.get_mut(partition);
+        if let Some((agreed_at, since)) = agreed_at.zip(self.suspect_since.get_mut(partition)) {
+            (*agreed_at, *since) = (Some(now), None);
+        }
     }
 }
 
@@ -244,13 +250,13 @@ impl History {
             if was_offline || has_lost_much || has_lost_most {
                 *node = Node {
                     generation: node.generation,
-                    generation_since: node.generation_since,
+                    suspect_since: std::mem::take(&mut node.suspect_since),
                     ..Node::new(now)
                 };
             }
             if node.generation != holding.generation {
-                (node.generation, node.generation_since) = (holding.generation, Some(now));
-                node.valid_from = now;
+                (node.generation, node.valid_from) = (holding.generation, now);
+                node.suspect_since.fill(Some(now));
             }
             if is_new_move {
                 node.valid_from = now;
@@ -330,9 +336,9 @@ impl History {
             }
         }
         for node in agree {
-            let node = key(node).and_then(|key| self.nodes.get_mut(&key));
-            let agreed_at = node.and_then(|node| node.agreed_at.get_mut(partition));
-            agreed_at.into_iter().for_each(|at| *at = Some(now));
+            if let Some(node) = key(node).and_then(|key| self.nodes.get_mut(&key)) {
+                node.record_agreement(now, partition);
+            }
         }
         // The report of a pending copy may still list a holder that has lost the block.
         if one.suspect_tallies().any(|suspect| suspect.blocks < most) {
