@@ -165,15 +165,20 @@ pub async fn serve(
     parts.start_cluster_tasks(roster_sender);
     let store = parts.store.clone();
     let conversations = parts.conversations();
-    let served = tokio::select! {
-        served = runtime::serve_all(door, supervisor, conversations) => served.map_err(Error::Given),
-        error = store.failure() => Err(error.into()),
-    };
-    if served.is_ok() {
-        parts.service.key_uses.save().await;
-        store.close().await;
+    // In its own task, because the event loop polls its main future at every wake-up.
+    let serving = tokio::task::spawn_local(async move {
+        tokio::select! {
+            served = runtime::serve_all(door, supervisor, conversations) => served.map_err(Error::Given),
+            error = store.failure() => Err(error.into()),
+        }
+    });
+    match serving.await {
+        Ok(served) => served?,
+        Err(error) => std::panic::resume_unwind(error.into_panic()),
     }
-    served
+    parts.service.key_uses.save().await;
+    parts.store.close().await;
+    Ok(())
 }
 
 /// The identity of this node in the cluster.
