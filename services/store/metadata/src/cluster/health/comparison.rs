@@ -325,8 +325,11 @@ impl History {
                 undecided.push(*node);
                 0
             } else {
-                if one.is_fullest(tally, most) {
-                    complete.push(*node);
+                // The target of a move is no more certain than the replicas that fill it.
+                match (one.is_fullest(tally, most), is_recent || !one.has_source()) {
+                    (true, true) => undecided.push(*node),
+                    (true, false) => complete.push(*node),
+                    (false, _) => {}
                 }
                 most - tally.blocks
             };
@@ -352,6 +355,12 @@ impl History {
 impl Partition<'_> {
     fn pending_for(&self, node: u8) -> u64 {
         self.pending.get(usize::from(node)).copied().unwrap_or(0)
+    }
+
+    /// Whether the tally of any current replica is known.
+    fn has_source(&self) -> bool {
+        let mut known = self.known.iter();
+        known.any(|(node, _)| self.current_replicas.contains(node))
     }
 
     fn suspect_tallies(&self) -> impl Iterator<Item = Tally> {

@@ -166,6 +166,27 @@ fn early_agreement_of_a_move_target_proves_no_completeness() {
 }
 
 #[test]
+fn move_targets_that_match_each_other_are_undecided_without_their_source() {
+    let moving = BlockPlacement {
+        moving_since_ms: Some(1),
+        ..placement(3, &[0, 1, 2])
+    };
+    let current_replicas = vec![vec![0]; PARTITIONS];
+    let (copied, now) = (set(&[1]), Instant::now());
+    let tallies = tallies(&[None, Some(&copied), Some(&copied)]);
+    let states = Vec::from_iter(tallies.iter().map(|tallies| HolderState {
+        tallies,
+        ..HolderState::default()
+    }));
+    let mut history = History::default();
+    for at in [now, now + SETTLE_TIME] {
+        let found = history.compare(at, &moving, Some(&current_replicas), &states);
+        assert!(found.complete[0].is_empty());
+        assert_eq!(found.undecided[0], [1, 2]);
+    }
+}
+
+#[test]
 fn history_is_reset_after_downtime_or_lost_blocks() {
     let placement = placement(2, &[0, 1]);
     let (whole, less) = (set(&(0..100).collect::<Vec<u64>>()), set(&[1, 2]));
