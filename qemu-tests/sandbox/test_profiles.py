@@ -54,6 +54,8 @@ SERVICES = [
 ]
 SITE_SERVICES = ["web", "block-store", "metadata", "certificates", "https"]
 """The services that take part in a request for a page."""
+ADD_DESCRIPTOR = "0x40182103"
+"""The ioctl SECCOMP_IOCTL_NOTIF_ADDFD, as strace prints it."""
 DAEMONS = ["membership", "debug-ssh", "bus", "orchestrator"]
 
 
@@ -150,7 +152,8 @@ def exercise_orchestrator(home):
     """Records the orchestrator's calls with strace. Its supervisor cannot report them, because the
     orchestrator's children have their own supervisors. Tracing slows down every call of every
     service, so this runs while the node is idle."""
-    with traced(home.pid("orchestrator"), home.directory / "calls"):
+    calls = home.directory / "calls"
+    with traced(home.pid("orchestrator"), calls):
         # Make a client of the orchestrator hang up. Kill two, as metadata may not be connected yet.
         for name in "console", "metadata":
             home.kill(name)
@@ -165,8 +168,8 @@ def exercise_orchestrator(home):
         home.run_json("restart", "notifier")
         wait_until(lambda: home.pid("notifier") != hanging, 60, "the orchestrator kills a process that does not exit")
         # The block-store makes so many calls at startup that it may time out under strace.
-        killed = home.kill("block-store")
-        wait_until(lambda: home.pid("block-store") != killed, 60, "the orchestrator starts the block-store")
+        home.kill("block-store")
+        wait_until(lambda: ADD_DESCRIPTOR in calls.read_text(), 120, "the orchestrator gives the block-store its ring")
     home.wait_until_serving(120)
 
 
