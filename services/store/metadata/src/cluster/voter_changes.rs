@@ -163,12 +163,18 @@ impl Executor {
         }
     }
 
-    async fn check_shards(&self, roster: Roster, states: &mut [ShardState]) {
+    async fn check_shards(&self, known: Roster, states: &mut [ShardState]) {
         let groups = self.service.proposer.groups();
         if !groups.iter().any(|group| group.is_leader()) {
             states.fill_with(ShardState::default);
             return;
         }
+        // The known roster follows the registry with a delay. It could lack a node of the layout,
+        // and the shard would drop a voter without waiting for its replacement.
+        let roster = match metadata_state::roster(self.service.proposer.registry().rows()) {
+            Ok(Some(applied)) if applied.version > known.version => applied,
+            _ => known,
+        };
         let plan = Plan {
             wanted: self.wanted(&roster),
             avoided_leaders: self.avoided_leaders(),

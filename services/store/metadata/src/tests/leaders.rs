@@ -1,6 +1,7 @@
 //! Tests that calls reach a shard's leader, and that the leader keeps its majority.
 
 use super::*;
+use metadata_state::{AnyChange, ClusterChange};
 use protocol::metadata::{Destination, EventPattern, Notification, NotificationRule};
 
 #[test]
@@ -25,6 +26,40 @@ fn former_voter_finds_the_next_leader() {
         let put = put(bucket, "k", 1, Precondition::None);
         world.call(&former, put).await.unwrap();
         assert_eq!(group(&former).leader(), Some(known));
+    });
+}
+
+#[test]
+fn outdated_roster_costs_no_voter() {
+    World::run(1, 1, |world| async move {
+        world.create_cluster(2).await;
+        let Roster { cluster, nodes, .. } = world.roster.borrow().clone().unwrap();
+        let (secret_hash, expires_ms) = ([1; 32], u64::MAX / 2);
+        let proposer = world.node("n1").parts.service.proposer.clone();
+        for change in [
+            ClusterChange::Found {
+                cluster,
+                version: 100,
+                node: nodes[0].clone(),
+            },
+            ClusterChange::Invite {
+                secret_hash,
+                expires_ms,
+            },
+            ClusterChange::Admit {
+                cluster,
+                secret_hash,
+                node: nodes[1].clone(),
+            },
+        ] {
+            let change = AnyChange::Cluster(change);
+            proposer.propose(proposer.registry(), change).await.unwrap();
+        }
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        // Changes only the published roster, whose version is below that of the registry.
+        world.edit("n2", |node| node.capacity_bytes = 0);
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        assert!(world.voters_are(2));
     });
 }
 
