@@ -222,8 +222,9 @@ impl Group {
     /// [`Error::NotLeader`]; [`Error::Raft`] if no majority answers.
     pub async fn handle_loss_report(&self, node: u64) -> Result<Option<Vec<u8>>, Error> {
         if let Some(rejoin_point) = self.two_voter_rejoin_point(node) {
-            if self.raft.is_leader() {
-                self.step_down_for(node).await?;
+            let leader = rejoin_point.leader;
+            if leader.committed && leader.leader_id.node_id != node {
+                self.end_term_for(node).await?;
             }
             return Ok(Some(encoding::encode(&rejoin_point)?.to_vec()));
         }
@@ -252,10 +253,11 @@ impl Group {
         }
     }
 
-    /// Ends this node's term before `node`, the other of two voters, rejoins. Within the term,
-    /// openraft relies on the entries that `node` has lost, and may wait forever for `node` to
-    /// complete a leadership transfer. This node is elected again, as the only one that may stand.
-    async fn step_down_for(&self, node: u64) -> Result<(), Error> {
+    /// Ends the leader's term before `node`, the other of two voters, rejoins. The leader is this
+    /// node, or a former voter. Within the term, it relies on the entries that `node` has lost, and
+    /// may wait forever for `node` to complete a leadership transfer. This node is elected next, as
+    /// the only one that may stand.
+    async fn end_term_for(&self, node: u64) -> Result<(), Error> {
         // openraft steps down only by granting another node's request for a vote. Nobody receives
         // the response.
         let vote = Vote::new(self.term().saturating_add(1), node);

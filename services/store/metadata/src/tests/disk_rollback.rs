@@ -308,6 +308,32 @@ fn restored_node_of_two_rejoins_during_a_transfer_to_it() {
 }
 
 #[test]
+fn restored_node_of_two_rejoins_under_a_leader_without_a_vote() {
+    World::run(11, 1, |world| async move {
+        world.create_cluster(3).await;
+        let bucket = world.bucket("n1", "home").await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let leader = world.leader(0).unwrap();
+        let older = world.other_than(&leader);
+        let copy = world.copy_of_disk(&older);
+        write(&world, &leader, bucket, 1).await;
+        wait_until_idle().await;
+        world.edit(&leader, |node| node.capacity_bytes = 0);
+        world.wait_until("two vote", || world.voters_are(2)).await;
+        assert_eq!(world.leader(0), Some(leader));
+        world.kill(&older);
+        wait_until_idle().await;
+        world.restore_disk(&older, &copy);
+        world.start(&older).await;
+        assert_eq!(read_with_retries(&world, &older, bucket).await, 1);
+        write(&world, &older, bucket, 2).await;
+        let is_intact = || intact_shards(&world, &older) == 1;
+        world.wait_until("it has rejoined", is_intact).await;
+        assert_eq!(rejoin_count(&world), 1);
+    });
+}
+
+#[test]
 fn node_that_lost_its_database_regains_its_rows_and_votes() {
     World::run(8, 4, |world| async move {
         world.create_cluster(3).await;
