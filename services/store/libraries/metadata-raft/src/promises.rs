@@ -221,10 +221,11 @@ impl Group {
     /// # Errors
     /// [`Error::NotLeader`]; [`Error::Raft`] if no majority answers.
     pub async fn handle_loss_report(&self, node: u64) -> Result<Option<Vec<u8>>, Error> {
-        if let Some(rejoin_point) = self.two_voter_rejoin_point(node) {
+        if let Some(mut rejoin_point) = self.two_voter_rejoin_point(node) {
             let leader = rejoin_point.leader;
             if leader.committed && leader.leader_id.node_id != node {
-                self.end_term_for(node).await?;
+                // The leader may not learn of this at once, so `node` must reject it.
+                rejoin_point.leader = self.end_term_for(node).await?;
             }
             return Ok(Some(encoding::encode(&rejoin_point)?.to_vec()));
         }
@@ -256,8 +257,8 @@ impl Group {
     /// Ends the leader's term before `node`, the other of two voters, rejoins. The leader is this
     /// node, or a former voter. Within the term, it relies on the entries that `node` has lost, and
     /// may wait forever for `node` to complete a leadership transfer. This node is elected next, as
-    /// the only one that may stand.
-    async fn end_term_for(&self, node: u64) -> Result<(), Error> {
+    /// the only one that may stand. Returns this node's new vote.
+    async fn end_term_for(&self, node: u64) -> Result<Vote, Error> {
         // openraft steps down only by granting another node's request for a vote. Nobody receives
         // the response.
         let vote = Vote::new(self.term().saturating_add(1), node);
@@ -266,7 +267,7 @@ impl Group {
             last_log_id: Some(LogId::new(vote.leader_id, 0)),
             leadership_transfer: true,
         };
-        self.raft.vote(request).await.map(drop).map_err(raft_error)
+        Ok(self.raft.vote(request).await.map_err(raft_error)?.vote)
     }
 
     /// Returns the point from which `node` can rejoin a group of two voters without a removal.
