@@ -46,7 +46,8 @@ pub struct ShardHealth {
     pub term: u64,
     /// The index of the last applied entry.
     pub applied: u64,
-    /// The numbers of the voters. During a change of voters, the new ones.
+    /// The numbers of the voters. During a change, a leader that has both majorities reports the old
+    /// ones, and any other node the old and the new ones. Release 0.2 reports the new ones.
     pub voters: Vec<u64>,
     /// The voters that have responded recently and whose log is up to date. Only the leader reports
     /// them.
