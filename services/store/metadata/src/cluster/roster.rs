@@ -56,7 +56,7 @@ impl Cluster {
     }
 
     /// The roster as this node has applied it.
-    fn applied(&self) -> Result<Option<Roster>, Error> {
+    pub(crate) fn applied(&self) -> Result<Option<Roster>, Error> {
         Ok(metadata_state::roster(self.proposer.registry().rows())?)
     }
 

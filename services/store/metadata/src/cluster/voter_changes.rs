@@ -171,7 +171,7 @@ impl Executor {
         }
         // The known roster follows the registry with a delay. It could lack a node of the layout,
         // and the shard would drop a voter without waiting for its replacement.
-        let roster = match metadata_state::roster(self.service.proposer.registry().rows()) {
+        let roster = match self.service.cluster.applied() {
             Ok(Some(applied)) if applied.version > known.version => applied,
             _ => known,
         };

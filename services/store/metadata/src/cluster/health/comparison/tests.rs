@@ -45,6 +45,14 @@ fn tallies(nodes: &[Option<&BTreeSet<u64>>]) -> Vec<Vec<Tally>> {
         .collect()
 }
 
+/// Holders with these tallies, and without pending copies.
+fn states_of(tallies: &[Vec<Tally>]) -> Vec<HolderState<'_>> {
+    Vec::from_iter(tallies.iter().map(|tallies| HolderState {
+        tallies,
+        ..HolderState::default()
+    }))
+}
+
 /// One comparison: the complete nodes, the undecided nodes, and the numbers of missing blocks.
 fn compare(
     history: &mut History,
@@ -64,11 +72,7 @@ fn compare_with(
     change: impl Fn(&mut HolderState<'_>),
 ) -> (Vec<u8>, Vec<u8>, Vec<Option<u64>>) {
     let tallies = tallies(nodes);
-    let holder_states = tallies.iter().map(|tallies| HolderState {
-        tallies,
-        ..HolderState::default()
-    });
-    let mut holder_states: Vec<HolderState<'_>> = holder_states.collect();
+    let mut holder_states = states_of(&tallies);
     change(holder_states.last_mut().unwrap());
     let found = history.compare(at, placement, None, &holder_states);
     (
@@ -152,10 +156,7 @@ fn early_agreement_of_a_move_target_proves_no_completeness() {
     let mut history = History::default();
     let mut complete = |after: Duration, source: &BTreeSet<u64>| {
         let tallies = tallies(&[Some(source), Some(&old)]);
-        let states = Vec::from_iter(tallies.iter().map(|tallies| HolderState {
-            tallies,
-            ..HolderState::default()
-        }));
+        let states = states_of(&tallies);
         let found = history.compare(now + after, &moving, Some(&current_replicas), &states);
         found.complete[0].clone()
     };
@@ -174,10 +175,7 @@ fn move_targets_that_match_each_other_are_undecided_without_their_source() {
     let current_replicas = vec![vec![0]; PARTITIONS];
     let (copied, now) = (set(&[1]), Instant::now());
     let tallies = tallies(&[None, Some(&copied), Some(&copied)]);
-    let states = Vec::from_iter(tallies.iter().map(|tallies| HolderState {
-        tallies,
-        ..HolderState::default()
-    }));
+    let states = states_of(&tallies);
     let mut history = History::default();
     for at in [now, now + SETTLE_TIME] {
         let found = history.compare(at, &moving, Some(&current_replicas), &states);
