@@ -35,6 +35,7 @@ static void respond(int client, const char *body) {
     while (IS("eat")) *(volatile char *)malloc(4096) = 1;
     while (IS("fork")) fork();
     if (IS("sleep")) usleep(300000);
+    if (IS("crash")) usleep(20000), exit(3);
     dprintf(client, "HTTP/1.0 200 OK\r\n\r\n%s", *query && !IS("sleep") ? "" : word);
     if (IS("echo")) dprintf(client, "%s", request);
     if (IS("log")) dprintf(1, "%s\n", body);

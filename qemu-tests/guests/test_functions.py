@@ -105,6 +105,21 @@ def test_new_version_loses_no_request(home, probe):
         assert set(pool.map(lambda _: call(home, "versions", "exit"), range(60))) == {""}
 
 
+def test_crash_fails_only_the_request_that_caused_it(home, probe):
+    deploy(home, "crashes", probe)
+    queries = ["crash", ""] * 10
+    with ThreadPoolExecutor(8) as pool:
+        assert list(pool.map(lambda query: call(home, "crashes", query), queries)) == [502, "hello"] * 10
+
+
+def test_program_that_crashes_at_once_is_not_started_again(home, tmp_path):
+    (tmp_path / "broken.c").write_text("int main(void) { return 3; }")
+    deploy(home, "broken", compiled(tmp_path / "broken.c", tmp_path))
+    assert call(home, "broken") == 502
+    wait_for_line(home, "broken", "process ended: exit 3")
+    assert logs(home, "broken").count("process ended") == 1
+
+
 def test_limits_kill_a_function_and_the_next_request_is_served(own_home):
     home = own_home
     url = deploy(home, "greedy", probe_in(home.directory), "--seconds", 2, "--memory", 16)["url"]

@@ -33,7 +33,7 @@ pub(crate) struct Instance {
     /// The open requests: a duplicate of each caller's socket, and its deadline.
     requests: RefCell<Vec<(OwnedFd, Instant)>>,
     /// The total number of requests so far.
-    pub(crate) count: Cell<u64>,
+    count: Cell<u64>,
     last_used: Cell<Instant>,
     is_retired: Cell<bool>,
     retired: Notify,
@@ -72,6 +72,11 @@ impl Instance {
             requests.retain(|_| are_open.next() == Some(true));
         }
         requests.len()
+    }
+
+    /// The total number of requests that have ended.
+    pub(crate) fn ended_requests(&self) -> u64 {
+        self.count.get() - self.open_requests() as u64
     }
 
     /// Stops routing new requests to this instance.

@@ -42,8 +42,9 @@ async fn supervise(service: Rc<Service>, instance: Rc<Instance>) {
     }
 }
 
-/// Runs the program. If it exits without an error while requests are waiting, it is started again,
-/// at most once for each request.
+/// Runs the program. If it exits or crashes while requests are waiting, it is started again, so a
+/// request that crashes it does not fail those behind it. It is not started again if no request has
+/// ended since its last start.
 async fn serve(
     service: &Rc<Service>,
     instance: &Rc<Instance>,
@@ -52,14 +53,17 @@ async fn serve(
     let not_started = |why| format!("failed to start: {why}");
     let program = service.programs.get(&service.store, &instance.function);
     let program = program.await.map_err(not_started)?;
-    let mut starts = 0;
-    while starts < instance.count.get() && instance.open_requests() > 0 {
-        starts += 1;
+    while instance.open_requests() > 0 {
+        let ended_before = instance.ended_requests();
         let started = start(service, instance, &program).await;
         let reason = process.insert(started.map_err(not_started)?).end().await;
         *process = None;
         if reason != SUCCESS {
-            return Err(format!("process ended: {reason}").into());
+            let text = format!("process ended: {reason}");
+            service.logs.note(&instance.function, &text);
+        }
+        if instance.ended_requests() == ended_before {
+            break;
         }
     }
     Ok(())
