@@ -13,7 +13,7 @@ import pytest
 from cluster import Cluster, Writers
 from home import NOBODY, Home, wait_until
 from removable_disk import RemovableDisk
-from samples import bytes_of, refused
+from samples import MIB, bytes_of, refused
 from ssh import Keys, SshHome
 from variants import long
 
@@ -89,6 +89,24 @@ def test_disks_are_added_drained_across_a_crash_and_removed(disks, tmp_path):
         home.run_json("disk", "remove", first.path)
         assert [row["path"] for row in home.run_json("disk", "list")] == [None, str(second.path)]
         assert_readable(home, bodies)
+
+
+def test_restarts_of_the_block_store_fail_no_upload_of_a_busy_node():
+    # A packed block, a file, and a file with a packed tail. The client does not retry.
+    bodies = [bytes_of(size, "busy") for size in (20_000, 100_000, 4 * MIB + 20_000)]
+
+    def restart():
+        before = home.pid("block-store")
+        home.run_json("restart", "block-store")
+        done = sum(writers.done)
+        wait_until(lambda: sum(writers.done) > done + 10, TIMEOUT, "the uploads continue")
+        assert home.pid("block-store") != before
+
+    with Home.start() as home:
+        with Writers(len(bodies), lambda writer, _: home.put(str(writer), bodies[writer])) as writers:
+            for _ in range(3):
+                restart()
+        assert_readable(home, {str(writer): body for writer, body in enumerate(bodies)})
 
 
 def test_single_node_names_the_objects_of_a_dead_disk(disks):

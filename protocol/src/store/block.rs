@@ -511,6 +511,11 @@ pub enum BlockError {
     /// copies stay, and a repeated call continues from them.
     #[error("too few copies: {0}")]
     TooFewCopies(String),
+    /// The store exits when the uploads in progress have finished, so a new upload should wait for
+    /// the next connection. Each connection is told once, in response to `Create` or `Store`. That
+    /// call had no effect, and is served if it is repeated.
+    #[error("the block-store is stopping")]
+    Stopping,
 }
 
 #[cfg(test)]

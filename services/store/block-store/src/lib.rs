@@ -73,8 +73,8 @@ const RING_ENTRIES: u32 = 256;
 const FREED_KIB_MAX: usize = 16 * 1024;
 /// After a disk failure, how long to keep sending responses, in milliseconds.
 const DRAIN_DELAY_MS: u64 = 20;
-/// After a stop request, how long uploads in progress may continue.
-const UPLOADS_TIMEOUT: Duration = Duration::from_secs(2);
+/// After a stop request, how long uploads in progress may continue. The supervisor allows 5 s.
+const UPLOADS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Why the block-store exited.
 #[derive(Debug, thiserror::Error)]
@@ -168,12 +168,15 @@ pub async fn serve<D: Disk + Clone>(
     tokio::task::spawn_local(store.clone().run_replication());
     let conversations = Conversations::of::<Blocks, _>(store.clone())
         .and::<protocol::copies::Copies, _>(store.copy_service());
+    let stopped = async {
+        runtime::supervise(&supervisor, || true).await?;
+        let _ = tokio::time::timeout(UPLOADS_TIMEOUT, store.finish_uploads()).await;
+        Ok(())
+    };
     tokio::select! {
-        served = runtime::serve_all(door, supervisor, conversations) => {
-            served.map_err(Error::Given)?;
-            let _ = tokio::time::timeout(UPLOADS_TIMEOUT, store.wait_for_uploads()).await;
-            Ok(())
-        }
+        // The door stays open while uploads finish: when it closes, the bus cuts all connections.
+        Err(error) = runtime::answer_door(door, conversations) => Err(Error::Given(error)),
+        stopped = stopped => stopped.map_err(Error::Given),
         reason = store.wait_for_failure() => {
             tokio::time::sleep(Duration::from_millis(DRAIN_DELAY_MS)).await;
             Err(Error::Disk(reason))

@@ -38,6 +38,7 @@ pub struct Store<D: Disk> {
     pub(crate) files: Rc<Files<D>>,
     pub(crate) packs: Rc<Packs<D>>,
     pub(crate) replication: Rc<Replication<D>>,
+    is_stopping: Cell<bool>,
 }
 
 /// The state of one connection.
@@ -50,6 +51,8 @@ pub struct Session {
     pending_creates: Cell<usize>,
     /// Whether the client is a volume service.
     is_volume: bool,
+    /// Whether the client has received [`BlockError::Stopping`].
+    knows_of_stop: Cell<bool>,
 }
 
 impl Drop for Session {
@@ -111,6 +114,7 @@ impl<D: Disk + Clone> Store<D> {
             files,
             packs,
             replication: Rc::new(replication.map_err(Error::Directory)?),
+            is_stopping: Cell::new(false),
         };
         store.load_scrub_time().await;
         store.load_disk_scrubs().await;
@@ -144,8 +148,10 @@ impl<D: Disk> Store<D> {
         );
     }
 
-    /// Waits until no client is writing a file or holds a pin, so that a restart fails no upload.
-    pub(crate) async fn wait_for_uploads(&self) {
+    /// Asks clients to start no more uploads, and waits until none is writing a file or holds a
+    /// pin, so that a restart fails no upload.
+    pub(crate) async fn finish_uploads(&self) {
+        self.is_stopping.set(true);
         while self.shared.data_dir.has_temporaries() || !self.shared.pins.borrow().is_empty() {
             tokio::time::sleep(std::time::Duration::from_millis(1)).await;
         }
@@ -350,6 +356,11 @@ impl<D: Disk> Store<D> {
     async fn call(&self, session: &Session, call: BlockCall) -> CallResult {
         self.shared.ensure_healthy()?;
         let answer = match call {
+            BlockCall::Create { .. } | BlockCall::Store { .. }
+                if self.is_stopping.get() && !session.knows_of_stop.replace(true) =>
+            {
+                return Err(BlockError::Stopping);
+            }
             BlockCall::Create { length } => return self.create(session, length).await,
             BlockCall::Commit {
                 writer,
@@ -475,6 +486,7 @@ impl<D: Disk> Serve<Blocks> for Store<D> {
             writers: RefCell::default(),
             pending_creates: Cell::new(0),
             is_volume: accept.client.starts_with(VOLUME_SERVICE),
+            knows_of_stop: Cell::new(false),
         }
     }
 

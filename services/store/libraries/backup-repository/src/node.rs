@@ -328,7 +328,8 @@ impl Node {
                 Err(
                     BlockError::TooFewCopies(_)
                     | BlockError::TooManyWriters
-                    | BlockError::StillOpen,
+                    | BlockError::StillOpen
+                    | BlockError::Stopping,
                 ) if retries < RETRIES_MAX => {
                     retries += 1;
                     sleep(RETRY_DELAY).await;

@@ -72,7 +72,9 @@ impl From<Failure> for S3Error {
                 ErrorCode::InsufficientStorage.into()
             }
             Failure::Store(BlockError::TooManyWriters) => ErrorCode::SlowDown.into(),
-            Failure::Store(BlockError::Disk(_) | BlockError::TooFewCopies(_))
+            Failure::Store(
+                BlockError::Disk(_) | BlockError::TooFewCopies(_) | BlockError::Stopping,
+            )
             | Failure::Call(_)
             | Failure::Write(_) => {
                 runtime::warn!("block-store: {failure}");
@@ -107,10 +109,17 @@ impl BlockLink {
     /// The current connection. An upload stays on the connection that it started on, because its
     /// writers and pins end with that connection.
     async fn connection(&self) -> Result<Rc<Connection>, Failure> {
-        if let Some(current) = self.current.borrow().as_ref().filter(|one| !one.ended()) {
-            return Ok(current.clone());
+        let current = self.current.borrow().clone();
+        if let Some(current) = current
+            && current.is_usable().await
+        {
+            return Ok(current);
         }
-        let connection = Rc::new(self.link.client().await?);
+        let client = self.link.client().await?;
+        // Uploads that waited together must share one state for the new connection.
+        let current = self.current.borrow().clone();
+        let connection = current.filter(|current| !current.ended());
+        let connection = connection.unwrap_or_else(|| Rc::new(Connection::new(client)));
         *self.current.borrow_mut() = Some(connection.clone());
         Ok(connection)
     }

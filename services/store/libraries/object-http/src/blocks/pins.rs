@@ -11,8 +11,8 @@ use super::Failure;
 use protocol::block::{
     BlockAnswer, BlockCall, BlockError, BlockId, BlockLocation, BlockRef, Blocks, HashKey, LIST_MAX,
 };
-use runtime::Client;
-use std::cell::RefCell;
+use runtime::{CallError, Client};
+use std::cell::{Cell, RefCell};
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,9 +23,38 @@ use tokio::time::{Instant, timeout_at};
 
 /// How long a release of pins waits for others that can share its call.
 const UNPIN_DELAY: Duration = Duration::from_millis(20);
+/// How often a new upload checks whether a stopping block-store has exited.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// One connection to the block-store. Its pins and writers end with it.
-pub(crate) type Connection = Client<Blocks>;
+pub(crate) struct Connection {
+    client: Client<Blocks>,
+    /// See [`BlockError::Stopping`].
+    is_stopping: Cell<bool>,
+}
+
+impl Connection {
+    pub(crate) fn new(client: Client<Blocks>) -> Self {
+        let is_stopping = Cell::new(false);
+        Self {
+            client,
+            is_stopping,
+        }
+    }
+
+    pub(crate) fn ended(&self) -> bool {
+        self.client.ended()
+    }
+
+    /// Whether a new upload can use this connection. If block-store is stopping, this first waits
+    /// for its exit, which its supervisor enforces.
+    pub(crate) async fn is_usable(&self) -> bool {
+        while self.is_stopping.get() && !self.ended() {
+            tokio::time::sleep(EXIT_POLL_INTERVAL).await;
+        }
+        !self.ended()
+    }
+}
 
 /// Resources of a dropped upload that must be released.
 struct Release {
@@ -73,13 +102,13 @@ impl Pins {
 /// Releases pins and writers. An error means that the connection has ended, which releases them as
 /// well.
 async fn release(resources: Release) {
-    let connection = resources.connection;
+    let client = &resources.connection.client;
     for writer in resources.writers {
-        let _ = connection.call(&BlockCall::Abandon { writer }, &[]).await;
+        let _ = client.call(&BlockCall::Abandon { writer }, &[]).await;
     }
     for list in resources.blocks.chunks(LIST_MAX) {
         let blocks = list.to_vec();
-        let _ = connection.call(&BlockCall::Unpin { blocks }, &[]).await;
+        let _ = client.call(&BlockCall::Unpin { blocks }, &[]).await;
     }
 }
 
@@ -117,15 +146,29 @@ impl UploadResources {
         self.connection.ended()
     }
 
+    /// Sends a call that begins a block. If block-store is stopping, an upload that holds resources
+    /// continues. Any other gets `NotSent`, and starts again on the next connection.
+    async fn begin_block(&self, call: &BlockCall) -> Result<(BlockAnswer, Vec<OwnedFd>), Failure> {
+        let connection = &self.connection;
+        let (mut answer, mut descriptors) = connection.client.call(call, &[]).await?;
+        if matches!(answer, Err(BlockError::Stopping)) {
+            connection.is_stopping.set(true);
+            if self.pinned.borrow().is_empty() && self.writers.borrow().is_empty() {
+                return Err(CallError::NotSent.into());
+            }
+            (answer, descriptors) = connection.client.call(call, &[]).await?;
+        }
+        Ok((answer?, descriptors))
+    }
+
     /// Creates a file for `length` bytes. Waits if this thread is at its limit of open writers.
     pub(crate) fn create(self: &Rc<Self>, length: u32) -> JoinHandle<Result<OpenWriter, Failure>> {
         let this = self.clone();
         tokio::task::spawn_local(async move {
             let permit = this.permits.clone().acquire_owned().await;
             let permit = permit.map_err(|_| Failure::UnexpectedReply("Create"))?;
-            let call = BlockCall::Create { length };
-            let (answer, mut descriptors) = this.connection.call(&call, &[]).await?;
-            match (answer?, descriptors.pop()) {
+            let (answer, mut descriptors) = this.begin_block(&BlockCall::Create { length }).await?;
+            match (answer, descriptors.pop()) {
                 (BlockAnswer::Created { writer }, Some(file)) => {
                     this.writers.borrow_mut().push(writer);
                     Ok(OpenWriter {
@@ -162,7 +205,7 @@ impl UploadResources {
                 key,
                 length,
             };
-            let answer = this.connection.call(&call, &[]).await;
+            let answer = this.connection.client.call(&call, &[]).await;
             drop(permit);
             // The file is committed, refused and deleted, or lost with its connection. It needs to
             // be abandoned only if block-store says that it still exists.
@@ -191,8 +234,7 @@ impl UploadResources {
         let this = self.clone();
         tokio::task::spawn_local(async move {
             let call = BlockCall::Store { id, key, bytes };
-            let (answer, _) = this.connection.call(&call, &[]).await?;
-            match answer? {
+            match this.begin_block(&call).await?.0 {
                 BlockAnswer::Stored(block) => Ok(this.pin(block)),
                 _ => Err(Failure::UnexpectedReply("Store")),
             }
@@ -209,7 +251,7 @@ impl Drop for UploadResources {
     fn drop(&mut self) {
         let blocks = self.pinned.take();
         let writers = self.writers.take();
-        if self.connection.ended() || (blocks.is_empty() && writers.is_empty()) {
+        if self.is_lost() || (blocks.is_empty() && writers.is_empty()) {
             return;
         }
         // This fails only when the thread exits, which also closes its connections.
