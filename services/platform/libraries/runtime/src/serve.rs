@@ -110,7 +110,8 @@ impl Conversations {
 }
 
 /// Accepts connections from `door` and answers their calls, until the supervisor sends `Stop` or
-/// hangs up. After `Stop`, calls in progress are completed.
+/// hangs up. After `Stop`, calls in progress are completed, but their responses may be lost: the
+/// door closes, and the bus then cuts all connections.
 ///
 /// Closes connections that send anything other than conversation `C`. Runs on one thread, in a
 /// context that allows local tasks.
