@@ -237,7 +237,7 @@ pub(crate) fn assess_with(
         );
     }
     assessor.layout();
-    assessor.unreadable(&safety.damage);
+    assessor.unreadable(&safety.damage, &mut data);
     let level = assessor.findings.iter().map(|finding| finding.level).max();
     let level = level.unwrap_or(Level::Note);
     let summary = match (level, assessor.has_offline_node()) {

@@ -1,6 +1,6 @@
 //! Reports the objects that cannot be read.
 
-use super::{Assessor, Kind, Level};
+use super::{Assessor, Kind, Level, Losses};
 use protocol::damage::{Damage, DamagedObject};
 
 /// The subject of the finding.
@@ -10,7 +10,7 @@ const NAME_CHARS_MAX: usize = 200;
 
 impl Assessor<'_> {
     /// Reports blocks that have no intact copy on any reachable node.
-    pub(super) fn unreadable(&mut self, damage: &Damage) {
+    pub(super) fn unreadable(&mut self, damage: &Damage, data: &mut Losses) {
         if damage.blocks == 0 {
             return;
         }
@@ -41,6 +41,8 @@ impl Assessor<'_> {
                 .map(|node| &node.key)
                 .filter(|key| self.is_member(key)),
         );
+        // An offline member may have the last intact copy, even in a partition that is not its own.
+        data.unknown |= !offline.is_empty();
         let remedy = match (offline.is_empty(), named.is_empty()) {
             (false, _) => format!("Bring back {offline}."),
             (true, false) => "Upload them again, or delete them. `trousseau restore` repairs those that a backup contains. `trousseau logs block-store` shows the cause.".into(),

@@ -199,3 +199,18 @@ fn damaged_objects_are_named_as_plain_text() {
         "{assessment:#?}"
     );
 }
+
+#[test]
+fn offline_node_may_have_the_last_copy_of_a_damaged_block() {
+    let is_unknown = |damaged_blocks: u64, is_offline: bool| {
+        let mut health = cluster(&["lille", "nantes", "brest"]);
+        if is_offline {
+            take_offline(&mut health, 3);
+        }
+        let mut safety = Safety::from(health);
+        safety.damage.blocks = damaged_blocks;
+        assess(&safety).data.unknown
+    };
+    assert!(is_unknown(1, true));
+    assert!(!is_unknown(1, false) && !is_unknown(0, true));
+}
