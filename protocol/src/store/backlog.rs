@@ -69,6 +69,18 @@ pub struct NodeBacklog {
     pub store: Option<StoreBacklog>,
     /// The progress of the shards that it leads.
     pub shards: Vec<LogProgress>,
+    /// The move in [`NodeHealth::layout`](crate::health::NodeHealth::layout) of the same response.
+    pub moving: Option<Move>,
+}
+
+/// The nodes of each partition during a move, as indexes into
+/// [`BlockPlacement::holders`](crate::health::BlockPlacement::holders).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    /// In the current layout.
+    pub current: Vec<Vec<u8>>,
+    /// In the new layout.
+    pub target: Vec<Vec<u8>>,
 }
 
 /// The log replication progress of a shard's members, according to the leader.

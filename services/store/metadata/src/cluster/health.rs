@@ -4,6 +4,7 @@
 //!
 //! - [`backlog`] sums the copies that are pending between nodes.
 //! - [`comparison`] decides over several rounds which nodes have all remaining blocks.
+//! - [`placement`] determines which nodes should have each partition.
 //! - Peers must report within [`PEER_TIMEOUT`]. The last report of a node is kept, and shown while
 //!   the node does not respond.
 //! - If the block tallies keep differing, this node's block-store starts an audit. This refills a
@@ -25,8 +26,8 @@ use protocol::block::{BlockAnswer, BlockCall, Blocks, Usage};
 use protocol::cluster::{NODE_NAME_BYTES_MAX, NODES_MAX, NodeEntry, NodeKey, Roster};
 use protocol::damage::Damage;
 use protocol::health::{
-    BlockPlacement, Health, Holder, LastReport, Layout, NodeHealth, NodeReport, Safety,
-    ShardHealth, ShardReport,
+    BlockPlacement, Health, LastReport, Layout, NodeHealth, NodeReport, Safety, ShardHealth,
+    ShardReport,
 };
 use protocol::inventory::{Inventory, Received};
 use protocol::membership::Member;
@@ -41,8 +42,11 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
+pub(crate) use placement::ReplicaMap;
+
 mod backlog;
 mod comparison;
+mod placement;
 #[cfg(test)]
 mod tests;
 
@@ -168,11 +172,13 @@ impl HealthMonitor {
             shards: self.local_shards(),
             sealing: self.bus.sealing(),
             older_disk: self.sweep.is_rolled_back() || self.rollback.is_rolled_back(),
-            layout: match with_layout {
-                true => self.applied_layout().map(|layout| block_placement(&layout)),
-                false => None,
-            },
+            layout: self.placement_if(with_layout).map(|one| one.placed),
         }
+    }
+
+    fn placement_if(&self, is_wanted: bool) -> Option<ReplicaMap> {
+        let layout = is_wanted.then(|| self.applied_layout())??;
+        Some(ReplicaMap::of(&layout))
     }
 
     fn local_shards(&self) -> Vec<ShardHealth> {
@@ -186,11 +192,15 @@ impl HealthMonitor {
         with_layout: bool,
     ) -> (NodeHealth, NodeBacklog, Damage) {
         let store = timeout(BLOCKS_TIMEOUT, self.ask_backlog());
-        let (mut health, store) = tokio::join!(self.local_health(with_layout), store);
+        let (mut health, store) = tokio::join!(self.local_health(false), store);
         // Read together with the progress, because this node may have stepped down meanwhile.
         health.shards = self.local_shards();
+        let placement = self.placement_if(with_layout);
+        let (placed, moving) = placement.map(|one| (one.placed, one.moving)).unzip();
+        health.layout = placed;
         let groups = self.proposer.groups().iter();
         let backlog = NodeBacklog {
+            moving: moving.flatten(),
             store: store.ok().flatten(),
             shards: groups.filter_map(|group| group.log_progress()).collect(),
         };
@@ -255,38 +265,28 @@ impl HealthMonitor {
         let roster = self.newest_roster();
         let applied = self.applied_layout();
         let mut answers = self.ask_all(roster.as_ref(), applied.is_none()).await;
-        let placed = applied.as_ref().map(block_placement).or_else(|| {
-            // A layout that is newer than the roster can have nodes that were not asked.
-            let is_known = |key: &NodeKey| roster.iter().any(|one| one.entry(key).is_some());
-            let reports = answers.reports.values();
-            let mut layouts = reports.filter_map(|report| report.health.layout.as_ref());
-            let usable = layouts.find(|one| one.holders.iter().all(|node| is_known(&node.key)));
-            usable.cloned()
-        });
-        for holder in placed.iter().flat_map(|placed| &placed.holders) {
+        let placement = applied.as_ref().map(ReplicaMap::of);
+        let placement =
+            placement.or_else(|| ReplicaMap::reported(roster.as_ref(), &answers.reports));
+        for holder in placement.iter().flat_map(|one| &one.placed.holders) {
             if !answers.reports.contains_key(&holder.key) {
                 let unreachable = answers.unreachable.entry(holder.key);
                 unreachable.or_insert_with(|| "it is no longer a member".into());
             }
         }
         self.remember(&answers);
-        let current_replicas = applied.as_ref().map(current_replicas);
-        let compared = placed.map(|placed| {
-            let compared = self.compare(
-                roster.as_ref(),
-                &placed,
-                current_replicas.as_deref(),
-                &answers.reports,
-            );
-            (placed, compared)
+        let quorums = placement.as_ref().map(ReplicaMap::quorums);
+        let compared = placement.map(|placement| {
+            let compared = self.compare(roster.as_ref(), &placement, &answers.reports);
+            (placement.placed, compared)
         });
         let mut health = self.assemble(roster, compared, &answers);
         let slow_voters = &mut self.slow_voters.borrow_mut();
         let mut backlog = backlog::combine(&health, &answers.reports, slow_voters, Instant::now());
         if let (Some(layout), Some(applied)) = (&mut health.layout, &applied) {
             layout.impossible = block_layout::validation_error(applied);
-            backlog.quorums = backlog::quorums(applied);
         }
+        backlog.quorums = quorums.unwrap_or_default();
         Safety {
             health,
             backlog,
@@ -359,10 +359,10 @@ impl HealthMonitor {
     fn compare(
         &self,
         roster: Option<&Roster>,
-        placed: &BlockPlacement,
-        current_replicas: Option<&[Vec<u8>]>,
+        placement: &ReplicaMap,
         reports: &Reports,
     ) -> Comparison {
+        let placed = &placement.placed;
         let holder_states = placed.holders.iter().map(|holder| {
             let name = roster.and_then(|roster| roster.entry(&holder.key));
             let mut pending = vec![0; PARTITIONS];
@@ -391,7 +391,7 @@ impl HealthMonitor {
         history.compare(
             now,
             placed,
-            current_replicas,
+            placement.current_replicas(),
             &holder_states.collect::<Vec<_>>(),
         )
     }
@@ -556,57 +556,6 @@ fn needs_audit(health: &Health, own: u64) -> bool {
         partitions.any(|(homes, complete)| has(homes) && !has(complete))
     };
     others.any(lacks) || health.layout.as_ref().is_some_and(differs)
-}
-
-/// The current nodes of each partition, as indexes into [`BlockPlacement::holders`]. Excludes nodes
-/// that are only the target of a move.
-fn current_replicas(layout: &metadata_state::Layout) -> Vec<Vec<u8>> {
-    let holders = block_placement(layout).holders;
-    let index_of = |index: &u8| {
-        let role = layout.present.roles.get(usize::from(*index))?;
-        let index = holders.iter().position(|holder| holder.key == role.key)?;
-        u8::try_from(index).ok()
-    };
-    let partitions = layout.present.partitions.iter();
-    partitions
-        .map(|nodes| nodes.iter().filter_map(index_of).collect())
-        .collect()
-}
-
-/// The applied layout, with the current and the target nodes of each partition.
-pub(crate) fn block_placement(layout: &metadata_state::Layout) -> BlockPlacement {
-    let newest = layout.newest();
-    let mut holders: Vec<Holder> = Vec::new();
-    for role in layout.arrangements().flat_map(|one| &one.roles) {
-        if !holders.iter().any(|holder| holder.key == role.key) {
-            let newer = newest.roles.iter().find(|one| one.key == role.key);
-            let zone = newer.map_or(&role.zone, |newer| &newer.zone).clone();
-            let stays = newer.is_some_and(|role| role.capacity_bytes > 0);
-            holders.push(Holder {
-                key: role.key,
-                zone,
-                stays,
-            });
-        }
-    }
-    let index_of = |key: &NodeKey| {
-        let index = holders.iter().position(|holder| holder.key == *key)?;
-        u8::try_from(index).ok()
-    };
-    let partitions = (0..PARTITIONS).map(|partition| {
-        let nodes = layout.arrangements().flat_map(|one| {
-            let nodes = one.partitions.get(partition).into_iter().flatten();
-            nodes.filter_map(|index| index_of(&one.roles.get(usize::from(*index))?.key))
-        });
-        nodes.collect::<BTreeSet<u8>>().into_iter().collect()
-    });
-    BlockPlacement {
-        copies: newest.copies,
-        partitions: partitions.collect(),
-        holders,
-        moving_since_ms: layout.moving.as_ref().map(|moving| moving.begun_ms),
-        staged: layout.has_staged(),
-    }
 }
 
 /// Combines the shard reports of the reachable nodes. Each is paired with its node's Raft ID.

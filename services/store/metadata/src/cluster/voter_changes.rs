@@ -408,7 +408,9 @@ mod tests {
         let check = |layout: Option<Layout>, may_vote: [bool; 3], copies: Option<usize>| {
             let storage = layout.as_ref().map(StorageNodes::from);
             let wanted = VoterCandidates::of(&roster, storage.as_ref());
-            let reported = layout.as_ref().map(crate::cluster::health::block_placement);
+            let reported = layout
+                .as_ref()
+                .map(|layout| crate::cluster::health::ReplicaMap::of(layout).placed);
             let reported = reported.as_ref().map(StorageNodes::from);
             let reported = VoterCandidates::of(&roster, reported.as_ref());
             assert_eq!(

@@ -150,7 +150,7 @@ impl Assessor<'_> {
         uploads
     }
 
-    /// The node sets in which writes need a majority. A node without a registry replica falls back
+    /// The node sets in which writes need a majority. If they were not reported, this falls back
     /// to the union of each partition's current and future nodes. That fallback is exact unless
     /// blocks are moving.
     fn quorums(&self, layout: &Layout) -> Vec<Vec<NodeKey>> {

@@ -266,18 +266,6 @@ impl<'a> Totals<'a> {
     }
 }
 
-/// The distinct replica sets. A block write needs a majority of its set.
-pub(super) fn quorums(layout: &metadata_state::Layout) -> Vec<Vec<NodeKey>> {
-    let sets = layout.arrangements().flat_map(|arrangement| {
-        arrangement.partitions.iter().map(|indexes| {
-            let role = |index: &u8| arrangement.roles.get(usize::from(*index));
-            BTreeSet::from_iter(indexes.iter().filter_map(role).map(|role| role.key))
-        })
-    });
-    let sets: BTreeSet<BTreeSet<NodeKey>> = sets.collect();
-    sets.into_iter().map(Vec::from_iter).collect()
-}
-
 /// Whether the backlog of another node is within the size limits.
 pub(super) fn is_bounded(backlog: &NodeBacklog, shards: usize) -> bool {
     let store = backlog.store.iter().all(|store| {
@@ -287,8 +275,15 @@ pub(super) fn is_bounded(backlog: &NodeBacklog, shards: usize) -> bool {
                 owed.node.len() <= NODE_NAME_BYTES_MAX && owed.partitions.len() <= PARTITIONS
             })
     });
+    let is_table = |sets: &Vec<Vec<u8>>| {
+        sets.len() == PARTITIONS && sets.iter().all(|nodes| nodes.len() <= NODES_MAX)
+    };
+    let mut moves = backlog.moving.iter();
     let mut logs = backlog.shards.iter();
-    store && backlog.shards.len() <= shards && logs.all(|one| one.stored.len() <= NODES_MAX)
+    store
+        && moves.all(|one| is_table(&one.current) && is_table(&one.target))
+        && backlog.shards.len() <= shards
+        && logs.all(|one| one.stored.len() <= NODES_MAX)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Tests of block placement and of merging several nodes' reports.
+//! Tests of merging several nodes' reports.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -6,46 +6,7 @@
 )]
 
 use super::*;
-use metadata_state::{Arrangement, Moving};
-use protocol::metadata::Role;
-
-#[test]
-fn moving_partition_has_its_old_and_new_nodes() {
-    let role = |number: u8, zone: &str| Role {
-        key: NodeKey([number; 32]),
-        zone: zone.into(),
-        capacity_bytes: 1,
-    };
-    let arrangement = |roles: Vec<Role>| Arrangement {
-        copies: 2,
-        partitions: vec![vec![0, 1]; PARTITIONS],
-        roles,
-    };
-    let layout = metadata_state::Layout {
-        version: 1,
-        placed: 1,
-        present: arrangement(vec![role(1, "a"), role(2, "b")]),
-        moving: Some(Moving {
-            to: arrangement(vec![role(3, "c"), role(1, "moved")]),
-            settled: Vec::new(),
-            begun_ms: 7,
-        }),
-        staged_roles: Vec::new(),
-        staged_copies: Some(3),
-    };
-    let placed = block_placement(&layout);
-    let holders: Vec<(u8, &str, bool)> = placed
-        .holders
-        .iter()
-        .map(|holder| (holder.key.0[0], holder.zone.as_str(), holder.stays))
-        .collect();
-    assert_eq!(
-        holders,
-        [(1, "moved", true), (2, "b", false), (3, "c", true)]
-    );
-    assert_eq!(placed.partitions, vec![vec![0, 1, 2]; PARTITIONS]);
-    assert_eq!((placed.moving_since_ms, placed.staged), (Some(7), true));
-}
+use protocol::health::Holder;
 
 #[test]
 fn leader_needs_a_majority_and_the_newest_term() {
