@@ -237,7 +237,8 @@ pub(crate) fn assess_with(
         );
     }
     assessor.layout();
-    assessor.unreadable(&safety.damage, &mut data);
+    assessor.unreadable(&safety.damage);
+    data.unknown |= assessor.may_need_offline_copy(&safety.damage);
     let level = assessor.findings.iter().map(|finding| finding.level).max();
     let level = level.unwrap_or(Level::Note);
     let summary = match (level, assessor.has_offline_node()) {

@@ -1,6 +1,7 @@
-//! Reports the objects that cannot be read.
+//! Reports the objects that cannot be read, and what damage leaves unknown.
 
-use super::{Assessor, Kind, Level, Losses};
+use super::{Assessor, Kind, Level};
+use protocol::cluster::NodeKey;
 use protocol::damage::{Damage, DamagedObject};
 
 /// The subject of the finding.
@@ -9,8 +10,27 @@ pub(crate) const UNREADABLE_BLOCKS: &str = "unreadable blocks";
 const NAME_CHARS_MAX: usize = 200;
 
 impl Assessor<'_> {
+    /// Whether an offline member may have the last intact copy of a damaged block. That can be a
+    /// stray, so the member need not be a replica of the block.
+    pub(super) fn may_need_offline_copy(&self, damage: &Damage) -> bool {
+        let reports = self
+            .health
+            .nodes
+            .iter()
+            .filter(|node| node.silent.is_none());
+        let mut usages = reports.filter_map(|node| node.said.as_ref()?.usage.as_ref().ok());
+        let has_damage = damage.blocks > 0 || usages.any(|usage| usage.damaged > 0);
+        has_damage && self.offline_members().next().is_some()
+    }
+
+    fn offline_members(&self) -> impl Iterator<Item = &NodeKey> {
+        let nodes = self.health.nodes.iter();
+        let offline = nodes.filter(|node| node.silent.is_some() && self.is_member(&node.key));
+        offline.map(|node| &node.key)
+    }
+
     /// Reports blocks that have no intact copy on any reachable node.
-    pub(super) fn unreadable(&mut self, damage: &Damage, data: &mut Losses) {
+    pub(super) fn unreadable(&mut self, damage: &Damage) {
         if damage.blocks == 0 {
             return;
         }
@@ -34,15 +54,7 @@ impl Assessor<'_> {
                 named.join(", ")
             ),
         };
-        let nodes = self.health.nodes.iter();
-        let offline = nodes.filter(|node| node.silent.is_some());
-        let offline = self.names(
-            offline
-                .map(|node| &node.key)
-                .filter(|key| self.is_member(key)),
-        );
-        // An offline member may have the last intact copy, even in a partition that is not its own.
-        data.unknown |= !offline.is_empty();
+        let offline = self.names(self.offline_members());
         let remedy = match (offline.is_empty(), named.is_empty()) {
             (false, _) => format!("Bring back {offline}."),
             (true, false) => "Upload them again, or delete them. `trousseau restore` repairs those that a backup contains. `trousseau logs block-store` shows the cause.".into(),

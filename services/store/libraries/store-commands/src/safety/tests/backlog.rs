@@ -202,15 +202,17 @@ fn damaged_objects_are_named_as_plain_text() {
 
 #[test]
 fn offline_node_may_have_the_last_copy_of_a_damaged_block() {
-    let is_unknown = |damaged_blocks: u64, is_offline: bool| {
+    let is_unknown = |damaged, unreadable, is_offline| {
         let mut health = cluster(&["lille", "nantes", "brest"]);
         if is_offline {
             take_offline(&mut health, 3);
         }
+        let report = health.nodes[0].said.as_mut().unwrap();
+        report.usage.as_mut().unwrap().damaged = damaged;
         let mut safety = Safety::from(health);
-        safety.damage.blocks = damaged_blocks;
+        safety.damage.blocks = unreadable;
         assess(&safety).data.unknown
     };
-    assert!(is_unknown(1, true));
-    assert!(!is_unknown(1, false) && !is_unknown(0, true));
+    assert!(is_unknown(1, 0, true) && is_unknown(0, 1, true));
+    assert!(!is_unknown(1, 1, false) && !is_unknown(0, 0, true));
 }
