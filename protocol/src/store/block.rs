@@ -512,7 +512,7 @@ pub enum BlockError {
     #[error("too few copies: {0}")]
     TooFewCopies(String),
     /// The store exits when the uploads in progress have finished, so a new upload should wait for
-    /// the next connection. Each connection is told once, in response to `Create` or `Store`. That
+    /// the next connection. Each connection gets this once, in response to `Create` or `Store`. That
     /// call had no effect, and is served if it is repeated.
     #[error("the block-store is stopping")]
     Stopping,
