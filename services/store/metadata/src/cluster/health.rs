@@ -177,7 +177,7 @@ impl HealthMonitor {
     }
 
     fn placement_if(&self, is_wanted: bool) -> Option<ReplicaMap> {
-        let layout = is_wanted.then(|| self.applied_layout())??;
+        let layout = is_wanted.then(|| self.current_layout())??;
         Some(ReplicaMap::of(&layout))
     }
 
@@ -236,6 +236,15 @@ impl HealthMonitor {
         layout.ok().flatten()
     }
 
+    /// The applied layout, unless this node is known to be behind. A node that has just joined
+    /// replays all earlier layouts, the first of which has one copy.
+    fn current_layout(&self) -> Option<metadata_state::Layout> {
+        let applied = metadata_state::roster(self.proposer.registry().rows()).ok()??;
+        let newest = self.newest_roster()?;
+        self.applied_layout()
+            .filter(|_| applied.version == newest.version)
+    }
+
     /// See [`protocol::metadata::Operation::Safety`].
     pub(crate) async fn cluster_report(&self) -> Safety {
         let (mut safety, own) = tokio::join!(self.poll_until_decided(), self.damage.current());
@@ -263,11 +272,13 @@ impl HealthMonitor {
     /// Asks every node once. The result includes only the damage that other nodes report.
     async fn poll(&self) -> Safety {
         let roster = self.newest_roster();
-        let applied = self.applied_layout();
-        let mut answers = self.ask_all(roster.as_ref(), applied.is_none()).await;
-        let placement = applied.as_ref().map(ReplicaMap::of);
-        let placement =
-            placement.or_else(|| ReplicaMap::reported(roster.as_ref(), &answers.reports));
+        let own_layout = self.current_layout();
+        let mut answers = self.ask_all(roster.as_ref(), own_layout.is_none()).await;
+        let placement = match &own_layout {
+            Some(layout) => Some(ReplicaMap::of(layout)),
+            None => ReplicaMap::reported(roster.as_ref(), &answers.reports)
+                .or_else(|| Some(ReplicaMap::of(&self.applied_layout()?))),
+        };
         for holder in placement.iter().flat_map(|one| &one.placed.holders) {
             if !answers.reports.contains_key(&holder.key) {
                 let unreachable = answers.unreachable.entry(holder.key);
@@ -283,8 +294,8 @@ impl HealthMonitor {
         let mut health = self.assemble(roster, compared, &answers);
         let slow_voters = &mut self.slow_voters.borrow_mut();
         let mut backlog = backlog::combine(&health, &answers.reports, slow_voters, Instant::now());
-        if let (Some(layout), Some(applied)) = (&mut health.layout, &applied) {
-            layout.impossible = block_layout::validation_error(applied);
+        if let (Some(layout), Some(own_layout)) = (&mut health.layout, &own_layout) {
+            layout.impossible = block_layout::validation_error(own_layout);
         }
         backlog.quorums = quorums.unwrap_or_default();
         Safety {

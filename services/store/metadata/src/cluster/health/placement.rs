@@ -36,7 +36,7 @@ impl ReplicaMap {
         Self { placed, moving }
     }
 
-    /// For a node without a replica of the registry, such as a gateway.
+    /// For a node without a current replica of the registry, such as a gateway.
     pub(super) fn reported(roster: Option<&Roster>, reports: &Reports) -> Option<Self> {
         // A layout that is newer than the roster can have nodes that were not asked.
         let is_known = |node: &Holder| roster.is_some_and(|one| one.entry(&node.key).is_some());
