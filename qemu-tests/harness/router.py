@@ -54,17 +54,21 @@ class Router(Network):
         internet.ip(f"link set line{number} master net up", f"route replace 2a01:9:{number}::/64 via 2a01:9::{number}")
         self.restart(public or f"9.9.0.{number}")
 
-    def restart(self, public=None):
-        """Starts without any port forwarding, optionally with a new address."""
+    def stop(self):
+        """Loses its port forwarding, and keeps routing. A node cannot open a port until `restart`."""
         if self.daemon:
             self.daemon.kill()
             self.daemon.wait()
+        self.run("nft", "-f", "-", text=TABLES)
+
+    def restart(self, public=None):
+        """Starts without any port forwarding, optionally with a new address."""
+        self.stop()
         if public:
             self.public = public
             self.run("ip", "-4", "address", "flush", "dev", "wan")
             self.ip(f"address add {public}/24 dev wan", f"route replace default via {SERVERS} dev wan onlink")
             self.internet.ip(f"route replace 192.168.{self.number}.0/24 via {public}")
-        self.run("nft", "-f", "-", text=TABLES)
         settings = {
             "ext_ifname": "wan", "listening_ip": "lan", "http_port": 5555, "secure_mode": "yes", "ipv6_disable": "no",
             "enable_natpmp": "yes" if self.port_control else "no", "enable_upnp": "yes" if self.upnp else "no",

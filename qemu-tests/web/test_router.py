@@ -51,8 +51,9 @@ def test_node_stays_reachable_after_the_router_restarts(internet, protocols):
         assert not [one["name"] for one in home.run_json("caps") if one["alarm"]]
         time.sleep(8)  # PCP detects a restart from the router's uptime.
         assert home.run_json("reach")["findings"] == []
-        router.restart()
+        router.stop()
         assert internet.fetch("-k", f"https://{public}/") is None
+        router.restart()
         home.run_json("reach")
         assert_finding(home, "lost its port forwarding", "router's settings")
         assert internet.fetch("-k", f"https://{public}/")
@@ -76,7 +77,7 @@ def test_ipv6_firewall_is_opened_for_https_only(internet):
         addresses = [port["public_address"] for port in router_of(home)]
         assert router.node_v6 in addresses, (router.directory / "log").read_text()
         assert "AccessDenied" in internet.fetch("-k", f"https://[{router.node_v6}]/")
-        router.restart()
+        router.stop()
         assert internet.fetch("-k", f"https://[{router.node_v6}]/") is None
 
 
