@@ -54,7 +54,7 @@ fn is_true(seen: &Observation, finding: Finding<'_>) -> bool {
         "voters-missing" => voters::are_missing(seen, finding),
         "voters-changing" => voters::are_changing(seen, finding, has_other_layout),
 
-        "one-copy" => actions.copies_min() == 1,
+        "one-copy" => actions.copies_min() == 1 || seen.replays_setup,
         "layout-moving" | "layout-staged" => has_other_layout,
         // The operator stages only valid layouts, but the setup begins with one node.
         "layout-impossible" => seen.replays_setup,
