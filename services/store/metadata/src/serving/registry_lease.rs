@@ -37,6 +37,7 @@ use crate::proposer::{Failure, Leader, Proposer, search_deadline, unexpected};
 use metadata_raft::{Consensus, Group, Shard};
 use protocol::metadata::{Change, MetadataError, Operation};
 use protocol::peers::{LEASE_MS, PeersAnswer, PeersCall, RENEWAL_INTERVAL_MS};
+use protocol::volumes::VAULT_PREFIX;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -117,8 +118,11 @@ impl RegistryLease {
 
     /// Whether this node's copy may answer this read of the registry. Changes of the vault and of
     /// backup times do not raise the revision, so the copy may not have one that this node has just
-    /// forwarded.
+    /// forwarded. It never answers for an application's entry, which decides whether a volume opens.
     pub(crate) fn covers(&self, read: &Operation) -> bool {
+        if matches!(read, Operation::VaultEntry { name } if name.starts_with(VAULT_PREFIX)) {
+            return false;
+        }
         let is_untracked = matches!(
             read,
             Operation::VaultEntry { .. } | Operation::ListVault { .. } | Operation::BackupTimes

@@ -167,14 +167,15 @@ fn write_with_deleted_key_has_no_effect_after_the_deletion() {
     }
 }
 
-#[test]
-fn node_reads_its_own_change_of_the_vault() {
+/// Each node writes entries to the vault. The node `distance` places after it reads them at once.
+fn assert_vault_changes_are_visible(prefix: &'static str, distance: u32) {
     World::run(9, 1, |world| async move {
         world.create_cluster(3).await;
         world.use_wan_delays();
         tokio::time::sleep(Duration::from_secs(5)).await;
         for round in 0..12 {
-            let (node, name) = (format!("n{}", round % 3 + 1), format!("entry-{round}"));
+            let node = |distance| format!("n{}", (round + distance) % 3 + 1);
+            let name = format!("{prefix}{round}");
             let put = Change::PutVaultEntry(VaultEntry {
                 name: name.clone(),
                 revision: 0,
@@ -182,9 +183,22 @@ fn node_reads_its_own_change_of_the_vault() {
                 due_ms: None,
                 secret: VaultSecret::Plain(Vec::new()),
             });
-            world.call(&node, put).await.unwrap();
-            let read = world.call(&node, Operation::VaultEntry { name }).await;
+            world.call(&node(0), put).await.unwrap();
+            let read = Operation::VaultEntry { name };
+            let read = world.call(&node(distance), read).await;
             assert!(matches!(read, Ok(Reply::VaultEntry(Some(_)))), "{read:?}");
+            // The next round must not depend on this round's change.
+            tokio::time::sleep(Duration::from_secs(5)).await;
         }
     });
+}
+
+#[test]
+fn node_reads_its_own_change_of_the_vault() {
+    assert_vault_changes_are_visible("entry-", 0);
+}
+
+#[test]
+fn every_node_reads_the_current_definition_of_an_application() {
+    assert_vault_changes_are_visible(protocol::volumes::RECORD_PREFIX, 1);
 }
