@@ -55,7 +55,7 @@ class Router(Network):
         self.restart(public or f"9.9.0.{number}")
 
     def stop(self):
-        """Loses its port forwarding, and keeps routing. A node cannot open a port until `restart`."""
+        """Loses its port forwarding, and keeps routing. No port opens until `restart`."""
         if self.daemon:
             self.daemon.kill()
             self.daemon.wait()
