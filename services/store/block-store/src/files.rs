@@ -30,6 +30,7 @@ use rustix::io::Errno;
 use std::cell::Cell;
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
+use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// The maximum number of concurrent file syncs. Each occupies an io_uring worker thread, which
@@ -39,6 +40,8 @@ pub(crate) const SYNCS_MAX: usize = 6;
 const CHECKS_MAX: usize = 2;
 /// The number of parts of one block that are submitted to the disk together.
 const WRITES_MAX: usize = 32;
+/// The last pause of a commit that waits for the file's writers. All pauses add up to twice this.
+const WRITER_PAUSE_MAX: Duration = Duration::from_millis(1_024);
 
 /// The blocks of a store that are addressed by id: large ones as files, small ones in packs.
 pub(crate) struct Files<D: Disk> {
@@ -190,6 +193,21 @@ impl<D: Disk> Files<D> {
         })
     }
 
+    /// Whether the file has no writer, after waiting for one that is about to disappear: a kernel
+    /// thread of io_uring holds the file of the reservation until it runs again, which on a busy
+    /// computer can be long after it has reported the result.
+    async fn await_no_writer(&self, file: &OwnedFd) -> Result<bool, Errno> {
+        let mut pause = Duration::from_millis(1);
+        while !self.disk.has_no_writer(file.as_fd())? {
+            if pause > WRITER_PAUSE_MAX {
+                return Ok(false);
+            }
+            tokio::time::sleep(pause).await;
+            pause *= 2;
+        }
+        Ok(true)
+    }
+
     /// Steps 1 to 4 of a commit. Returns the number of the file to publish, which differs from
     /// `number` if the file had to be copied.
     async fn seal(&self, number: u64, id: &BlockId, footer: Footer) -> Result<u64, BlockError> {
@@ -198,7 +216,7 @@ impl<D: Disk> Files<D> {
             .data_dir
             .open_temporary(number, OFlags::RDONLY)
             .map_err(shared.on_disk_error(disk, "opening a written file"))?;
-        match self.disk.has_no_writer(reader.as_fd()) {
+        match self.await_no_writer(&reader).await {
             Ok(true) => {}
             Ok(false) => return Err(BlockError::StillOpen),
             Err(errno) => {

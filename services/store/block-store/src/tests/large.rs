@@ -155,6 +155,24 @@ fn commits_during_a_sync_share_the_next_one() {
 }
 
 #[test]
+fn commit_waits_for_a_writer_that_closes_late() {
+    run(async {
+        let data = tempfile::tempdir().unwrap();
+        let node = Node::start(data.path(), TestDisk::default()).await;
+        let client = node.connect();
+        let bytes = test_bytes(1, 100_000);
+        let (writer, mut file) = create(&client, 100_000).await.unwrap();
+        file.write_all(&bytes).unwrap();
+        let close = async {
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+            drop(file);
+        };
+        let (block, ()) = tokio::join!(commit(&client, writer, id_of(&bytes), 100_000), close);
+        assert_eq!(get(&client, block.unwrap()).await.unwrap(), bytes);
+    });
+}
+
+#[test]
 fn commit_of_a_file_with_a_writer_is_refused() {
     run(async {
         let data = tempfile::tempdir().unwrap();
