@@ -2,12 +2,13 @@
 
 import json
 import re
+import shutil
 import subprocess
 
 import pytest
 
 from guests import DEBIANS_PYTHON, EXAMPLES, archive, image, install, python
-from home import REPOSITORY, Home, wait_until
+from home import REPOSITORY, USERS, Home, wait_until
 from images import chat
 from samples import MIB, bytes_of
 
@@ -48,13 +49,23 @@ while True:
 """
 
 
-@pytest.fixture(scope="module")
-def node():
-    with Home.start(web_domains=[]) as home:
-        home.run_json("install", python(), "--runtime", "python", "--yes")
-        home.run_json("install", chat(), "--runtime", "javascript", "--yes")
+def node_with_runtimes(user):
+    with Home.start(user, web_domains=[]) as home:
+        for runtime, built in [("python", python()), ("javascript", chat())]:
+            # An ordinary user may have no access to the build directory.
+            home.run_json("install", shutil.copy(built, home.directory), "--runtime", runtime, "--yes")
         with home.without_restarts():
             yield home
+
+
+@pytest.fixture(scope="module")
+def node():
+    yield from node_with_runtimes(USERS[0])
+
+
+@pytest.fixture(scope="module")
+def node_without_cgroups():
+    yield from node_with_runtimes(USERS[-1])
 
 
 def deploy(node, file, source, *options):
@@ -75,8 +86,10 @@ def wait_for_line(node, name, text):
     wait_until(lambda: text in "\n".join(node.run_json("function", "logs", name)), 60, node.log)
 
 
+@pytest.mark.parametrize("host", ["node", "node_without_cgroups"])
 @pytest.mark.parametrize("fence, file", [("python", "hello.py"), ("js", "hallo.js")])
-def test_documented_example_counts_its_visitors(node, fence, file):
+def test_documented_example_counts_its_visitors(request, host, fence, file):
+    node = request.getfixturevalue(host)
     page = (REPOSITORY / "docs/operations/functions.md").read_text()
     [source] = re.findall(rf"```{fence}\n(.*?)```", page, re.DOTALL)
     name = deploy(node, file, "\ufeff" + source.replace("\n", "\r\n"), "--write")
@@ -125,6 +138,14 @@ def test_script_is_isolated_and_limited(node):
     broken = deploy(node, "broken.py", "def app(:")
     assert call(node, broken)[0] == 502
     wait_for_line(node, broken, "SyntaxError")
+
+
+def test_memory_of_a_script_is_limited_without_cgroups(node_without_cgroups):
+    node = node_without_cgroups
+    name = deploy(node, "greedy.py", PYTHON)
+    assert run(node, name, "len(b'x' * 2**25)") == 2**25
+    assert call(node, name, "run", "len(b'x' * 2**29)")[0] == 500
+    wait_for_line(node, name, "MemoryError")
 
 
 def test_runtime_is_updated_and_removed(node, tmp_path):

@@ -20,6 +20,10 @@ const LOG_PIPE_BYTES: usize = 64 * 1024;
 /// Each extra disk raises a service's memory limit by this much, for the list of its blocks.
 const DISK_MEMORY_MB: u32 = 384;
 
+/// Added to a script's memory limit where RLIMIT_DATA has to enforce it. Unlike a cgroup, that also
+/// counts what an interpreter maps and never touches: 8 MiB for each thread, and room for JIT code.
+const SCRIPT_RESERVED_MB: u64 = 256;
+
 /// The resources that all processes of a node share when they start. Opened once.
 pub struct Spawner {
     /// The sealed static program.
@@ -113,6 +117,7 @@ impl Spawner {
             .ok_or_else(|| format!("unknown sandbox profile {:?}", manifest.profile))?;
         // Third-party programs need limits even where the host has no cgroups for the node.
         let fallback = (manifest.on_demand && !cgroup.limits_memory()).then_some(manifest.limits);
+        let reserved_mb = options.tree.map_or(0, |_| SCRIPT_RESERVED_MB);
         let separate = options.isolation != Isolation::ProfileOnly;
         let disks = options.disks();
         sandbox_profiles::spawn(Spawn {
@@ -145,7 +150,8 @@ impl Spawner {
             cgroups_v1: &cgroup.controllers(),
             limits: Limits {
                 open_files: open_files(&manifest.limits),
-                data_bytes: fallback.map(|limits| u64::from(limits.memory_mb) << 20),
+                data_bytes: fallback
+                    .map(|limits| (u64::from(limits.memory_mb) + reserved_mb) << 20),
                 address_bytes: None,
                 threads: fallback.map(|limits| limits.processes.into()),
             },
