@@ -56,6 +56,17 @@ quick_checks() {
     step "lints, unit and property tests" env PROPTEST_RNG_SEED=1 qemu-tests/unit-tests.py
 }
 
+# A node that is killed leaves its cgroups for its next start. Most nodes of the tests never start
+# again, and the kernel allows 65,535 memory cgroups. Nodes that still have a process are skipped.
+remove_cgroups_of_killed_nodes() {
+    local node
+    for node in /sys/fs/cgroup/{,memory/,pids/,cpu/,blkio/}trousseau-*/; do
+        [[ -w $node ]] || continue
+        grep -rqs . --include=cgroup.procs "$node" || find "$node" -type d -delete 2>/dev/null || true
+    done
+}
+
 end_to_end_tests() { # end_to_end_tests WORKERS PYTEST-ARGUMENTS...; harness/schedule.py assigns the files
+    remove_cgroups_of_killed_nodes
     PYTHONDONTWRITEBYTECODE=1 "$venv/bin/pytest" qemu-tests --no-loadscope-reorder --durations=30 -n "$@"
 }
