@@ -35,7 +35,7 @@
 use crate::error::unavailable;
 use crate::proposer::{Failure, Leader, Proposer, search_deadline, unexpected};
 use metadata_raft::{Consensus, Group, Shard};
-use protocol::metadata::{Change, MetadataError, Operation};
+use protocol::metadata::{Change, MetadataError, Operation, ROLE_PREFIX};
 use protocol::peers::{LEASE_MS, PeersAnswer, PeersCall, RENEWAL_INTERVAL_MS};
 use protocol::volumes::VAULT_PREFIX;
 use std::cell::{Cell, RefCell};
@@ -118,9 +118,9 @@ impl RegistryLease {
 
     /// Whether this node's copy may answer this read of the registry. Changes of the vault and of
     /// backup times do not raise the revision, so the copy may not have one that this node has just
-    /// forwarded. It never answers for an application's entry, which decides whether a volume opens.
+    /// forwarded, or one that removes a right.
     pub(crate) fn covers(&self, read: &Operation) -> bool {
-        if matches!(read, Operation::VaultEntry { name } if name.starts_with(VAULT_PREFIX)) {
+        if decides_access(read) {
             return false;
         }
         let is_untracked = matches!(
@@ -418,5 +418,17 @@ unavailable(format!("the change is committed, but an unreachable node may still 
     /// Re-enables leases for a node that is getting a replica again.
     pub(crate) fn reinstate(&self, node: u64) {
         self.leases.borrow_mut().retired.remove(&node);
+    }
+}
+
+/// Whether this read of the vault decides what a key may do, or whether a volume opens. The list of
+/// applications decides nothing: each node polls it.
+fn decides_access(read: &Operation) -> bool {
+    match read {
+        Operation::VaultEntry { name } => {
+            name.starts_with(ROLE_PREFIX) || name.starts_with(VAULT_PREFIX)
+        }
+        Operation::ListVault { prefix, .. } => prefix.starts_with(ROLE_PREFIX),
+        _ => false,
     }
 }

@@ -1,7 +1,7 @@
 //! Once a revocation is confirmed, it applies on every node.
 
 use super::*;
-use protocol::metadata::{AccessKey, VaultEntry, VaultSecret};
+use protocol::metadata::{AccessKey, ROLE_PREFIX, VaultEntry, VaultSecret};
 
 pub(super) fn new_key(id: &str) -> Operation {
     Operation::Change(Change::CreateKey {
@@ -167,8 +167,13 @@ fn write_with_deleted_key_has_no_effect_after_the_deletion() {
     }
 }
 
-/// Each node writes entries to the vault. The node `distance` places after it reads them at once.
-fn assert_vault_changes_are_visible(prefix: &'static str, distance: u32) {
+/// Each node writes entries to the vault. The node `distance` places after it reads them at once,
+/// with the operation that `read` makes of the name.
+fn assert_vault_changes_are_visible(
+    prefix: &'static str,
+    distance: u32,
+    read: fn(String) -> Operation,
+) {
     World::run(9, 1, |world| async move {
         world.create_cluster(3).await;
         world.use_wan_delays();
@@ -184,9 +189,12 @@ fn assert_vault_changes_are_visible(prefix: &'static str, distance: u32) {
                 secret: VaultSecret::Plain(Vec::new()),
             });
             world.call(&node(0), put).await.unwrap();
-            let read = Operation::VaultEntry { name };
-            let read = world.call(&node(distance), read).await;
-            assert!(matches!(read, Ok(Reply::VaultEntry(Some(_)))), "{read:?}");
+            let found = match world.call(&node(distance), read(name.clone())).await {
+                Ok(Reply::VaultEntry(entry)) => Vec::from_iter(entry),
+                Ok(Reply::VaultEntries { entries, .. }) => entries,
+                other => panic!("{other:?}"),
+            };
+            assert!(found.iter().any(|entry| entry.name == name), "{name}");
             // The next round must not depend on this round's change.
             tokio::time::sleep(Duration::from_secs(5)).await;
         }
@@ -195,10 +203,21 @@ fn assert_vault_changes_are_visible(prefix: &'static str, distance: u32) {
 
 #[test]
 fn node_reads_its_own_change_of_the_vault() {
-    assert_vault_changes_are_visible("entry-", 0);
+    assert_vault_changes_are_visible("entry-", 0, |name| Operation::VaultEntry { name });
 }
 
 #[test]
 fn every_node_reads_the_current_definition_of_an_application() {
-    assert_vault_changes_are_visible(protocol::volumes::RECORD_PREFIX, 1);
+    assert_vault_changes_are_visible(protocol::volumes::RECORD_PREFIX, 1, |name| {
+        Operation::VaultEntry { name }
+    });
+}
+
+#[test]
+fn every_node_lists_the_current_roles_of_keys() {
+    assert_vault_changes_are_visible(ROLE_PREFIX, 1, |_| Operation::ListVault {
+        prefix: ROLE_PREFIX.into(),
+        after: None,
+        due_ms: None,
+    });
 }
