@@ -240,9 +240,14 @@ impl HealthMonitor {
     /// replays all earlier layouts, the first of which has one copy.
     fn current_layout(&self) -> Option<metadata_state::Layout> {
         let applied = metadata_state::roster(self.proposer.registry().rows()).ok()??;
-        let newest = self.newest_roster()?;
+        let received = self
+            .proposer
+            .roster()
+            .borrow()
+            .as_ref()
+            .map(|one| one.version);
         self.applied_layout()
-            .filter(|_| applied.version == newest.version)
+            .filter(|_| received <= Some(applied.version))
     }
 
     /// See [`protocol::metadata::Operation::Safety`].
