@@ -17,6 +17,7 @@ use crate::cluster::disk_rollback::RollbackDetector;
 use crate::cluster::voter_changes::{StorageNodes, VoterCandidates};
 use crate::garbage::sweep::{self, Sweep};
 use crate::proposer::Proposer;
+use crate::serving::registry_lease::RegistryLease;
 use backlog::{Report, Reports, SilentMembers, SlowVoters};
 use comparison::{Comparison, History, HolderState};
 use futures_util::future::join_all;
@@ -70,6 +71,7 @@ const POLL_OFFSET_MS: u64 = sweep::SHARED_INTERVAL_MS * 5 / 6;
 /// Collects and compares the reports.
 pub(crate) struct HealthMonitor {
     proposer: Rc<Proposer>,
+    registry_lease: Rc<RegistryLease>,
     blocks: Link<Blocks>,
     sweep: Rc<Sweep>,
     rollback: Rc<RollbackDetector>,
@@ -97,6 +99,7 @@ struct Answers {
 impl HealthMonitor {
     pub(crate) fn new(
         proposer: Rc<Proposer>,
+        registry_lease: Rc<RegistryLease>,
         blocks: Link<Blocks>,
         sweep: Rc<Sweep>,
         rollback: Rc<RollbackDetector>,
@@ -105,6 +108,7 @@ impl HealthMonitor {
     ) -> Self {
         Self {
             proposer,
+            registry_lease,
             blocks,
             sweep,
             rollback,
@@ -230,14 +234,16 @@ impl HealthMonitor {
         rosters.max_by_key(|roster| roster.version)
     }
 
-    /// The layout of blocks that this node has applied.
+    /// The layout of blocks that this node has applied. `None` while it replays all earlier
+    /// layouts, the first of which has one copy.
     fn applied_layout(&self) -> Option<metadata_state::Layout> {
         let layout = metadata_state::layout(self.proposer.registry().rows());
-        layout.ok().flatten()
+        layout
+            .ok()?
+            .filter(|_| !self.registry_lease.is_filling_copy())
     }
 
-    /// The applied layout, unless this node is known to be behind. A node that has just joined
-    /// replays all earlier layouts, the first of which has one copy.
+    /// The applied layout, unless gossip has brought a newer roster than the applied one.
     fn current_layout(&self) -> Option<metadata_state::Layout> {
         let applied = metadata_state::roster(self.proposer.registry().rows()).ok()??;
         let received = self
@@ -590,7 +596,8 @@ fn shards(parts: &[(u64, &[ShardHealth])], wanted: u8) -> Vec<ShardReport> {
             current > one.voters.len() / 2
         };
         let leader = reports.iter().filter(|(_, one)| leads(one));
-        let leader = leader.max_by_key(|(_, one)| one.term).copied();
+        // A term can have several leaders in turn, in the order of their Raft IDs.
+        let leader = leader.max_by_key(|(node, one)| (one.term, *node)).copied();
         let newest = reports
             .iter()
             .max_by_key(|(_, one)| (one.term, one.applied));

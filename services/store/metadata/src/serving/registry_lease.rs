@@ -65,6 +65,8 @@ pub(crate) struct RegistryLease {
     /// When this node's lease expires.
     until: Cell<Option<Instant>>,
     renewed: Notify,
+    /// Whether this node's copy was empty when the service started.
+    started_empty: bool,
     /// Every write that was admitted under a revision before this one has ended.
     drained_revision: Cell<Option<u64>>,
     leases: RefCell<Leases>,
@@ -96,6 +98,7 @@ struct Holder {
 impl RegistryLease {
     pub(crate) fn new(proposer: Rc<Proposer>) -> Self {
         Self {
+            started_empty: proposer.registry().revision() == 0,
             proposer,
             admitted_writes: RwLock::new(()),
             until: Cell::new(None),
@@ -108,12 +111,21 @@ impl RegistryLease {
 
     /// Whether this node may use its copy of the registry.
     pub(crate) fn is_held(&self) -> bool {
-        let store = self.proposer.store();
-        // A node that has just joined a cluster has an implicit first lease, which starts at the
-        // last moment when it was standalone.
-        let first = || store.standalone_until().map(|alone| alone + LEASE);
-        let until = || self.until.get().or_else(first);
-        store.is_alone() || until().is_some_and(|until| Instant::now() < until)
+        let is_valid = || self.expiry().is_some_and(|until| Instant::now() < until);
+        self.proposer.store().is_alone() || is_valid()
+    }
+
+    /// Whether this node is still filling an empty copy, as after it has joined or has lost its
+    /// files. Until its first lease, the copy may show any state in the cluster's history.
+    pub(crate) fn is_filling_copy(&self) -> bool {
+        self.started_empty && self.expiry().is_none() && !self.proposer.store().is_alone()
+    }
+
+    /// When the latest lease expires. The first node of a new cluster has an implicit lease, which
+    /// starts at the last moment when it was standalone.
+    fn expiry(&self) -> Option<Instant> {
+        let first = || Some(self.proposer.store().standalone_until()? + LEASE);
+        self.until.get().or_else(first)
     }
 
     /// Whether this node's copy may answer this read of the registry. Changes of the vault and of

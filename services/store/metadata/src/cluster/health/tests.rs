@@ -54,6 +54,16 @@ fn leader_needs_a_majority_and_the_newest_term() {
         Some(2),
         &[2, 3],
     );
+    // Nor that a node with a higher ID has replaced it in the same term.
+    check(
+        &[
+            (3, report(5, Some(&[2, 3]))),
+            (2, report(5, None)),
+            (1, report(5, Some(&[1, 2]))),
+        ],
+        Some(3),
+        &[2, 3],
+    );
     // Nor that the third voter has lost its log.
     check(
         &[
