@@ -16,7 +16,7 @@ use std::time::Duration;
 /// How long after the faults requests may still fail. Dead connections alone last 20 s.
 const SERVICE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The time limit of repairs. A node accepts no repair of a removed block for ten minutes.
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(20 * 60);
+pub const REPAIR_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 /// The longest pause between two attempts. An attempt costs about as much as an idle second.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long a client waits for a response.

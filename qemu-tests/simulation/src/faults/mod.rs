@@ -11,12 +11,11 @@ mod timed;
 
 pub(crate) use lines::isolate;
 
-use crate::checks::{eventually, has_settled};
+use crate::checks::{REPAIR_TIMEOUT, eventually, has_settled};
 use crate::shape::Shape;
 use crate::world::{now, world};
 use crate::{event, random};
 use futures_util::future::LocalBoxFuture;
-use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// The maximum number of faults at the same time.
@@ -151,12 +150,7 @@ pub async fn wait_until_healthy() {
         Some(node) => Err(format!("{node} is not running")),
         None => has_settled(world().any_node()).await,
     };
-    eventually(
-        "every shard gets its voters",
-        Duration::from_secs(600),
-        is_healthy,
-    )
-    .await;
+    eventually("every shard gets its voters", REPAIR_TIMEOUT, is_healthy).await;
 }
 
 /// Waits as long as a fault lasts: a moment, long enough for an election, or until connections

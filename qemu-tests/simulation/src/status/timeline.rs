@@ -215,13 +215,14 @@ impl Window {
         })
     }
 
-    /// The leader and the voters of a shard, if neither they nor the term have changed.
+    /// The leader and the voters of a shard, if neither they nor the term have changed. A term can
+    /// have several leaders in turn.
     pub(super) fn stable_group(&self, shard: usize) -> Option<(&'static Node, Vec<&'static Node>)> {
         let (leader, first) = self.first().leader(shard)?;
         let has_changed = self.ever(|sample| {
-            sample
-                .leader(shard)
-                .is_none_or(|(_, now)| now.term != first.term || now.voters != first.voters)
+            sample.leader(shard).is_none_or(|(node, now)| {
+                (node.index, now.term, &now.voters) != (leader.index, first.term, &first.voters)
+            })
         });
         match &first.voters[..] {
             [voters] if !has_changed => {
