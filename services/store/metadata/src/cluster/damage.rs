@@ -56,9 +56,13 @@ impl DamageSearch {
         }
     }
 
-    /// The result of the last search.
-    pub(crate) fn last(&self) -> Damage {
-        self.found.borrow().clone()
+    /// The current unreadable blocks, with the objects that the last search has found. For the
+    /// report to another node, which cannot wait for a new search.
+    pub(crate) async fn recent(&self) -> Damage {
+        match timeout(STEP_TIMEOUT, self.unreadable()).await {
+            Ok(Some(blocks)) => self.last_result_for(&blocks),
+            _ => self.found.borrow().clone(),
+        }
     }
 
     /// Returns the current damage, waiting only briefly for a new search.
@@ -70,7 +74,12 @@ impl DamageSearch {
         let mut found = self.found.subscribe();
         self.requested.notify_one();
         let _ = timeout(SEARCH_TIMEOUT, found.changed()).await;
-        let mut damage = self.last();
+        self.last_result_for(&blocks)
+    }
+
+    /// The result of the last search, adjusted to the blocks that are unreadable now.
+    fn last_result_for(&self, blocks: &[BlockRef]) -> Damage {
+        let mut damage = self.found.borrow().clone();
         let named = damage.named.len();
         let is_unreadable =
             |one: &DamagedObject| blocks.iter().any(|block| block.id == one.block.id);

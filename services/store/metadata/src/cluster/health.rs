@@ -196,7 +196,8 @@ impl HealthMonitor {
         with_layout: bool,
     ) -> (NodeHealth, NodeBacklog, Damage) {
         let store = timeout(BLOCKS_TIMEOUT, self.ask_backlog());
-        let (mut health, store) = tokio::join!(self.local_health(false), store);
+        let (mut health, store, damage) =
+            tokio::join!(self.local_health(false), store, self.damage.recent());
         // Read together with the progress, because this node may have stepped down meanwhile.
         health.shards = self.local_shards();
         let placement = self.placement_if(with_layout);
@@ -208,7 +209,7 @@ impl HealthMonitor {
             store: store.ok().flatten(),
             shards: groups.filter_map(|group| group.log_progress()).collect(),
         };
-        (health, backlog, self.damage.last())
+        (health, backlog, damage)
     }
 
     async fn ask_backlog(&self) -> Option<StoreBacklog> {
