@@ -72,7 +72,18 @@ fn is_true(seen: &Observation, finding: Finding<'_>) -> bool {
         "copies-unknown" if what.contains("the leader of") => voters::may_have_unknown_leader(seen),
         // Any write in progress causes these. They must disappear afterwards (`calm`).
         "copies-pending" | "copies-unknown" => {
-            !named.is_empty() && named.iter().all(|node| seen.has_store(node))
+            // A store can report its pending copies, and die before it reports the rest.
+            let has_died = |node: &Node| {
+                let ever = |runs| {
+                    seen.during
+                        .node_ever(node, |state| state.block_store.is_some() == runs)
+                };
+                ever(true) && ever(false)
+            };
+            !named.is_empty()
+                && named
+                    .iter()
+                    .all(|node| seen.has_store(node) || has_died(node))
         }
         _ => false,
     }
