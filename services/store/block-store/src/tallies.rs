@@ -190,10 +190,10 @@ impl Tallies {
     /// Counts a record. `is_file` means that the block is also stored as a file. Returns false if
     /// there are too many records. All files must have been counted first.
     pub(crate) fn count_record(&self, id: &BlockId, pack: u32, page: u32, is_file: bool) -> bool {
-        if self.is_record_damaged(pack, page) {
+        let state = &mut *self.state.borrow_mut();
+        if state.damaged.contains(&(pack, page)) {
             return true;
         }
-        let state = &mut *self.state.borrow_mut();
         let (partition, short) = (id.partition(), short_id(id));
         let Some(Some(count)) = state.partitions.get_mut(usize::from(partition)) else {
             return false;
@@ -244,9 +244,11 @@ impl Tallies {
         }
     }
 
-    /// Whether the record was removed from the count because it is damaged.
-    pub(crate) fn is_record_damaged(&self, pack: u32, page: u32) -> bool {
-        self.state.borrow().damaged.contains(&(pack, page))
+    /// Whether the record is in the count.
+    pub(crate) fn has_record(&self, id: &BlockId, pack: u32, page: u32) -> bool {
+        let state = self.state.borrow();
+        let count = state.partitions.get(usize::from(id.partition()));
+        matches!(count, Some(Some(count)) if count.records.contains(&(short_id(id), pack, page)))
     }
 
     /// Marks the record count as complete.

@@ -23,7 +23,7 @@ impl<D: Disk> Replication<D> {
             // A sweep may have removed the block during the inquiry, or its record may be damaged.
             // It must not be subtracted from the tally a second time.
             let is_record = matches!(*place, BlockLocation::Packed { pack, page }
-                if !self.shared.tallies.is_record_damaged(pack, page));
+                if self.shared.tallies.has_record(id, pack, page));
             let is_here = || is_record || self.local_block(id).is_some();
             let is_excluded = unreferenced.contains(id) && is_here();
             self.shared.tallies.exclude(id, is_excluded);

@@ -254,10 +254,16 @@ fn interrupted_upload_does_not_make_tallies_differ() {
         let mut removed = block;
         removed.id.0[8] ^= 1;
         let unreferenced = BTreeSet::from([removed.id]);
-        cluster
-            .replication(0)
-            .record_unreferenced(&[removed], &unreferenced);
-        assert_eq!(tally(0, &block), tally(2, &block));
+        for place in [
+            BlockLocation::File,
+            BlockLocation::Packed { pack: 0, page: 1 },
+        ] {
+            removed.place = place;
+            cluster
+                .replication(0)
+                .record_unreferenced(&[removed], &unreferenced);
+            assert_eq!(tally(0, &block), tally(2, &block), "{place:?}");
+        }
     });
 }
 
