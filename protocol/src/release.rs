@@ -10,9 +10,11 @@ pub const FIRST: u32 = 0;
 pub const V0_2: u32 = 1;
 /// Version 0.3.
 pub const V0_3: u32 = 2;
+/// Version 0.4.
+pub const V0_4: u32 = 3;
 /// This release. Every version that adds messages between nodes or Raft commands raises it. Guard
 /// a message with the constant of the version that added it, never with this one.
-pub const CURRENT: u32 = V0_3;
+pub const CURRENT: u32 = V0_4;
 
 /// The release of a program version. An invalid version counts as [`FIRST`], so that the node
 /// receives no newer messages. Newer versions support all messages of this release.
@@ -22,6 +24,7 @@ pub fn of_version(version: &str) -> u32 {
         (Some(Ok(0)), Some(Ok(0 | 1))) => FIRST,
         (Some(Ok(0)), Some(Ok(2))) => V0_2,
         (Some(Ok(0)), Some(Ok(3))) => V0_3,
+        (Some(Ok(0)), Some(Ok(4))) => V0_4,
         (Some(Ok(_)), Some(Ok(_))) => CURRENT,
         _ => FIRST,
     }
@@ -44,6 +47,7 @@ mod tests {
             ("0.2.0", V0_2),
             ("0.2.7-rc1", V0_2),
             ("0.3.0", V0_3),
+            ("0.4.0", V0_4),
             ("0.10.3", CURRENT),
             ("1.0.0", CURRENT),
         ] {
