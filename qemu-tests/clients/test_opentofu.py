@@ -4,6 +4,7 @@ import subprocess
 
 import pytest
 
+from conda import conda_program
 from home import CONDA
 
 RESOURCES = """
@@ -105,7 +106,7 @@ provider "aws" {{
     }
 
     def tofu(*args):
-        command = [CONDA / "bin/tofu", *args, "-no-color", "-input=false"]
+        command = [conda_program("tofu"), *args, "-no-color", "-input=false"]
         result = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=600)
         assert result.returncode == 0, result.stdout + result.stderr
 

@@ -10,14 +10,12 @@ import io
 import json
 import os
 import re
-import shutil
 import subprocess
 import tarfile
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
-import pytest
-
+from conda import require_micromamba
 from guests import UNUSED, cached, locked, packages
 from home import REPOSITORY
 
@@ -123,8 +121,7 @@ def program(package: str, name: str) -> list[str]:
 
 def conda(*specifications: str) -> Path:
     """A directory with conda-forge packages, without their dependencies."""
-    if not shutil.which("micromamba"):
-        pytest.skip("micromamba is not installed")
+    require_micromamba(" ".join(specifications))
 
     def download(directory: Path) -> None:
         options = ["-qy", "--no-deps", "--override-channels", "-c", "conda-forge", "-p", directory / "prefix"]

@@ -9,6 +9,7 @@ import tempfile
 from contextlib import suppress
 from pathlib import Path
 
+from conda import conda_program
 from home import CONDA, s3_client, wait_until
 from ports import free_port
 
@@ -84,7 +85,7 @@ s3_web = {{bind_addr = "127.0.0.1:{self.web_port}", root_domain = ".web.test"}}
         self.tool_environment |= {"GARAGE_CONFIG_FILE": str(config), "RUST_LOG": "error"}
 
     def start(self):
-        self.launch("garage", "server")
+        self.launch(conda_program("garage"), "server")
         self.cli("layout", "assign", "-z", "a", "-c", "1G", self.cli("node", "id", "-q")[:16])
         self.cli("layout", "apply", "--version", "1")
         self.cli("key", "import", "--yes", "-n", "admin", self.access_key, self.secret_key)
@@ -114,5 +115,5 @@ class Minio(OtherStore):
         }
 
     def start(self):
-        self.launch("minio", "server", "--address", f"127.0.0.1:{self.port}", self.directory / "data")
+        self.launch(conda_program("minio"), "server", "--address", f"127.0.0.1:{self.port}", self.directory / "data")
         self.run("mc", "ready", "old")

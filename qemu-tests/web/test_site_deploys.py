@@ -14,7 +14,8 @@ from contextlib import closing
 
 import pytest
 
-from home import CONDA, Home, wait_until
+from conda import conda_program
+from home import Home, wait_until
 from samples import KIB, bytes_of, refused
 from wire import Request, send
 
@@ -365,7 +366,7 @@ def test_hugo_site_survives_backup_and_restore(home, site, tmp_path):
         "hugo.toml": f"baseURL = 'http://{site.host}/'", "layouts/single.html": page, "layouts/list.html": page,
         "content/posts/first.md": "---\ntitle: First\n---\n" + "Some *words*. " * 50,
     })
-    subprocess.run([CONDA / "bin/hugo", "--quiet"], cwd=site.directory, check=True)
+    subprocess.run([conda_program("hugo"), "--quiet"], cwd=site.directory, check=True)
     site.run_json("deploy", site.directory / "public")
     site.run_json("password", text="open")
     home.run_json("backup", tmp_path / "backup")
