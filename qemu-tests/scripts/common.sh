@@ -40,6 +40,14 @@ print_step_times() {
     printf '%s\n' "${step_times[@]}"
 }
 
+# Python clients use much of the tests' CPU time. The distribution's interpreter is built with
+# profile-guided optimisation, which one from pyenv lacks.
+create_venv() { # create_venv DIRECTORY
+    local python=/usr/bin/python3
+    "$python" -c 'import ensurepip, sys; assert sys.version_info >= (3, 11)' 2>/dev/null || python=python3
+    "$python" -m venv "$1"
+}
+
 # For the scripts that build everything once.
 use_lean_builds() {
     export CARGO_INCREMENTAL=0           # its files cost time and 25 GB, and only the next change would use them
@@ -68,5 +76,5 @@ remove_cgroups_of_killed_nodes() {
 
 end_to_end_tests() { # end_to_end_tests WORKERS PYTEST-ARGUMENTS...; harness/schedule.py assigns the files
     remove_cgroups_of_killed_nodes
-    PYTHONDONTWRITEBYTECODE=1 "$venv/bin/pytest" qemu-tests --no-loadscope-reorder --durations=30 -n "$@"
+    "$venv/bin/pytest" qemu-tests --no-loadscope-reorder --durations=30 -n "$@"
 }
