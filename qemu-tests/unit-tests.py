@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Like `cargo test --workspace`, plus lints. Runs two test programs at a time, since they often
-wait."""
+"""Like `cargo test --workspace`, plus lints and the ignored tests, which need extra packages. Runs
+several test programs at a time, since they often wait."""
 
 import json
 import subprocess
@@ -8,10 +8,12 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+TEST_OPTIONS = ["--quiet", "--include-ignored", "--skip=cost_per_operation"]  # That one is a measurement.
+
 
 def passes(built):
     crate = Path(built["manifest_path"]).parent
-    done = subprocess.run([built["executable"], "--quiet"], cwd=crate, capture_output=True, errors="replace")
+    done = subprocess.run([built["executable"], *TEST_OPTIONS], cwd=crate, capture_output=True, errors="replace")
     output = done.stderr + done.stdout if done.returncode else done.stdout.strip().rpartition("\n")[2]
     print(f"{crate.name} {built['target']['name']}: {output}", flush=True)
     return done.returncode == 0

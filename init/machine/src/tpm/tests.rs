@@ -60,6 +60,7 @@ impl Drop for Boot {
 }
 
 #[test]
+#[ignore = "needs swtpm; qemu-tests/quick runs it"]
 fn key_is_released_only_early_in_the_same_kind_of_boot() {
     let (own, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let key = VolumeKey::generate().unwrap();
@@ -83,6 +84,7 @@ fn key_is_released_only_early_in_the_same_kind_of_boot() {
 }
 
 #[test]
+#[ignore = "needs swtpm; qemu-tests/quick runs it"]
 fn unmeasured_boot_cannot_seal() {
     let state = tempfile::tempdir().unwrap();
     let result = finish_boot(&mut Boot::new(state.path(), &[]).tpm);

@@ -368,6 +368,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs e2fsck; qemu-tests/quick runs it"]
     fn e2fsck_accepts_new_and_grown_file_systems() {
         for sizes in [&[1, 2, 3][..], &[80, 127, 128, 129, 300]] {
             let image = tempfile::NamedTempFile::new().unwrap();
