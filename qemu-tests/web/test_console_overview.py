@@ -183,6 +183,7 @@ def test_lone_node_shows_its_risks_and_fixes_one(home, log_in):
     operator.go("Set up a backup")
     operator.click("Back up to S3")
     expect(operator.dialog).to_contain_text("trousseau config set console.allow+=destinations")
+    expect(operator.dialog).to_contain_text("backup.passphrase=")
     operator.page.keyboard.press("Escape")
     operator.go("Applications", "Install an application")
     operator.sees("trousseau config set console.allow+=applications")

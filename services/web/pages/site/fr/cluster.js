@@ -154,6 +154,7 @@ export default {
   "Only what has changed is transferred.": "Seul ce qui a changé est transféré.",
   "Other nodes restore its data. Files that have no other copy are lost for good.":
     "Les autres nœuds restaurent ses données. Les fichiers sans autre copie sont définitivement perdus.",
+  "Passphrase": "Phrase secrète",
   "Passphrase (optional)": "Phrase secrète (facultative)",
   "Prepares a change of the layout. Nothing moves until you apply it.":
     "Prépare une modification de la répartition. Rien ne bouge avant que vous l’appliquiez.",

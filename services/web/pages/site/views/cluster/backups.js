@@ -62,8 +62,10 @@ const actions = isRunning => [
   ], {icon: "more", iconOnly: true}),
 ];
 
-const retention = () => h("div", {class: "field-pair"},
-  field(t("Passphrase (optional)"), "passphrase", {...OPTIONAL, type: "password", autocomplete: "new-password"}, t("Encrypts the backups. Keep a copy elsewhere: without it, they are unreadable.")),
+/** @param {boolean} needsPassphrase Without one, the operator of an S3 target could read all files and keys. */
+const retention = needsPassphrase => h("div", {class: "field-pair"},
+  field(needsPassphrase ? t("Passphrase") : t("Passphrase (optional)"), "passphrase", {required: needsPassphrase, type: "password", autocomplete: "new-password"},
+    t("Encrypts the backups. Keep a copy elsewhere: without it, they are unreadable.")),
   field(t("Backups to keep"), "keep", {...OPTIONAL, type: "number", min: 1, value: 30}, t("Older ones are deleted. Empty: keep all.")));
 
 /** @param {Record<string, string>} values */
@@ -71,7 +73,7 @@ const settingsOf = values => ["set", ...Object.entries(values).map(([name, value
 
 function openBucketTarget() {
   if (!allows("destinations")) {
-    const example = "set backup.target=s3://BUCKET/PREFIX backup.endpoint=https://HOST backup.access_key=KEY backup.secret_key=SECRET";
+    const example = "set backup.target=s3://BUCKET/PREFIX backup.endpoint=https://HOST backup.access_key=KEY backup.secret_key=SECRET backup.passphrase=PASSPHRASE";
     return openInstead(t("Back up to S3"), example, "destinations");
   }
   return openChange(t("Back up to S3"), {
@@ -81,7 +83,7 @@ function openBucketTarget() {
         field(t("Endpoint"), "endpoint", {type: "url", placeholder: "https://s3.example.org"}), field(t("Region (optional)"), "region", {...OPTIONAL, placeholder: "us-east-1"})),
       field(t("Target"), "target", {pattern: "s3://.+", placeholder: "s3://backups/attic"}, t("s3://BUCKET/PREFIX. The bucket must exist.")),
       h("div", {class: "field-pair"}, field(t("Access key"), "access_key"), field(t("Secret key"), "secret_key", {type: "password", autocomplete: "new-password"})),
-      retention(),
+      retention(true),
     ],
   });
 }
@@ -89,7 +91,7 @@ function openBucketTarget() {
 const openDiskTarget = () => !me().appliance ? openInstead(t("Back up to a disk"), "set backup.target=/mnt/usb/trousseau backup.keep=30")
   : openChange(t("Back up to a disk"), {
     description: t("First connect a drive, and choose it for backups on the tab Disks."),
-    fields: retention(), words: values => settingsOf({target: APPLIANCE_DRIVE, ...values}),
+    fields: retention(false), words: values => settingsOf({target: APPLIANCE_DRIVE, ...values}),
   });
 
 /** node.toml has either a time of day or an interval. */
