@@ -14,6 +14,7 @@ mod encryption;
 mod entries;
 mod error;
 mod footprint;
+pub mod identity;
 mod layout;
 mod notification;
 mod objects;

@@ -294,6 +294,10 @@ requests!(
             /// The step.
             step: ImportStep,
         },
+        /// `PutKmsKey` that keeps the given dates. Since release 0.4; until all members run it, the
+        /// same as `PutKmsKey`.
+        #[reply(Vec<KmsKey>)]
+        RestoreKmsKey(KmsKey),
     }
 );
 
@@ -310,6 +314,7 @@ impl Change {
             | Self::AddAlias { .. }
             | Self::RemoveAlias { .. }
             | Self::PutKmsKey(_)
+            | Self::RestoreKmsKey(_)
             | Self::NoteBackup
             | Self::PutVaultEntry(_)
             | Self::DeleteVaultEntry { .. } => None,

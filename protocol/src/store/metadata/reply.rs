@@ -329,6 +329,11 @@ replies!(
             /// Their number since the start of the service.
             count: u64,
         },
+        /// The name under which ACLs store a user.
+        AclName {
+            /// `NAME` or `NAME#ID`.
+            name: String,
+        },
     }
 );
 

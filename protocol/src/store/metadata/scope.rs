@@ -1,5 +1,6 @@
 //! The scopes of metadata. Manifests grant them, and this table lists the calls of each.
 
+use super::identity::FIRST_USER_PREFIX;
 use super::{Change, DELIVERY_DUTY, Operation, ROLE_PREFIX, UserChange, UserRead, VaultEntry};
 use crate::bucket_settings::SettingKind;
 use crate::functions::QUEUE;
@@ -152,7 +153,9 @@ impl Operation {
 
 /// Whether this vault entry grants rights, so that the scope `vault` must not change it.
 fn grants_rights(name: &str) -> bool {
-    name.starts_with(ROLE_PREFIX) || name.starts_with(VAULT_PREFIX)
+    name.starts_with(ROLE_PREFIX)
+        || name.starts_with(VAULT_PREFIX)
+        || name.starts_with(FIRST_USER_PREFIX)
 }
 
 impl Change {
@@ -190,7 +193,7 @@ impl Change {
             Self::PutVaultEntry(_) => &[VAULT, BACKUP],
             Self::DeleteVaultEntry { .. } => &[VAULT],
             Self::RemoveAlias { .. } => &[BUCKETS],
-            Self::RestoreVersion { .. } | Self::NoteBackup => &[BACKUP],
+            Self::RestoreVersion { .. } | Self::RestoreKmsKey(_) | Self::NoteBackup => &[BACKUP],
             Self::CreateUpload { .. } | Self::PutPart { .. } | Self::AbortUpload { .. } => {
                 &[OBJECTS, BACKUP, IMPORT]
             }
@@ -208,7 +211,10 @@ impl UserRead {
     fn scopes(&self) -> &'static [&'static str] {
         match self {
             Self::GetUser { .. } => &[KEYS, BACKUP, ACCOUNTS],
-            Self::ListUsers { .. } | Self::ListGroups | Self::ListShares { .. } => &[KEYS, BACKUP],
+            Self::ListUsers { .. }
+            | Self::ListGroups
+            | Self::ListShares { .. }
+            | Self::FindPolicies { .. } => &[KEYS, BACKUP],
             Self::ListUserKeys { .. }
             | Self::ListUserRights { .. }
             | Self::ListBucketKeys { .. } => &[KEYS],
@@ -216,6 +222,7 @@ impl UserRead {
                 &[ACCOUNTS]
             }
             Self::ExportUser { .. } => &[BACKUP],
+            Self::GetAclName { .. } => &[OBJECTS],
         }
     }
 }
@@ -241,7 +248,7 @@ impl UserChange {
                 &[ACCOUNTS]
             }
             Self::EndSessions { .. } => &[KEYS, ACCOUNTS],
-            Self::RestoreUser(_) => &[BACKUP],
+            Self::RestoreUser(_) | Self::RestoreGroup { .. } => &[BACKUP],
         }
     }
 }

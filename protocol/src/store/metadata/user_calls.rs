@@ -6,8 +6,8 @@
 
 use super::pairing::requests;
 use super::{
-    Grantee, Group, Hidden, KeyLimit, Login, OpenIdSubject, Operation, Rights, SessionInfo,
-    Sessions, User, UserBackup, UserKey, reply,
+    Grantee, Group, Hidden, KeyLimit, Login, OpenIdSubject, Operation, PolicyHolder, Rights,
+    SessionInfo, Sessions, User, UserBackup, UserKey, reply,
 };
 use crate::roles::Role;
 use serde::{Deserialize, Serialize};
@@ -85,6 +85,22 @@ requests!(
         ExportUser {
             /// The user's name.
             user: String,
+        },
+        /// The [`acl_name`](super::identity::acl_name) of a user. Since release 0.4; until all
+        /// members run it, the user's name.
+        #[reply(reply::AclName)]
+        GetAclName {
+            /// The user's name.
+            user: String,
+        },
+        /// The policies that may contain a text. Since release 0.4; until all members run it, the
+        /// same as `ListPolicies`.
+        #[reply(reply::Policies)]
+        FindPolicies {
+            /// The text.
+            text: String,
+            /// The `next` of the previous page.
+            after: Option<PolicyHolder>,
         },
     }
 );
@@ -264,6 +280,15 @@ requests!(
         /// missing buckets. `UserExists` if the name or the OpenID identity is taken.
         #[reply(User)]
         RestoreUser(Box<UserBackup>),
+        /// Creates a group from a backup. `GroupExists`. Since release 0.4; until all members run
+        /// it, the same as `CreateGroup`.
+        #[reply(())]
+        RestoreGroup {
+            /// See [`is_user_name`](super::is_user_name).
+            group: String,
+            /// As in [`Group`].
+            created_ms: u64,
+        },
     }
 );
 

@@ -46,9 +46,9 @@ pub fn is_user_name(name: &str) -> bool {
             .all(|one| is_plain(one) || "._-@".contains(one))
 }
 
-/// The ID of a user: `user/NAME`. It takes the place of an access key in everything that outlives a
-/// session, such as [`Bucket::owner`] and ACLs. `Authorize`, `CreateBucket` and `ListBuckets` accept
-/// it as a key with all rights of the user, whose secret no client knows.
+/// `user/NAME`, which takes the place of an access key in everything that outlives a session, such
+/// as [`Bucket::owner`]. `Authorize`, `CreateBucket` and `ListBuckets` accept it as a key with all
+/// rights of the user, whose secret no client knows. Data that outlives the user needs [`User::id`].
 pub fn user_id(name: &str) -> String {
     format!("{USER_PREFIX}{name}")
 }

@@ -111,7 +111,7 @@ fn check_change(change: &Change) -> Result<(), MetadataError> {
             ..
         } => object_key(key),
         Change::Import { .. } => Ok(()),
-        Change::PutKmsKey(key) => bound(
+        Change::PutKmsKey(key) | Change::RestoreKmsKey(key) => bound(
             [&key.id, &key.name]
                 .iter()
                 .all(|text| (1..=KMS_NAME_BYTES_MAX).contains(&text.len())),

@@ -206,6 +206,7 @@ fn dispatch<R: Rows>(changes: &mut Changes<'_, R>, change: &Change) -> Result<Ou
             rights,
         } => registry::set_rights(changes, access_key, bucket, *rights),
         Change::PutKmsKey(key) => kms::put(changes, key),
+        Change::RestoreKmsKey(key) => kms::put_with_dates(changes, key),
         Change::NoteBackup => backup_times::record(changes),
         Change::PutVaultEntry(entry) => vault::put(changes, entry),
         Change::DeleteVaultEntry { name, revision } => vault::delete(changes, name, *revision),

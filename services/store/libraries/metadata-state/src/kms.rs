@@ -25,15 +25,26 @@ pub fn has_kms_keys<R: Rows>(rows: &R) -> Result<bool, Error> {
 }
 
 pub(super) fn put<R: Rows>(changes: &mut Changes<'_, R>, key: &KmsKey) -> Result<Outcome, Error> {
+    let key = KmsKey {
+        created_ms: changes.at_ms,
+        rotated_ms: changes.at_ms,
+        ..key.clone()
+    };
+    put_with_dates(changes, &key)
+}
+
+pub(super) fn put_with_dates<R: Rows>(
+    changes: &mut Changes<'_, R>,
+    key: &KmsKey,
+) -> Result<Outcome, Error> {
     let refused = |why: &str| Ok(Err(MetadataError::Refused(why.into())));
     let mut keys = keys(changes.rows)?;
-    let at_ms = changes.at_ms;
     if let Some(known) = keys.iter_mut().find(|known| known.id == key.id) {
         match key.version.checked_sub(known.version) {
             Some(0) => {} // Unchanged, but the row may not exist yet.
             Some(1) => {
                 known.version = key.version;
-                known.rotated_ms = at_ms;
+                known.rotated_ms = key.rotated_ms;
             }
             _ => return refused("the key was rotated concurrently"),
         }
@@ -44,8 +55,6 @@ pub(super) fn put<R: Rows>(changes: &mut Changes<'_, R>, key: &KmsKey) -> Result
     } else {
         keys.push(KmsKey {
             version: 1,
-            created_ms: at_ms,
-            rotated_ms: at_ms,
             ..key.clone()
         });
     }

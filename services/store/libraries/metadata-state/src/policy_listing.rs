@@ -12,20 +12,24 @@ use std::ops::ControlFlow;
 const PAGE_BYTES: usize = 64 * 1024;
 
 #[derive(Default)]
-struct Page {
+struct Page<'a> {
+    /// Only the policies that may contain this text are listed.
+    wanted: &'a str,
     policies: Vec<(PolicyHolder, String)>,
     next: Option<PolicyHolder>,
     rows: u32,
     bytes: usize,
 }
 
-impl Page {
+impl Page<'_> {
     fn add(&mut self, holder: PolicyHolder, document: Option<&[u8]>) -> ControlFlow<()> {
-        if let Some(document) = document {
+        // An escape sequence can stand for any character.
+        if let Some(text) = document.map(String::from_utf8_lossy)
+            && (text.contains(self.wanted) || text.contains('\\'))
+        {
             let (PolicyHolder::Bucket(name) | PolicyHolder::Key(name)) = &holder;
-            self.bytes += name.len() + document.len();
-            let text = String::from_utf8_lossy(document).into_owned();
-            self.policies.push((holder.clone(), text));
+            self.bytes += name.len() + text.len();
+            self.policies.push((holder.clone(), text.into_owned()));
         }
         self.rows += 1;
         if self.rows < PAGE_MAX && self.bytes <= PAGE_BYTES {
@@ -38,6 +42,15 @@ impl Page {
 
 /// See [`protocol::metadata::Operation::ListPolicies`].
 pub fn policies<R: Rows>(rows: &R, after: Option<&PolicyHolder>) -> Result<Reply, Error> {
+    find(rows, "", after)
+}
+
+/// See [`protocol::metadata::UserRead::FindPolicies`].
+pub(crate) fn find<R: Rows>(
+    rows: &R,
+    wanted: &str,
+    after: Option<&PolicyHolder>,
+) -> Result<Reply, Error> {
     let (buckets, keys) = (rows::bucket_name(""), rows::key_policy(""));
     let (buckets_end, keys_end) = (
         rows::prefix_end(buckets.clone()),
@@ -50,7 +63,10 @@ pub fn policies<R: Rows>(rows: &R, after: Option<&PolicyHolder>) -> Result<Reply
         }
         Some(PolicyHolder::Key(id)) => (None, rows::successor(rows::key_policy(id))),
     };
-    let mut page = Page::default();
+    let mut page = Page {
+        wanted,
+        ..Page::default()
+    };
     if let Some(from) = buckets_from {
         scan_range(rows, &from, &buckets_end, |_, value| {
             let bucket: Bucket = rows::decode(value, "bucket")?;

@@ -33,6 +33,7 @@ pub fn is_scanning_read(operation: &Operation) -> bool {
                     | UserRead::ListUserKeys { .. }
                     | UserRead::ListBucketKeys { .. }
                     | UserRead::ExportUser { .. }
+                    | UserRead::FindPolicies { .. }
             )
             | Operation::GetUploadUsage { .. }
             | Operation::GetLastChange { .. }

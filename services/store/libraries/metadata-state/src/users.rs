@@ -108,6 +108,10 @@ pub(super) fn read<R: Rows>(rows: &R, read: &UserRead) -> Result<Outcome, Error>
         },
         UserRead::GetSession { access_key } => keys::get_session(rows, access_key),
         UserRead::ExportUser { user } => backups::export(rows, user),
+        UserRead::GetAclName { user } => access::get_acl_name(rows, user),
+        UserRead::FindPolicies { text, after } => {
+            crate::policy_listing::find(rows, text, after.as_ref()).map(Ok)
+        }
     }
 }
 
@@ -183,7 +187,10 @@ pub(super) fn change<R: Rows>(
             limit,
         } => keys::create(changes, (user, label), *lifetime_ms, limit.clone(), fresh),
         UserChange::DeleteUserKey { user, access_key } => keys::delete(changes, user, access_key),
-        UserChange::CreateGroup { group } => groups::create(changes, group),
+        UserChange::CreateGroup { group } => groups::create(changes, group, changes.at_ms),
+        UserChange::RestoreGroup { group, created_ms } => {
+            groups::create(changes, group, *created_ms)
+        }
         UserChange::DeleteGroup { group } => groups::delete(changes, group),
         UserChange::SetMember {
             group,

@@ -16,7 +16,7 @@ use protocol::metadata::request::GetUsage;
 use protocol::metadata::scope::{CLUSTER, KEYS, NODE, OBJECTS};
 use protocol::metadata::{
     Answer, AttributeChange, BucketId, BucketUsage, Call, Change, Encryption, KeySource, KmsKey,
-    MetadataError, Operation, Reply, Request, UserRead,
+    MetadataError, Operation, Reply, Request, UserChange, UserRead,
 };
 use protocol::peers::{PeersAnswer, PeersCall};
 use protocol::release;
@@ -31,7 +31,7 @@ const RELAY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Service {
     /// Carries out a call in a cluster where other nodes lead shards, too.
-    pub(crate) async fn route(&self, scope: &str, call: Call) -> Result<Answer, MetadataError> {
+    pub(crate) async fn route(&self, scope: &str, mut call: Call) -> Result<Answer, MetadataError> {
         metadata_state::check(&call.operation)?;
         // Nodes of the first release deliver the events of the shards that they lead. While the
         // cluster has such a node, all nodes do the same, and duties are not used.
@@ -43,7 +43,17 @@ impl Service {
             Operation::Duties if self.proposer.release() == release::FIRST => {
                 return Ok(self.answer_with(Ok(Reply::Duties(Vec::new()))));
             }
+            Operation::ReadUsers(UserRead::GetAclName { user })
+                if self.proposer.has_member_before(release::V0_4) =>
+            {
+                return Ok(self.answer_with(Ok(Reply::AclName { name: user.clone() })));
+            }
             _ => {}
+        }
+        if let Some(substitute) = substitute_for_release_0_3(&call.operation)
+            && !self.proposer.all_support(release::V0_4)
+        {
+            call.operation = substitute;
         }
         if needs_release_0_2(&call.operation) {
             self.check_releases(&call.operation).await?;
@@ -411,6 +421,21 @@ fn needs_release_0_2(operation: &Operation) -> bool {
         }
         _ => false,
     }
+}
+
+/// The closest operation that release 0.3 supports, for one that it does not.
+fn substitute_for_release_0_3(operation: &Operation) -> Option<Operation> {
+    Some(match operation {
+        Operation::Change(Change::RestoreKmsKey(key)) => Change::PutKmsKey(key.clone()).into(),
+        Operation::ChangeUsers(UserChange::RestoreGroup { group, .. }) => {
+            let group = group.clone();
+            UserChange::CreateGroup { group }.into()
+        }
+        Operation::ReadUsers(UserRead::FindPolicies { after, .. }) => Operation::ListPolicies {
+            after: after.clone(),
+        },
+        _ => return None,
+    })
 }
 
 /// Whether a node of release 0.2 cannot decode the operation, or its Raft command.

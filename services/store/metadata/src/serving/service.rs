@@ -559,10 +559,12 @@ fn adds_data(operation: &Operation) -> bool {
                 | UserChange::CreateUserKey { .. }
                 | UserChange::CreateGroup { .. }
                 | UserChange::RestoreUser(_)
+                | UserChange::RestoreGroup { .. }
         ),
         Operation::Change(change) => match change {
             Change::CreateKey { .. }
             | Change::PutKmsKey(_)
+            | Change::RestoreKmsKey(_)
             | Change::AddAlias { .. }
             | Change::SetKeyPolicy {
                 policy: Some(_), ..

@@ -1,10 +1,11 @@
 //! Resolves a user's key to the current rights of the user and of the user's groups.
 
-use super::{Checked, keys, suffix, user_row};
+use super::{Checked, describe, keys, suffix, user_row};
 use crate::changes::{self, scan_range};
 use crate::registry::find_bucket;
 use crate::rows::{self, users::UserRow};
-use crate::{Error, Outcome, Rows, settings};
+use crate::{Error, Outcome, Rows, settings, vault};
+use protocol::metadata::identity::{FIRST_USER_PREFIX, acl_name};
 use protocol::metadata::{
     AccessKey, Authorization, Grantee, KeyLimit, KeyUser, MetadataError, PAGE_MAX, Reply, Rights,
     UserKey, user_id, user_of_id,
@@ -34,6 +35,13 @@ fn resolve<R: Rows>(rows: &R, access_key: &str) -> Checked<(UserKey, UserRow)> {
         session: None,
     });
     Ok(Ok((key, user)))
+}
+
+pub(super) fn get_acl_name<R: Rows>(rows: &R, name: &str) -> Result<Outcome, Error> {
+    let user = describe(rows, accepted!(user_row(rows, name)))?;
+    let first = vault::get(rows, &format!("{FIRST_USER_PREFIX}{name}"))?.map(|entry| entry.value);
+    let name = acl_name(&user.qualified_name(), first.as_deref()).into();
+    Ok(Ok(Reply::AclName { name }))
 }
 
 /// The IDs whose rights a user has.

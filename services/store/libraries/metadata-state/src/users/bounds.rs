@@ -11,7 +11,9 @@ use protocol::metadata::{
 pub(crate) fn check(change: &UserChange) -> Result<(), MetadataError> {
     match change {
         UserChange::CreateUser { user, .. } => bound(is_user_name(user), "user name"),
-        UserChange::CreateGroup { group } => bound(is_user_name(group), "group name"),
+        UserChange::CreateGroup { group } | UserChange::RestoreGroup { group, .. } => {
+            bound(is_user_name(group), "group name")
+        }
         UserChange::CreateOpenIdUser { user, openid, .. } => {
             bound(is_user_name(user), "user name")?;
             login(&[], Some(openid))

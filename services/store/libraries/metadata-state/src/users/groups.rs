@@ -23,7 +23,11 @@ pub(super) fn list<R: Rows>(rows: &R) -> Result<Outcome, Error> {
     Ok(Ok(Reply::Groups(groups)))
 }
 
-pub(super) fn create<R: Rows>(changes: &mut Changes<'_, R>, name: &str) -> Result<Outcome, Error> {
+pub(super) fn create<R: Rows>(
+    changes: &mut Changes<'_, R>,
+    name: &str,
+    created_ms: u64,
+) -> Result<Outcome, Error> {
     let id = Grantee::Group(name.into()).id();
     if changes.has(&user_rows::group(name))? || find_key(changes.rows, &id)?.is_some() {
         return Ok(Err(MetadataError::GroupExists));
@@ -37,7 +41,7 @@ pub(super) fn create<R: Rows>(changes: &mut Changes<'_, R>, name: &str) -> Resul
     let group = Group {
         name: name.into(),
         members: 0,
-        created_ms: changes.at_ms,
+        created_ms,
     };
     changes.put(user_rows::group(name), &group)?;
     Ok(Ok(Reply::Done))

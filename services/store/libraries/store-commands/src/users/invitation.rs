@@ -164,7 +164,7 @@ pub(super) async fn invite(console: &Console, options: Options) -> Answer {
     let fields = json!({
         "user": name, "created": is_new, "link": link, "path": path, "token": token,
         "expires_ms": user.invited_until_ms, "quota_bytes": user.quota_bytes, "role": role,
-        "warning": obstacle,
+        "warning": obstacle, "id": user.id(),
     });
     done(text.trim_end(), fields)
 }

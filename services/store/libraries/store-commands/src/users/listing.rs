@@ -65,7 +65,7 @@ pub(crate) async fn summary(console: &Console, user: &User) -> Value {
         .map(|bytes| Footprint::limit_of(bytes).objects);
     let buckets = Vec::from_iter(user.buckets.iter().map(|(name, _)| name));
     json!({
-        "name": user.name, "state": state(user), "suspended": user.suspended,
+        "name": user.name, "id": user.id(), "state": state(user), "suspended": user.suspended,
         "role": user.role.map(Role::as_str), "quota_bytes": user.quota_bytes, "used_bytes": used_bytes,
         "quota_objects": quota_objects, "used_objects": used_objects,
         "buckets": buckets, "groups": user.groups, "created_ms": user.created_ms,
