@@ -177,6 +177,25 @@ def test_checks_and_domains_of_a_user_are_limited(world):
     assert world.outside.queried_names.count("_trousseau.host0.limit.test") == 10
 
 
+def test_namesake_does_not_inherit_a_proof(world, tmp_path):
+    home, ana = world.home, SiteOwner(world.home)
+    add_as_operator = "domain", "add", "arranged.test", "--site", ana.site
+    world.create_records(ana.add("own.test") + home.run_json(*add_as_operator)["records"])
+    home.run_json("backup", tmp_path / "backup", "--bucket", ana.site)
+    home.run_json("bucket", "owner", ana.site, "--none")
+    home.run_json("user", "delete", ana.name)
+    home.run_json("user", "invite", ana.name)
+    home.run_json("restore", tmp_path / "backup", "--with-keys")
+    home.run_json("bucket", "owner", ana.site, ana.name)
+    for domain in "own.test", "arranged.test":
+        home.trousseau("domain", "verify", domain)
+    records = home.run_json(*add_as_operator)["records"]
+    home.trousseau("domain", "verify", "arranged.test")
+    assert aliases(world, ana.site) == []
+    world.create_records(records)
+    assert home.run_json("domain", "verify", "arranged.test")["proof"] == "verified"
+
+
 def test_deleting_a_user_deletes_their_claims(world):
     home, ana = world.home, SiteOwner(world.home)
     ana.add("gone.test")

@@ -10,8 +10,11 @@ use crate::metadata::Failure;
 use crate::parsed_request::ParsedRequest;
 use crate::worker::Worker;
 use protocol::bucket_settings::SettingKind;
+use protocol::metadata::identity::unqualified;
 use protocol::metadata::request::GetObject;
-use protocol::metadata::{ACCESS_LIST, Bucket, MetadataError, VersionId, stored_header};
+use protocol::metadata::{
+    ACCESS_LIST, Bucket, MetadataError, VersionId, stored_header, user_of_id,
+};
 use s3_wire::acl::{AccessList, Permission};
 use s3_wire::error::S3Error;
 use s3_wire::routing;
@@ -21,6 +24,21 @@ pub fn of_object(headers: &[(String, String)], bucket_owner: &str) -> AccessList
     stored_header(headers, ACCESS_LIST)
         .and_then(AccessList::from_text)
         .unwrap_or_else(|| AccessList::private(bucket_owner))
+}
+
+/// The form in which ACLs store the ID of a caller: `user/NAME#ID` for a user who has the name of
+/// a deleted user, and otherwise `id` itself.
+///
+/// # Errors
+/// The call to metadata failed.
+pub async fn acl_id(worker: &Worker, id: &str) -> Result<String, S3Error> {
+    let found = worker.credentials.acl_id(&worker.metadata, id).await;
+    Ok(found.map_err(Failure::from)?)
+}
+
+/// The ID that [`acl_id`] may have converted to `stored`.
+pub fn caller_id_of(stored: &str) -> &str {
+    user_of_id(stored).map_or(stored, |_| unqualified(stored))
 }
 
 /// The ACL that governs an action, and the permission that it must grant.
@@ -93,7 +111,11 @@ pub(crate) async fn allow(
             (actions, key, parsed.version())
         }
     };
-    let caller = authorized.caller_id();
+    let caller = match authorized.caller_id() {
+        Some(id) => Some(acl_id(&parsed.worker, id).await?),
+        None => None,
+    };
+    let caller = caller.as_deref();
     let is_public = !authorized.ignore_public_lists && !excludes_public(authorized, key, parsed);
     // Anyone who may write an object may set its ACL.
     let writes = actions.contains(&"s3:PutObject");

@@ -10,9 +10,9 @@
 use crate::limits::{CREDENTIALS_MAX, POLICIES_BYTES_MAX, STALE_RETRIES_MAX};
 use crate::metadata::MetadataLink;
 use protocol::bucket_settings::{Lifecycle, SettingKind, SettingKinds};
-use protocol::metadata::request::{Authorize, GetBucketSetting};
+use protocol::metadata::request::{Authorize, GetAclName, GetBucketSetting};
 use protocol::metadata::{
-    AccessKey, Authorization, Bucket, KeyUser, MetadataError, Rights, user_id,
+    AccessKey, Authorization, Bucket, KeyUser, MetadataError, Rights, user_id, user_of_id,
 };
 use s3_wire::acl::BucketAcl;
 use s3_wire::error::{ErrorCode, S3Error};
@@ -218,6 +218,8 @@ pub struct Credentials {
     /// setting through one thread therefore sees the change on all threads.
     newest: Arc<AtomicU64>,
     known: RefCell<HashMap<CacheKey, Rc<Authorized>>>,
+    /// See [`Self::acl_id`].
+    acl_ids: RefCell<HashMap<String, String>>,
     policies: Policies,
     /// Separate from `policies`, because clients choose these texts.
     session_policies: Policies,
@@ -230,6 +232,7 @@ impl Credentials {
             revision: Cell::new(0),
             newest,
             known: RefCell::default(),
+            acl_ids: RefCell::default(),
             policies: Policies::default(),
             session_policies: Policies::default(),
         }
@@ -272,6 +275,36 @@ impl Credentials {
             known.insert(name, authorized.clone());
         }
         Ok(authorized)
+    }
+
+    /// The form in which ACLs and the setting for access logs store a caller's ID. It differs only
+    /// for a user who has the name of a deleted user.
+    pub(crate) async fn acl_id(
+        &self,
+        metadata: &MetadataLink,
+        id: &str,
+    ) -> Result<String, MetadataError> {
+        let Some(user) = user_of_id(id) else {
+            return Ok(id.into());
+        };
+        if let Some(known) = self.acl_ids.borrow().get(id) {
+            return Ok(known.clone());
+        }
+        let operation = GetAclName { user: user.into() };
+        let (reply, revision) = match metadata.request_boxed(operation, 0).await {
+            Err(MetadataError::NoSuchUser) => return Ok(id.into()),
+            found => found?,
+        };
+        self.set_revision(revision);
+        let stored = user_id(&reply.name);
+        if revision == self.revision.get() {
+            let mut known = self.acl_ids.borrow_mut();
+            if known.len() >= CREDENTIALS_MAX {
+                known.clear();
+            }
+            known.insert(id.into(), stored.clone());
+        }
+        Ok(stored)
     }
 
     fn parse_reply(&self, revision: u64, reply: Authorization) -> Authorized {
@@ -389,6 +422,7 @@ impl Credentials {
         if revision > self.revision.get() {
             self.revision.set(revision);
             self.known.borrow_mut().clear();
+            self.acl_ids.borrow_mut().clear();
             self.newest.fetch_max(revision, Ordering::AcqRel);
         }
     }

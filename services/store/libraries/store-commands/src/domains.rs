@@ -159,9 +159,8 @@ async fn add(console: &Console, domain: &str, site: &str) -> Answer {
             detach(console, domain, &holder).await?;
             attach(console, domain, &site).await?;
         }
-        claim.site.clone_from(&site.name);
-        claim.save(console).await?;
     }
+    claim.assign(console, &site).await?;
     let targets = listing::targets(console).await;
     let row = listing::Row::of_claim(console, &claim, &targets).await?;
     if row.proof == listing::Proof::Verified {

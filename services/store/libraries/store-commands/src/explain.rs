@@ -5,10 +5,11 @@
 //! compares the two.
 
 use crate::access_keys::authorize;
-use crate::{access_keys, buckets, users};
+use crate::{access_keys, buckets, users, vault};
 use console::Console;
 use console::report::{Answer, CommandError, Report};
 use protocol::bucket_settings::SettingKind;
+use protocol::metadata::identity::{FIRST_USER_PREFIX, acl_name};
 use protocol::metadata::{
     ACCESS_LIST, AccessKey, Authorization, Bucket, Grantee, Rights, User, stored_header, user_id,
 };
@@ -17,6 +18,7 @@ use s3_wire::policy::{AccessRequest, Context, EXISTING_TAG, Policy, PolicyOwner,
 use s3_wire::settings::PublicAccessBlock;
 use s3_wire::tags::Tag;
 use serde_json::{Value, json};
+use std::collections::HashMap;
 
 /// An object, which need not exist.
 struct Object<'a> {
@@ -78,10 +80,16 @@ pub(crate) async fn explain(console: &Console, bucket: &str, key: &str) -> Answe
         }
     }
     let shares = buckets::sharing::shares(console, &bucket.name).await?;
+    let mut first_users = HashMap::new();
+    if object.list.is_some() {
+        let entries = vault::list(console, FIRST_USER_PREFIX).await?;
+        first_users.extend(entries.into_iter().map(|entry| (entry.name, entry.value)));
+    }
     // One call for each user would be slow, so their rights are derived from the shares.
     let mut caller = anonymous;
     let visit = |user: &User| {
-        caller.key = Some(key_of(user));
+        let first_user = first_users.get(&format!("{FIRST_USER_PREFIX}{}", user.name));
+        caller.key = Some(key_of(user, first_user.map(Vec::as_slice)));
         let mut user_rules = share_rules(user, &bucket, &shares);
         if is_confined && user_rules.is_empty() {
             return;
@@ -120,9 +128,9 @@ impl Rule {
 }
 
 /// A user as policies and ACLs see them.
-fn key_of(user: &User) -> AccessKey {
+fn key_of(user: &User, first_user: Option<&[u8]>) -> AccessKey {
     AccessKey {
-        access_key: user_id(&user.name),
+        access_key: user_id(acl_name(&user.qualified_name(), first_user)),
         secret_key: String::new(),
         name: user.name.clone(),
         root: false,

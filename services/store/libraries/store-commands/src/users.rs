@@ -1,5 +1,6 @@
 //! `user`: the accounts of people, with their quotas and roles.
 
+mod deletion;
 pub(crate) mod groups;
 pub(crate) mod invitation;
 pub(crate) mod keys;
@@ -120,7 +121,7 @@ impl Command {
             Self::Role { user, role } => set_role(console, &user, &role).await,
             Self::Suspend { user } => suspend(console, &user).await,
             Self::Resume { user } => resume(console, &user).await,
-            Self::Delete { user } => delete(console, &user).await,
+            Self::Delete { user } => deletion::delete(console, &user).await,
             Self::Session(command) => command.run(console).await,
             Self::Key(command) => command.run(console).await,
         }
@@ -248,29 +249,4 @@ async fn resume(console: &Console, name: &str) -> Answer {
         format!("User {name} can log in and use their keys."),
         json!({"user": name, "suspended": false}),
     )
-}
-
-async fn delete(console: &Console, name: &str) -> Answer {
-    let user = find(console, name).await?;
-    if !user.buckets.is_empty() {
-        let names = Vec::from_iter(user.buckets.iter().map(|(name, _)| name.as_str()));
-        return Err(CommandError::Failed(format!(
-            "user {name} owns {}: {}. Delete them, or transfer them with `trousseau bucket owner BUCKET USER`. `trousseau user suspend {name}` ends the user's access and keeps the buckets",
-            count(names.len(), "bucket"),
-            names.join(", ")
-        )));
-    }
-    let (sessions, keys) = sessions_and_keys(console, name).await?;
-    crate::domains::delete_claims_of(console, name).await?;
-    change(console, name, request::DeleteUser { user: name.into() }).await?;
-    let sentence = format!(
-        "Deleted user {name} with their login, {}, {} and {}. Policies and ACLs that name {name} would apply to a new user of this name.",
-        count(sessions.len(), "session"),
-        count(keys.len(), "key"),
-        count(user.groups.len(), "group membership")
-    );
-    let fields = json!({
-        "deleted": name, "sessions": sessions.len(), "keys": keys.len(), "groups": user.groups,
-    });
-    done(sentence, fields)
 }

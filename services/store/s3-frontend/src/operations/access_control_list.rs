@@ -8,6 +8,7 @@
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/about-object-ownership.html>
 
 use http::HeaderMap;
+use object_http::access_lists::{acl_id, caller_id_of};
 use object_http::admission::Admission;
 use object_http::metadata::Failure;
 use protocol::metadata::{ACCESS_LIST, ACCESS_LIST_BYTES_MAX, MetadataError};
@@ -31,7 +32,7 @@ pub(super) enum Level {
 /// `None` means the default ACL, in which the bucket owner has full control.
 ///
 /// # Errors
-/// The errors of [`acl::requested`] and [`check`]; `AccessControlListNotSupported`.
+/// The errors of [`acl::requested`] and [`prepare`]; `AccessControlListNotSupported`.
 pub(super) async fn acl_for_new_object(
     admission: &Admission,
     headers: &HeaderMap,
@@ -61,8 +62,8 @@ pub(super) async fn acl_for_new_object(
     {
         list.owner = bucket_owner.to_owned();
     }
-    check(admission, &list).await?;
     let is_default = list == AccessList::private(bucket_owner);
+    let list = prepare(admission, list, None).await?;
     Ok((!is_default).then(|| (ACCESS_LIST.to_owned(), list.to_text())))
 }
 
@@ -91,19 +92,48 @@ pub(super) fn single_owner(admission: &Admission) -> Owners<'_> {
     }
 }
 
-/// Checks a new ACL in a bucket with ACLs enabled.
+/// Checks a new ACL in a bucket with ACLs enabled, and converts its IDs with [`acl_id`]. The client
+/// may have copied grants from `previous`, where a name can mean a deleted user.
 ///
 /// # Errors
 /// `AccessDenied` for a public ACL that the bucket forbids; `InvalidArgument` for a grant to a key
-/// that does not exist.
-pub(super) async fn check(admission: &Admission, list: &AccessList) -> Result<(), S3Error> {
+/// or a user that does not exist.
+pub(super) async fn prepare(
+    admission: &Admission,
+    mut list: AccessList,
+    previous: Option<&AccessList>,
+) -> Result<AccessList, S3Error> {
     if list.is_public() && !admission.may_have_public_lists() {
         return Err(ErrorCode::AccessDenied.into());
     }
+    check_grantees(admission, &list).await?;
+    let keeps_owner = previous.is_some_and(|previous| previous.owner == list.owner);
+    for grant in &mut list.grants {
+        let is_copied = previous.is_some_and(|previous| previous.grants.contains(grant));
+        let Grantee::Account(id) = &mut grant.grantee else {
+            continue;
+        };
+        if keeps_owner && *id == list.owner {
+            continue;
+        }
+        let current = acl_id(admission.worker(), caller_id_of(id)).await?;
+        if current != *id && (is_copied || caller_id_of(id) != id.as_str()) {
+            let message =
+                format!("{id} is a deleted user. The current user of this name is {current}");
+            return Err(S3Error::with(ErrorCode::InvalidArgument, message));
+        }
+        *id = current;
+    }
+    list.owner = acl_id(admission.worker(), &list.owner).await?;
     if list.to_text().len() > ACCESS_LIST_BYTES_MAX {
         let message = "The access control list has too many grants";
         return Err(S3Error::with(ErrorCode::InvalidRequest, message));
     }
+    Ok(list)
+}
+
+/// Checks that the keys and the names of users in an ACL exist.
+async fn check_grantees(admission: &Admission, list: &AccessList) -> Result<(), S3Error> {
     let worker = admission.worker();
     let bucket_owner = admission.bucket().ok().map(|bucket| bucket.owner.as_str());
     for grant in &list.grants {
@@ -119,7 +149,7 @@ pub(super) async fn check(admission: &Admission, list: &AccessList) -> Result<()
         if known.contains(&Some(id)) {
             continue;
         }
-        let found = worker.authorize(Some(id), None).await;
+        let found = worker.authorize(Some(caller_id_of(id)), None).await;
         match found {
             Ok(_) => {}
             Err(MetadataError::NoSuchAccessKey) => {

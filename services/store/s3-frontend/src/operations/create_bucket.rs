@@ -3,7 +3,7 @@
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_CreateBucket.html>
 
 use super::access_control_list::{
-    OWNERSHIP, check, check_new_bucket, single_owner, with_stored_ids,
+    OWNERSHIP, check_new_bucket, prepare, single_owner, with_stored_ids,
 };
 use super::bucket_settings::write_to;
 use crate::request::Request;
@@ -159,7 +159,7 @@ async fn access_lists(request: &Request<'_>) -> Result<Option<BucketAcl>, S3Erro
         owner: owner.to_owned(),
         grants: with_stored_ids(&request.admission, grants, owners),
     };
-    check(&request.admission, &list).await?;
+    let list = prepare(&request.admission, list, None).await?;
     Ok(Some(BucketAcl { ownership, list }))
 }
 

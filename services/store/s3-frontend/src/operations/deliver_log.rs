@@ -4,12 +4,13 @@
 
 use super::put_bytes::put_bytes;
 use object_http::access::RequiredRight;
+use object_http::access_lists::{acl_id, caller_id_of};
 use object_http::admission::admit;
 use object_http::authentication::Authentication;
 use object_http::credentials::Logging;
 use object_http::parsed_request::ParsedRequest;
 use object_http::worker::Worker;
-use s3_wire::error::S3Error;
+use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::names::check_key;
 use std::rc::Rc;
 
@@ -23,7 +24,12 @@ pub(crate) async fn deliver_log(
     check_key(key)?;
     let target = &logging.target.target_bucket;
     let parsed = Rc::new(ParsedRequest::internal_put(worker, target, key)?);
-    let authentication = Authentication::OnBehalf(&logging.access_key);
+    let caller = caller_id_of(&logging.access_key);
+    let authentication = Authentication::OnBehalf(caller);
     let (admission, _) = admit(&parsed, &authentication, RequiredRight::Write, false).await?;
+    if acl_id(worker, caller).await? != logging.access_key {
+        let message = "The user who turned on logging has been deleted";
+        return Err(S3Error::with(ErrorCode::InvalidAccessKeyId, message));
+    }
     put_bytes(&Rc::new(admission), key, "text/plain", text.as_bytes()).await
 }

@@ -14,12 +14,14 @@ mod duplicates;
 mod lints;
 mod parse;
 mod pattern;
+mod renaming;
 #[cfg(test)]
 mod tests;
 
 pub use actions::{ResourceType, action, implemented_actions};
 pub use conditions::EXISTING_TAG;
 pub use pattern::matches;
+pub use renaming::rename_users;
 
 use crate::error::{ErrorCode, S3Error};
 use conditions::Condition;

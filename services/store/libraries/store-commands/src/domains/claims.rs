@@ -2,10 +2,11 @@
 //! was created keeps a restore from giving a claim to another user of the same name. Claims without
 //! a user are named `domain//DOMAIN`.
 
+use crate::access_keys::authorize;
 use crate::{caller, random, users, vault};
 use console::Console;
 use console::report::CommandError;
-use protocol::metadata::{VaultEntry, VaultSecret, request};
+use protocol::metadata::{Bucket, MetadataError, User, VaultEntry, VaultSecret, request, user_id};
 use serde::{Deserialize, Serialize};
 
 const PREFIX: &str = "domain/";
@@ -22,19 +23,34 @@ pub(super) struct Claim {
     /// The text of the TXT record. It is random, so it proves nothing for another user, in another
     /// cluster, or after the claim is removed.
     pub(super) proof: String,
+    /// In an operator's claim: the permanent ID of the user for whose site the proof was issued.
+    site_owner: Option<String>,
     #[serde(skip)]
     entry_name: String,
     #[serde(skip)]
     revision: u64,
 }
 
+fn user_prefix(user: &User) -> String {
+    format!("{PREFIX}{}/{}/", user.name, user.created_ms)
+}
+
 async fn prefix_of(console: &Console, user: Option<&str>) -> Result<String, CommandError> {
     Ok(match user {
-        Some(name) => format!(
-            "{PREFIX}{name}/{}/",
-            users::find(console, name).await?.created_ms
-        ),
+        Some(name) => user_prefix(&users::find(console, name).await?),
         None => format!("{PREFIX}/"),
+    })
+}
+
+fn new_proof() -> Result<String, CommandError> {
+    let token: [u8; 16] = random::bytes()?;
+    Ok(format!("{PROOF_PREFIX}{}", hex::encode(token)))
+}
+
+async fn owner_of(console: &Console, site: &Bucket) -> Result<Option<String>, CommandError> {
+    Ok(match site.owning_user() {
+        Some(name) => Some(users::find(console, name).await?.id()),
+        None => None,
     })
 }
 
@@ -45,14 +61,58 @@ impl Claim {
         user: Option<String>,
         domain: &str,
     ) -> Result<Self, CommandError> {
-        let token: [u8; 16] = random::bytes()?;
         Ok(Self {
             entry_name: prefix_of(console, user.as_deref()).await? + domain,
             user,
             domain: domain.into(),
             site: String::new(),
-            proof: format!("{PROOF_PREFIX}{}", hex::encode(token)),
+            proof: new_proof()?,
+            site_owner: None,
             revision: 0,
+        })
+    }
+
+    /// Points the claim to a site, and stores it. A proof that an operator has issued for one
+    /// user's site is replaced if this site has another owner.
+    pub(super) async fn assign(
+        &mut self,
+        console: &Console,
+        site: &Bucket,
+    ) -> Result<(), CommandError> {
+        if caller::confined_user().is_none() {
+            let owner = owner_of(console, site).await?;
+            if self.site_owner.is_some() && self.site_owner != owner {
+                self.proof = new_proof()?;
+            }
+            self.site_owner = owner;
+        } else {
+            self.site_owner = None;
+        }
+        self.site.clone_from(&site.name);
+        self.save(console).await
+    }
+
+    /// Whether the proof belongs to someone other than those who now manage the site: the names of
+    /// the user and of the site may have been reused.
+    pub(super) async fn is_orphaned(&self, console: &Console) -> Result<bool, CommandError> {
+        if let Some(name) = &self.user {
+            let user = match console.read(request::GetUser { user: name.clone() }).await {
+                Err(CommandError::Metadata(MetadataError::NoSuchUser)) => return Ok(true),
+                user => user?,
+            };
+            if !self.entry_name.starts_with(&user_prefix(&user)) {
+                return Ok(true);
+            }
+            if self.site_owner.is_none() && user.role.is_none() && !user.suspended {
+                let found = authorize(console, Some(&user_id(name)), Some(&self.site)).await?;
+                return Ok(found.bucket.is_some() && !found.rights.owner);
+            }
+        }
+        Ok(match super::holder_of(console, &self.site).await? {
+            Some(site) if self.site_owner.is_some() => {
+                self.site_owner != owner_of(console, &site).await?
+            }
+            _ => false,
         })
     }
 
@@ -105,7 +165,7 @@ impl Claim {
     }
 
     /// Stores the claim, unless it has changed since it was read.
-    pub(super) async fn save(&self, console: &Console) -> Result<(), CommandError> {
+    async fn save(&self, console: &Console) -> Result<(), CommandError> {
         let entry = VaultEntry {
             name: self.entry_name.clone(),
             revision: self.revision,

@@ -42,9 +42,14 @@ fn admit(limit: &'static LocalKey<RefCell<RateLimit>>, what: &str) -> Result<(),
 
 pub(super) async fn verify(console: &Console, domain: &str) -> Answer {
     check_available(console, domain).await?;
-    let claims = Claim::visible(console, |claim| claim.domain == domain).await?;
     let holder = holder_of(console, domain).await?;
     let is_attached = |claim: &Claim| holder.as_ref().is_some_and(|one| one.name == claim.site);
+    let mut claims = Vec::new();
+    for claim in Claim::visible(console, |claim| claim.domain == domain).await? {
+        if is_attached(&claim) || !claim.is_orphaned(console).await? {
+            claims.push(claim);
+        }
+    }
     let claim = match claims.as_slice() {
         [] => {
             return fail(format!(

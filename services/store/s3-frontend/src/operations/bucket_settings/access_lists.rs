@@ -2,14 +2,14 @@
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/acl-overview.html>
 
-use super::super::access_control_list::{Level, check, check_redundant, with_stored_ids};
+use super::super::access_control_list::{Level, check_redundant, prepare, with_stored_ids};
 use super::super::change_attributes::change_attributes;
 use super::super::owners::{owner, shown_id};
 use super::{body, read, text, write};
 use crate::request::Request;
 use http::StatusCode;
 use object_http::access::{RequiredRight, Target};
-use object_http::access_lists::of_object;
+use object_http::access_lists::{acl_id, of_object};
 use object_http::find_object::find_object;
 use object_http::response::{self, Response};
 use protocol::bucket_settings::SettingKind;
@@ -44,7 +44,7 @@ pub(crate) async fn put_bucket_acl(request: &mut Request<'_>) -> Result<Response
                 grants: requested(request, &bucket_owner, &bucket_owner).await?,
                 owner: bucket_owner,
             };
-            check(&request.admission, &list).await?;
+            let list = prepare(&request.admission, list, copied_from(request, &lists.list)).await?;
             let ownership = lists.ownership;
             store(request, Some(&BucketAcl { ownership, list })).await?;
         }
@@ -75,9 +75,10 @@ pub(crate) async fn put_object_acl(request: &mut Request<'_>) -> Result<Response
     let bucket_owner = request.admission.bucket()?.owner.clone();
     let list = AccessList {
         grants: requested(request, &current.owner, &bucket_owner).await?,
-        owner: current.owner,
+        owner: current.owner.clone(),
     };
-    check(&request.admission, &list).await?;
+    let mut list = prepare(&request.admission, list, copied_from(request, &current)).await?;
+    list.owner = current.owner;
     let change = AttributeChange::AccessList(list.to_text());
     change_attributes(request, change, StatusCode::OK).await
 }
@@ -108,12 +109,14 @@ pub(crate) async fn put_ownership(request: &mut Request<'_>) -> Result<Response,
     {
         return Err(ErrorCode::InvalidBucketAclWithObjectOwnership.into());
     }
+    let owner = acl_id(
+        request.admission.worker(),
+        &request.admission.bucket()?.owner,
+    )
+    .await?;
     let lists = ownership.map(|ownership| BucketAcl {
         ownership,
-        list: match (&current, request.admission.bucket()) {
-            (Some(lists), _) => lists.list.clone(),
-            (None, bucket) => AccessList::private(bucket.map_or("", |bucket| &bucket.owner)),
-        },
+        list: current.map_or_else(|| AccessList::private(&owner), |lists| lists.list),
     });
     if lists.is_some() || before.is_some() {
         store(request, lists.as_ref()).await?;
@@ -169,7 +172,15 @@ async fn object_acl(request: &Request<'_>) -> Result<AccessList, S3Error> {
     let bucket = request.admission.bucket()?;
     let version = request.parameters.version()?;
     let object = find_object(&request.admission, bucket, request.key(), version).await?;
-    Ok(of_object(&object.headers, &bucket.owner))
+    let owner = acl_id(request.admission.worker(), &bucket.owner).await?;
+    Ok(of_object(&object.headers, &owner))
+}
+
+/// The ACL whose IDs a request may repeat. Clients read, edit and write back documents, but they
+/// write grant headers from scratch.
+fn copied_from<'a>(request: &Request<'_>, current: &'a AccessList) -> Option<&'a AccessList> {
+    let mut names = request.parameters.headers.keys();
+    (!names.any(|name| name.as_str().starts_with("x-amz-grant-"))).then_some(current)
 }
 
 /// The grants in the headers or in the body of a request.

@@ -6,6 +6,7 @@ use super::{body, read, write};
 use crate::request::Request;
 use http::StatusCode;
 use object_http::access::{RequiredRight, Target};
+use object_http::access_lists::acl_id;
 use object_http::credentials::Logging;
 use object_http::response::{self, Response};
 use protocol::bucket_settings::SettingKind;
@@ -31,7 +32,7 @@ pub(crate) async fn put(request: &mut Request<'_>) -> Result<Response, S3Error> 
         if let Some(target) = &target {
             check(request, target).await?;
         }
-        let access_key = request.admission.caller_id().to_owned();
+        let access_key = acl_id(request.admission.worker(), request.admission.caller_id()).await?;
         let logging = target.map(|target| Logging { access_key, target });
         let document = logging.map(|logging| logging.to_bytes());
         write(request, SettingKind::Logging, document).await?;
