@@ -26,6 +26,9 @@ pub struct Arguments {
     pub is_dry_run: bool,
     /// Also restore access keys.
     pub with_keys: bool,
+    /// The command is `backups restore`, which has no `--with-keys`. It gives a bucket that it
+    /// creates back to the users, groups and keys that still exist.
+    pub is_console: bool,
 }
 
 /// Reads the passphrase from the first line of a file.

@@ -104,8 +104,8 @@ async fn copy_all(
     let at_ms = runtime::unix_ms();
     let keys = keys(node).await?;
     let kms_keys = node.get(KmsKeys).await?;
-    let vault = vault(node).await?;
-    let users = crate::users::copy(node, &buckets).await?;
+    let mut vault = vault(node).await?;
+    let users = crate::users::copy(node, &buckets, &mut vault).await?;
     // Take all snapshots up front, so that the buckets are consistent with each other.
     let mut taken = Vec::new();
     for bucket in buckets {

@@ -214,11 +214,15 @@ pub(crate) fn restore_report(
         Some(backup) => format!("{bucket}: use --backup {backup} --bucket {bucket} --with-keys"),
         None => format!("{bucket}: not in any backup at this target"),
     };
+    let skipped = match arguments.is_console {
+        true => "Skipped, because this access may have been revoked since the backup:",
+        false => "Skipped (add --with-keys to apply):",
+    };
     let absent_lines: Vec<String> = absent.iter().map(describe).collect();
     let mut lines = [
         vec![summary],
         section(changes, &result.changes),
-        section("Skipped (add --with-keys to apply):", &result.withheld),
+        section(skipped, &result.withheld),
         result.notes.clone(),
         section("This backup does not contain these buckets:", &absent_lines),
         section("The backup has damaged files:", &damage),

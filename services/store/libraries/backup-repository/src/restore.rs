@@ -6,6 +6,7 @@
 //! resume an interrupted restore.
 
 mod buckets;
+mod identities;
 mod keys;
 mod objects;
 mod progress;
@@ -17,6 +18,7 @@ use crate::node::Node;
 use crate::records::{Backup, BucketCopy, Loss};
 use crate::repository::Repository;
 use crate::{Failure, Result};
+use identities::Identities;
 use progress::{Progress, Stage};
 use protocol::metadata::{Bucket, Request};
 use std::collections::HashMap;
@@ -46,6 +48,9 @@ struct Restore<'a> {
     is_dry_run: bool,
     /// Whether access keys, users, rights, roles and certificates are restored.
     with_keys: bool,
+    /// See [`Arguments::is_console`].
+    is_console: bool,
+    identities: Identities<'a>,
     result: RestoreResult,
 }
 
@@ -58,6 +63,10 @@ struct Destination<'a> {
     is_new: bool,
     /// Whether this run, or the interrupted run that it resumes, created the bucket.
     is_created_by_restore: bool,
+    /// Whether the saved owner gets the bucket back without `--with-keys`.
+    regains_owner: bool,
+    /// The same for the rights of users, groups and keys.
+    regains_rights: bool,
 }
 
 pub(crate) async fn restore(
@@ -74,10 +83,13 @@ pub(crate) async fn restore(
     let is_full_restore = arguments.buckets.is_empty();
     let with_keys = arguments.with_keys || is_full_restore && is_new_node;
     let mut progress = Progress::begin(node, repository, arguments, name, with_keys).await?;
+    let with_keys = with_keys || progress.stage == Stage::KeysAndSettings;
     let mut restore = Restore {
         node,
         is_dry_run: arguments.is_dry_run,
-        with_keys: with_keys || progress.stage == Stage::KeysAndSettings,
+        with_keys,
+        is_console: arguments.is_console,
+        identities: Identities::read(node, backup, with_keys && is_full_restore).await?,
         result: RestoreResult::default(),
     };
 

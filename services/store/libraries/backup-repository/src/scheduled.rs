@@ -66,6 +66,7 @@ impl ScheduledBackup {
                     buckets: vec![bucket],
                     backup,
                     name: destination,
+                    is_console: true,
                     ..Arguments::default()
                 };
                 self.restore(&arguments).map(BackupAnswer::Restored)

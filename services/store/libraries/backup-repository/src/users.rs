@@ -1,10 +1,12 @@
 //! The users and groups in a backup.
 
 use crate::Result;
-use crate::node::Node;
+use crate::files::{decode, encode};
+use crate::node::{Node, OWN_ENTRIES};
 use protocol::metadata::request::{ExportUser, ListGroups, ListShares, ListUsers};
 use protocol::metadata::{
-    Bucket, Grantee, MetadataError, PAGE_MAX, Rights, User, UserBackup, reply,
+    Bucket, Grantee, Group, MetadataError, PAGE_MAX, Rights, User, UserBackup, VaultEntry,
+    VaultSecret, reply,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -17,6 +19,23 @@ pub(crate) struct UserCopies {
     pub(crate) groups: Vec<String>,
     /// By bucket name.
     pub(crate) shares: BTreeMap<String, Vec<(Grantee, Rights)>>,
+}
+
+/// The entry of a backup's vault that has the groups with their dates. Release 0.3 ignores it, but
+/// could not read a record with a new field.
+fn groups_entry() -> String {
+    format!("{OWN_ENTRIES}groups")
+}
+
+/// When each group of a backup was created; empty for a backup of release 0.3.
+pub(crate) fn group_dates(vault: &[VaultEntry]) -> Result<BTreeMap<String, u64>> {
+    let name = groups_entry();
+    let entry = vault.iter().find(|entry| entry.name == name);
+    let groups: Vec<Group> = entry.map_or(Ok(Vec::new()), |entry| decode(&entry.value))?;
+    Ok(groups
+        .into_iter()
+        .map(|group| (group.name, group.created_ms))
+        .collect())
 }
 
 /// All users of the node, ordered by name.
@@ -40,7 +59,11 @@ pub(crate) async fn list(node: &Node) -> Result<Vec<User>> {
 
 /// Copies all users and groups, and their rights on `buckets`. Leaves out whatever is deleted in
 /// the meantime.
-pub(crate) async fn copy(node: &Node, buckets: &[Bucket]) -> Result<UserCopies> {
+pub(crate) async fn copy(
+    node: &Node,
+    buckets: &[Bucket],
+    vault: &mut Vec<VaultEntry>,
+) -> Result<UserCopies> {
     let mut copies = UserCopies::default();
     for User { name, .. } in list(node).await? {
         match node.try_get(ExportUser { user: name }).await? {
@@ -51,6 +74,13 @@ pub(crate) async fn copy(node: &Node, buckets: &[Bucket]) -> Result<UserCopies> 
         }
     }
     let groups = node.get(ListGroups).await?;
+    vault.push(VaultEntry {
+        name: groups_entry(),
+        revision: 0,
+        value: encode(&groups)?,
+        due_ms: None,
+        secret: VaultSecret::Plain(Vec::new()),
+    });
     copies.groups = groups.into_iter().map(|group| group.name).collect();
     if copies.users.is_empty() && copies.groups.is_empty() {
         return Ok(copies);

@@ -1,5 +1,6 @@
 //! Creates the buckets that are missing on the node, and restores their settings.
 
+use super::identities::Presence;
 use super::keys::RightsByKey;
 use super::progress::{Progress, Stage};
 use super::{Destination, Restore};
@@ -7,7 +8,7 @@ use crate::records::{BucketCopy, Loss};
 use crate::{Failure, Result, with_context};
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::request::{
-    AddAlias, CreateBucket, GetBucketSetting, GetUsage, PutNotification, PutObjectLock,
+    AddAlias, CreateBucket, GetBucketSetting, GetUsage, ListShares, PutNotification, PutObjectLock,
     PutVersioning, SetBucketSetting, SetQuota, SetRights,
 };
 use protocol::metadata::{Bucket, MetadataError, Quota, Rights, Versioning};
@@ -20,15 +21,24 @@ const GRANTS: [SettingKind; 3] = [
     SettingKind::Functions,
 ];
 
-/// Whether another user has reused the name of the saved bucket, and would receive its objects.
-fn is_taken_by_user(known: &Bucket, saved: &Bucket) -> bool {
-    known.name == saved.name
-        && known.created_ms != saved.created_ms
-        && known.owning_user().is_some()
-        && known.owner != saved.owner
-}
-
 impl Restore<'_> {
+    /// Whether an existing bucket is someone else's, who would receive the saved objects. The saved
+    /// bucket itself is not if an operator has transferred it, except to a namesake of its owner.
+    async fn is_foreign(&self, known: &Bucket, saved: &Bucket) -> Result<bool> {
+        let is_transferred = known.hash_key == saved.hash_key && known.owner != saved.owner;
+        if is_transferred || self.identities.is_same_owner(&known.owner, &saved.owner) {
+            return Ok(false);
+        }
+        if !known.owner.is_empty() || saved.owning_user().is_none() {
+            return Ok(known.owning_user().or(saved.owning_user()).is_some());
+        }
+        let bucket = known.name.clone();
+        let shares = self.node.get(ListShares { bucket }).await?;
+        Ok(shares
+            .iter()
+            .any(|(grantee, _)| self.identities.presence(grantee) != Presence::Same))
+    }
+
     /// Finds or creates the destination bucket `name`. `None` if another bucket has taken the name.
     pub(super) async fn open_bucket<'a>(
         &mut self,
@@ -52,16 +62,33 @@ impl Restore<'_> {
             bucket.owner.clear();
         }
         let found = match existing.get(name) {
-            Some(known) if !is_created_by_restore && is_taken_by_user(known, &copy.bucket) => None,
+            Some(known)
+                if !is_created_by_restore && self.is_foreign(known, &copy.bucket).await? =>
+            {
+                None
+            }
             Some(known) => Some(known.clone()),
             None => self.create_bucket(bucket, copy.lock.is_some()).await?,
         };
         let Some(bucket) = found else {
-            let loss = Loss::in_bucket(name, "another bucket has this name or alias; use --as");
+            let loss = Loss::in_bucket(
+                name,
+                "another bucket has this name or alias; use --as with a new name",
+            );
             self.result.lost.push(loss);
             return Ok(None);
         };
+        // The original bucket may have been transferred or made private since the backup.
+        let original = existing
+            .get(&copy.bucket.name)
+            .filter(|one| one.name != name);
+        let is_transferred = original.is_some_and(|one| {
+            one.hash_key == copy.bucket.hash_key && one.owner != copy.bucket.owner
+        });
+        let regains_access = self.is_console && is_created_by_restore;
         let destination = Destination {
+            regains_owner: regains_access && !is_transferred,
+            regains_rights: regains_access && original.is_none(),
             copy,
             bucket,
             is_new,
@@ -69,10 +96,7 @@ impl Restore<'_> {
         };
         if is_new || is_created_by_restore && progress.stage != Stage::Objects {
             self.reset_owner(&destination.bucket, rights).await?;
-            // The original bucket may have been made private since the backup.
-            let original_exists =
-                name != copy.bucket.name && existing.contains_key(&copy.bucket.name);
-            self.settings(&destination, self.with_keys || !original_exists)
+            self.settings(&destination, self.with_keys || original.is_none())
                 .await?;
         }
         Ok(Some(destination))
@@ -208,11 +232,15 @@ impl Restore<'_> {
         if !destination.is_new && self.node.get(present).await?.is_some() {
             return Ok(());
         }
+        let document = match self.is_dry_run {
+            true => document.into(),
+            false => self.identities.setting(kind, document).await?,
+        };
         let change = SetBucketSetting {
             name: name.clone(),
             bucket,
             kind,
-            document: Some(document.into()),
+            document: Some(document),
         };
         let description = format!("set the {kind:?} setting of the bucket {name}");
         self.apply(description, change).await

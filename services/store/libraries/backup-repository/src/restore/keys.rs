@@ -5,8 +5,9 @@ use super::{Destination, Restore};
 use crate::Result;
 use crate::node::{Node, OWN_ENTRIES};
 use crate::records::{Backup, KeyCopy};
+use protocol::metadata::identity::FIRST_USER_PREFIX;
 use protocol::metadata::request::{
-    CreateKey, GetKeyPolicy, KmsKeys, PutKmsKey, SetKeyPolicy, SetRights,
+    CreateKey, GetKeyPolicy, KmsKeys, RestoreKmsKey, SetKeyPolicy, SetRights,
 };
 use protocol::metadata::{KmsKey, Rights, VaultEntry};
 use std::collections::{HashMap, HashSet};
@@ -58,7 +59,7 @@ impl Restore<'_> {
                     ..copy.clone()
                 };
                 let description = format!("add version {version} of the KMS key {:?}", copy.name);
-                self.apply(description, PutKmsKey(key)).await?;
+                self.apply(description, RestoreKmsKey(key)).await?;
             }
         }
         Ok(())
@@ -68,6 +69,7 @@ impl Restore<'_> {
     pub(super) async fn vault(&mut self, copies: &[VaultEntry]) -> Result<()> {
         for copy in copies {
             if copy.name.starts_with(OWN_ENTRIES)
+                || copy.name.starts_with(FIRST_USER_PREFIX)
                 || self.node.vault_entry(&copy.name).await?.is_some()
             {
                 continue;
@@ -149,16 +151,15 @@ impl Restore<'_> {
         destinations: &[Destination<'_>],
         known: &RightsByKey,
     ) -> Result<()> {
-        let names = destinations
-            .iter()
-            .map(|one| (&one.copy.bucket.name, &one.bucket.name));
-        let names: HashMap<&String, &String> = names.collect();
+        let names = destinations.iter().map(|one| (&one.copy.bucket.name, one));
+        let names: HashMap<_, _> = names.collect();
         for KeyCopy { key, rights, .. } in copies {
             let known = known.get(&key.access_key);
             for (bucket, saved) in rights {
-                let Some(&bucket) = names.get(bucket) else {
+                let Some(destination) = names.get(bucket) else {
                     continue;
                 };
+                let bucket = &destination.bucket.name;
                 let present = known
                     .and_then(|known| known.get(bucket))
                     .copied()
@@ -174,7 +175,7 @@ impl Restore<'_> {
                     key.name,
                     describe(rights)
                 );
-                if !self.with_keys {
+                if !(self.with_keys || destination.regains_rights && known.is_some()) {
                     self.result.withheld.push(description);
                     continue;
                 }

@@ -125,7 +125,7 @@ impl Restore<'_> {
         bucket: &Bucket,
         versions: Vec<VersionCopy>,
     ) -> Result<()> {
-        let (complete, incomplete): (Vec<_>, Vec<_>) = versions
+        let (mut complete, incomplete): (Vec<_>, Vec<_>) = versions
             .into_iter()
             .partition(|copy| copy.is_complete(repository));
         let lost = incomplete
@@ -141,6 +141,9 @@ impl Restore<'_> {
                 self.result.changes.push(change);
             }
             return Ok(());
+        }
+        for copy in &mut complete {
+            self.identities.version(&mut copy.version).await?;
         }
         let writer = Writer {
             node: self.node,

@@ -1,14 +1,21 @@
 //! Restores users, groups, the owners of buckets, and shares. Like access keys, they need
-//! `--with-keys`, and existing ones stay as they are.
+//! `--with-keys`, except as [`Destination`] says. Existing ones stay as they are.
 
+use super::identities::Presence;
 use super::{Destination, Restore};
-use crate::users::{self, UserCopies};
+use crate::users::UserCopies;
 use crate::{Result, with_context};
+use protocol::bucket_settings::SettingKind;
+use protocol::metadata::identity::ID_SEPARATOR;
 use protocol::metadata::request::{
-    CreateGroup, ListGroups, ListShares, RestoreUser, SetBucketOwner, ShareBucket,
+    Authorize, FindPolicies, ListShares, RestoreGroup, RestoreUser, SetBucketOwner,
+    SetBucketSetting, ShareBucket,
 };
-use protocol::metadata::{Grantee, MetadataError, Request, Rights, UserBackup, user_id};
-use std::collections::{HashMap, HashSet};
+use protocol::metadata::{
+    Grantee, MetadataError, PolicyHolder, Request, Rights, UserBackup, user_id,
+};
+use s3_wire::policy::rename_users;
+use std::collections::HashSet;
 
 impl Restore<'_> {
     /// Call it after the buckets exist, because keys can be limited to them. A restore of chosen
@@ -31,26 +38,22 @@ impl Restore<'_> {
         let is_needed = |id: &String| is_full_restore || needed.contains(id);
         // The IDs of the users and groups that the node has, or would have with --with-keys.
         let mut known = HashSet::new();
-        let groups = self.node.get(ListGroups).await?;
         for name in &copies.groups {
-            let id = Grantee::Group(name.clone()).id();
-            if is_needed(&id) && groups.iter().all(|group| group.name != *name) {
-                let create = CreateGroup {
-                    group: name.clone(),
-                };
-                self.grant(format!("create the group {name}"), create)
-                    .await?;
+            let group = Grantee::Group(name.clone());
+            if self.identities.presence(&group) == Presence::Same
+                || is_needed(&group.id()) && self.group(name).await?
+            {
+                known.insert(group.id());
             }
-            known.insert(id);
         }
-        let present = users::list(self.node).await?.into_iter();
-        let present: HashMap<_, _> = present.map(|user| (user.name, user.created_ms)).collect();
         for copy in &copies.users {
             let id = user_id(&copy.user.name);
-            let created_ms = present.get(&copy.user.name).copied();
-            if is_needed(&id) && self.user(copy, created_ms).await? {
+            if is_needed(&id) && self.user(copy, &known).await? {
                 known.insert(id);
             }
+        }
+        if self.with_keys {
+            self.reinstate_in_policies().await?;
         }
         for destination in destinations {
             self.shares(destination, shares_of(destination), &known)
@@ -59,10 +62,15 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Applies a change that grants access, or withholds it. Returns false if the node refuses it
-    /// because of what it has now, such as a taken name or a full limit.
-    async fn grant(&mut self, description: String, change: impl Request) -> Result<bool> {
-        if !self.with_keys {
+    /// Applies a change that grants access, or withholds it unless `is_regained`. Returns false if
+    /// the node refuses it because of what it has now, such as a taken name or a full limit.
+    async fn grant(
+        &mut self,
+        description: String,
+        change: impl Request,
+        is_regained: bool,
+    ) -> Result<bool> {
+        if !self.with_keys && !is_regained {
             self.result.withheld.push(description);
             return Ok(true);
         }
@@ -85,23 +93,87 @@ impl Restore<'_> {
         Ok(true)
     }
 
-    /// Creates a user unless the node has one of this name, which was created at `created_ms`.
-    /// Returns whether the node's user is the one of the backup.
-    async fn user(&mut self, copy: &UserBackup, created_ms: Option<u64>) -> Result<bool> {
-        let name = &copy.user.name;
-        let Some(created_ms) = created_ms else {
-            let role = copy.user.role.map_or("none", |role| role.as_str());
-            let description = format!("create the user {name} (role: {role}) with login and keys");
-            return self
-                .grant(description, RestoreUser(Box::new(copy.clone())))
-                .await;
-        };
-        if created_ms != copy.user.created_ms {
+    /// Creates a missing group. Returns false if its name is taken.
+    async fn group(&mut self, name: &str) -> Result<bool> {
+        if self.identities.presence(&Grantee::Group(name.into())) == Presence::Namesake {
             self.result.notes.push(format!(
-                "Skipped user {name} and their rights: the name now belongs to a newer user."
+                "Skipped group {name} and its rights: the name now belongs to another group."
+            ));
+            return Ok(false);
+        }
+        let create = RestoreGroup {
+            group: name.into(),
+            created_ms: self.identities.group_created_ms(name),
+        };
+        self.grant(format!("create the group {name}"), create, false)
+            .await
+    }
+
+    /// Creates a missing user, as a member of those of their groups that are `known`. Returns
+    /// whether the node's user is the one of the backup.
+    async fn user(&mut self, copy: &UserBackup, known: &HashSet<String>) -> Result<bool> {
+        let name = &copy.user.name;
+        let presence = self.identities.presence(&Grantee::User(name.clone()));
+        if presence == Presence::Namesake {
+            self.result.notes.push(format!(
+                "Skipped user {name} and their rights: the name now belongs to another user."
             ));
         }
-        Ok(created_ms == copy.user.created_ms)
+        if presence != Presence::Missing {
+            return Ok(presence == Presence::Same);
+        }
+        let role = copy.user.role.map_or("none", |role| role.as_str());
+        let description = format!("create the user {name} (role: {role}) with login and keys");
+        let mut restored = Box::new(copy.clone());
+        let is_known = |group: &String| known.contains(&Grantee::Group(group.clone()).id());
+        restored.user.groups.retain(is_known);
+        let is_accepted = self
+            .grant(description, RestoreUser(restored), false)
+            .await?;
+        if is_accepted && self.with_keys {
+            self.identities.add_user(&copy.user);
+        }
+        Ok(is_accepted)
+    }
+
+    /// Makes the node's policies apply again to users who were deleted and have been restored.
+    async fn reinstate_in_policies(&mut self) -> Result<()> {
+        let mut after = None;
+        loop {
+            let text = ID_SEPARATOR.into();
+            let page = self.node.get(FindPolicies { text, after }).await?;
+            for (holder, policy) in page.policies {
+                if let PolicyHolder::Bucket(name) = holder
+                    && self.reinstated(&policy) != policy
+                {
+                    self.reinstate_in_policy(name).await?;
+                }
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    fn reinstated(&self, policy: &str) -> String {
+        rename_users(policy, |name| self.identities.current_name(name))
+    }
+
+    async fn reinstate_in_policy(&mut self, name: String) -> Result<()> {
+        let description = format!("apply the policy of the bucket {name} to its restored users");
+        let (access_key, bucket) = (None, Some(name));
+        let current = self.node.get(Authorize { access_key, bucket }).await?;
+        let Some((bucket, policy)) = current.bucket.zip(current.documents.bucket_policy) else {
+            return Ok(());
+        };
+        let change = SetBucketSetting {
+            name: bucket.name,
+            bucket: bucket.id,
+            kind: SettingKind::Policy,
+            document: Some(self.reinstated(&policy).into()),
+        };
+        self.apply(description, change).await
     }
 
     /// Gives a bucket without an owner to its owner in the backup, and adds the saved rights.
@@ -121,9 +193,11 @@ impl Restore<'_> {
                 bucket: bucket.clone(),
                 user: Some(user.into()),
             };
+            let exists = self.identities.presence(&Grantee::User(user.into())) == Presence::Same;
             self.grant(
                 format!("give the bucket {bucket} to the user {user}"),
                 change,
+                exists && destination.regains_owner,
             )
             .await?;
             owner = &saved_bucket.owner;
@@ -154,7 +228,9 @@ impl Restore<'_> {
                 grantee: grantee.clone(),
                 rights,
             };
-            self.grant(description, change).await?;
+            let exists = self.identities.presence(grantee) == Presence::Same;
+            self.grant(description, change, exists && destination.regains_rights)
+                .await?;
         }
         Ok(())
     }

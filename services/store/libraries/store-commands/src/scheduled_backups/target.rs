@@ -33,7 +33,8 @@ pub(crate) enum Command {
     List,
     /// Restore the missing objects of one bucket from that target. Nothing is replaced.
     ///
-    /// The command waits 20 seconds. A longer restore continues in the background. See
+    /// A deleted bucket comes back with its owner, shares, domains and settings. The command waits
+    /// 20 seconds. A longer restore continues in the background. See
     /// docs/operations/backup.md#scheduled-backups.
     #[command(add = admin("backups restore photos --as photos-copy"))]
     Restore {
