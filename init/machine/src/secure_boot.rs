@@ -248,7 +248,7 @@ pub(crate) mod tests {
         reserve_trailer(&mut file, TRAILER_BYTES).unwrap();
         append_trailer(&mut file, b"program");
         assert_eq!(Database::of_certificate(&CERTIFICATE).check(&file), Ok(()));
-        assert_eq!(verify(&file), Ok(()));
+        assert_eq!(verify(&file, &[]), Ok(()));
     }
 
     proptest! {

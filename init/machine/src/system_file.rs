@@ -11,11 +11,11 @@
 //! Release 0.2 reads only the last field, so it accepts the files of later releases. In a file
 //! for Secure Boot, the trailer is [a part of the certificate table](crate::secure_boot).
 
-use crate::signature::Signature;
+use crate::signature::{Signature, check_signer};
 use crc_fast::CrcAlgorithm;
 use object::read::pe::PeFile64;
 use object::read::{Object, ObjectSection};
-use protocol::systems::SignedSystem;
+use protocol::systems::{SignedSystem, SigningKey};
 use sha2::{Digest, Sha256};
 use std::fs::File;
 use std::io;
@@ -135,9 +135,12 @@ pub fn kernel_is_intact(bz_image: &[u8]) -> bool {
 /// Checks that a file is a complete and undamaged system, and that its signature is valid if it has
 /// one. Release 0.2 files have no digest, so their length, kernel and program are verified instead.
 ///
+/// If there are `trusted` keys, one of them must have signed it. Until that is verified, only the
+/// fixed-size trailer is parsed, because this runs in PID 1 on files from other nodes.
+///
 /// # Errors
 /// An error message for the operator.
-pub(crate) fn verify(file: &[u8]) -> Result<(), String> {
+pub(crate) fn verify(file: &[u8], trusted: &[SigningKey]) -> Result<(), String> {
     let foreign = "the file is incomplete, or was not created by `trousseau image --efi FILE` (release 0.2 or later)";
     if file.len() as u64 > SYSTEM_BYTES_MAX {
         return Err(format!(
@@ -146,26 +149,33 @@ pub(crate) fn verify(file: &[u8]) -> Result<(), String> {
         ));
     }
     let (rest, program) = split_field(file, PROGRAM_MARK).ok_or(foreign)?;
-    let pe = PeFile64::parse(file).map_err(|_| foreign)?;
-    let section = |name: &str| pe.section_by_name(name)?.data().ok();
-    let (kernel, initramfs) = section(".linux").zip(section(".initrd")).ok_or(foreign)?;
-    let damage = match split_field(rest, DIGEST_MARK) {
-        Some((image, expected)) if digest(image, &program) != expected => {
-            Some("its checksum is wrong")
-        }
-        Some(_) => SignedTrailer::parse(file)
-            .is_some_and(|trailer| !trailer.is_valid())
-            .then_some("its signature is invalid"),
-        None if sections_end(&pe) != rest.len() as u64 => Some("its length is wrong"),
-        None if !kernel_is_intact(kernel) => Some("the checksum of its kernel is wrong"),
-        None if program_in(initramfs) != Some(program) => Some("the hash of its program is wrong"),
-        None => None,
-    };
-    damage.map_or(Ok(()), |damage| {
+    let damaged = |damage: &str| {
         Err(format!(
             "the file is damaged ({damage}): recreate it with `trousseau image --efi FILE`"
         ))
-    })
+    };
+    let checksum = split_field(rest, DIGEST_MARK);
+    if checksum.is_some_and(|(image, expected)| digest(image, &program) != expected) {
+        return damaged("its checksum is wrong");
+    }
+    let trailer = SignedTrailer::parse(file);
+    if trailer.as_ref().is_some_and(|trailer| !trailer.is_valid()) {
+        return damaged("its signature is invalid");
+    }
+    if !trusted.is_empty() {
+        check_signer(trailer.as_ref().map(|one| &one.signature.key), trusted)?;
+    }
+    let pe = PeFile64::parse(file).map_err(|_| foreign)?;
+    let section = |name: &str| pe.section_by_name(name)?.data().ok();
+    let (kernel, initramfs) = section(".linux").zip(section(".initrd")).ok_or(foreign)?;
+    match checksum {
+        None if sections_end(&pe) != rest.len() as u64 => damaged("its length is wrong"),
+        None if !kernel_is_intact(kernel) => damaged("the checksum of its kernel is wrong"),
+        None if program_in(initramfs) != Some(program) => {
+            damaged("the hash of its program is wrong")
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Whether the image has a digest. All images since release 0.3 have one.

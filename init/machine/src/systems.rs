@@ -302,11 +302,7 @@ impl Systems {
                 "the running system could not be read at boot, so its signing key is unknown ({error}): run `reboot`, and try again"
             ));
         }
-        system_file::verify(new)?;
-        if !trusted.is_empty() {
-            let signer = system_file::describe(new).map(|system| system.signer);
-            check_signer(signer.as_ref(), trusted)?;
-        }
+        system_file::verify(new, trusted)?;
         self.check_secure_boot(new)?;
         let running = self.running.ok_or(
             "this appliance did not boot from its disk: replace the file on the boot medium, or boot from the disk",
