@@ -34,6 +34,9 @@ impl Plan {
         let warning =
             installation.choose_sandbox(has_image, is_compose, node_runs_as_root(data))?;
         warning.into_iter().for_each(warn);
+        if let Some(file) = &sources.compose {
+            warn_of_override_files(file);
+        }
         let previous = installed.iter().find(|one| one.name == name);
         let storage = installation.storage.required_storage(previous)?;
         if storage == Storage::Replicated {
@@ -86,6 +89,17 @@ pub(super) fn blueprint(
         }
     });
     Blueprint::of_compose(file, server, site_url, &Secrets::of(data, &[])).map(Some)
+}
+
+/// Docker Compose would merge such a file, which may close a port.
+fn warn_of_override_files(compose: &Path) {
+    let files = ["override.yaml", "override.yml"].map(|end| compose.with_extension(end));
+    for file in files.iter().filter(|file| file.exists()) {
+        warn(&format!(
+            "{} is not read; move its settings into the Compose file",
+            file.display()
+        ));
+    }
 }
 
 /// Infers the server's name, and fails if an unrelated server already has it.

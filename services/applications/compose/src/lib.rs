@@ -10,6 +10,7 @@ mod ports;
 mod reader;
 mod scalars;
 mod service;
+mod tags;
 mod variables;
 mod yaml;
 

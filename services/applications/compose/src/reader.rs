@@ -4,7 +4,7 @@ use crate::error::{Outcome, Reason, invalid, needs_host_access, unsupported, wit
 use crate::keys::{Action, Handler, KEYS};
 use crate::scalars::{self, HOST_NAME_BYTES_MAX, NAME_BYTES_MAX};
 use crate::variables::{DEFAULT_URL, Environment, Variables};
-use crate::yaml::{self, Value, is_listed};
+use crate::yaml::{self, Node, Value, is_listed};
 use crate::{Error, Problem, Project, ProjectContext, SERVICES_MAX, mounts, ports};
 use container_spec::{Condition, Container};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,12 +41,12 @@ pub(crate) struct Service {
 }
 
 pub(crate) fn read(
-    root: &Value,
+    file: &Node,
     context: &dyn ProjectContext,
     generated: Environment,
 ) -> Result<Project, Error> {
     let mut reader = Reader {
-        root,
+        root: &file.value,
         variables: Variables::new(context, generated),
         project: Project::default(),
         service: Service::default(),
@@ -55,7 +55,7 @@ pub(crate) fn read(
     };
     reader.step(".env", |reader| reader.variables.load_dotenv());
     reader.top_level();
-    reader.step("services", Reader::services);
+    reader.step("services", |reader| reader.services(file));
     reader.finish()
 }
 
@@ -107,7 +107,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn services(&mut self) -> Outcome {
+    fn services(&mut self, file: &Node) -> Outcome {
         let definitions = self.root.get("services").unwrap_or(&Value::Null);
         let mut services = Vec::new();
         let mut proxy = None;
@@ -117,7 +117,7 @@ impl<'a> Reader<'a> {
                 proxy = definition.get("environment");
                 self.service.is_skipped = true;
             } else {
-                self.step("", |reader| reader.read_service(definition));
+                self.step("", |reader| reader.read_service(file, name, definition));
             }
             services.extend(Some(take(&mut self.service)).filter(|s| !s.is_skipped));
             if services.len() > SERVICES_MAX {
@@ -135,10 +135,12 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn read_service(&mut self, definition: &Value) -> Outcome {
+    fn read_service(&mut self, file: &Node, name: &str, definition: &Value) -> Outcome {
         definition.entries()?;
         let mut layers = vec![definition.clone()];
-        self.step("extends", |reader| reader.add_bases(&mut layers));
+        self.step("extends", |reader| {
+            reader.add_bases(&mut layers, file, name)
+        });
         if let Some(profiles) = layers.iter().find_map(|layer| layer.get("profiles")) {
             self.apply("profiles", Action::Whole(select_by_profile), profiles);
         }
@@ -163,30 +165,40 @@ impl<'a> Reader<'a> {
         scalars::name(&self.service.name, HOST_NAME_BYTES_MAX).map(drop)
     }
 
-    /// Appends the definitions that the last of `layers` extends.
-    fn add_bases(&mut self, layers: &mut Vec<Value>) -> Outcome {
+    /// Appends the definitions that the last of `layers` extends, without the keys that it resets
+    /// or overrides. That layer is the service `name` of `file`.
+    fn add_bases(&mut self, layers: &mut Vec<Value>, file: &Node, name: &str) -> Outcome {
+        let Some(extends) = layers.last().and_then(|layer| layer.get("extends")) else {
+            return Ok(());
+        };
+        let depth = layers.len();
+        if depth > EXTENDS_DEPTH_MAX {
+            let message = format!("it has a cycle, or more than {EXTENDS_DEPTH_MAX} levels");
+            return Err(invalid(message));
+        }
+        let extends = self.variables.interpolate(extends);
         let mut other_file = None;
-        while let Some(extends) = layers.last().and_then(|layer| layer.get("extends")) {
-            if layers.len() > EXTENDS_DEPTH_MAX {
-                let message = format!("it has a cycle, or more than {EXTENDS_DEPTH_MAX} levels");
-                return Err(invalid(message));
+        if let Some(path) = extends.text_at("file")? {
+            let path = scalars::project_path(path)?;
+            if path.contains('/') {
+                return Err(unsupported("a file in another directory"));
             }
-            let extends = self.variables.interpolate(extends);
-            if let Some(path) = extends.text_at("file")? {
-                let path = scalars::project_path(path)?;
-                if path.contains('/') {
-                    return Err(unsupported("a file in another directory"));
-                }
-                let text = self.variables.file(&path)?;
-                let text = text.ok_or_else(|| invalid(format!("`{path}` does not exist")))?;
-                other_file = Some(yaml::parse(&text)?);
+            let text = self.variables.file(&path)?;
+            let text = text.ok_or_else(|| invalid(format!("`{path}` does not exist")))?;
+            other_file = Some(yaml::parse(&text)?);
+        }
+        let base_name = extends.text().or_else(|_| extends.required("service"))?;
+        let base_file = other_file.as_ref().unwrap_or(file);
+        let services = base_file.value.get("services");
+        let base = services.and_then(|services| services.get(base_name));
+        let base = base.ok_or_else(|| invalid(format!("there is no service `{base_name}`")))?;
+        self.variables.charge(base.bytes())?;
+        layers.push(base.clone());
+        self.add_bases(layers, base_file, base_name)?;
+        if let Some(replaced) = file.replaced.of_service(name) {
+            for base in layers.iter_mut().skip(depth) {
+                replaced.remove_from(base);
             }
-            let name = extends.text().or_else(|_| extends.required("service"))?;
-            let services = other_file.as_ref().unwrap_or(self.root).get("services");
-            let base = services.and_then(|services| services.get(name));
-            let base = base.ok_or_else(|| invalid(format!("there is no service `{name}`")))?;
-            self.variables.charge(base.bytes())?;
-            layers.push(base.clone());
         }
         Ok(())
     }

@@ -2,7 +2,9 @@
 
 use crate::FILE_BYTES_MAX;
 use crate::error::{Outcome, invalid, unsupported};
-use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use crate::tags::{Replaced, Tag, untagged};
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde_saphyr::Tagged;
 use std::fmt;
 
 /// These limits count an alias each time that it is expanded.
@@ -10,7 +12,7 @@ const NODES_MAX: usize = 50_000;
 const SCALAR_BYTES_MAX: usize = 4 * FILE_BYTES_MAX;
 const DEPTH_MAX: usize = 24;
 
-/// A YAML node. Numbers and booleans are stored as strings, because any of them can come from a
+/// A YAML value. Numbers and booleans are stored as strings, because any of them can come from a
 /// variable.
 #[derive(Debug, Clone)]
 pub(crate) enum Value {
@@ -20,7 +22,13 @@ pub(crate) enum Value {
     Map(Vec<(String, Value)>),
 }
 
-pub(crate) fn parse(text: &str) -> Outcome<Value> {
+/// A value without its `!reset` keys, and the keys that it does not inherit.
+pub(crate) struct Node {
+    pub(crate) value: Value,
+    pub(crate) replaced: Replaced,
+}
+
+pub(crate) fn parse(text: &str) -> Outcome<Node> {
     if text.len() > FILE_BYTES_MAX {
         let message = format!("a file of more than {FILE_BYTES_MAX} bytes");
         return Err(unsupported(message));
@@ -37,6 +45,8 @@ pub(crate) fn parse(text: &str) -> Outcome<Value> {
         with_snippet: false,
     };
     serde_saphyr::from_str_with_options(text, options)
+        .map_err(|error| error.to_string())
+        .and_then(untagged)
         .map_err(|error| invalid(format!("invalid YAML: {error}")))
 }
 
@@ -144,24 +154,31 @@ pub(crate) fn is_listed(word: &str, words: &str) -> bool {
     words.split(' ').any(|other| other == word)
 }
 
-impl<'de> Deserialize<'de> for Value {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(ValueVisitor)
+impl From<Value> for Node {
+    fn from(value: Value) -> Self {
+        let replaced = Replaced::default();
+        Self { value, replaced }
     }
 }
 
-struct ValueVisitor;
+impl<'de> Deserialize<'de> for Node {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(NodeVisitor)
+    }
+}
+
+struct NodeVisitor;
 
 macro_rules! visit_as_text {
     ($($method:ident($type:ty)),*) => {$(
-        fn $method<E>(self, scalar: $type) -> Result<Value, E> {
-            Ok(Value::Text(scalar.to_string()))
+        fn $method<E>(self, scalar: $type) -> Result<Node, E> {
+            Ok(Value::Text(scalar.to_string()).into())
         }
     )*};
 }
 
-impl<'de> Visitor<'de> for ValueVisitor {
-    type Value = Value;
+impl<'de> Visitor<'de> for NodeVisitor {
+    type Value = Node;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a YAML value")
@@ -171,17 +188,29 @@ impl<'de> Visitor<'de> for ValueVisitor {
     visit_as_text!(visit_i64(i64), visit_i128(i128));
     visit_as_text!(visit_u64(u64), visit_u128(u128));
 
-    fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
+    fn visit_unit<E>(self) -> Result<Node, E> {
+        Ok(Value::Null.into())
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
-        let items = std::iter::from_fn(|| list.next_element().transpose());
-        items.collect::<Result<_, _>>().map(Value::List)
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Node, A::Error> {
+        let mut items = Vec::new();
+        while let Some(item) = list.next_element::<Tagged<Node>>()? {
+            items.push(untagged(item).map_err(A::Error::custom)?.value);
+        }
+        Ok(Value::List(items).into())
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
-        let entries = std::iter::from_fn(|| map.next_entry().transpose());
-        entries.collect::<Result<_, _>>().map(Value::Map)
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Node, A::Error> {
+        let (mut entries, mut replaced) = (Vec::new(), Replaced::default());
+        while let Some((key, Tagged(node, tag))) = map.next_entry::<_, Tagged<Node>>()? {
+            let key: String = untagged(key).map_err(A::Error::custom)?;
+            let tag = Tag::parse(tag).map_err(A::Error::custom)?;
+            replaced.insert(&key, tag, node.replaced);
+            if tag != Some(Tag::Reset) {
+                entries.push((key, node.value));
+            }
+        }
+        let value = Value::Map(entries);
+        Ok(Node { value, replaced })
     }
 }

@@ -77,7 +77,7 @@ proptest! {
 
     #[test]
     fn random_text_gives_a_project_or_a_problem(
-        yaml in "(<<|[-:&*!a\\[\\]{},'\"|> \n]){0,16}",
+        yaml in "(<<|!reset |!override |[-:&*!a\\[\\]{},'\"|> \n]){0,16}",
         dotenv in "[A=$'\"#{}: \\\\\né-]{0,16}",
     ) {
         match compose::parse(&(file("") + "x-a: " + &yaml), &with_files(&[(".env", &dotenv)])) {

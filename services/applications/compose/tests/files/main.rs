@@ -7,6 +7,7 @@
 
 mod hostile;
 mod services;
+mod tags;
 mod variables;
 
 use compose::{Project, ProjectContext};
