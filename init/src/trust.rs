@@ -2,7 +2,8 @@
 //!
 //! The list is a file that no service can write. It initially holds the members at the time when
 //! this node joins its cluster, or first runs a release with replicated applications. After that,
-//! only an operator's command extends it.
+//! only an operator's command extends it. A second file holds the members that a trusted member
+//! has vouched for, so that they stay trusted when that member leaves.
 
 use crate::files;
 use crate::identity::Keys;
@@ -17,6 +18,8 @@ use std::path::Path;
 
 /// The file has one key per line.
 const FILE: &str = "trusted.nodes";
+/// In the same format. It is a separate file because the installer writes it, and not init.
+const VOUCHED_FILE: &str = "vouched.nodes";
 
 /// A prefix for domain separation: the node's key also signs TLS handshakes, whose messages never
 /// begin with it.
@@ -24,25 +27,37 @@ const CONTEXT: &str = "trousseau signed statement";
 
 /// See [`protocol::inspect::InspectCall::Trust`].
 pub(crate) fn add(data: BorrowedFd<'_>, nodes: &[NodeKey], is_initial: bool) -> Result<(), Errno> {
-    let mut all = match read(data) {
-        Ok(_) if is_initial => return Ok(()),
-        Err(Errno::NOENT) => BTreeSet::new(),
-        other => other?,
-    };
+    match read(data, FILE)? {
+        Some(_) if is_initial => Ok(()),
+        _ => extend(data, FILE, nodes),
+    }
+}
+
+/// Records members that the signed list of a trusted member names. The caller must hold the
+/// installer's lock.
+pub fn add_vouched(data: &Path, nodes: &[NodeKey]) -> io::Result<()> {
+    Ok(extend(File::open(data)?.as_fd(), VOUCHED_FILE, nodes)?)
+}
+
+fn extend(data: BorrowedFd<'_>, file: &str, nodes: &[NodeKey]) -> Result<(), Errno> {
+    let mut all = read(data, file)?.unwrap_or_default();
     all.extend(nodes);
     files::replace(
         data,
-        FILE,
+        file,
         String::from_iter(all.iter().map(|key| format!("{key}\n"))).as_bytes(),
     )
 }
 
-fn read(data: BorrowedFd<'_>) -> Result<BTreeSet<NodeKey>, Errno> {
-    let text = files::read(data, FILE)?;
-    Ok(String::from_utf8_lossy(&text)
-        .lines()
-        .filter_map(|line| line.trim().parse().ok())
-        .collect())
+/// `None` if the file does not exist.
+fn read(data: BorrowedFd<'_>, file: &str) -> Result<Option<BTreeSet<NodeKey>>, Errno> {
+    let text = match files::read(data, file) {
+        Err(Errno::NOENT) => return Ok(None),
+        other => other?,
+    };
+    let text = String::from_utf8_lossy(&text);
+    let keys = text.lines().filter_map(|line| line.trim().parse().ok());
+    Ok(Some(keys.collect()))
 }
 
 /// The signing key and the trusted nodes of one node. Only its owner can read them.
@@ -57,11 +72,10 @@ impl Identity {
     pub fn read(data: &Path) -> io::Result<Self> {
         let data = File::open(data)?;
         let keys = Keys::of(data.as_fd()).map_err(|error| io::Error::other(error.to_string()))?;
-        let mut trusted = match read(data.as_fd()) {
-            Err(Errno::NOENT) => BTreeSet::new(),
-            other => other?,
-        };
-        trusted.insert(keys.node_key);
+        let mut trusted = BTreeSet::from([keys.node_key]);
+        for file in [FILE, VOUCHED_FILE] {
+            trusted.extend(read(data.as_fd(), file)?.unwrap_or_default());
+        }
         Ok(Self {
             key: keys.signing_key(),
             trusted,
@@ -131,7 +145,7 @@ mod tests {
             add(directory.as_fd(), &[NodeKey([number; 32])], is_initial).unwrap();
         }
         assert_eq!(
-            read(directory.as_fd()).unwrap(),
+            read(directory.as_fd(), FILE).unwrap().unwrap(),
             [NodeKey([1; 32]), NodeKey([3; 32])].into()
         );
     }

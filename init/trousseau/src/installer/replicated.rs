@@ -123,7 +123,8 @@ impl Installer<'_> {
             (u64::from_le_bytes(records::random()?) >> 2) + 1,
         );
         server.user = self.records().claim_volume(name)?;
-        Ok(())
+        // Before the definition, so that each node that installs it also has this node's list.
+        self.records().exchange_trust().map(drop)
     }
 
     /// Copies the root filesystem of a new version into the store.

@@ -2,11 +2,12 @@
 //!
 //! Metadata stores them, but cannot forge one, because a node installs only what a trusted node has
 //! signed. A node trusts the members in its own list, and the members in the signed lists of
-//! trusted nodes.
+//! trusted nodes. It adds those to its own list, because a list counts only while its signer is a
+//! member.
 
 use crate::control::connect_for_backup;
 use crate::running_node::{field, query};
-use init::trust::{Identity, verify};
+use init::trust::{Identity, add_vouched, verify};
 use object_encryption::Secret;
 use protocol::applications::volume_service;
 use protocol::block::HashKey;
@@ -218,11 +219,21 @@ impl Records<'_> {
 
     /// Publishes this node's list of trusted nodes, and returns all members that it trusts.
     pub(super) fn exchange_trust(self) -> Result<BTreeSet<NodeKey>, String> {
-        let (identity, lists) = (self.identity()?, self.list(TRUST_PREFIX)?);
+        let (mut identity, lists) = (self.identity()?, self.list(TRUST_PREFIX)?);
         let (node, entry) = (
             identity.node(),
             format!("{TRUST_PREFIX}{}", identity.node()),
         );
+        let members = self.members()?;
+        let trusted = trusted_members(identity.trusted.clone(), &lists, |key| {
+            *key == node || members.contains_key(key)
+        });
+        let vouched = Vec::from_iter(trusted.difference(&identity.trusted).copied());
+        if !vouched.is_empty() {
+            add_vouched(self.data, &vouched)
+                .map_err(|error| format!("cannot store the trusted nodes: {error}"))?;
+            identity.trusted.extend(vouched);
+        }
         let signed = identity.sign(
             &entry,
             &Vec::from_iter(identity.trusted.iter().flat_map(|key| key.0)),
@@ -233,10 +244,7 @@ impl Records<'_> {
                 .map_or(0, |(revision, ..)| revision);
             self.put(entry, revision, signed, Vec::new())?;
         }
-        let members = self.members()?;
-        Ok(trusted_members(identity.trusted, &lists, |key| {
-            *key == node || members.contains_key(key)
-        }))
+        Ok(trusted)
     }
 
     /// Returns the user number of an application. Creates its key and its bucket if necessary.
