@@ -15,7 +15,6 @@ from home import wait_until
 from internet import SECRET, SERVERS
 from outside import DOMAIN, WebServer
 from public_homes import PAGE, RFC_2136, home_behind_carrier_nat, public_homes
-from replicated import append_and_sync
 from samples import MIB, bytes_of
 
 
@@ -109,7 +108,7 @@ def test_public_name_of_an_application_survives_the_loss_of_its_home(tmp_path):
     with public_homes() as homes:
         first, second, _ = (homes.add_home("club", RFC_2136) for _ in range(3))
         homes.apply_layout(3)
-        script = f"{append_and_sync('started', 'starts')}; {HTTPD}"
+        script = f"echo started >>/srv/starts; sync; {HTTPD}"
         install(first, "notes", image(tmp_path / "notes.tar", script), "--site", "notes")
         url = f"https://notes.club.{DOMAIN}/starts"
         wait_until(lambda: homes.fetch(url) == "started\n", 90, first.log)

@@ -21,6 +21,9 @@ pub struct Watch {
     process: Pid,
     sealed: bool,
     rings_left: u32,
+    /// The sync(2) calls that wait for the current flush, and those that need the next one.
+    current_syncs: Vec<Notification>,
+    next_syncs: Vec<Notification>,
     #[cfg(feature = "learn")]
     call_log: crate::learn::CallLog,
 }
@@ -52,6 +55,10 @@ pub enum Verdict {
         /// The argument registers.
         args: [u64; 6],
     },
+    /// The profile has [`DefaultAction::Report`], and the call is sync(2), which would flush all
+    /// disks of the host. It blocks until the supervisor has had the caller's own data flushed:
+    /// see [`Watch::begin_flush`].
+    SyncQueued,
     /// No call was pending, or it was interrupted before the response.
     Nothing,
     /// No process uses the filter any more; stop polling the listener.
@@ -66,6 +73,8 @@ impl Watch {
             process,
             sealed: false,
             rings_left: profile.ring.as_ref().map_or(0, |ring| ring.rings_max),
+            current_syncs: Vec::new(),
+            next_syncs: Vec::new(),
             #[cfg(feature = "learn")]
             call_log: crate::learn::CallLog::new(profile),
         }
@@ -110,9 +119,40 @@ impl Watch {
         self.handle_call(&call)
     }
 
+    /// Returns true if sync(2) calls are waiting and no flush is in progress. The supervisor must
+    /// then start one, and call [`Watch::end_flush`] after it.
+    pub fn begin_flush(&mut self) -> bool {
+        let is_due = self.current_syncs.is_empty() && !self.next_syncs.is_empty();
+        if is_due {
+            self.current_syncs = std::mem::take(&mut self.next_syncs);
+        }
+        is_due
+    }
+
+    /// Completes the sync(2) calls that were made before the flush began.
+    pub fn end_flush(&mut self) {
+        for call in std::mem::take(&mut self.current_syncs) {
+            let _ = seccomp::succeed(self.listener.as_fd(), &call); // its caller may be gone
+        }
+    }
+
+    fn queue_sync(&mut self, call: &Notification) {
+        // Without the calls of killed threads, the sandbox's process limit bounds the queue.
+        if self.next_syncs.len() == self.next_syncs.capacity() {
+            let listener = self.listener.as_fd();
+            self.next_syncs
+                .retain(|one| seccomp::is_pending(listener, one));
+        }
+        self.next_syncs.push(*call);
+    }
+
     fn handle_call(&mut self, call: &Notification) -> Result<Verdict, Error> {
         if self.profile.default_action == DefaultAction::Report {
             let (syscall, args) = (syscall_name(call.number), call.args);
+            if syscall == "sync" {
+                self.queue_sync(call);
+                return Ok(Verdict::SyncQueued);
+            }
             return match seccomp::fail(self.listener.as_fd(), call, Errno::NOSYS) {
                 Ok(()) | Err(Errno::NOENT) => Ok(Verdict::Denied { syscall, args }),
                 Err(error) => Err(Error::Listener(error)),

@@ -274,7 +274,9 @@ impl Node {
                 Ok(Some((
                     ProcessMessage::Alive
                     | ProcessMessage::Traced { .. }
-                    | ProcessMessage::Share(_),
+                    | ProcessMessage::Share(_)
+                    | ProcessMessage::Flushed
+                    | ProcessMessage::Crashed { .. },
                     _,
                 ))) => {}
                 Err(error) if error.would_block() => {}

@@ -438,4 +438,8 @@ pub struct Service {
     /// The system calls that its seccomp filter denied since the node started: name and count. Each
     /// one killed a process of the service.
     pub denied: Vec<(String, u32)>,
+    /// The number of its crashes, plus those of its containers since it became ready.
+    pub crashes: u32,
+    /// The names of its containers that are in a crash loop, and its own name if it is in one.
+    pub crash_loops: Vec<String>,
 }

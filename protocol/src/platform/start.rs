@@ -50,6 +50,9 @@ pub enum SupervisorMessage {
         /// The duration in milliseconds. Capped at [`crate::trace::TRACE_MS_MAX`].
         for_ms: u64,
     },
+    /// A program of an installed server waits in sync(2). The server's init must make its data
+    /// durable, and then send [`ProcessMessage::Flushed`].
+    Flush,
 }
 
 /// Everything that a process starts with.
@@ -99,4 +102,11 @@ pub enum ProcessMessage {
     },
     /// From membership to the `init` of a locked appliance: a helper has responded.
     Share(crate::encryption::Share),
+    /// The last [`SupervisorMessage::Flush`] is complete.
+    Flushed,
+    /// A container of an installed server has crashed, and the server's init will restart it.
+    Crashed {
+        /// The container's name.
+        container: String,
+    },
 }

@@ -111,6 +111,11 @@ pub(crate) fn continue_call(listener: BorrowedFd<'_>, call: &Notification) -> Re
     )
 }
 
+/// Makes the call return 0, without running it.
+pub(crate) fn succeed(listener: BorrowedFd<'_>, call: &Notification) -> Result<(), Errno> {
+    respond(listener, call, 0, 0)
+}
+
 /// Makes the call fail with `error`.
 pub(crate) fn fail(
     listener: BorrowedFd<'_>,

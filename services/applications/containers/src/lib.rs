@@ -31,6 +31,7 @@ pub use accounts::Account;
 pub use child::log_lines;
 pub use launch::{LAUNCH, launch};
 pub use supervisor::{State, Supervisor};
+pub use volumes::volumes;
 
 use container_spec::Container;
 use serde::{Deserialize, Serialize};

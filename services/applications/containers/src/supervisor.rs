@@ -87,10 +87,12 @@ impl Supervisor {
         Ok(supervisor)
     }
 
-    /// Runs all containers. Returns why the application cannot continue.
-    pub async fn run(&self) -> String {
+    /// Runs all containers. Returns why the application cannot continue. `on_crash` gets the name of
+    /// each container that has crashed and will be restarted.
+    pub async fn run(&self, on_crash: &dyn Fn(&str)) -> String {
         let all = self.application.containers.iter();
-        let ended = try_join_all(all.map(|(name, one)| self.keep_running(name, &one.container)));
+        let ended =
+            try_join_all(all.map(|(name, one)| self.keep_running(name, &one.container, on_crash)));
         let why = ended.await.err();
         sleep(5 * POLL_INTERVAL).await; // lets the last lines reach the log
         why.unwrap_or("the program exited; a server must stay in the foreground".into())
@@ -170,7 +172,12 @@ impl Supervisor {
     }
 
     /// Returns when the container has completed.
-    async fn keep_running(&self, name: &str, container: &Container) -> Result<(), String> {
+    async fn keep_running(
+        &self,
+        name: &str,
+        container: &Container,
+        on_crash: &dyn Fn(&str),
+    ) -> Result<(), String> {
         let is_met = |states: &BTreeMap<String, State>| {
             let mut all = container.depends_on.iter();
             all.all(|(other, condition)| states.get(other).is_none_or(|one| one.meets(*condition)))
@@ -189,11 +196,19 @@ impl Supervisor {
             let why = format!("{name} exited with status {status}");
             match (container.restart, status) {
                 (Restart::Never | Restart::OnFailure, 0) => break,
-                (Restart::Never, _) => return Err(why),
-                _ if self.is_on_trial.get() && exits >= TRIAL_EXITS_MAX => return Err(why),
-                _ => runtime::warn!("{why}; restarting it"),
+                // Also before a failure, because the other containers take a while to stop.
+                _ => self.set(name, State::Waiting),
             }
-            self.set(name, State::Waiting);
+            if container.restart == Restart::Never
+                || (self.is_on_trial.get() && exits >= TRIAL_EXITS_MAX)
+            {
+                return Err(why);
+            }
+            runtime::warn!("{why}; restarting it");
+            // Some workers exit regularly in order to be restarted.
+            if status != 0 || begin.elapsed() < HEALTHY_UPTIME {
+                on_crash(name);
+            }
             sleep(RESTART_DELAY_MAX.min(RESTART_DELAY_MIN * (1 << exits.min(10)) / 2)).await;
         }
         self.set(name, State::Completed);

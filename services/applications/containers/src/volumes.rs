@@ -29,7 +29,8 @@ fn storage() -> PathBuf {
     }
 }
 
-fn volumes() -> PathBuf {
+/// The directory in the sandbox that holds all volumes.
+pub fn volumes() -> PathBuf {
     storage().join(VOLUMES)
 }
 

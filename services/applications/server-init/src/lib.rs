@@ -12,6 +12,7 @@
 //! - [`name_server`] answers DNS queries with the addresses that [`hosts`] assigns to names.
 //! - [`clients`] chooses each client's source address.
 //! - [`splice`] moves the bytes, and [`tls`] encrypts them.
+//! - [`flush`] makes the data durable when a program calls sync(2).
 //! - [`idle`] detects inactivity.
 //! - [`control`] reads the operator's changes at run time.
 //!
@@ -22,6 +23,7 @@
 mod clients;
 mod control;
 mod datagrams;
+mod flush;
 mod hosts;
 mod idle;
 mod name_server;
@@ -40,6 +42,7 @@ pub use control::{CONTROL_DIR, PAUSE_FILE, RIGHTS_FILE, Right};
 pub use network::{Connectivity, S3_HOST, S3_PORT};
 pub use program::{ACTIVATE, INITIAL, START_FILE, Start};
 
+use flush::Flusher;
 use network::Network;
 use protocol::server_connections::{Port, RUNS_ON};
 use protocol::tunnel::Tunnel;
@@ -61,8 +64,6 @@ pub const LISTENER_PREFIX: &str = "clients";
 
 /// The interval between polls of the program and the control files.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(protocol::start::HEARTBEAT_MS);
 
 /// Runs the program until it exits, is idle, or is stopped by the supervisor. The kernel kills all
 /// its processes when this one exits.
@@ -97,7 +98,9 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         false => None,
     };
     let (service, runs_on) = (given.service().to_owned(), given.setting(RUNS_ON).ok());
+    let is_replicated = given.parsed("replicated")?;
     let supervisor = given.finish()?;
+    let flusher = Flusher::new(supervisor.clone(), application.is_some(), is_replicated);
     fcntl_setfd(supervisor.as_fd(), FdFlags::CLOEXEC)?;
     // No file can grow beyond the server's disk limit.
     let (current, maximum) = (Some(disk_mb << 20), Some(disk_mb << 20));
@@ -130,7 +133,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         };
         let workload = tokio::select! {
             started = start => started?,
-            stopped = runtime::supervise(&supervisor, || true) => return Ok(stopped?),
+            stopped = flusher.supervise() => return Ok(stopped?),
         };
         // Outlives `serve`, so that open connections last until the program has stopped.
         let tasks = &mut tokio::task::JoinSet::new();
@@ -162,19 +165,19 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         };
         let result = tokio::select! {
             result = serve => result,
-            stopped = runtime::supervise(&supervisor, || true) => stopped.map_err(Error::from),
-            why = workload.run() => Err(why.into()),
+            stopped = flusher.supervise() => stopped.map_err(Error::from),
+            why = workload.run(&supervisor) => Err(why.into()),
         };
         // Stops the workload even after a failure, so that the database in another container stops
         // cleanly. The supervisor enforces a timeout only on stops that it requested.
         let stop = tokio::time::timeout(Duration::from_secs(stop_timeout_s), workload.stop());
         let mut stop = std::pin::pin!(stop);
-        while tokio::time::timeout(HEARTBEAT_INTERVAL, &mut stop)
-            .await
-            .is_err()
-        {
-            supervisor.alive()?;
+        loop {
+            tokio::select! {
+                _ = &mut stop => return result,
+                // Programs also call sync(2) while they stop.
+                stopped = flusher.supervise() => stopped?,
+            }
         }
-        result
     })
 }

@@ -27,10 +27,12 @@ impl Workload {
     }
 
     /// Runs until the workload cannot continue, and returns the reason.
-    pub(crate) async fn run(&self) -> String {
+    pub(crate) async fn run(&self, supervisor: &runtime::Supervisor) -> String {
         match self {
             Self::Program(program) => program.wait_exit().await,
-            Self::Containers(containers) => containers.run().await,
+            Self::Containers(containers) => {
+                containers.run(&|name| drop(supervisor.crashed(name))).await
+            }
         }
     }
 

@@ -137,7 +137,7 @@ impl Broker {
                         self.update(supervisor.update(grants, descriptors)?, built_in)?;
                     }
                     // The runtime handles trace messages.
-                    SupervisorMessage::Trace { .. } => {}
+                    SupervisorMessage::Trace { .. } | SupervisorMessage::Flush => {}
                 }
             }
             self.remove_exited();

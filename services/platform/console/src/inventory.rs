@@ -141,6 +141,8 @@ limits = { memory_mb = 1, processes = 1, open_files = 16 }
             state: state.into(),
             restarts: 0,
             last_reason: String::new(),
+            crashes: 0,
+            crash_loops: Vec::new(),
             grants: Vec::new(),
             missing: Vec::new(),
             denied: Vec::new(),

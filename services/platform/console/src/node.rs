@@ -38,7 +38,7 @@ pub(crate) async fn processes(console: &Console) -> Result<Vec<Process>, Command
 }
 
 /// All supervised processes: the daemons, then the services.
-pub(crate) async fn supervised(console: &Console) -> Result<Vec<Service>, CommandError> {
+pub async fn supervised(console: &Console) -> Result<Vec<Service>, CommandError> {
     let list = async |supervisor| match console.inspect(supervisor, InspectCall::Services).await? {
         InspectAnswer::Services(services) => Ok(services),
         _ => Err(CommandError::Mismatch("a supervisor")),
@@ -63,6 +63,8 @@ fn row(service: &Service, processes: &[Process]) -> Value {
         "state": service.state,
         "restarts": service.restarts,
         "last_reason": service.last_reason,
+        "crashes": service.crashes,
+        "crash_loops": service.crash_loops,
         "memory_kb": process.map(|process| process.proportional_bytes / 1024),
         "cpu_ms": process.map(|process| process.cpu_ms),
         "denied": service.denied.iter().map(|(call, count)| (call.clone(), json!(count))).collect::<serde_json::Map<_, _>>(),
@@ -76,6 +78,7 @@ async fn rows(console: &Console) -> Result<Vec<Value>, CommandError> {
         json!({
             "name": "init", "pid": process.host_pid, "state": "ready", "restarts": 0, "last_reason": "",
             "memory_kb": process.proportional_bytes / 1024, "cpu_ms": process.cpu_ms, "denied": {},
+            "crashes": 0, "crash_loops": [],
         })
     });
     let services = services.iter().map(|service| row(service, &processes));

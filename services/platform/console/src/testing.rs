@@ -251,6 +251,8 @@ impl MockNode {
             state: state.into(),
             restarts: 0,
             last_reason: String::new(),
+            crashes: 0,
+            crash_loops: Vec::new(),
             grants: vec![("door".into(), "door".into())],
             missing: Vec::new(),
             denied: Vec::new(),

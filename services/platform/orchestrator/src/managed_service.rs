@@ -287,6 +287,9 @@ impl ManagedService {
         if self.successor.is_some() {
             (service.state, service.last_reason) = (STOPPING.into(), String::new());
         } else if let Some(replica) = &self.replica {
+            if !replica.is_local() {
+                service.crash_loops.clear();
+            }
             match (&replica.node, replica.is_local()) {
                 (_, true) if replica.volume.is_none() && self.process.is_running() => {
                     service.state = "waiting".into()

@@ -205,7 +205,7 @@ impl Given {
 }
 
 /// The channel to the supervisor after startup.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Supervisor {
     pub(crate) channel: Arc<Channel>,
 }
@@ -247,6 +247,17 @@ impl Supervisor {
     /// Passes on a helper's response ([`ProcessMessage::Share`]).
     pub fn share(&self, share: protocol::encryption::Share) -> Result<(), Error> {
         self.send(&ProcessMessage::Share(share), SendFlags::empty())
+    }
+
+    /// Reports that a server's data is durable ([`ProcessMessage::Flushed`]).
+    pub fn flushed(&self) -> Result<(), Error> {
+        self.send(&ProcessMessage::Flushed, SendFlags::empty())
+    }
+
+    /// Reports the crash of a container ([`ProcessMessage::Crashed`]).
+    pub fn crashed(&self, container: &str) -> Result<(), Error> {
+        let container = container.into();
+        self.send(&ProcessMessage::Crashed { container }, SendFlags::empty())
     }
 
     /// The next message from the supervisor, or `Ok(None)` if there is none. Does not wait. Handles

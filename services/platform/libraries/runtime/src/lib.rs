@@ -39,7 +39,7 @@ pub use operator::ask_console;
 pub use poll_server::PollServer;
 pub use serve::{
     CALLS_MAX, Conversations, Serve, answer_door, event_loop, run, serve, serve_accepted,
-    serve_all, supervise, supervise_with_updates,
+    serve_all, supervise, supervise_with_handler, supervise_with_updates,
 };
 pub use stream::{Stream, receive_some, send_some};
 pub use sys::prefer_stable_source;

@@ -260,6 +260,19 @@ pub async fn supervise_with_updates(
     is_healthy: impl Fn() -> bool,
     update: impl Fn(crate::Given) -> Result<(), Error>,
 ) -> Result<(), Error> {
+    let handle = |message, descriptors| match message {
+        SupervisorMessage::Packed(grants) => update(supervisor.update(grants, descriptors)?),
+        _ => Ok(()),
+    };
+    supervise_with_handler(supervisor, is_healthy, handle).await
+}
+
+/// Like [`supervise`], and passes each message other than `Stop` to `handle`.
+pub async fn supervise_with_handler(
+    supervisor: &Supervisor,
+    is_healthy: impl Fn() -> bool,
+    handle: impl Fn(SupervisorMessage, Vec<OwnedFd>) -> Result<(), Error>,
+) -> Result<(), Error> {
     let mut heartbeat = tokio::time::interval(Duration::from_millis(HEARTBEAT_MS));
     let supervisor_channel =
         crate::sys::watch_shared(supervisor.channel.clone()).map_err(Error::Loop)?;
@@ -277,10 +290,7 @@ pub async fn supervise_with_updates(
         };
         match BUFFER.with_borrow_mut(|buffer| supervisor.order(buffer))? {
             Some((SupervisorMessage::Stop, _)) => return Ok(()),
-            Some((SupervisorMessage::Packed(grants), descriptors)) => {
-                update(supervisor.update(grants, descriptors)?)?;
-            }
-            Some(_) => {}
+            Some((message, descriptors)) => handle(message, descriptors)?,
             None => ready.clear_ready(),
         }
     }

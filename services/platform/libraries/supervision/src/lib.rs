@@ -14,6 +14,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod cgroup;
+mod crashes;
 mod inspection;
 mod log_lines;
 mod process;

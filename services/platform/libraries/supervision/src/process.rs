@@ -1,6 +1,7 @@
 //! One supervised process: its state, its restarts, and the messages sent to it.
 
 use crate::Reason;
+use crate::crashes::Crashes;
 use crate::running::{Event, Running};
 use crate::spawner::{Spawner, StartError, StartOptions};
 use crate::start_schedule::StartSchedule;
@@ -23,6 +24,7 @@ pub struct SupervisedProcess {
     running: Option<Running>,
     starts: StartSchedule,
     last_reason: Option<Reason>,
+    crashes: Crashes,
     /// The system calls that its seccomp filter has denied since the first start, and how often.
     denied: BTreeMap<String, u32>,
     trace: Option<Tracing>,
@@ -38,6 +40,7 @@ impl SupervisedProcess {
             running: None,
             starts: StartSchedule::new(Instant::now()),
             last_reason: None,
+            crashes: Crashes::default(),
             denied: BTreeMap::new(),
             trace: None,
             stop_timeout: STOP_TIMEOUT,
@@ -125,6 +128,8 @@ impl SupervisedProcess {
         };
         let last_reason = self.last_reason.as_ref().map(os_error);
         let denied = self.denied.iter();
+        let containers = self.running.iter().map(|one| &one.container_crashes);
+        let crashes = containers.chain([&self.crashes]);
         Service {
             name: self.name.clone(),
             pid: self.pid().unwrap_or(0),
@@ -134,6 +139,11 @@ impl SupervisedProcess {
             grants,
             missing: self.missing(),
             denied: denied.map(|(call, count)| (call.clone(), *count)).collect(),
+            crashes: crashes
+                .clone()
+                .map(Crashes::count)
+                .fold(0, u32::saturating_add),
+            crash_loops: crashes.flat_map(|all| all.loops(Instant::now())).collect(),
         }
     }
 
@@ -298,6 +308,9 @@ impl SupervisedProcess {
         };
         self.running = None;
         self.starts.ended(now, uptime);
+        if reason.is_crash() {
+            self.crashes.record(&self.name, now);
+        }
         if let Reason::Failed(_) | Reason::Idle = &reason {
             self.starts.cancel();
         }

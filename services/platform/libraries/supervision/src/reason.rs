@@ -39,6 +39,19 @@ pub enum Reason {
 }
 
 impl Reason {
+    /// Whether the process itself has caused its exit, and is restarted.
+    pub(crate) fn is_crash(&self) -> bool {
+        matches!(
+            self,
+            Self::Exit(_)
+                | Self::Crash(_)
+                | Self::FilterViolation(_)
+                | Self::Hang
+                | Self::NotReady
+                | Self::MemoryLimit
+        )
+    }
+
     /// Reaps a child that has exited. `memory_kills`: the OOM kill count of its cgroup before it
     /// started.
     pub(crate) fn reap(child: &Child, cgroup: &Cgroup, memory_kills: u64) -> Option<Self> {

@@ -3,6 +3,7 @@
 
 use crate::Reason;
 use crate::cgroup::Cgroup;
+use crate::crashes::Crashes;
 use crate::log_lines::LogLines;
 use crate::trace::Tracing;
 use protocol::Channel;
@@ -12,7 +13,7 @@ use protocol::text::os_error;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{RecvFlags, SendFlags};
 use rustix::process::Signal;
-use sandbox_profiles::{Child, Verdict};
+use sandbox_profiles::{Child, Verdict, Watch};
 use std::collections::BTreeSet;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
@@ -68,6 +69,8 @@ pub(crate) struct Running {
     kill_at: Option<Instant>,
     /// The non-fatal denied system calls that were already logged.
     denied: BTreeSet<String>,
+    /// The crashes that it has reported.
+    pub(crate) container_crashes: Crashes,
 }
 
 impl Running {
@@ -96,6 +99,7 @@ impl Running {
             exit_reason: None,
             kill_at: None,
             denied: BTreeSet::new(),
+            container_crashes: Crashes::default(),
         }
     }
 
@@ -194,6 +198,7 @@ impl Running {
     ) -> Option<Reason> {
         self.answer_trapped_calls(now, buffer, events, trace);
         self.read_messages(now, buffer, events, trace);
+        self.request_flush();
         self.read_log(events);
         self.check_deadlines(now);
         let reason = Reason::reap(&self.child, &self.cgroup, self.memory_kills)?;
@@ -243,6 +248,16 @@ impl Running {
         }
     }
 
+    /// Asks the init of a server to flush its data, if a program waits in sync(2).
+    fn request_flush(&mut self) {
+        if self.child.watch.as_mut().is_some_and(Watch::begin_flush)
+            && self.send(&SupervisorMessage::Flush, &[]).is_err()
+        {
+            // sync(2) cannot report an error, so it must not return.
+            self.send_kill();
+        }
+    }
+
     fn read_messages(
         &mut self,
         now: Instant,
@@ -262,6 +277,8 @@ impl Running {
                     if let Some(watch) = &mut self.child.watch {
                         watch.seal();
                     }
+                    // Many programs exit until their database is ready.
+                    self.container_crashes = Crashes::default();
                     events.push(Event::Ready(about));
                 }
                 Ok(Some((ProcessMessage::Ready { .. } | ProcessMessage::Alive, _))) => {
@@ -280,6 +297,12 @@ impl Running {
                     events.push(Event::Renew(number))
                 }
                 Ok(Some((ProcessMessage::Share(share), _))) => events.push(Event::Share(share)),
+                Ok(Some((ProcessMessage::Flushed, _))) => {
+                    self.child.watch.iter_mut().for_each(Watch::end_flush)
+                }
+                Ok(Some((ProcessMessage::Crashed { container }, _))) => {
+                    self.container_crashes.record(&container, now)
+                }
                 // A hang-up: the process is exiting or has exited. A process that only closed its
                 // channel sends no heartbeat and is detected as hung.
                 Ok(None) => return,
