@@ -5,6 +5,7 @@ use crate::output::Output;
 use crate::running_node::{ServiceList, field, query};
 use console::report::Report;
 use containers::State;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use servers::{Catalog, Server};
 use std::collections::BTreeMap;
@@ -19,6 +20,9 @@ const COLUMNS: &[&str] = &[
     "memory_kb",
     "version",
 ];
+
+/// The state of an application or a container that is in a crash loop.
+const CRASHING: &str = "crashing";
 
 pub(super) fn list(data: &Path) -> Result<Output, String> {
     let (services, members) = (ServiceList::fetch(data)?, query(data, &["members"])?);
@@ -45,13 +49,30 @@ pub(super) fn list(data: &Path) -> Result<Output, String> {
             .container_names()
             .map(|_| containers::requests::states(&Catalog(data).data(server)));
         let states = states.and_then(Result::ok).unwrap_or_default();
+        let mut states = BTreeMap::from_iter(
+            states
+                .iter()
+                .map(|(name, state)| (name.as_str(), state_name(state))),
+        );
+        let crashing = crash_loops(server, service, placement.as_ref());
+        let names = server.container_names().into_iter().flatten();
+        states.extend(
+            names
+                .filter(|name| crashing.contains(name))
+                .map(|name| (name.as_str(), CRASHING)),
+        );
+        let state = match field(service, "state") {
+            _ if !crashing.is_empty() => CRASHING,
+            "" => server.runtime.map_or("not started", |_| "runtime"),
+            state => state,
+        };
         json!({
-            "name": server.name, "state": service.get("state").unwrap_or(&json!(server.runtime.map_or("not started", |_| "runtime"))),
+            "name": server.name, "state": state,
             "node": node, "addresses": Vec::from_iter(site.into_iter().chain(listeners)),
             "health": health(&states), "memory_kb": service.get("memory_kb"),
             "version": server.version, "sources": server.sources, "replicated": server.volume.is_some(),
             "rights": server.right_list(),
-            "containers": BTreeMap::from_iter(states.iter().map(|(name, state)| (name, state_name(state)))),
+            "containers": states,
         })
     };
     let rows = Vec::from_iter(servers.iter().map(describe));
@@ -62,6 +83,17 @@ pub(super) fn list(data: &Path) -> Result<Output, String> {
         false => Report::Table(COLUMNS, rows.clone()).render(false),
     };
     Ok((text, rows.into()))
+}
+
+/// See [`protocol::inspect::Service::crash_loops`]. A replicated server may run on another node.
+fn crash_loops(server: &Server, service: &Value, placement: Option<&Placement>) -> Vec<String> {
+    let names = match server.volume.and(placement) {
+        Some(placement) => placement.crash_loops.get(&server.name).cloned(),
+        None => service
+            .get("crash_loops")
+            .and_then(|names| Vec::deserialize(names).ok()),
+    };
+    names.unwrap_or_default()
 }
 
 fn state_name(state: &State) -> &'static str {
@@ -77,15 +109,14 @@ fn state_name(state: &State) -> &'static str {
 
 /// Lists the containers that are failing or not yet up. If there are none, returns `healthy`, or
 /// `None` if no container has a health check.
-fn health(states: &BTreeMap<String, State>) -> Option<String> {
-    let is_ok = |state: &State| matches!(state, State::Running | State::Healthy | State::Completed);
+fn health(states: &BTreeMap<&str, &str>) -> Option<String> {
+    let is_ok = |state: &str| matches!(state, "running" | "healthy" | "completed");
     let others = states.iter().filter(|(_, state)| !is_ok(state));
-    let others =
-        Vec::from_iter(others.map(|(name, state)| format!("{name} {}", state_name(state))));
+    let others = Vec::from_iter(others.map(|(name, state)| format!("{name} {state}")));
     match others.is_empty() {
         true => states
             .values()
-            .any(|state| *state == State::Healthy)
+            .any(|state| *state == "healthy")
             .then(|| "healthy".into()),
         false => Some(others.join(", ")),
     }

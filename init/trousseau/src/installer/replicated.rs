@@ -23,6 +23,7 @@ use records::{Record, Records};
 use serde::Deserialize;
 use serde_json::json;
 use servers::{Installation, Server, State, Storage};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -46,6 +47,9 @@ const FILES_PREFIX: &str = "files/";
 #[derive(Deserialize)]
 pub(crate) struct Placement {
     applications: Vec<ApplicationStatus>,
+    /// For each replicated application that is in a crash loop: the containers that crash.
+    #[serde(default)]
+    pub(crate) crash_loops: BTreeMap<String, Vec<String>>,
     copies: u64,
     zones: u64,
 }

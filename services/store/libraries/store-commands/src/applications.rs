@@ -1,5 +1,6 @@
 //! Replicated applications: `move`, `trust`, and keeping this node's copies of them current.
 
+pub(crate) mod crash_loops;
 pub(crate) mod findings;
 
 use crate::vault;
@@ -201,6 +202,7 @@ pub(crate) async fn placement(console: &Console) -> Answer {
     let zones = std::collections::BTreeSet::from_iter(storing.map(|share| &share.role.zone));
     Ok(Report::Facts(json!({
         "applications": applications,
+        "crash_loops": crash_loops::CrashLoops::read(console).await.of_replicated(),
         "copies": newest.map_or(1, |one| one.copies),
         "zones": zones.len(),
     })))

@@ -119,6 +119,7 @@ pub fn run(
         tokio::task::spawn_local(servers::inventory::publish(console.clone()));
         tokio::task::spawn_local(scheduled_backups::follow(console.clone()));
         tokio::task::spawn_local(scheduled_backups::target::follow(console.clone()));
+        tokio::task::spawn_local(applications::crash_loops::publish(console.clone()));
         tokio::task::spawn_local(drives::publish(console.clone()));
         if has_https {
             tokio::task::spawn_local(certificate_status::Survey::repeat(console.clone()));

@@ -1,6 +1,7 @@
 //! `status`: the cluster's data safety with advice, a table of all nodes, and this node's details.
 
 use crate::QUERY_TIMEOUT;
+use crate::applications::crash_loops::CrashLoops;
 use crate::applications::findings::Applications;
 use crate::backup_times;
 use crate::buckets;
@@ -148,11 +149,12 @@ pub(crate) async fn collect(console: &Console) -> Result<Collected, CommandError
         let node = console::status::of_node(console).await?;
         Ok::<_, CommandError>((Membership::read(console, &node).await, node))
     };
-    let (store, (fields, notes), servers, applications, paths, disks) = tokio::join!(
+    let (store, (fields, notes), servers, applications, crash_loops, paths, disks) = tokio::join!(
         store,
         auxiliary_checks(console),
         Servers::read(console),
         Applications::read(console),
+        CrashLoops::read(console),
         console::status::paths(console),
         Disks::of_status(console)
     );
@@ -169,7 +171,7 @@ pub(crate) async fn collect(console: &Console) -> Result<Collected, CommandError
     let relay_zone = paths.only_relay.as_ref().map(|relay| relay.zone.as_str());
     let store = membership.assess(&node, servers.noun(), relay_zone);
     let object_losses = store.data.clone();
-    let mut assessment = applications.amend(servers.amend(disks.amend(store)));
+    let mut assessment = applications.amend(crash_loops.amend(servers.amend(disks.amend(store))));
     assessment
         .findings
         .extend(paths.only_relay.map(crate::relaying::finding));

@@ -107,6 +107,7 @@ export default {
   "This protects the node if a key is stolen.": "Cela protège le nœud en cas de vol d’une clé.",
   "Time (empty: now)": "Date (vide : maintenant)",
   "To manage it, open the console of {}.": "Pour la gérer, ouvrez la console de {}.",
+  "Crash loop": "Plante en boucle",
   "Unhealthy": "En mauvaise santé",
   "Uninstall": "Désinstaller",
   "Update": "Mettre à jour",

@@ -25,6 +25,10 @@ export const FINDINGS = {
     "Elle peut redémarrer sur {list}, mais les limites de mémoire y dépasseraient la mémoire du nœud",
   "Add memory, or lower `--memory`": "Ajoutez de la mémoire, ou réduisez `--memory`",
   "The application {} runs on {}, and can restart on {}": "L’application {} tourne sur {}, et peut redémarrer sur {list}",
+  "The application {} is in a crash loop on {}": "L’application {} plante en boucle sur {}",
+  "To see why, run on {}: `trousseau logs {}`": "Pour en voir la cause, lancez sur {} : `trousseau logs {}`",
+  "To undo its last update and all later changes of its data, run there: `trousseau restore {} --at previous`":
+    "Pour annuler sa dernière mise à jour et toutes les modifications ultérieures de ses données, lancez-y : `trousseau restore {} --at previous`",
   "The application {} failed over from {} {}": "L’application {} a basculé depuis {} {*}",
   "If its node is lost, the application {} can lose {} ms of acknowledged writes (--write-lag)":
     "Si son nœud est perdu, l’application {} peut perdre {} ms d’écritures confirmées (--write-lag)",

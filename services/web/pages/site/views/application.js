@@ -54,6 +54,7 @@ function health(application) {
   const states = {
     waiting: [t("Waiting"), "neutral"], starting: [t("Starting"), "info"], running: [t("Running"), "good"],
     healthy: [t("Healthy"), "good"], unhealthy: [t("Unhealthy"), "bad"], completed: [t("Completed"), "neutral"],
+    crashing: [t("Crash loop"), "bad"],
   };
   const containers = Object.entries(here?.containers ?? {});
   return facts([

@@ -36,9 +36,12 @@ export async function loadApplications() {
 }
 
 /** @param {Application} application @param {import("../overview/model.js").Overview} overview */
-export function stateBadge({node, serving, details}, overview) {
+export function stateBadge({name, node, serving, details}, overview) {
   if (overview.nodes.some(one => one.node === node && !one.online)) return badge(t("Its node is offline"), "bad", "error");
   const {state, health} = (node === overview.node && details) || {};
+  const isCrashing = overview.findings.some(({kind, parameters}) =>
+    kind === "application-crash-loop" && parameters.application === name && parameters.node === node);
+  if (isCrashing || state === "crashing") return badge(t("Crash loop"), "bad", "error");
   if (health?.includes("unhealthy")) return badge(t("Unhealthy"), "bad", "error");
   if (state === "idle") return badge(t("Idle"), "neutral", "pause");
   if (state === "runtime") return badge(t("Function runtime"));
