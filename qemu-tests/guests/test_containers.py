@@ -171,7 +171,7 @@ def test_compose_file_is_one_application(node, tmp_path):
     assert node.pid("shop") == pid
 
     (tmp_path / "config/greeting").write_text("changed")
-    node.run_json("update", "shop")
+    node.run_json("update", "shop", "--watch", 1)
     assert re.search(r"(?s).*web \| web stops.*db \| stops after web", node.log())
     assert get(address, "greeting") == get(address, "config/greeting") == "changed"
     assert shell(node, "shop", "echo $PASSWORD", "--service", "db").stdout == password
@@ -247,7 +247,7 @@ def test_cluster_pulls_each_layer_once(tmp_path):
         assert len(registry.blob_requests()) == 3, "the configuration and two layers"
         script = f"cp /page /srv; {HTTPD}"
         registry.push(image(tmp_path / "2.tar", script, {"page": b"2"}), "team/wiki:stable")
-        homes[0].run_json("update", "wiki")
+        homes[0].run_json("update", "wiki", "--watch", 0)
         assert get(addresses[0], "page") == "2" and len(registry.blob_requests()) == 5
         other = reference.replace("stable", "none")
         assert "pass --name wiki" in homes[0].trousseau("install", other, "--yes").stderr

@@ -92,7 +92,7 @@ def test_idle_server_is_backed_up_restricted_and_updated(node, tmp_path):
     wait_until_idle(node)
     file = image(tmp_path / "next.tar", HTTPD)
     assert "such as 90s" in install(node, "nap", file, "--idle", "soon", fails=True)
-    install(node, "nap", file, "--idle", "never")
+    install(node, "nap", file, "--idle", "never", "--watch", 0)
     time.sleep(2)
     assert state(node)["state"] == "ready"
     worker = image(tmp_path / "worker.tar", "sleep 999", ExposedPorts={})

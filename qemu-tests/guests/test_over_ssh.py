@@ -39,7 +39,8 @@ def test_server_is_installed_updated_restored_and_removed(keys, user, tmp_path):
         assert f"listen on {address}" in server_command(node.ssh, options, file, fails=True)
         assert ("chown, su, gosu" in server_command(node.ssh, f"{options} --yes")) == (user == "nobody")
         server_command(node.ssh, "backup --server box")
-        server_command(node.ssh, "install --name box --yes", image(file, f"echo -n 2 >>/srv/note; {HTTPD}"))
+        image(file, f"echo -n 2 >>/srv/note; {HTTPD}")
+        server_command(node.ssh, "install --name box --watch 0 --yes", file)
         assert get(address, "note") == "12"
         assert "upload the new version" in server_command(node.ssh, "update box", fails=True)
         server_command(node.ssh, "restore box --at now --yes")
@@ -65,7 +66,7 @@ def test_compose_file_with_its_files_and_a_pulled_image(node, tmp_path):
         files |= {"page": b"hello", "tools.tar": image(tmp_path / "2.tar", "", name="tools:1").read_bytes()}
         server_command(node.ssh, "install --name shop --yes", upload(tmp_path, files))
         registry.push(image(tmp_path / "1.tar", HTTPD, {"version": b"second"}), "web:1")
-        server_command(node.ssh, "update shop")
+        server_command(node.ssh, "update shop --watch 1")
     assert get(f"127.0.0.1:{port}", "page") == "hello"
     assert node.ssh("server exec shop --service web -- busybox cat /version").stdout.startswith("second")
     failed = node.ssh("server exec shop --service web -- busybox false")

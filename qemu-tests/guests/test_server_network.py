@@ -119,7 +119,7 @@ def test_changes_affect_only_the_guest_concerned(node, tmp_path):
         for command in [
             ["install", file, "--name", "box", "--listen", address, "--site", "box", "--use", "echo", "--yes"],
             ["run", manifest],
-            ["update", "box"],
+            ["update", "box", "--watch", "0"],
             ["withdraw", "box", "--site"],
             ["backup", "--server", "box"],
             ["restore", "box", "--at", "now", "--yes"],

@@ -59,7 +59,7 @@ def test_image_update_succeeds_or_changes_nothing(own_home):
     assert "the migration has failed" in install(home, "box", file, fails=True)
     assert get(address, "kept") == "1"
     image(file, f"echo $WORD >/srv/word; {HTTPD}", as_docker=True)
-    install(home, "box", file, "--env", "WORD=a=b")
+    install(home, "box", file, "--env", "WORD=a=b", "--watch", 0)
     assert (get(address, "kept"), get(address, "word")) == ("1", "a=b\n")
     kept = Path(home.run_json("uninstall", "box")["data"])
     assert kept.is_relative_to(home.data / "server:box:2") and (kept / "srv/word").read_text() == "a=b\n"
@@ -85,7 +85,7 @@ def test_interrupted_update_keeps_the_previous_version(tmp_path, recovery):
         elif recovery == "reload":
             home.run_json("reload")
         else:
-            install(home, "box", image(file, HTTPD))
+            install(home, "box", image(file, HTTPD), "--watch", 0)
         assert get(address, "kept") == "1"
 
 

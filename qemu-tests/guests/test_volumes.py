@@ -91,7 +91,7 @@ def test_failed_update_is_undone_and_snapshots_are_restored(cluster, tmp_path):
     full = shell(f"127.0.0.1:{first.web_port}", "dd if=/dev/zero of=/srv/1 bs=1M count=128", "wiki.localhost")
     assert "No space left on device" in full[1]
     assert "cannot shrink" in install(third, "wiki", tmp_path / "1.tar", "--disk", 64, fails=True)
-    install(third, "wiki", shell_image(tmp_path / "3.tar", "touch /srv/updated"), "--disk", 256)
+    install(third, "wiki", shell_image(tmp_path / "3.tar", "touch /srv/updated"), "--disk", 256, "--watch", 0)
     assert owner(cluster, "wiki") == 2
     run_on_site(first, "wiki", "dd if=/dev/zero of=/srv/2 bs=1M count=60 conv=fsync")
     assert "cannot shrink" in refusal(first, "volume", "grow", "wiki", "--disk", 128)

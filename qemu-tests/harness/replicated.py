@@ -54,6 +54,12 @@ def state_of(home, name):
     return next((row for row in rows if row["name"] == name), {})
 
 
+def crash_loops(home):
+    """The applications for which the node has an open alert about a crash loop."""
+    findings = home.run_json("alerts", "show")["findings"]
+    return [item["parameters"]["application"] for item in findings if item["kind"] == "application-crash-loop"]
+
+
 def owner(cluster, name, standbys=2):
     """The number of the node that runs an application, once `standbys` other nodes could take
     over."""

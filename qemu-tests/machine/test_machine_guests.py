@@ -59,7 +59,7 @@ def test_power_cut_during_an_update_leaves_a_complete_version(machine, tmp_path,
     # Disk usage scans do not see deleted files that are still open.
     hide = "(for n in 3 4 5; do eval exec $n\\>/data/x; rm /data/x; head -c 3500000 /dev/zero >&$n; done) 2>/tmp/quota"
     image(file, f"{hide}; cp /tmp/quota /srv; echo -n 1 >/srv/note; {HTTPD}", {"version": b"1"})
-    options = "--name box --listen 0.0.0.0:8080 --wait 120 --yes"
+    options = "--name box --listen 0.0.0.0:8080 --wait 120 --watch 0 --yes"
     assert "box is running" in server(machine, f"install {options} --single-user --disk 4 --disk-rate 50", file)
     assert re.search("quota exceeded|I/O error", get(address, "quota"))
     assert not json.loads(machine.ssh(ssh_key(), "status --json").stdout)["limits_missing"]
@@ -160,7 +160,7 @@ def test_replicated_volume_grows_while_in_use_and_survives_an_update(machine, tm
     assert "is now 1280 MiB" in server(machine, "volume grow notes --disk 1280")
     output(address, "cat /tmp/running && fallocate -l 1100M /srv/large", host="notes.localhost")
 
-    assert "notes is running" in server(machine, f"install {options} --disk 1536", file)
+    assert "notes is running" in server(machine, f"install {options} --disk 1536 --watch 0", file)
     output(address, "fallocate -l 1350M /srv/large", host="notes.localhost")
     assert output(address, "cat /srv/file", host="notes.localhost") == "kept"
 

@@ -263,7 +263,7 @@ def exercise_volume(learner, directory):
         install(home, "shell", *options, 128)
         written = output(address, "head -c 3m /dev/urandom | tee /srv/file | md5sum")
         home.run_json("volume", "grow", "shell", "--disk", 256)
-        install(home, "shell", *options, 384)
+        install(home, "shell", *options, 384, "--watch", 0)
         assert output(address, "md5sum < /srv/file") == written
         assert home.stop(60) == 0
         return home.log()

@@ -1,12 +1,14 @@
 //! Installs and removes unmodified servers on a running node, and revokes their rights.
 
 mod backup;
+mod kept_version;
 mod plan;
 mod pull;
 pub(crate) mod replicated;
 mod sources;
 mod trial;
 pub(crate) mod unpack;
+mod watch;
 
 pub(crate) use plan::Plan;
 pub(crate) use sources::{Sources, is_image_name};
@@ -75,7 +77,8 @@ impl<'a> Installer<'a> {
         })
     }
 
-    pub(crate) fn install(&self, plan: Plan) -> Result<Output, String> {
+    /// Installs or updates a server. `watch_s` is the value of `--watch`.
+    pub(crate) fn install(&self, plan: Plan, watch_s: Option<u32>) -> Result<Output, String> {
         let Plan {
             mut installation,
             sources,
@@ -97,7 +100,7 @@ impl<'a> Installer<'a> {
             None => ImageFiles::new(),
         };
         let previous = self.previous(&installation.server.name);
-        let done = self.replace(&installation, |server| {
+        let (text, fields) = self.replace(&installation, |server| {
             let (tree, mut is_slow) = (self.change.tree(server), sources.compose.is_some());
             match blueprint {
                 None => *server = unpack::program(&files, &tree, server)?,
@@ -113,6 +116,8 @@ impl<'a> Installer<'a> {
             self.check_policy(server)?;
             Ok(Prepared {
                 import: None,
+                is_update: true,
+                watch: watch::duration(watch_s, previous),
                 _pause: previous
                     .filter(|one| one.volume.is_none())
                     .map_or(Ok(None), |previous| self.snapshot(previous))?,
@@ -123,8 +128,8 @@ impl<'a> Installer<'a> {
                 },
             })
         })?;
-        previous.map_or(Ok(()), |previous| self.change.discard(previous))?;
-        Ok(done)
+        let kept = previous.map(|previous| self.retire(previous, &installation.server));
+        Ok((text + &kept.transpose()?.unwrap_or_default(), fields))
     }
 
     /// Shows the rights, asks the operator, and enables web sites if the server needs them.
@@ -283,8 +288,9 @@ impl<'a> Installer<'a> {
         }
         self.change.remove_scratch(&server)?;
         let data = self.change.visible_data(&server).display().to_string();
+        let kept = self.uninstall_kept_version(&server)?;
         Ok((
-            format!("Removed {name}. Its data is kept in {data}\n"),
+            format!("Removed {name}. Its data is kept in {data}\n{kept}"),
             json!({"name": name, "data": data}),
         ))
     }

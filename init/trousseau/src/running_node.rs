@@ -164,8 +164,13 @@ fn wait(
         Some(Err(why)) => why,
         None => format!("not ready after {} seconds", timeout.as_secs()),
     };
+    Err(start_failure(data, name, &why))
+}
+
+/// The message for a service that has failed to start, with the end of its log.
+pub(crate) fn start_failure(data: &Path, name: &str, why: &str) -> String {
     let lines = log(data, &[name, "--lines", "15"]).join("\n");
-    Err(format!("{name} failed to start: {why}\n{lines}"))
+    format!("{name} failed to start: {why}\n{lines}")
 }
 
 /// The last log lines that `options` select.

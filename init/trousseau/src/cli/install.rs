@@ -26,6 +26,10 @@ pub(super) struct InstallOptions {
     /// python or javascript.
     #[arg(long, value_name = "LANGUAGE")]
     runtime: Option<Language>,
+    /// How long an updated server must run without a crash before it is accepted. Its clients wait
+    /// meanwhile. The default is 15.
+    #[arg(long, value_name = "SECONDS", value_parser = number(0..=u32::MAX))]
+    watch: Option<u32>,
     /// Print its rights, and change nothing. This needs neither a running node nor the images.
     #[arg(long)]
     pub(super) dry_run: bool,
@@ -52,7 +56,7 @@ impl InstallOptions {
         }
         let installer = Installer::open(data)?;
         let plan = Plan::new(data, sources, self.name, self.server, &installer.servers)?;
-        Ok(installer.install(plan)?)
+        Ok(installer.install(plan, self.watch)?)
     }
 }
 
@@ -63,6 +67,10 @@ pub(super) struct UpdateOptions {
     /// How long to wait until the new version is ready, as for `install`.
     #[arg(long, value_name = "SECONDS", value_parser = number(1..=u32::MAX))]
     wait: Option<u32>,
+    /// How long an updated server must run without a crash before it is accepted. Its clients wait
+    /// meanwhile. The default is 15.
+    #[arg(long, value_name = "SECONDS", value_parser = number(0..=u32::MAX))]
+    watch: Option<u32>,
     /// Skip the confirmation prompt, which appears only if its rights change.
     #[arg(long)]
     yes: bool,
@@ -81,7 +89,7 @@ impl UpdateOptions {
         let sources = Sources::parse(&server.sources)?;
         let mut plan = Plan::new(data, sources, Some(self.name), options, &installer.servers)?;
         plan.installation.is_confirmed |= plan.installation.server.rights() == server.rights();
-        Ok(installer.install(plan)?)
+        Ok(installer.install(plan, self.watch)?)
     }
 }
 

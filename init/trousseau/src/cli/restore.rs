@@ -48,7 +48,8 @@ pub(super) struct Options {
     #[command(flatten)]
     passphrase: Passphrase,
     /// Run a server on this node as it was at this time: now, 2027-01-15 or 2027-01-15T03:00, in UTC.
-    /// `latest` keeps the data of a replicated volume as it is.
+    /// `latest` keeps the data of a replicated volume as it is. `previous` returns to the version and
+    /// the data from before the last update.
     #[arg(long, value_name = "TIME", conflicts_with_all = STORE_OPTIONS)]
     at: Option<String>,
     #[command(

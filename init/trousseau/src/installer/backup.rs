@@ -1,6 +1,7 @@
 //! `backup --server` and `restore --at`: a server's files, data and rights in a bucket of the
 //! store, so that any node of the cluster can run it.
 
+use super::kept_version::PREVIOUS;
 use super::{Installer, Prepared};
 use crate::local_s3::LocalS3;
 use crate::output::Output;
@@ -103,6 +104,9 @@ impl Installer<'_> {
             return Err(format!(
                 "a backup of a directory must be restored with --local; you can then run `trousseau volume replicate {name}`"
             ));
+        }
+        if time == PREVIOUS {
+            return self.restore_kept_version(name, options);
         }
         let until = parse_time_prefix(time)?;
         let s3 = LocalS3::open(self.data)?;

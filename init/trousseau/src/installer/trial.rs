@@ -1,7 +1,7 @@
 //! Replaces a server: the new version is tried, and then committed or rolled back.
 
 use super::replicated::{self, Import};
-use super::{APPLICATION_TIMEOUT, Installer};
+use super::{APPLICATION_TIMEOUT, Installer, watch};
 use crate::cli::services::report_running;
 use crate::output::Output;
 use crate::running_node::{field, query, reload, wait_ready_here};
@@ -17,6 +17,10 @@ pub(super) struct Prepared {
     pub(super) _pause: Option<File>,
     /// The readiness timeout, unless the operator overrides it.
     pub(super) timeout: Duration,
+    /// How long it must then run without a crash.
+    pub(super) watch: Duration,
+    /// Whether it was built from sources, so that the version that it replaces is kept.
+    pub(super) is_update: bool,
     /// Files for its replicated volume.
     pub(super) import: Option<Import>,
 }
@@ -27,6 +31,8 @@ impl Prepared {
         Self {
             _pause: None,
             timeout: APPLICATION_TIMEOUT,
+            watch: Duration::ZERO,
+            is_update: false,
             import: None,
         }
     }
@@ -49,6 +55,7 @@ impl Installer<'_> {
             let prepared = make(&mut server)?;
             if server.runtime.is_none() {
                 filled = self.run_trial(&mut server, &prepared, options.wait)?;
+                server.kept_version = self.version_to_keep(&server, prepared.is_update)?;
             }
             // A replicated version may be in effect even if publishing it fails, so it is not undone.
             server
@@ -72,14 +79,13 @@ impl Installer<'_> {
         self.apply(&server)?;
         self.previous(&server.name)
             .map_or(Ok(()), |previous| self.delete_key(previous))?;
-        self.delete_files(&server, |version, is_own| {
-            version <= server.version && !is_own
-        });
+        self.discard_old_versions(&server)?;
         filled.map_or(Ok(()), replicated::confirm_import)?;
         Ok(self.report(&server))
     }
 
-    /// Runs a new version until it is ready. Returns the volume that it has imported files into.
+    /// Runs a new version until it is ready and stable. Returns the volume that it has imported
+    /// files into.
     fn run_trial(
         &self,
         server: &mut Server,
@@ -104,15 +110,11 @@ impl Installer<'_> {
             .map(|import| self.fill_volume(server, import))
             .transpose()?;
         drop(pause);
-        let ready = wait_ready_here(
-            self.data,
-            &services,
-            &server.name,
-            wait.unwrap_or(prepared.timeout),
-        );
-        ready
-            .map(|()| filled)
-            .map_err(|why| format!("{why}\nIf it needs more time to start, use --wait SECONDS."))
+        let timeout = wait.unwrap_or(prepared.timeout);
+        wait_ready_here(self.data, &services, &server.name, timeout)
+            .map_err(|why| format!("{why}\nIf it needs more time to start, use --wait SECONDS."))?;
+        watch::until_stable(self.data, server, prepared.watch, timeout)?;
+        Ok(filled)
     }
 
     /// Rolls back to the committed version. The new one is removed first, because it may fill the

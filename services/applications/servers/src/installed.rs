@@ -198,6 +198,21 @@ impl Change<'_> {
         copied.map_err(|error| format!("cannot copy its data: {error}"))
     }
 
+    /// Prepares the data of a replaced version for being kept.
+    pub fn retire(&self, server: &Server) -> Result<(), String> {
+        let (data, owner) = (
+            self.data(server),
+            self.data.metadata().map_err(at(self.data))?.uid(),
+        );
+        match server.containers {
+            // Otherwise it would count towards the file system quota of the server's user.
+            None if data.metadata().is_ok_and(|found| found.uid() != owner) => {
+                file_trees::change_owners(&data, |_| owner).map_err(at(&data))
+            }
+            _ => self.remove_scratch(server),
+        }
+    }
+
     /// Removes the writable layers of containers that are not running.
     pub fn remove_scratch(&self, server: &Server) -> Result<(), String> {
         let scratch = self.data(server).join(containers::SCRATCH);

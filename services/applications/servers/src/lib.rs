@@ -30,6 +30,6 @@ pub use listen::Listen;
 pub use manifest::manifests;
 pub use options::{Installation, Options};
 pub use retention::{Origin, Retention};
-pub use server::{REPLICATED_USERS, Server, State};
+pub use server::{KeptVersion, REPLICATED_USERS, Server, State};
 pub use storage::{Storage, StorageOptions};
 pub use tree::{add_volume_mount_point, unpack, unpack_project, update_access_key};

@@ -80,6 +80,18 @@ pub struct Server {
     /// With a replicated volume: the hash of its root filesystem in the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files_hash: Option<String>,
+    /// The version that the last update has replaced. Release 0.3 ignores this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_version: Option<Box<KeptVersion>>,
+}
+
+/// A replaced version, whose files and data are kept until the next update.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptVersion {
+    /// Its definition, without an access key or a kept version of its own.
+    pub server: Server,
+    /// With a replicated volume: the name of the snapshot that has its data.
+    pub snapshot: Option<String>,
 }
 
 /// The details of a server that consists of containers.
@@ -307,6 +319,7 @@ impl Server {
         Self {
             version: self.version + 1,
             key: None,
+            kept_version: None,
             ..self.in_state(State::Serves)
         }
     }
@@ -356,6 +369,10 @@ impl Server {
                 is_compose: former.is_compose,
                 generated: former.generated,
                 ..Containers::default()
+            }),
+            kept_version: self.kept_version.map(|kept| {
+                let server = kept.server.uninstalled();
+                Box::new(KeptVersion { server, ..*kept })
             }),
             ..Self::default()
         }

@@ -28,8 +28,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
-/// How long a request waits for a server that restarts.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a request waits for a server that restarts, or whose update is on trial.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(40);
 /// How long a request waits for an idle server to start. An application with a database starts
 /// slowly.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(120);

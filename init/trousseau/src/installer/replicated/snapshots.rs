@@ -2,6 +2,7 @@
 
 use super::mounted_volume;
 use crate::installer::backup::parse_time_prefix;
+use crate::installer::kept_version::{self, PREVIOUS};
 use crate::installer::{Installer, Prepared, ask_yes_no};
 use crate::local_s3::LocalS3;
 use crate::output::{Output, notice};
@@ -84,17 +85,40 @@ impl Installer<'_> {
         }
     }
 
-    /// Runs the application's last version on the data of a snapshot.
+    /// The name of the snapshot that the volume service took before the last change.
+    pub(crate) fn last_undo_snapshot(&self, name: &str) -> Result<Option<String>, String> {
+        let mut names = self.snapshots(name)?.1.into_iter().map(|one| one.name);
+        Ok(names.rfind(|name| name.starts_with(UNDO_SNAPSHOT)))
+    }
+
+    /// The version and the snapshot that `--at TIME` selects.
+    fn select<'a>(
+        &self,
+        last: &'a Server,
+        time: &str,
+    ) -> Result<(&'a Server, Option<Snapshot>), String> {
+        if time == LATEST {
+            return Ok((last, None));
+        }
+        let (_, all) = self.snapshots(&last.name)?;
+        if time != PREVIOUS {
+            return Ok((last, Some(choose(all, time)?)));
+        }
+        let kept = kept_version::of(last)?;
+        let found = all
+            .into_iter()
+            .find(|one| Some(&one.name) == kept.snapshot.as_ref());
+        let found = found.ok_or("the snapshot from before the last update no longer exists")?;
+        Ok((&kept.server, Some(found)))
+    }
+
+    /// Runs the application on the data of a snapshot.
     pub(crate) fn restore_volume(
         &self,
         name: &str,
         time: &str,
         options: Options,
     ) -> Result<Output, String> {
-        let snapshot = match time {
-            LATEST => None,
-            _ => Some(choose(self.snapshots(name)?.1, time)?),
-        };
         let stored = self
             .records()
             .record(name)?
@@ -112,7 +136,8 @@ impl Installer<'_> {
             ));
         }
         let saved = stored.open()?.server;
-        let mut installation = options.restore(name, saved.clone(), &self.servers)?;
+        let (version, snapshot) = self.select(&saved, time)?;
+        let mut installation = options.restore(name, version.clone(), &self.servers)?;
         let server = &mut installation.server;
         (server.user, server.volume, server.version) =
             (saved.user, saved.volume, saved.version + 1);
@@ -126,7 +151,7 @@ impl Installer<'_> {
         self.confirm(&installation)?;
         self.begin_deployment(&mut installation.server)?;
         let (mut text, _) = self.replace(&installation, |server| {
-            self.download_files(&saved, &self.change.tree(server))?;
+            self.download_files(version, &self.change.tree(server))?;
             servers::update_access_key(&self.change.tree(server), server)?;
             Ok(Prepared::slow())
         })?;

@@ -1,0 +1,107 @@
+//! The last part of an update's trial: the new version is ready, and must now keep running.
+
+use crate::output::notice;
+use crate::running_node::{ServiceList, field, start_failure};
+use containers::State;
+use serde_json::Value;
+use servers::{Catalog, Server};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// The default of `--watch`.
+const WATCH_S: u32 = 15;
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// By default, a version is watched only if a failure can be rolled back to a `previous` one.
+pub(super) fn duration(option_s: Option<u32>, previous: Option<&Server>) -> Duration {
+    let is_update = previous.is_some_and(|one| one.state == servers::State::Serves);
+    let default_s = if is_update { WATCH_S } else { 0 };
+    Duration::from_secs(option_s.unwrap_or(default_s).into())
+}
+
+/// Returns when the server and all its containers have run for `period` without a crash.
+///
+/// Many programs exit until their database is ready, so containers may crash during the first
+/// `period`. They then have `timeout` to start again.
+pub(super) fn until_stable(
+    data: &Path,
+    server: &Server,
+    period: Duration,
+    timeout: Duration,
+) -> Result<(), String> {
+    if period.is_zero() {
+        return Ok(());
+    }
+    let (name, seconds) = (&server.name, period.as_secs());
+    notice(&format!(
+        "Checking that {name} runs for {seconds} s without a crash.\n"
+    ));
+    let observe = || Observation::take(data, server).map_err(|why| start_failure(data, name, &why));
+    let (mut last, begin) = (observe()?, Instant::now());
+    let mut stable_since = begin;
+    while stable_since.elapsed() < period {
+        std::thread::sleep(POLL_INTERVAL);
+        let now = observe()?;
+        if now.pid != last.pid {
+            return Err(start_failure(data, name, "it exited after it was ready"));
+        }
+        let has_crashed = now.crashes != last.crashes;
+        if has_crashed || !now.is_up {
+            stable_since = Instant::now();
+            if begin.elapsed()
+                > if has_crashed {
+                    period
+                } else {
+                    period + timeout
+                }
+            {
+                let why = start_failure(data, name, "a container does not stay up");
+                return Err(format!(
+                    "{why}\nIf it exits only until another one is ready, use a longer --watch SECONDS."
+                ));
+            }
+        }
+        last = now;
+    }
+    Ok(())
+}
+
+struct Observation {
+    pid: Option<u64>,
+    crashes: Option<u64>,
+    /// No container is waiting for its restart, or for its first successful health check.
+    is_up: bool,
+}
+
+impl Observation {
+    /// Fails if the server no longer runs here, or has an unhealthy container.
+    fn take(data: &Path, server: &Server) -> Result<Self, String> {
+        let services = ServiceList::fetch(data)?;
+        let row = services.get(&server.name).unwrap_or(&Value::Null);
+        if field(row, "state") != "ready" {
+            return Err("it exited after it was ready".into());
+        }
+        let states = server
+            .container_names()
+            .map(|_| containers::requests::states(&Catalog(data).data(server)));
+        let states = states
+            .transpose()
+            .map_err(|error| format!("its containers do not respond: {error}"))?;
+        let mut is_up = true;
+        for (name, state) in states.unwrap_or_default() {
+            match state {
+                State::Unhealthy(why) => {
+                    return Err(format!("{name} is unhealthy: {}", why.escape_debug()));
+                }
+                State::Waiting | State::Starting => is_up = false,
+                State::Running | State::Healthy | State::Completed => {}
+            }
+        }
+        let [pid, crashes] = ["pid", "crashes"].map(|name| row.get(name)?.as_u64());
+        Ok(Self {
+            pid,
+            crashes,
+            is_up,
+        })
+    }
+}
