@@ -149,7 +149,7 @@ def provide_functions(home):
 
 PAGES = {
     "README.md": Page(
-        before={"aws s3 sync": PICTURES},
+        before={"aws s3 sync": PICTURES, "site deploy": "mkdir public && echo one >public/index.html"},
         replace={"cargo run --release": "trousseau", "nginx:latest": "site.tar"} | BOTH_KEYS,
         copy=keys_from("cargo run"),
         skip={"qemu-tests/all": "runs this test", "trousseau publish": PUBLIC_CA},

@@ -380,7 +380,7 @@ fn find_images(
         .collect()
 }
 
-fn ask_yes_no(question: &str) -> bool {
+pub(crate) fn ask_yes_no(question: &str) -> bool {
     eprint!("{question} [y/N] ");
     let mut answer = String::new();
     let _ = std::io::stdin().read_line(&mut answer);

@@ -16,6 +16,7 @@ mod key_import;
 mod logs;
 mod manual;
 mod new;
+mod publish;
 #[cfg(test)]
 mod reference;
 pub(crate) mod remote;
@@ -242,6 +243,9 @@ fn dispatch(
         }
         if let Some(options) = key_import::options(&parsed.matches) {
             return key_import::run(&options, shared, cli_args);
+        }
+        if let Some(options) = parsed.matches.subcommand_matches("publish") {
+            publish::confirm(options, shared)?;
         }
         return match parsed.matches.subcommand_matches("logs") {
             Some(logs) if logs.get_flag("follow") => Ok(logs::follow(data, cli_args, json)),

@@ -45,6 +45,7 @@ mod withdrawal;
 pub use audit::Caller;
 pub use can::{CapsOptions, can};
 pub use console::{Application, Console, Grants, Running, optional_with_timeout};
+pub use sessions::is_interrupted;
 
 use manifests::{BuiltIn, Destinations, ENCODED_SETTINGS, ManifestError, Policy};
 use protocol::channel::MessageError;

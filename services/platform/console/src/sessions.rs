@@ -21,6 +21,17 @@ use tokio::sync::Semaphore;
 /// queue.
 const SESSIONS_MAX: usize = 32;
 
+tokio::task_local! {
+    /// The connection on which the running command arrived.
+    static CLIENT: AsyncChannel;
+}
+
+/// Whether the client of the running command has disconnected, for example after Ctrl-C. The
+/// command continues unless it checks this.
+pub fn is_interrupted() -> bool {
+    CLIENT.try_with(AsyncChannel::has_peer_closed) == Ok(true)
+}
+
 /// The listening control socket.
 pub(crate) struct ControlSocket {
     listener: AsyncChannel,
@@ -123,7 +134,9 @@ async fn serve_client(channel: &AsyncChannel, console: &Console, granted: &str) 
         let caller = body.take_caller().unwrap_or_else(|| "command line".into());
         let name = body.words.first().map_or("", String::as_str);
         let span = trace::begin(Side::Served, Operator::NAME, &name);
-        let (status, text) = console.run(&caller, &body).await;
+        let (status, text) = CLIENT
+            .scope(channel.clone(), console.run(&caller, &body))
+            .await;
         span.over(0, 0);
         let mut rest = text.as_str();
         loop {

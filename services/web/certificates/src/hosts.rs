@@ -58,6 +58,11 @@ impl Hosts {
         })
     }
 
+    /// Whether this node would serve `host` if the site with this name existed.
+    pub(crate) fn is_host_of(&self, host: &str, site: &[u8]) -> bool {
+        matches!(self.known.service_of(host), HostService::Site(name) if name.as_bytes() == site)
+    }
+
     async fn find(&self, name: &str) -> Result<Option<(Bucket, AccessDocuments)>, String> {
         if check_bucket_name(name).is_err() {
             return Ok(None);

@@ -77,7 +77,7 @@ impl OrderScheduler {
         let name = entry_name(host);
         // Spawned as a task, so that the order continues even if the client disconnects.
         let (orders, wanted) = (self.clone(), host.to_owned());
-        tokio::task::spawn_local(async move { orders.order(&wanted).await });
+        tokio::task::spawn_local(async move { orders.order(&wanted, false).await });
         while Instant::now() < until {
             if let Some(entry) = self.vault.get(&name).await? {
                 let stored = StoredCertificate::from_entry(&entry);
@@ -102,12 +102,17 @@ impl OrderScheduler {
             sleep(REQUESTS_INTERVAL).await;
             // Vault errors are ignored here: `renew` logs them, and also picks up these hosts.
             for request in self.vault.due(WANTED, u64::MAX).await.unwrap_or_default() {
+                // The listing omits the values.
+                let Ok(Some(request)) = self.vault.get(&request.name).await else {
+                    continue;
+                };
                 let host = request.name.trim_start_matches(WANTED).to_owned();
                 let is_old = request.due_ms.is_some_and(|at| at + MINUTE_MS < unix_ms());
-                if (is_old || self.is_served_here(&host).await == Ok(true))
+                let is_new_site = self.hosts.is_host_of(&host, &request.value);
+                if (is_old || is_new_site || self.is_served_here(&host).await == Ok(true))
                     && self.vault.delete(request.name, request.revision).await == Ok(true)
                 {
-                    self.order(&host).await;
+                    self.order(&host, is_new_site).await;
                 }
             }
         }
@@ -119,7 +124,7 @@ impl OrderScheduler {
             let scan_time = match self.due().await {
                 Ok((due, scan_time)) => {
                     for host in due {
-                        self.order(&host).await;
+                        self.order(&host, false).await;
                     }
                     scan_time
                 }
@@ -152,13 +157,14 @@ impl OrderScheduler {
     }
 
     /// Orders the certificate of a host, unless another node is ordering it or it is too early.
-    async fn order(&self, host: &str) {
-        if let Err(why) = self.try_order(host).await {
+    /// `is_new_site`: `publish` creates the site only after it has a certificate.
+    async fn order(&self, host: &str, is_new_site: bool) {
+        if let Err(why) = self.try_order(host, is_new_site).await {
             runtime::warn!("cannot get a certificate for {host}: {why}");
         }
     }
 
-    async fn try_order(&self, host: &str) -> Result<(), String> {
+    async fn try_order(&self, host: &str, is_new_site: bool) -> Result<(), String> {
         let entry = self.vault.get(&entry_name(host)).await?;
         let now_ms = unix_ms();
         let is_due = |entry: &VaultEntry| entry.due_ms.is_some_and(|due_ms| due_ms <= now_ms);
@@ -185,7 +191,7 @@ impl OrderScheduler {
         };
         // Another node serves the domain, or the site is gone. In the latter case the entry stays
         // unclaimed for a long time.
-        if !self.is_served_here(host).await? {
+        if !is_new_site && !self.is_served_here(host).await? {
             let is_abandoned = |due_ms| due_ms + RETRY_MS_MAX < now_ms;
             let Some(entry) = entry.filter(|entry| entry.due_ms.is_some_and(is_abandoned)) else {
                 return Ok(());

@@ -13,6 +13,7 @@ use std::cell::RefCell;
 use std::io::IoSlice;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{Mutex, Notify};
@@ -101,6 +102,13 @@ impl AsyncChannel {
             Transport::Packets(_) => 0,
             Transport::Frames(stream) => stream.received_bytes(),
         }
+    }
+
+    /// Whether the event loop has seen the peer hang up. Receives nothing.
+    pub fn has_peer_closed(&self) -> bool {
+        let mut context = Context::from_waker(Waker::noop());
+        let state = self.shared.socket.poll_read_ready(&mut context);
+        matches!(state, Poll::Ready(Ok(guard)) if guard.ready().is_read_closed())
     }
 
     /// The next packet or frame, or `None` when the peer has hung up. Cancel-safe.

@@ -5,6 +5,7 @@ pub(crate) mod functions;
 pub(crate) mod import;
 pub(crate) mod keys;
 pub(crate) mod public;
+pub(crate) mod publication;
 pub(crate) mod settings;
 pub(crate) mod sharing;
 pub(crate) mod website;
@@ -258,18 +259,6 @@ async fn create(console: &Console, name: &str) -> Answer {
         ),
         json!({"created": name}),
     )
-}
-
-/// Makes a bucket a public web site. Creates it if it does not exist.
-pub(crate) async fn publish(console: &Console, name: &str) -> Result<(), CommandError> {
-    if find(console, name).await.is_err() {
-        create(console, name).await?;
-    }
-    let options = website::Options {
-        public: true,
-        ..Default::default()
-    };
-    website::website(console, name, options).await.map(drop)
 }
 
 async fn delete(console: &Console, name: &str) -> Answer {

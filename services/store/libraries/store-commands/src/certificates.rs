@@ -100,8 +100,13 @@ pub(crate) enum OrderOutcome {
     Failed(String),
 }
 
-/// Orders a certificate for a host that has none, and waits indefinitely for the result.
-pub(crate) async fn wait_for(console: &Console, host: &str) -> Result<OrderOutcome, CommandError> {
+/// Orders a certificate for a host that has none, and waits indefinitely for the result. The
+/// `site` that the host will serve need not exist yet.
+pub(crate) async fn wait_for(
+    console: &Console,
+    host: &str,
+    site: &str,
+) -> Result<OrderOutcome, CommandError> {
     let (started_ms, mut has_waited) = (runtime::unix_ms(), false);
     loop {
         let found = find_for_host(console, host).await?;
@@ -112,16 +117,19 @@ pub(crate) async fn wait_for(console: &Console, host: &str) -> Result<OrderOutco
                     false => OrderOutcome::Present,
                 });
             }
-            Some((_, stored)) => match stored.failure {
+            Some((entry, stored)) => match stored.failure {
                 Some(failure) if failure.at_ms.max(failure.not_before_ms) >= started_ms => {
                     return Ok(OrderOutcome::Failed(failure.why));
                 }
-                failure => failure.is_none() && stored.chain.is_empty(),
+                // A node that claims an order postpones its entry.
+                failure => {
+                    failure.is_none() && stored.chain.is_empty() && entry.due_ms > Some(started_ms)
+                }
             },
             None => false,
         };
         if !has_waited && !is_in_progress {
-            order(console, host).await?;
+            order_for_site(console, host, site).await?;
         }
         has_waited = true;
         sleep(POLL_INTERVAL).await;
@@ -230,6 +238,11 @@ async fn add(console: &Console, input: &str) -> Answer {
 }
 
 pub(crate) async fn order(console: &Console, host: &str) -> Answer {
+    order_for_site(console, host, "").await
+}
+
+/// See [`WANTED`] for `site`.
+async fn order_for_site(console: &Console, host: &str, site: &str) -> Answer {
     let existing = vault::get(console, entry_name(host)).await?;
     let revision = existing.as_ref().map_or(0, |entry| entry.revision);
     let stored = existing.as_ref().and_then(StoredCertificate::from_entry);
@@ -265,11 +278,15 @@ pub(crate) async fn order(console: &Console, host: &str) -> Answer {
         .change(request::PutVaultEntry(requested_entry))
         .await?;
     let name = format!("{WANTED}{host}");
-    if vault::get(console, name.clone()).await?.is_none() {
+    let pending = vault::get(console, name.clone()).await?;
+    if pending
+        .as_ref()
+        .is_none_or(|entry| entry.value.is_empty() && !site.is_empty())
+    {
         let entry = VaultEntry {
             name,
-            revision: 0,
-            value: Vec::new(),
+            revision: pending.map_or(0, |entry| entry.revision),
+            value: site.into(),
             due_ms: Some(now_ms),
             secret: VaultSecret::Plain(Vec::new()),
         };

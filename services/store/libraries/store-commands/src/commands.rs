@@ -100,11 +100,26 @@ pub(crate) enum Command {
     Kms(kms::Command),
     /// Make a bucket a web site with a public https address.
     ///
-    /// The command returns when the site has been reached from outside. See
-    /// docs/operations/https.md.
+    /// Everybody may then read all its files. The bucket changes only after its address has passed
+    /// the tests. See docs/operations/https.md.
     #[command(add = admin("publish blog"))]
     Publish {
         /// The bucket. It is created if it does not exist.
+        bucket: String,
+        /// Do not ask for confirmation on a terminal.
+        #[arg(long)]
+        yes: bool,
+        /// Only show how many files would become public.
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Make a bucket private: its web site, its previews, and its objects over S3.
+    ///
+    /// The exit status is 1 if something is still open to visitors. See
+    /// docs/operations/https.md#unpublish.
+    #[command(add = admin("unpublish blog"))]
+    Unpublish {
+        /// The bucket.
         bucket: String,
     },
     /// Ask members in other zones to test the public addresses now.
@@ -228,7 +243,10 @@ impl Command {
             Self::Backup(command) => command.run().await,
             Self::Backups(command) => command.run(console).await,
             Self::Kms(command) => command.run(console).await,
-            Self::Publish { bucket } => publish::publish(console, &bucket).await,
+            Self::Publish {
+                bucket, dry_run, ..
+            } => publish::publish(console, &bucket, dry_run).await,
+            Self::Unpublish { bucket } => buckets::publication::unpublish(console, &bucket).await,
             Self::Reach { host } => reach::reach(console, host.as_deref()).await,
             Self::Domain(command) => command.run(console).await,
             Self::Certificate(command) => command.run(console, input).await,

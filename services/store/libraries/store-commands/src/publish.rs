@@ -1,6 +1,6 @@
 //! `publish`: makes a bucket a public web site in one command.
 
-use crate::buckets;
+use crate::buckets::publication;
 use crate::certificates::{self, OrderOutcome};
 use crate::{certificate_status, reach, router};
 use console::Console;
@@ -107,19 +107,31 @@ pub(crate) fn has_sites() -> bool {
     address().is_some_and(|own| own.web.is_some() || own.https_port.is_some())
 }
 
-/// `publish BUCKET`.
-pub(crate) async fn publish(console: &Console, bucket: &str) -> Answer {
-    let timeout_message =
-        format!("{bucket} is not public yet; `trousseau status` shows when it is");
-    timeout(PUBLISH_TIMEOUT, make_public(console, bucket))
-        .await
-        .unwrap_or(Err(CommandError::Failed(timeout_message)))
+/// `publish BUCKET`. The bucket changes last, so a failure or an interruption exposes nothing.
+pub(crate) async fn publish(console: &Console, bucket: &str, is_dry_run: bool) -> Answer {
+    let plan = publication::Plan::read(console, bucket).await?;
+    if is_dry_run {
+        return plan.describe(console).await;
+    }
+    let timed_out = format!(
+        "{bucket} is not public yet: its certificate or its test takes too long; see `trousseau status`"
+    );
+    let tested = timeout(PUBLISH_TIMEOUT, test_address(console, bucket)).await;
+    let report = tested.unwrap_or(Err(CommandError::Failed(timed_out)));
+    let report = report.map_err(|error| plan.unchanged(&error))?;
+    // The bucket may have changed during the tests.
+    let plan = publication::Plan::read(console, bucket).await?;
+    if console::is_interrupted() {
+        return Err(CommandError::Failed("interrupted".into()));
+    }
+    plan.apply(console).await?;
+    Ok(report)
 }
 
-async fn make_public(console: &Console, bucket: &str) -> Answer {
+/// Gets the certificate and tests the address from outside. Returns the report of a success.
+async fn test_address(console: &Console, bucket: &str) -> Answer {
     let (host, url) = address_of(console, bucket).await?;
-    buckets::publish(console, bucket).await?;
-    let outcome = certificates::wait_for(console, &host).await?;
+    let outcome = certificates::wait_for(console, &host, bucket).await?;
     let test = test_until_settled(console, &host).await?;
     let (sentence, is_proven) = match (&test.reached_by, outcome) {
         (Some(node), _) => (
@@ -132,7 +144,7 @@ async fn make_public(console: &Console, bucket: &str) -> Answer {
         ),
         (None, OrderOutcome::Present) if test.obstacles.is_empty() => (
             format!(
-                "{url} has a certificate. Test it from outside your network; no member in another zone can do so"
+                "{url} has a certificate, and everybody may read its files. Test it from outside your network; no member in another zone can do so"
             ),
             false,
         ),
@@ -142,7 +154,9 @@ async fn make_public(console: &Console, bucket: &str) -> Answer {
                     format!("{url} is not public yet: {why}"),
                     certificate_status::advice(&why).into(),
                 ],
-                _ => vec![format!("{url} is not public yet, or not for everybody.")],
+                _ => vec![format!(
+                    "{url} is not public yet: some or all visitors cannot reach it."
+                )],
             };
             lines.extend(causes(console, &[test]).await);
             return Err(CommandError::Failed(lines.join("\n")));

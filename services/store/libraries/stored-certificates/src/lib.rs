@@ -22,8 +22,8 @@ use x509_parser::prelude::FromDer;
 pub const LOCAL_AUTHORITY: &str = "local-authority";
 /// The prefix of the entries with certificates.
 pub const PREFIX: &str = "certificate/";
-/// The prefix of empty marker entries for hosts that need a certificate ordered now. They avoid a
-/// scan of all certificates.
+/// The prefix of marker entries for hosts that need a certificate ordered now. They avoid a scan of
+/// all certificates. The value is empty, or the name of the site that the host is about to serve.
 pub const WANTED: &str = "wanted/";
 /// The format version of the values. Increment it if a change would make old values decode
 /// incorrectly.

@@ -225,6 +225,16 @@ impl Policy {
         })
     }
 
+    /// Whether an `Allow` can apply to callers without a key, if only from some addresses.
+    pub fn may_allow_anonymous(&self) -> bool {
+        let needs_key = |one: &Condition| one.is_restricting() && one.key != "aws:sourceip";
+        self.statements.iter().any(|statement| {
+            statement.allow
+                && !matches!(statement.principals, Principals::Named(_))
+                && !statement.conditions.iter().any(needs_key)
+        })
+    }
+
     /// Whether an `Allow` can apply to this bucket or to one of its objects.
     pub fn may_allow_in(&self, bucket: &str) -> bool {
         let start = format!("{ARN}{bucket}");

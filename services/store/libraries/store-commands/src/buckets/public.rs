@@ -35,10 +35,9 @@ pub(super) async fn check_policy(console: &Console, name: &str, text: &str) -> A
     let (bucket, kinds) = find(console, name).await?;
     let policy = Policy::parse_new(text.as_bytes(), PolicyOwner::Bucket(&bucket.name));
     let is_public = policy.as_ref().is_ok_and(Policy::is_public);
-    let block = get(console, &bucket, kinds, SettingKind::PublicAccessBlock).await?;
-    let is_blocked = block.is_some_and(|block| {
-        PublicAccessBlock::parse(&block).map_or(true, |block| block.block_public_policy)
-    });
+    let is_blocked = access_block(console, &bucket, kinds)
+        .await?
+        .block_public_policy;
     let error = match policy {
         Err(error) => Some(error.message),
         Ok(_) if is_public && is_blocked => {
@@ -61,9 +60,28 @@ pub(super) async fn is_public(
     bucket: &Bucket,
     kinds: SettingKinds,
 ) -> Result<bool, CommandError> {
-    let text = get(console, bucket, kinds, SettingKind::Policy).await?;
-    let policy = text.and_then(|text| Policy::parse(&text, PolicyOwner::Bucket(&bucket.name)).ok());
+    let policy = policy(console, bucket, kinds).await?;
     Ok(policy.is_some_and(|policy| policy.is_public()))
+}
+
+pub(super) async fn policy(
+    console: &Console,
+    bucket: &Bucket,
+    kinds: SettingKinds,
+) -> Result<Option<Policy>, CommandError> {
+    let text = get(console, bucket, kinds, SettingKind::Policy).await?;
+    Ok(text.and_then(|text| Policy::parse(&text, PolicyOwner::Bucket(&bucket.name)).ok()))
+}
+
+/// The bucket's public access block. A damaged one restricts everything.
+pub(super) async fn access_block(
+    console: &Console,
+    bucket: &Bucket,
+    kinds: SettingKinds,
+) -> Result<PublicAccessBlock, CommandError> {
+    let text = get(console, bucket, kinds, SettingKind::PublicAccessBlock).await?;
+    let block = text.map(|text| PublicAccessBlock::parse(&text).unwrap_or(PublicAccessBlock::ALL));
+    Ok(block.unwrap_or_default())
 }
 
 /// Adds a statement to the bucket's policy that lets everybody read its objects.
@@ -72,22 +90,27 @@ pub(super) async fn make_public(
     bucket: &Bucket,
     kinds: SettingKinds,
 ) -> Result<(), CommandError> {
-    let block = get(console, bucket, kinds, SettingKind::PublicAccessBlock).await?;
-    let blocked = block.is_some_and(|block| {
-        PublicAccessBlock::parse(&block).map_or(true, |block| {
-            block.block_public_policy || block.restrict_public_buckets
-        })
-    });
-    if blocked {
+    check_block(console, bucket, kinds).await?;
+    change_policy(console, bucket, kinds, true).await
+}
+
+/// Fails if the bucket must not have a public policy.
+pub(super) async fn check_block(
+    console: &Console,
+    bucket: &Bucket,
+    kinds: SettingKinds,
+) -> Result<(), CommandError> {
+    let block = access_block(console, bucket, kinds).await?;
+    if block.block_public_policy || block.restrict_public_buckets {
         return Err(CommandError::Failed(format!(
             "bucket {} has a PublicAccessBlock, which forbids public policies; remove it first with `aws s3api delete-public-access-block`",
             bucket.name
         )));
     }
-    change_policy(console, bucket, kinds, true).await
+    Ok(())
 }
 
-async fn change_policy(
+pub(super) async fn change_policy(
     console: &Console,
     bucket: &Bucket,
     kinds: SettingKinds,
@@ -104,7 +127,7 @@ pub fn public_policy(bucket: &str) -> Option<String> {
 }
 
 /// The bucket's policy with or without the public-read statement; `None` if no statement remains.
-fn with_statement(
+pub(super) fn with_statement(
     before: Option<&[u8]>,
     bucket: &str,
     is_public: bool,
