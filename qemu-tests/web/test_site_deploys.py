@@ -147,6 +147,21 @@ def test_visitors_never_see_a_partial_deploy(site):
     assert seen == sorted(seen) and site.visit()[2] == b"3"
 
 
+@pytest.mark.parametrize("archive", [None, ("gztar", "public", "."), ("zip", ".", "public")])
+def test_server_code_and_ignored_files_are_not_served(site, tmp_path, archive):
+    private = ["_worker.js/index.js", "docs/_worker.js/a.mjs", "wrangler.toml", "server/a.js", "js/a.map"]
+    public = ["index.html", "js/_worker.js", "js/server/a.js", "js/open.map"]
+    rules = {".assetsignore": "/server/\n*.map\n!open.map\n_redirects\n", "_redirects": "/old / 301"}
+    site.write(dict.fromkeys(private + public, "text") | rules)
+    source = site.directory
+    if archive:
+        kind, root, folder = archive
+        source = shutil.make_archive(tmp_path / "site", kind, tmp_path / root, folder)
+    site.run_json("deploy", source)
+    expected = dict.fromkeys([*private, *rules], 404) | dict.fromkeys(public, 200) | {"old": 301}
+    assert {path: site.visit(f"/{path}")[0] for path in expected} == expected
+
+
 def test_wrong_directory_is_not_published(site):
     for files, reason in ({"hugo.toml": "", "public/index.html": ""}, "folder public"), ({"a.txt": "a"}, "live deploy"):
         site.write(files)

@@ -1,10 +1,12 @@
 //! Unpacks an untrusted tar, tar.gz or zip archive into memory.
 
 use crate::Result;
-use crate::source::{Content, Source, check_length};
+use crate::ignore::{IGNORE_FILE, IgnoreRules};
+use crate::source::{Content, Source, check_length, hidden_part};
 use flate2::bufread::{DeflateDecoder, MultiGzDecoder};
 use rawzip::{CompressionMethod, ZipArchive};
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::Read;
 use std::sync::Arc;
@@ -48,6 +50,25 @@ impl Source {
         }
         unpacker.finish()
     }
+
+    fn exclude(&mut self, ignore_file: Option<&Content>) -> Result<()> {
+        let Some(content) = ignore_file else {
+            return Ok(());
+        };
+        let rules = IgnoreRules::parse(&content.read()?)?;
+        for (path, content) in std::mem::take(&mut self.files) {
+            match rules.excluded_part(&path, false)? {
+                Some(part) => _ = self.ignored.insert(part),
+                None => self.add(path, content)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether `path` is the ignore file of the archive, or of a folder that may be the site's root.
+fn is_ignore_file(path: &str) -> bool {
+    path.split_once('/').map_or(path, |(_, name)| name) == IGNORE_FILE
 }
 
 fn damaged(error: impl Display) -> String {
@@ -178,7 +199,8 @@ impl Unpacker {
         let inside = resolve("", name).filter(|_| name.split('/').all(|part| part != ".."));
         let path = inside
             .ok_or_else(|| format!("{name:.200}: a path must not begin with / or contain .."))?;
-        Ok((!path.is_empty() && self.source.admits(&path)).then_some(path))
+        let is_needed = !path.is_empty() && (self.source.admits(&path) || is_ignore_file(&path));
+        Ok(is_needed.then_some(path))
     }
 
     /// Reads an entry that claims to have `size` bytes.
@@ -222,6 +244,12 @@ impl Unpacker {
             self.copy_target(&path, &target)?;
         }
         let mut source = self.source;
+        // A link to a folder may have copied an ignore file to any depth.
+        let hidden = source
+            .files
+            .extract_if(.., |path, _| hidden_part(path).is_some());
+        let ignore_files = BTreeMap::from_iter(hidden);
+        source.exclude(ignore_files.get(IGNORE_FILE))?;
         // `tar cf site.tar public` and `zip -r site.zip public` put the site into a folder.
         let first = source
             .files
@@ -236,6 +264,7 @@ impl Unpacker {
             source.files = files
                 .map(|(mut path, file)| (path.split_off(folder.len()), file))
                 .collect();
+            source.exclude(ignore_files.get(&format!("{folder}{IGNORE_FILE}")))?;
             source.notes.push(format!(
                 "Using the archive's only folder as the site root: {folder}"
             ));

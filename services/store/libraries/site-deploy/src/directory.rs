@@ -1,6 +1,7 @@
 //! Collects the files of a directory. Follows only the links that stay inside it.
 
 use crate::Result;
+use crate::ignore::{IGNORE_FILE, IgnoreRules};
 use crate::source::{Content, FILE_BYTES_MAX, Source, hidden_part, with_path};
 use std::path::Path;
 
@@ -8,12 +9,23 @@ impl Source {
     pub(crate) fn of_directory(path: &Path) -> Result<Self> {
         let root = path.canonicalize().map_err(with_path(path))?;
         let mut source = Self::default();
-        source.add_directory(&root, &[&root], "")?;
+        let file = root.join(IGNORE_FILE);
+        let rules = match file.is_symlink() || file.is_file() {
+            true => IgnoreRules::parse(&Content::File(file).read()?)?,
+            false => IgnoreRules::default(),
+        };
+        source.add_directory(&root, &rules, &[&root], "")?;
         source.finish()
     }
 
     /// Adds the files of the last directory in `ancestors`. `prefix` is its path in the site.
-    fn add_directory(&mut self, root: &Path, ancestors: &[&Path], prefix: &str) -> Result<()> {
+    fn add_directory(
+        &mut self,
+        root: &Path,
+        rules: &IgnoreRules,
+        ancestors: &[&Path],
+        prefix: &str,
+    ) -> Result<()> {
         let directory = ancestors.last().unwrap_or(&root);
         for entry in directory.read_dir().map_err(with_path(directory))? {
             let entry = entry.map_err(with_path(directory))?;
@@ -21,6 +33,10 @@ impl Source {
             let refuse = |why: &str| Err(format!("{}: {why}", path.display()));
             let in_site = format!("{prefix}{}", name.to_string_lossy());
             if !self.admits(&in_site) {
+                continue;
+            }
+            if let Some(part) = rules.excluded_part(&in_site, path.is_dir())? {
+                self.ignored.insert(part);
                 continue;
             }
             if name.to_str().is_none() {
@@ -37,7 +53,7 @@ impl Source {
                 return refuse("this link forms a loop");
             } else if metadata.is_dir() {
                 let ancestors = [ancestors, &[target.as_path()]].concat();
-                self.add_directory(root, &ancestors, &format!("{in_site}/"))?;
+                self.add_directory(root, rules, &ancestors, &format!("{in_site}/"))?;
             } else if !metadata.is_file() {
                 return refuse("not a regular file");
             } else if metadata.len() > FILE_BYTES_MAX {

@@ -10,6 +10,7 @@ mod compression;
 mod deploy;
 mod directory;
 mod history;
+mod ignore;
 mod media_types;
 mod parallel;
 mod source;

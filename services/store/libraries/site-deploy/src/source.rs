@@ -1,6 +1,7 @@
 //! The files of a deploy, and the rules for which of them are published.
 
 use crate::Result;
+use crate::ignore::IGNORE_FILE;
 use protocol::text::{count, os_error};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,15 +9,13 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use stored_sites::{
-    ARCHIVE_BYTES_MAX, FILES_MAX, File, HEADERS_FILE, Manifest, REDIRECTS_FILE, Site,
+    ARCHIVE_BYTES_MAX, FILES_MAX, File, HEADERS_FILE, Manifest, REDIRECTS_FILE, Site, foreign_part,
 };
 
 /// The size limit of a file. Each thread has one file in memory.
 pub(crate) const FILE_BYTES_MAX: u64 = 256 << 20;
 /// The maximum path length, the same as for an object key.
 const PATH_BYTES_MAX: usize = 1024;
-/// The configuration and server code of Netlify and Cloudflare Pages, which these do not publish.
-const FOREIGN_FILES: [&str; 3] = ["netlify.toml", "_routes.json", "_worker.js"];
 /// The folders into which site generators write.
 const OUTPUT_FOLDERS: [&str; 6] = ["public", "dist", "site", "_site", "build", "out"];
 
@@ -28,6 +27,8 @@ pub struct Source {
     pub(crate) headers: String,
     /// The hidden files and folders that were skipped.
     pub(crate) hidden: BTreeSet<String>,
+    /// The files and folders that [`IGNORE_FILE`] excludes.
+    pub(crate) ignored: BTreeSet<String>,
     /// Notices for the site's author.
     pub(crate) notes: Vec<String>,
 }
@@ -74,6 +75,21 @@ pub(crate) fn hidden_part(path: &str) -> Option<String> {
     )
 }
 
+fn examples(names: &BTreeSet<String>) -> String {
+    Vec::from_iter(names.iter().take(5).map(String::as_str)).join(", ")
+}
+
+/// Whether other hosts would run this file. Sites also use these folders for ordinary scripts.
+fn may_be_function(path: &str) -> bool {
+    let folders = [
+        "functions/",
+        "netlify/functions/",
+        "netlify/edge-functions/",
+    ];
+    folders.iter().any(|folder| path.starts_with(folder))
+        && matches!(path.rsplit('.').next(), Some("js" | "mjs" | "ts" | "mts"))
+}
+
 impl Source {
     /// Reads a directory, or a tar, tar.gz or zip archive.
     pub fn open(path: &Path) -> Result<Self> {
@@ -110,12 +126,26 @@ impl Source {
     pub(crate) fn finish(mut self) -> Result<Self> {
         self.redirects = self.take_text(REDIRECTS_FILE)?;
         self.headers = self.take_text(HEADERS_FILE)?;
-        for name in FOREIGN_FILES {
-            if self.files.remove(name).is_some() {
-                self.notes.push(format!(
-                    "Skipped {name}: it is for another host, and has no effect here."
-                ));
-            }
+        let mut foreign = BTreeSet::new();
+        self.files.retain(|path, _| {
+            foreign_part(path)
+                .map(|part| foreign.insert(part.to_owned()))
+                .is_none()
+        });
+        if !foreign.is_empty() {
+            self.notes.push(format!(
+                "Skipped what is for another host, and has no effect here: {}",
+                examples(&foreign)
+            ));
+        }
+        if !self.ignored.is_empty() {
+            let (number, names) = (count(self.ignored.len(), "name"), examples(&self.ignored));
+            self.notes.push(format!(
+                "Skipped {number} because of {IGNORE_FILE}: {names}"
+            ));
+        }
+        if let Some(path) = self.files.keys().find(|path| may_be_function(path)) {
+            self.notes.push(format!("{path} is published as a file. If it is server code, add its folder to {IGNORE_FILE}."));
         }
         if self.files.is_empty() && self.redirects.is_empty() {
             return Err("there are no files to deploy".into());
@@ -123,8 +153,10 @@ impl Source {
         let paths = self.files.keys();
         Site::new(self.manifest(paths.map(|path| (path.clone(), File::default())).collect()))?;
         if !self.hidden.is_empty() {
-            let examples: Vec<_> = self.hidden.iter().take(5).map(String::as_str).collect();
-            let (number, examples) = (count(self.hidden.len(), "hidden name"), examples.join(", "));
+            let (number, examples) = (
+                count(self.hidden.len(), "hidden name"),
+                examples(&self.hidden),
+            );
             self.notes.push(format!("Skipped {number}: {examples}"));
         }
         if !self.files.contains_key("index.html") {

@@ -7,6 +7,7 @@
 
 mod addresses;
 mod encoding;
+mod foreign;
 mod headers;
 mod manifest;
 mod password;
@@ -19,6 +20,7 @@ mod tests;
 
 pub use addresses::{Addresses, split_preview_name};
 pub use encoding::Encoding;
+pub use foreign::foreign_part;
 pub use manifest::{FILES_MAX, File, MANIFEST_BYTES_MAX, Manifest};
 pub use password::Password;
 pub use pattern::SiteRequest;

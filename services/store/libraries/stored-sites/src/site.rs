@@ -1,5 +1,6 @@
 //! Decides how a deploy responds to a request: with a file, a redirect, or the 404 page.
 
+use crate::foreign_part;
 use crate::headers::Headers;
 use crate::manifest::{File, Manifest};
 use crate::pattern::SiteRequest;
@@ -55,17 +56,21 @@ impl Site {
                 "{REDIRECTS_FILE} and {HEADERS_FILE} may have {mib} MiB each"
             ));
         }
-        let files = Files(files);
+        let mut files = Files(files);
         let exists = |path: &str| files.rewrite_target(path, "index.html").is_some();
         match (
             Redirects::parse(&redirects, exists),
             Headers::parse(&headers),
         ) {
-            (Ok(redirects), Ok(headers)) => Ok(Self {
-                files,
-                redirects,
-                headers,
-            }),
+            (Ok(redirects), Ok(headers)) => {
+                // Deploys of release 0.3 can contain such files, and rules that refer to them.
+                files.0.retain(|path, _| foreign_part(path).is_none());
+                Ok(Self {
+                    files,
+                    redirects,
+                    headers,
+                })
+            }
             (Err(first), Err(second)) => Err(format!("{first}\n{second}")),
             (Err(why), _) | (_, Err(why)) => Err(why),
         }

@@ -238,3 +238,29 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn stored_server_code_is_not_served() {
+    let paths = [
+        "_worker.js/a.js",
+        "docs/_worker.js/a.js",
+        "wrangler.toml",
+        "js/_worker.js",
+    ];
+    let manifest = Manifest {
+        files: paths.map(|path| (path.into(), File::default())).into(),
+        redirects: "/code /_worker.js/a.js 200".into(),
+        headers: String::new(),
+    };
+    let site = Site::new(manifest).unwrap();
+    for name in paths.into_iter().chain(["code"]) {
+        let visit = SiteRequest {
+            uses_tls: true,
+            host: "a.org",
+            path: &format!("/{name}"),
+            query: Default::default(),
+        };
+        let is_missing = site.route(visit, "index.html", None) == Route::Missing(None);
+        assert_eq!(is_missing, name != "js/_worker.js", "{name}");
+    }
+}

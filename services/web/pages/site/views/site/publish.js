@@ -25,7 +25,7 @@ function sourceOf(chosen) {
   const common = chosen.every(([path]) => path.startsWith(folder)) ? folder : "";
   // The node would skip hidden files too, but `.git` and `.env` should not even leave this computer.
   const files = chosen.map(([path, blob]) => ({path: path.slice(common.length), blob, modifiedMs: blob.lastModified}))
-    .filter(({path}) => isArchive || !path.split("/").some(part => part.startsWith(".") && part !== ".well-known"));
+    .filter(({path}) => isArchive || !path.split("/").some(part => part.startsWith(".") && ![".well-known", ".assetsignore"].includes(part)));
   const bytes = files.reduce((sum, {blob}) => sum + blob.size, 0), hidden = chosen.length - files.length;
   const summary = `${isArchive ? firstPath : plural(files.length, t("{} file"), t("{} files"))}, ${size(bytes)}.`
     + (hidden ? ` ${plural(hidden, t("{} hidden file is left out."), t("{} hidden files are left out."))}` : "");
