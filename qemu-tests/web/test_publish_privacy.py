@@ -9,6 +9,7 @@ import pytest
 
 from home import wait_until
 from outside import DOMAIN
+from ports import free_port
 from test_https import PAGE, listed, node_with_authority
 from wire import Request, send
 
@@ -16,6 +17,16 @@ from wire import Request, send
 @pytest.fixture(scope="module")
 def world():
     with node_with_authority() as (home, authority, _):
+        key, port = home.directory / "key", str(free_port())
+        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
+        (home.data / "ssh").mkdir(parents=True)
+        (home.data / "ssh/authorized_keys").write_text(f"admin {key.with_suffix('.pub').read_text()}")
+        home.arguments += ["--ssh", f"127.0.0.1:{port}"]
+        options = ["-oStrictHostKeyChecking=accept-new", f"-oUserKnownHostsFile={home.directory}/known"]
+        home.clients = {
+            "local": [home.program, "--data", home.data],
+            "ssh": ["ssh", "-F", "none", "-i", key, "-p", port, *options, "root@127.0.0.1"],
+        }
         home.run()
         wait_until(lambda: listed(home).get(f"s3.{DOMAIN}", {}).get("valid_until"), 60, home.log)
         yield home, authority
@@ -35,7 +46,8 @@ def test_failed_publish_changes_nothing(world):
     assert home.run_json("bucket", "list", "--details") == before
 
 
-def test_interrupted_publish_exposes_nothing(world, monkeypatch):
+@pytest.mark.parametrize("client", ["local", "ssh"])
+def test_interrupted_publish_exposes_nothing(world, monkeypatch, client):
     (home, authority), ordered, interrupted = world, threading.Event(), threading.Event()
 
     def hold_order(_):
@@ -43,15 +55,15 @@ def test_interrupted_publish_exposes_nothing(world, monkeypatch):
         interrupted.wait(30)
 
     monkeypatch.setattr(authority, "refuse", hold_order)
-    home.put("index.html", PAGE, bucket="oops")
-    with subprocess.Popen([home.program, "--data", home.data, "publish", "oops"], stdin=subprocess.DEVNULL) as command:
+    home.put("index.html", PAGE, bucket=client)
+    with subprocess.Popen([*home.clients[client], "publish", client], stdin=subprocess.DEVNULL) as command:
         assert ordered.wait(30)
         command.terminate()
     interrupted.set()
     # Orders are placed one at a time, so this command ends after the first.
-    home.run_json("publish", "later")
-    assert listed(home)[f"oops.{DOMAIN}"]["valid_until"]
-    assert anonymous_status(home, "oops") == 403
+    home.run_json("publish", f"after-{client}")
+    assert listed(home)[f"{client}.{DOMAIN}"]["valid_until"]
+    assert anonymous_status(home, client) == 403
 
 
 def test_terminal_is_asked_and_unpublish_reverts(world):

@@ -20,7 +20,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 /// The maximum number of keys that a client may offer on one connection.
 const KEYS_OFFERED_MAX: u32 = 8;
@@ -56,6 +56,8 @@ struct SessionState {
     is_upload: bool,
     /// The client has requested a command or an interactive session.
     started: bool,
+    /// Dropped with the session, which tells its command that the client has left.
+    presence: Option<oneshot::Sender<()>>,
 }
 
 impl SshConnection {
@@ -386,6 +388,8 @@ impl Handler for SshConnection {
             Ok(line) => CommandLine::parse(line),
             Err(_) => Err("command is not valid UTF-8".to_owned()),
         };
+        let (presence, departure) = oneshot::channel();
+        state.presence = Some(presence);
         let mut uploaded = None;
         if let Ok(line) = &parsed
             && (line.words == ["install"]
@@ -414,7 +418,10 @@ impl Handler for SshConnection {
                     let outcome = system_upload::run(&server.console, &login, &line, inputs).await;
                     output.show(outcome.status, &outcome.text).await
                 }
-                (None, Ok(line)) => run_command(&server, &login, &output, line, None).await,
+                (None, Ok(line)) => tokio::select! {
+                    status = run_command(&server, &login, &output, line, None) => status,
+                    _ = departure => return,
+                },
                 (_, Err(why)) => output.usage_error(&why).await,
             };
             output.end(status).await;
