@@ -79,12 +79,20 @@ kinds! {
     Site = 13,
     /// The hash of the web site's password. Since release 0.3.
     SitePassword = 14,
+    /// The bucket was imported from a store that ignores the leading slashes of keys; only its
+    /// presence matters. Since release 0.4.
+    LeadingSlashes = 15,
 }
 
 impl SettingKind {
     /// Whether release 0.2 cannot decode this kind.
     pub fn needs_release_0_3(self) -> bool {
         self.number() >= Self::ReadThrough.number()
+    }
+
+    /// Whether release 0.3 cannot decode this kind.
+    pub fn needs_release_0_4(self) -> bool {
+        self.number() > Self::SitePassword.number()
     }
 }
 

@@ -172,7 +172,7 @@ impl Change {
                 ..
             } => &[KEYS, BACKUP],
             Self::SetBucketSetting {
-                kind: SettingKind::ReadThrough,
+                kind: SettingKind::ReadThrough | SettingKind::LeadingSlashes,
                 ..
             }
             | Self::Import {

@@ -19,6 +19,7 @@ use object_http::admission::{self, Admission};
 use object_http::authentication::Authentication;
 use object_http::client::Peer;
 use object_http::cors;
+use object_http::leading_slashes;
 use object_http::parsed_request::ParsedRequest;
 use object_http::response::{self, Response};
 use object_http::server::Handler;
@@ -193,18 +194,19 @@ async fn respond(
         Ok(parsed) if sts::is_request(&parsed) => {
             Box::pin(sts::respond(s3, &parsed, &mut body, request_id)).await
         }
-        Ok(parsed) => {
+        Ok(mut parsed) => {
             // Probes come every few seconds, so they are neither counted nor logged.
             if let Some(probe) = Probe::of(&parsed).filter(|_| body.has_ended()) {
                 return Box::pin(probe.respond(&parsed)).await;
             }
+            let resolved = resolve_resource(&mut parsed).await;
             let parsed = Rc::new(parsed);
-            let handled = match virtual_host::check(&parsed).await {
+            let handled = match resolved {
                 _ if is_preflight && console_headers.is_some() => {
                     Ok(response::empty(http::StatusCode::OK))
                 }
                 Ok(()) => handle(s3, &parsed, &mut body).await,
-                Err(unknown_host) => Err(unknown_host),
+                Err(error) => Err(error),
             };
             let mut response =
                 handled.unwrap_or_else(|error| refuse(error, &parsed.head, request_id));
@@ -244,6 +246,15 @@ async fn respond(
             .insert(CONNECTION, HeaderValue::from_static("close"));
     }
     response
+}
+
+/// Checks the host, and finds the key that the path refers to.
+async fn resolve_resource(parsed: &mut ParsedRequest) -> Result<(), S3Error> {
+    virtual_host::check(parsed).await?;
+    match (&parsed.resource.bucket, &mut parsed.resource.key) {
+        (Some(bucket), Some(key)) => leading_slashes::resolve(&parsed.worker, bucket, key).await,
+        _ => Ok(()),
+    }
 }
 
 /// Whether this is a server-side copy, which can move far more bytes than its bodies contain.

@@ -27,6 +27,7 @@ pub mod find_object;
 mod http2;
 mod interim;
 mod key_uses;
+pub mod leading_slashes;
 mod lending;
 pub mod limits;
 pub mod metadata;

@@ -52,7 +52,12 @@ pub(crate) fn object_path(path: &str) -> Result<(String, String), &'static str> 
 /// A user without a role writes the bucket's policy and ACLs, which can match every caller. So
 /// these never decide whom such a user sees, and the row `others` stands for those who are hidden.
 pub(crate) async fn explain(console: &Console, bucket: &str, key: &str) -> Answer {
-    let (bucket, _) = buckets::find(console, bucket).await?;
+    let (bucket, kinds) = buckets::find(console, bucket).await?;
+    let is_alias = kinds.has(SettingKind::LeadingSlashes)
+        && buckets::object(console, bucket.id, key.into())
+            .await?
+            .is_none();
+    let key = key.trim_start_matches(|one| is_alias && one == '/');
     let mut object = read(console, &bucket, key).await?;
     let is_confined = crate::caller::confined_user().is_some();
     let without_documents = Object {

@@ -64,6 +64,13 @@ impl Service {
         {
             return outcome.map(|reply| self.answer_with(Ok(reply)));
         }
+        if let Operation::Change(Change::SetBucketSetting { kind, .. }) = &call.operation
+            && kind.needs_release_0_4()
+            && !self.proposer.all_support(release::V0_4)
+        {
+            let why = "nodes before release 0.4 do not support this setting: upgrade them first";
+            return Err(unavailable(why));
+        }
         if self.needs_local_fallback(&call.operation) {
             return Ok(self.list_upload_entries(scope, call).await);
         }

@@ -80,7 +80,7 @@ impl<'a> Input<'a> {
 /// Handles a CopyObject request.
 pub(super) async fn copy_object(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let access_list = acl_for_new_object(&request.admission, request.parameters.headers).await?;
-    let input = Input::parse(request.parameters, request.worker.now_s())?;
+    let mut input = Input::parse(request.parameters, request.worker.now_s())?;
     let algorithm = input.checksum;
     let bucket = request.admission.bucket()?.clone();
     let source_bucket = input.source.admit(request).await?;

@@ -6,6 +6,7 @@ use crate::request::Request;
 use object_http::access::{RequiredRight, Target, get_action};
 use object_http::encryption::{self, StreamKey};
 use object_http::find_object::find_object;
+use object_http::leading_slashes;
 use object_http::response::{self, Response};
 use object_http::version_id;
 use protocol::metadata::{Bucket, Object, VersionId};
@@ -56,11 +57,12 @@ impl<'a> SourceInput<'a> {
         })
     }
 
-    /// Checks that the caller may read the source, and returns its bucket.
+    /// Resolves the key, checks that the caller may read the source, and returns its bucket.
     ///
     /// # Errors
     /// `NoSuchBucket`, `AccessDenied`.
-    pub(super) async fn admit(&self, request: &Request<'_>) -> Result<Rc<Bucket>, S3Error> {
+    pub(super) async fn admit(&mut self, request: &Request<'_>) -> Result<Rc<Bucket>, S3Error> {
+        leading_slashes::resolve(request.worker, &self.bucket_name, &mut self.key).await?;
         let target = Target::Object {
             action: get_action(self.version.is_some()),
             key: Some(self.key.clone()),

@@ -8,6 +8,7 @@ use crate::request::Request;
 use futures_util::StreamExt;
 use object_http::access::{RequiredRight, delete_action};
 use object_http::admission::Admission;
+use object_http::leading_slashes;
 use object_http::response::{self, Response};
 use object_http::version_id;
 use protocol::bucket_settings::SettingKind;
@@ -113,12 +114,14 @@ async fn delete_one(
     check_key(&object.key)?;
     let version = object.version_id.as_deref().filter(|text| !text.is_empty());
     let version: Option<VersionId> = version.map(version_id::parse).transpose()?;
+    let mut key = object.key.clone();
+    leading_slashes::resolve(admission.worker(), &admission.bucket()?.name, &mut key).await?;
     let action = delete_action(version.is_some());
     let admission = admission
-        .for_object(action, &object.key, version, RequiredRight::Write)
+        .for_object(action, &key, version, RequiredRight::Write)
         .await?;
     if bypass {
-        may_bypass(&admission, &object.key, version).await?;
+        may_bypass(&admission, &key, version).await?;
     }
     // These conditions exist for directory buckets only, and AWS never ignores them.
     if object.last_modified.is_some() {
@@ -135,7 +138,7 @@ async fn delete_one(
     let bucket = admission.bucket()?.id;
     let change = request::DeleteObject {
         bucket,
-        key: object.key.clone(),
+        key,
         version,
         precondition,
         bypass,

@@ -19,6 +19,7 @@ use object_http::access::RequiredRight;
 use object_http::admission::{self, Admission};
 use object_http::authentication::Authentication;
 use object_http::encryption::{self, ObjectWriter};
+use object_http::leading_slashes;
 use object_http::limits::{PUT_BYTES_MAX, UPLOAD_KIB};
 use object_http::parsed_request::ParsedRequest;
 use object_http::response::{self, Response};
@@ -154,6 +155,8 @@ async fn admit(parsed: &Rc<ParsedRequest>, head: &FormHead) -> Result<AdmittedFo
     }
     let uses_tls = parsed.client.uses_tls;
     s3_wire::encryption::check(Operation::PostObject, &headers, uses_tls)?;
+    let mut resolved = key.clone();
+    leading_slashes::resolve(&parsed.worker, &bucket, &mut resolved).await?;
     let mut parts = parsed.head.clone();
     parts.headers = headers;
     let parsed = Rc::new(ParsedRequest {
@@ -162,7 +165,7 @@ async fn admit(parsed: &Rc<ParsedRequest>, head: &FormHead) -> Result<AdmittedFo
         host_bucket: parsed.host_bucket.clone(),
         resource: Resource {
             bucket: Some(bucket.clone()),
-            key: Some(key.clone()),
+            key: Some(resolved),
         },
         routed: parsed.routed.clone(),
         client: parsed.client,

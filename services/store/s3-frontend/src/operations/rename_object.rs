@@ -10,6 +10,7 @@ use crate::parameters::Parameters;
 use crate::request::Request;
 use http::StatusCode;
 use object_http::access::{RequiredRight, Target, delete_action, get_action};
+use object_http::leading_slashes;
 use object_http::metadata::Failure;
 use object_http::response::{self, Response};
 use protocol::metadata::request::RenameObject;
@@ -61,7 +62,8 @@ impl Input {
 
 /// Handles a RenameObject request.
 pub(super) async fn rename_object(request: &mut Request<'_>) -> Result<Response, S3Error> {
-    let input = Input::parse(request.parameters, request.bucket_name())?;
+    let mut input = Input::parse(request.parameters, request.bucket_name())?;
+    leading_slashes::resolve(request.worker, request.bucket_name(), &mut input.source).await?;
     // A rename must not let a caller read, delete or write an object without that permission.
     let put = policy::action(Operation::PutObject, false).unwrap_or_default();
     let source = input.source.as_str();

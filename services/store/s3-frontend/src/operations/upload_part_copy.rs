@@ -51,7 +51,7 @@ impl<'a> Input<'a> {
 /// Handles an UploadPartCopy request.
 pub(super) async fn upload_part_copy(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let bucket = request.admission.bucket()?.clone();
-    let input = Input::parse(request.parameters)?;
+    let mut input = Input::parse(request.parameters)?;
     let upload = find_upload(request, input.upload_id).await?;
     let chosen = upload_algorithm(&upload);
     let algorithm = chosen.unwrap_or(DEFAULT_ALGORITHM);
