@@ -8,6 +8,7 @@ import threading
 from datetime import UTC, datetime, timedelta
 
 import pytest
+import urllib3
 from botocore.exceptions import ClientError
 
 from cluster import Cluster, Writers
@@ -328,6 +329,102 @@ def test_garage_site_moves_while_a_client_and_visitors_continue(node, garage):
     assert (node.get("half/2", "blog"), node.get("video", "blog")) == (b"new", video)
     assert s3.get_bucket_cors(**bucket)["CORSRules"] == CORS["CORSRules"]
     assert node.run_json("bucket", "info", "blog")["aliases"] == ["www.blog.test"]
+
+
+def use_slashes(s3, bucket, folder):
+    """What an application sees that begins its keys with slashes. The bucket has FOLDER/old."""
+    at, seen = {"Bucket": bucket}, []
+    for key in f"/{folder}/old", f"//{folder}/old", f"/{folder}/none":
+        seen += [status_of(call, **at, Key=key) for call in (s3.get_object, s3.head_object)]
+    s3.copy_object(**at, Key=f"/{folder}/copy", CopySource=f"{bucket}/{folder}/old")
+    s3.put_object(**at, Key=f"/{folder}/new", Body=b"new")
+    put_in_parts(s3, bucket, f"/{folder}/parts", [b"part"])
+    s3.delete_object(**at, Key=f"/{folder}/old")
+    for prefix in folder, f"/{folder}":
+        seen.append([(one[0].removeprefix(folder), one[2]) for one in listing(s3, bucket, Prefix=prefix)])
+    return seen
+
+
+@pytest.mark.parametrize("kind", ["minio", "garage"])
+def test_leading_slashes_resolve_as_in_the_old_store(request, kind, tmp_path):
+    old, at = request.getfixturevalue(kind), {"Bucket": "media"}
+    for name in "media", "empty":
+        old.create_bucket(name) if kind == "garage" else old.s3.create_bucket(Bucket=name)
+    for key in "/there/old", "/during/old", "/after/old", "/restored/old", "/exact", "/private/a", "/source":
+        old.s3.put_object(**at, Key=key, Body=b"photo")
+    expected = use_slashes(old.s3, "media", "there")
+    with Home.start() as node:
+        s3 = node.s3
+        node.put("/exact", b"mine", bucket="media")
+        run_import(node, old, "s3://media", "s3://empty", "--read-through", "--merge")
+        assert use_slashes(s3, "media", "during") == expected
+        # MinIO resolves these, too.
+        s3.copy_object(Bucket="empty", Key="/copy", CopySource="media//source")
+        s3.delete_objects(**at, Delete={"Objects": [{"Key": "/source"}]})
+        assert (node.get("copy", "empty"), status_of(s3.head_object, **at, Key="source")) == (b"photo", 404)
+        form = s3.generate_presigned_post("media", "/form")
+        urllib3.request("POST", form["url"], fields=form["fields"] | {"file": ("name", b"posted")})
+        assert node.get("form", "media") == b"posted"
+        for key in "after//old", "./after/old":
+            assert status_of(s3.head_object, **at, Key=key) == 404
+            node.put(key, bucket="media")
+        assert run_import(node, old, "s3://media", "--finish")["finished"] == 1
+        s3.delete_object(**at, Key="after//old")
+        assert use_slashes(s3, "media", "after") == expected
+        assert (node.get("/exact", "media"), node.get("exact", "media")) == (b"mine", b"photo")
+
+        node.run_json("backup", tmp_path / "backup")
+        node.run_json("restore", tmp_path / "backup", "--bucket", "media", "--as", "second")
+        assert use_slashes(s3, "second", "restored") == expected
+        node.put("a", bucket="native")
+        assert status_of(s3.head_object, Bucket="native", Key="/a") == 404
+
+        deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::media/private/*"}
+        s3.put_bucket_policy(**at, Policy=json.dumps({"Statement": [deny]}))
+        for call in s3.get_object, s3.put_object, s3.delete_object:
+            assert status_of(call, **at, Key="/private/a") == 403
+        assert status_of(s3.copy_object, **at, Key="leak", CopySource="media//private/a") == 403
+        assert s3.delete_objects(**at, Delete={"Objects": [{"Key": "/private/a"}]})["Errors"]
+
+
+@pytest.mark.parametrize("name", ["deleted-parent", "live-parent"])
+def test_objects_that_minio_does_not_list_are_kept_or_named(node, minio, name, tmp_path):
+    old, bucket, url = minio.s3, {"Bucket": name}, f"s3://{name}"
+    old.create_bucket(**bucket)
+    old.put_object(**bucket, Key="notes")
+    if name == "deleted-parent":
+        old.put_bucket_versioning(**bucket, VersioningConfiguration={"Status": "Enabled"})
+        old.delete_object(**bucket, Key="notes")
+    keys = ["notes/read", "notes/deep/read", "notes/unread", "notes/deep/unread"]
+    for key in keys:
+        old.put_object(**bucket, Key=key, Body=key.encode())
+    assert "cannot be found by listing" in str(run_import(node, minio, url, "--finish")["warnings"])
+
+    run_import(node, minio, url, "--read-through", "--again")
+    assert [node.get(key, name).decode() for key in keys[:2]] == keys[:2]
+    [problem] = run_import(node, minio, url, "--finish", status=1)["problems"]
+    assert 'below "notes"' in problem
+    found = subprocess.check_output(["find", ".", "-name", "xl.meta"], cwd=minio.directory / "data")
+    (tmp_path / "keys").write_bytes(found)
+    report = run_import(node, minio, url, "--finish", "--keys", tmp_path / "keys")
+    assert (report["finished"], report["copied"], report["warnings"]) == (1, 2, {})
+    assert [node.get(key, name).decode() for key in keys] == keys
+
+
+def test_settings_that_only_garage_accepts_are_translated(node, garage):
+    bucket = {"Bucket": "lenient"}
+    garage.create_bucket("lenient")
+    rule = {"ID": "all", "Status": "Enabled", "Filter": {}, "Expiration": {"Days": 30}}
+    garage.s3.put_bucket_lifecycle_configuration(**bucket, LifecycleConfiguration={"Rules": [rule]})
+    methods = [["OPTIONS"], ["GET", "OPTIONS"], ["*"]]
+    rules = [{"AllowedMethods": one, "AllowedOrigins": ["*"], "ExposeHeaders": ["*"]} for one in methods]
+    garage.s3.put_bucket_cors(**bucket, CORSConfiguration={"CORSRules": rules})
+    run_import(node, garage, "s3://lenient", "--read-through")
+    assert run_import(node, garage, "s3://lenient", "--finish")["finished"] == 1
+    assert node.s3.get_bucket_lifecycle_configuration(**bucket)["Rules"] == [rule]
+    rules = node.s3.get_bucket_cors(**bucket)["CORSRules"]
+    assert [one["AllowedMethods"] for one in rules] == [["GET"], ["GET", "PUT", "POST", "DELETE", "HEAD"]]
+    assert "ETag" in rules[0]["ExposeHeaders"]
 
 
 def test_every_node_reads_through_and_an_outage_is_never_a_404():

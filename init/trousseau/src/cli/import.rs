@@ -5,7 +5,7 @@ use crate::control::connect_for_backup;
 use crate::output::{Error, print};
 use crate::running_node::{field, query};
 use crate::{local_s3, old_stores};
-use bucket_import::{Arguments, Host, Mode, Report};
+use bucket_import::{Arguments, Host, KeyList, Mode, Report};
 use clap::{ArgGroup, Args};
 use console::report::format_bytes;
 use protocol::text::count;
@@ -15,7 +15,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::IsTerminal;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// Locked while the command runs.
@@ -58,6 +58,10 @@ pub(super) struct Options {
     /// policy and lifecycle rules then apply to them.
     #[arg(long, conflicts_with_all = ["check", "abort"])]
     merge: bool,
+    /// Also copy the objects in this file, one BUCKET/KEY per line. MinIO does not list an object
+    /// a/b while a exists or has a delete marker.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["read_through", "check", "abort"])]
+    keys: Option<PathBuf>,
     /// The number of objects to copy concurrently.
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=64))]
     parallel: u8,
@@ -77,11 +81,13 @@ impl Options {
         let mode = modes
             .into_iter()
             .find_map(|(is_set, mode)| is_set.then_some(mode));
+        let keys = self.keys.as_deref().map(read_keys).transpose()?;
         let arguments = Arguments {
             mode: mode.unwrap_or(Mode::Copy),
             buckets: self.buckets,
             again: self.again,
             merge: self.merge,
+            keys: keys.unwrap_or_default(),
             reads_content: !self.skip_content,
             parallel: self.parallel.into(),
             bytes_per_s: self.rate.map(|rate| rate.0),
@@ -175,6 +181,11 @@ impl Host for LocalNode<'_> {
     }
 }
 
+fn read_keys(path: &Path) -> Result<KeyList, String> {
+    let text = std::fs::read_to_string(path).map_err(with_context(path.display()))?;
+    Ok(KeyList::parse(&text).map_err(with_context(path.display()))?)
+}
+
 fn lock(data: &Path) -> Result<File, String> {
     let path = data.join(LOCK_FILE);
     let file = File::create(&path).map_err(with_context(path.display()))?;
@@ -185,12 +196,14 @@ fn lock(data: &Path) -> Result<File, String> {
 
 fn describe(report: &Report, arguments: &Arguments) -> Vec<String> {
     let mut lines = Vec::new();
-    for (text, buckets) in &report.notes {
+    let notes = report.notes.iter().map(|note| ("", note));
+    let warnings = report.warnings.iter().map(|note| ("Warning: ", note));
+    for (label, (text, buckets)) in notes.chain(warnings) {
         let mut names = Vec::from_iter(buckets.iter().take(NAMES_MAX).cloned()).join(", ");
         if buckets.len() > NAMES_MAX {
             names += &format!(" and {} more", buckets.len() - NAMES_MAX);
         }
-        lines.push(format!("{names}: {text}.").replace(char::is_control, " "));
+        lines.push(format!("{label}{names}: {text}.").replace(char::is_control, " "));
     }
     lines.extend(
         report
@@ -237,6 +250,7 @@ fn describe(report: &Report, arguments: &Arguments) -> Vec<String> {
     let finished = count(report.finished, "bucket");
     lines.push(match (mode, report.problem_count) {
         (Mode::Abort, _) => format!("Ended the import of {finished}. Objects that were not copied are missing here."),
+        (Mode::Finish, 0) if !report.warnings.is_empty() => format!("Finished the import of {finished}. The old store is no longer needed for them, except for what the warnings above name."),
         (Mode::Finish, 0) => format!("Finished the import of {finished}. The old store is no longer needed for them."),
         (Mode::Finish, problems) => format!("{}. Finished the import of {finished}; keep the old store for the others.", count(problems, "problem")),
         (Mode::Check, 0) => "No differences.".into(),

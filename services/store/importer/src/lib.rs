@@ -160,6 +160,11 @@ impl Importer {
     ) -> Result<SourceAnswer> {
         Ok(match request {
             SourceRequest::Find(key) => match old.find(&key).await? {
+                // No pass finds this object, so it would be lost when the import ends.
+                Some(_) if old.hiding_parent(&key).await?.is_some() => {
+                    let _turn = (self.claim(bucket, &key).await, self.copies.acquire().await);
+                    old.copy_key(&key).await.map(|()| SourceAnswer::Local)?
+                }
                 Some(object) => SourceAnswer::Object(object.into()),
                 None => SourceAnswer::Local,
             },

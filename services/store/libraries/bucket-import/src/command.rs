@@ -6,7 +6,8 @@ use crate::content::{abort_uploads, random};
 use crate::plan::{self, Target};
 use crate::settings::Settings;
 use crate::{
-    BucketImport, Failure, Node, Progress, Record, Report, Result, Source, records, with_context,
+    BucketImport, Failure, KeyList, Node, Progress, Record, Report, Result, Source, records,
+    slashes, with_context,
 };
 use futures_util::{StreamExt, stream};
 use protocol::Channel;
@@ -63,6 +64,8 @@ pub struct Arguments {
     pub merge: bool,
     /// Whether a comparison reads the bytes of all objects.
     pub reads_content: bool,
+    /// Keys to copy even if the old store does not list them.
+    pub keys: KeyList,
     /// The number of concurrent transfers.
     pub parallel: usize,
     /// The rate limit for reads from the old store.
@@ -239,10 +242,20 @@ struct Session<'a> {
 impl Session<'_> {
     async fn bucket(&self, target: &Target) -> Result<()> {
         let (node, mode) = (self.node, self.arguments.mode);
-        let Some((bucket, mut record)) = self.open(target).await? else {
+        let (opened, source) = (self.open(target).await?, self.source(&target.name));
+        // Also after the import has finished, which it may have done with release 0.3.
+        let bucket = opened
+            .as_ref()
+            .map(|(bucket, _)| bucket)
+            .or(target.local.as_ref());
+        if let Some(bucket) = bucket.filter(|_| mode != Mode::Check) {
+            slashes::carry_over(node, &source, bucket, self.progress).await?;
+        }
+        let Some((bucket, mut record)) = opened else {
             return Ok(());
         };
         let before = record.clone();
+        record.is_minio = record.is_minio || source.is_minio().await?;
         let has_settings = self
             .settings
             .carry_over(&mut record, mode != Mode::Check)
@@ -275,10 +288,12 @@ impl Session<'_> {
                 "reading through fails; see `trousseau logs importer`",
             ));
         }
+        let named = self.arguments.keys.of(&target.name);
         if mode != Mode::Check {
             if !old.copy_prefix("").await? {
                 return Ok(());
             }
+            old.copy_named(named).await?;
             if !std::mem::replace(&mut record.is_copied, true) {
                 record.save(node, bucket.id).await?;
             }
@@ -288,6 +303,7 @@ impl Session<'_> {
             local,
             reads_content: self.arguments.reads_content,
             repairs: mode == Mode::Finish,
+            may_miss_keys: record.is_minio && named.is_empty(),
         };
         if mode != Mode::Copy && comparison.run().await? && has_settings && mode == Mode::Finish {
             records::set_finished(node, bucket.id, true).await?;
@@ -353,15 +369,19 @@ impl Session<'_> {
         Ok(Some((bucket, record)))
     }
 
-    async fn create(&self, name: &str) -> Result<Bucket> {
-        s3_wire::names::validate_bucket_name(name).map_err(with_context("its name"))?;
-        // A mistyped name must not create a bucket.
-        let source = Source {
+    /// The current objects of an old bucket.
+    fn source(&self, name: &str) -> Source {
+        Source {
             store: self.old.clone(),
             bucket: name.into(),
             is_versioned: false,
-        };
-        source.objects(("", ""), None, 1).await?;
+        }
+    }
+
+    async fn create(&self, name: &str) -> Result<Bucket> {
+        s3_wire::names::validate_bucket_name(name).map_err(with_context("its name"))?;
+        // A mistyped name must not create a bucket.
+        self.source(name).objects(("", ""), None, 1).await?;
         let create = CreateBucket {
             name: name.into(),
             owner: String::new(),

@@ -9,7 +9,8 @@ use futures_util::TryStreamExt;
 use futures_util::future::try_join;
 use protocol::import::Origin;
 use s3_wire::headers::metadata_value;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 
 /// The comparison of one bucket.
 pub(crate) struct Comparison<'a> {
@@ -21,13 +22,31 @@ pub(crate) struct Comparison<'a> {
     /// Whether to recopy keys that differ. A normal pass misses changes to tags and locks, because
     /// listings do not show them.
     pub(crate) repairs: bool,
+    /// Whether the old bucket may have objects that neither its listing nor the operator names.
+    pub(crate) may_miss_keys: bool,
 }
 
 impl Comparison<'_> {
     /// Reports each difference as a problem. Returns whether there was none.
     pub(crate) async fn run(&self) -> Result<bool> {
         let (progress, is_equal) = (self.old.progress, Cell::new(true));
+        let hiding_parents = RefCell::new(BTreeSet::new());
         let check = async |mut pair: Pair| {
+            if self.may_miss_keys {
+                self.old.warn_of_hidden(&pair);
+            }
+            if pair.old.is_empty()
+                && self.old.may_be_hidden(&pair.key)
+                && self.old.origin(&pair.key).await? != Origin::Client
+            {
+                pair = self.old.pair(&pair.key).await?;
+                if self.may_miss_keys && self.repairs {
+                    let parent = self.old.hiding_parent(&pair.key).await?;
+                    hiding_parents
+                        .borrow_mut()
+                        .extend(parent.map(str::to_owned));
+                }
+            }
             let mut compared = self.key(&pair).await;
             if compared.is_err() {
                 if self.repairs
@@ -53,6 +72,13 @@ impl Comparison<'_> {
         pairs
             .try_for_each_concurrent(progress.parallel, check)
             .await?;
+        for parent in hiding_parents.take() {
+            is_equal.set(false);
+            let text = format!(
+                "MinIO has objects below {parent:?} that it does not list. Some were copied, but there may be more: name them all with --keys"
+            );
+            progress.problem(&self.local.bucket, text);
+        }
         Ok(is_equal.get())
     }
 

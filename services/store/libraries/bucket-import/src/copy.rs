@@ -33,7 +33,7 @@ pub struct BucketImport<'a> {
     pub(crate) encrypts: bool,
     /// The counters and limits.
     pub(crate) progress: &'a Progress,
-    record: Record,
+    pub(crate) record: Record,
     /// The time of the last [`Self::check_source`].
     source_checked: Cell<Option<Instant>>,
 }

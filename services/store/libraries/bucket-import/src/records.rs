@@ -17,6 +17,9 @@ pub struct Record {
     pub source: String,
     /// Whether versioning is or was enabled in the old store.
     pub is_versioned: bool,
+    /// Whether the old store is MinIO, whose listings can omit objects.
+    #[serde(default)]
+    pub(crate) is_minio: bool,
     /// Whether a pass has copied all objects.
     pub is_copied: bool,
     /// The node whose `importer` serves read-through requests; `None` if read-through is off.

@@ -41,6 +41,8 @@ pub struct Report {
     pub compared: u64,
     /// Notes for the operator, each with the buckets or keys that it applies to.
     pub notes: BTreeMap<String, BTreeSet<String>>,
+    /// What the old store may serve although this one does not, in the form of `notes`.
+    pub warnings: BTreeMap<String, BTreeSet<String>>,
     /// What could not be carried over, and what differs.
     pub problems: Vec<String>,
     /// The number of problems, including those that did not fit in `problems`.
@@ -75,12 +77,12 @@ impl Progress {
 
     /// `subject` is a bucket, or `BUCKET/KEY`.
     pub(crate) fn note(&self, subject: &str, text: impl Into<String>) {
-        self.count(|report| {
-            let subjects = report.notes.entry(text.into()).or_default();
-            if subjects.len() < SUBJECTS_MAX {
-                subjects.insert(subject.into());
-            }
-        });
+        self.count(|report| add_subject(report.notes.entry(text.into()).or_default(), subject));
+    }
+
+    /// As [`Self::note`], for [`Report::warnings`].
+    pub(crate) fn warn(&self, subject: &str, text: impl Into<String>) {
+        self.count(|report| add_subject(report.warnings.entry(text.into()).or_default(), subject));
     }
 
     pub(crate) fn problem(&self, bucket: &str, text: impl Display) {
@@ -107,5 +109,11 @@ impl Progress {
             self.next_read_at.set(until);
             sleep_until(until).await;
         }
+    }
+}
+
+fn add_subject(subjects: &mut BTreeSet<String>, subject: &str) {
+    if subjects.len() < SUBJECTS_MAX {
+        subjects.insert(subject.into());
     }
 }

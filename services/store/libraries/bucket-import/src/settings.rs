@@ -1,7 +1,7 @@
 //! Copies a bucket's settings from the old store. They are written through this node's S3 endpoint,
 //! which validates them as it does for any client.
 
-use crate::{Failure, Progress, Record, Result, with_context};
+use crate::{Failure, Progress, Record, Result, translation, with_context};
 use base64::Engine;
 use http::Method;
 use md5::{Digest, Md5};
@@ -78,7 +78,11 @@ impl<'a> Settings<'a> {
                     self.progress.problem(&record.bucket, text);
                     continue;
                 }
-                Ok(document) => document,
+                Ok(document) => document.and_then(|document| {
+                    translation::to_standard(name, document, |text| {
+                        self.progress.note(&record.bucket, text)
+                    })
+                }),
             };
             record.is_versioned |= name == "versioning" && document.is_some();
             is_website |= name == "website" && document.is_some();

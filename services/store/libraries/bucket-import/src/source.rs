@@ -2,7 +2,7 @@
 
 use crate::listing::{Page, Version, parse_time_ms};
 use crate::{Failure, Result, with_context};
-use http::{HeaderMap, Method};
+use http::{HeaderMap, Method, Response};
 use outside::xml::each_text;
 use protocol::metadata::{After, Attributes, Checksum, Retention, RetentionMode};
 use s3_client::streaming::{Request, Store, refusal};
@@ -109,7 +109,33 @@ impl Source {
             .parameter("encoding-type", "url")
             .parameter("max-keys", limit.to_string().as_str())
             .parameter("prefix", prefix);
-        Page::parse(&self.document(&request).await?)
+        let response = self.store.fetch(&request).await?;
+        match response.status().is_success() {
+            true => Page::parse(response.body()),
+            // Clients may use such keys here.
+            false if !prefix.is_empty() && is_invalid_for_minio(&response) => Ok(Page::default()),
+            false => Err(refusal(&response)),
+        }
+    }
+
+    /// Recognises MinIO by an error code, because proxies replace the `Server` header.
+    pub(crate) async fn is_minio(&self) -> Result<bool> {
+        let request = Request::new(Method::GET, &self.bucket, None).parameter("prefix", "a//");
+        let response = self.store.fetch(&request).await?;
+        let server = text(response.headers(), "server").unwrap_or_default();
+        Ok(is_invalid_for_minio(&response) || server.starts_with("MinIO"))
+    }
+
+    /// HeadObject for the current version. A client error is a response, not a failure.
+    pub(crate) async fn head(&self, key: &str) -> Result<Response<Vec<u8>>> {
+        let response = self
+            .store
+            .fetch(&self.request(Method::HEAD, key, None))
+            .await?;
+        match response.status().as_u16() {
+            429 | 500.. => Err(refusal(&response)),
+            _ => Ok(response),
+        }
     }
 
     async fn document(&self, request: &Request) -> Result<Vec<u8>> {
@@ -185,6 +211,12 @@ impl Source {
             text(response.headers(), "content-length").filter(|_| response.status().is_success());
         Ok(length.and_then(|length| length.parse().ok()))
     }
+}
+
+/// Whether MinIO has refused a name that it cannot store, such as `a//b` or `./a`.
+fn is_invalid_for_minio(response: &Response<Vec<u8>>) -> bool {
+    let body = String::from_utf8_lossy(response.body());
+    response.status() == 400 && body.contains("<Code>XMinioInvalid")
 }
 
 /// The value of a header, if it is ASCII and not empty.

@@ -173,11 +173,13 @@ impl BucketImport<'_> {
             // MinIO answers this without reading the directory.
             old.page_size = 1;
         }
-        Ok(Pair {
+        let mut pair = Pair {
             key: key.into(),
             old: old.take(key).await?,
             local: local.take(key).await?,
-        })
+        };
+        self.add_hidden_version(&mut pair).await?;
+        Ok(pair)
     }
 
     /// All keys with a prefix that either store has. Only a page of each listing is in memory.
