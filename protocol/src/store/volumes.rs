@@ -23,6 +23,28 @@ pub const TRUST_PREFIX: &str = "applications/trust/";
 /// The object in a volume's bucket whose ETag names the current writer and its epoch.
 pub const OWNER_KEY: &str = ".trousseau-volume-owner";
 
+/// The prefix of the objects of a volume's device.
+pub const DATA_PREFIX: &str = "data/";
+
+/// The prefix of the root filesystems in a volume's bucket.
+pub const FILES_PREFIX: &str = "files/";
+
+/// The object with the [`Deployment`]. A volume service writes it before any data, and a restore
+/// after all data, so a volume without it is incomplete.
+pub const DEPLOYMENT_KEY: &str = "deployment";
+
+/// The prefix below which `app restore` assembles the objects of a backup, beside the current ones.
+pub const STAGED_PREFIX: &str = ".staged/";
+
+/// The name prefix of the snapshots whose device is below [`STAGED_PREFIX`].
+pub const STAGED_SNAPSHOT: &str = "from-backup-";
+
+/// The bucket with the backups of servers that have no volume, each below `NAME/`.
+pub const SERVERS_BUCKET: &str = "trousseau-servers";
+
+/// The name prefix of the snapshots of a running backup.
+pub const BACKUP_SNAPSHOT: &str = "backup-";
+
 /// The name prefix of scheduled snapshots.
 pub const SCHEDULED_SNAPSHOT: &str = "scheduled-";
 
@@ -52,6 +74,18 @@ pub struct Header {
     pub is_installed: bool,
     /// See [`crate::applications::VolumeSpec::lag_ms`].
     pub lag_ms: Option<u32>,
+}
+
+/// The last installation, update or restore that has opened a volume. Stored as JSON.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Deployment {
+    /// See [`crate::applications::VolumeSpec::deployment`].
+    pub number: u64,
+    /// The name of the snapshot to restore if this deployment is not committed. That snapshot does
+    /// not exist in a bucket that was restored from a backup.
+    pub undo: Option<String>,
+    /// The snapshot that this deployment has not finished restoring.
+    pub restoring: Option<u64>,
 }
 
 /// What a volume service needs to open its volume.

@@ -14,6 +14,7 @@ use crate::Error;
 use crate::patch::{CHUNK_BLOCKS, CHUNK_BYTES, Layer, Patch};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use protocol::applications::VOLUME_BLOCK_BYTES as BLOCK_BYTES;
+use protocol::volumes::DATA_PREFIX;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -22,8 +23,6 @@ use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio::time::{Instant, timeout};
 
-/// The prefix of all objects of the device.
-pub(crate) const DATA_PREFIX: &str = "data/";
 const LOG_PREFIX: &str = "data/log/";
 const CHECKPOINT_KEY: &str = "data/checkpoint";
 

@@ -48,6 +48,9 @@ pub enum Error {
     /// An object is missing or malformed.
     #[error("the volume is damaged at {0}; restore a snapshot or a backup")]
     Damaged(String),
+    /// A restore was interrupted, or its backup was damaged.
+    #[error("the volume was restored incompletely; use `trousseau app restore`")]
+    Incomplete,
     /// The FUSE connection has failed.
     #[error("FUSE: {0}")]
     Fuse(std::io::Error),

@@ -7,19 +7,19 @@
 
 use crate::Error;
 use crate::bucket::Bucket;
-use crate::disk::{CALLS_MAX, DATA_PREFIX, Objects, each};
+use crate::disk::{CALLS_MAX, Objects, each};
 use crate::retry::{Failure, retry};
 use protocol::applications::{VolumeSettings, VolumeSpec};
 use protocol::metadata::request::{DropSnapshot, SnapshotVersions, Snapshots, TakeSnapshot};
 use protocol::metadata::{MetadataError, NewObject, SNAPSHOTS_MAX, Snapshot};
-use protocol::volumes::{SCHEDULED_SNAPSHOT, UNDO_SNAPSHOT};
-use serde::{Deserialize, Serialize};
+use protocol::volumes::{
+    BACKUP_SNAPSHOT, DATA_PREFIX, DEPLOYMENT_KEY, Deployment, SCHEDULED_SNAPSHOT, STAGED_PREFIX,
+    STAGED_SNAPSHOT, UNDO_SNAPSHOT,
+};
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::sleep;
-
-const DEPLOYMENT_KEY: &str = "deployment";
 
 /// The number of scheduled snapshots that are kept.
 const SCHEDULED_KEPT: usize = 7;
@@ -30,80 +30,108 @@ const UNDO_KEPT: usize = 3;
 /// The longest pause between two checks of the schedule.
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 
-/// The content of [`DEPLOYMENT_KEY`], in JSON.
-#[derive(Default, Serialize, Deserialize)]
-struct Deployment {
-    number: u64,
-    /// The name of the snapshot to restore if this deployment is not committed. That snapshot does
-    /// not exist in a bucket that was restored from a backup.
-    undo: Option<String>,
-    /// The snapshot that this deployment has not finished restoring.
-    restoring: Option<u64>,
-}
-
 /// Prepares the data for the deployment in `spec`. Can be repeated after a crash at any point.
 pub(crate) async fn deploy(
     bucket: &Bucket,
     spec: &VolumeSpec,
     committed: u64,
 ) -> Result<(), Error> {
-    let save = async |deployment: &Deployment| {
-        bucket
-            .put(
-                DEPLOYMENT_KEY,
-                &serde_json::to_vec(deployment).unwrap_or_default(),
-            )
-            .await
-    };
-    let mut last: Deployment = match bucket.get(DEPLOYMENT_KEY).await? {
-        Some(bytes) => {
-            serde_json::from_slice(&bytes).map_err(|_| Error::Damaged(DEPLOYMENT_KEY.into()))?
-        }
-        None if committed == 0 || spec.deployment != committed => Deployment::default(),
-        None => return Err(Error::Damaged(DEPLOYMENT_KEY.into())),
-    };
-    let is_abandoned = ![spec.deployment, committed].contains(&last.number);
-    if is_abandoned
-        && let Some(undo) = list(bucket)
-            .await?
-            .iter()
-            .find(|one| Some(&one.name) == last.undo.as_ref())
+    let mut last = load(bucket).await?;
+    if let Some(Deployment {
+        number,
+        undo: Some(name),
+        ..
+    }) = &last
+        && ![spec.deployment, committed].contains(number)
     {
-        runtime::info!("undoing a change that was not committed");
-        revert(bucket, undo.number).await?;
-        last = Deployment {
-            number: committed,
-            ..Deployment::default()
-        };
-        save(&last).await?;
-        // Otherwise failed attempts would displace the snapshots of successful changes.
-        drop_snapshot(bucket, undo.number).await?;
+        undo(bucket, name, committed).await?;
+        last = load(bucket).await?;
     }
-    if last.number != spec.deployment {
-        let undo = if committed == 0 {
-            // Any existing data is left over from a failed first installation or an interrupted
-            // deletion.
-            each(bucket.list(DATA_PREFIX).await?, CALLS_MAX, async |key| {
-                bucket.delete(&key).await
-            })
-            .await?;
-            None
-        } else {
-            prune(bucket, UNDO_SNAPSHOT, UNDO_KEPT, spec.restore_from).await?;
-            Some(take(bucket, UNDO_SNAPSHOT).await?)
+    let mut current = match last {
+        Some(last) if last.number == spec.deployment => last,
+        _ => begin(bucket, spec, committed, last.is_some()).await?,
+    };
+    if let Some(snapshot) = current.restoring.take() {
+        let is_staged =
+            |one: &Snapshot| one.number == snapshot && one.name.starts_with(STAGED_SNAPSHOT);
+        let prefix = match list(bucket).await?.iter().any(is_staged) {
+            true => STAGED_PREFIX,
+            false => "",
         };
-        last = Deployment {
-            number: spec.deployment,
-            undo,
-            restoring: spec.restore_from,
-        };
-        save(&last).await?;
-    }
-    if let Some(snapshot) = last.restoring.take() {
-        revert(bucket, snapshot).await?;
-        save(&last).await?;
+        if !revert(bucket, snapshot, prefix).await? {
+            return Err(Error::Incomplete);
+        }
+        save(bucket, &current).await?;
     }
     Ok(())
+}
+
+/// Records a new deployment, after a snapshot of the data that it may change.
+async fn begin(
+    bucket: &Bucket,
+    spec: &VolumeSpec,
+    committed: u64,
+    is_complete: bool,
+) -> Result<Deployment, Error> {
+    let has_data = committed != 0 || !bucket.page(DATA_PREFIX, None).await?.0.is_empty();
+    let is_restore = spec.restore_from.is_some() && spec.deployment != committed;
+    if has_data && !is_complete && !is_restore {
+        return Err(Error::Incomplete);
+    }
+    let undo = if committed != 0 || has_data && is_restore {
+        prune(bucket, UNDO_SNAPSHOT, UNDO_KEPT, spec.restore_from).await?;
+        Some(take(bucket, UNDO_SNAPSHOT).await?)
+    } else {
+        // The installer has checked that any data is left over from a failed first installation.
+        each(bucket.list(DATA_PREFIX).await?, CALLS_MAX, async |key| {
+            bucket.delete(&key).await
+        })
+        .await?;
+        None
+    };
+    let deployment = Deployment {
+        number: spec.deployment,
+        undo,
+        restoring: spec.restore_from,
+    };
+    save(bucket, &deployment).await.map(|()| deployment)
+}
+
+/// Returns to the snapshot `name`, if the bucket has it.
+async fn undo(bucket: &Bucket, name: &str, committed: u64) -> Result<(), Error> {
+    let Some(snapshot) = list(bucket).await?.into_iter().find(|one| one.name == name) else {
+        return Ok(());
+    };
+    runtime::info!("undoing a change that was not committed");
+    let previous = Deployment {
+        number: committed,
+        ..Deployment::default()
+    };
+    match revert(bucket, snapshot.number, "").await? {
+        true => save(bucket, &previous).await?,
+        false => bucket.delete(DEPLOYMENT_KEY).await?,
+    }
+    // A backup that began during the change is reading this snapshot.
+    let is_reader =
+        |one: &Snapshot| one.name.starts_with(BACKUP_SNAPSHOT) && one.number > snapshot.number;
+    if list(bucket).await?.iter().any(is_reader) {
+        return Ok(());
+    }
+    // Otherwise failed attempts would displace the snapshots of successful changes.
+    drop_snapshot(bucket, snapshot.number).await
+}
+
+async fn load(bucket: &Bucket) -> Result<Option<Deployment>, Error> {
+    let stored = bucket.get(DEPLOYMENT_KEY).await?;
+    let parsed = stored
+        .map(|bytes| serde_json::from_slice(&bytes))
+        .transpose();
+    parsed.map_err(|_| Error::Damaged(DEPLOYMENT_KEY.into()))
+}
+
+async fn save(bucket: &Bucket, deployment: &Deployment) -> Result<(), Error> {
+    let json = serde_json::to_vec(deployment).unwrap_or_default();
+    bucket.put(DEPLOYMENT_KEY, &json).await
 }
 
 /// Takes a snapshot whenever the last one is older than the interval. An interval of 0 disables
@@ -200,15 +228,16 @@ async fn drop_snapshot(bucket: &Bucket, snapshot: u64) -> Result<(), Error> {
     .await
 }
 
-/// Makes the device's objects equal to those of a snapshot, by merging the two listings. It uses
-/// fenced writes, which `RevertBucket` does not.
-async fn revert(bucket: &Bucket, snapshot: u64) -> Result<(), Error> {
+/// Makes the device's objects equal to those below `prefix` in a snapshot, by merging the two
+/// listings. It uses fenced writes, which `RevertBucket` does not. Returns whether that volume is
+/// complete.
+async fn revert(bucket: &Bucket, snapshot: u64, prefix: &str) -> Result<bool, Error> {
     let mut current = Listing {
         page: VecDeque::new(),
         last: None,
         has_more: true,
     };
-    let mut after = None;
+    let (mut after, mut is_complete) = (None, false);
     loop {
         let request = || SnapshotVersions {
             bucket: bucket.id(),
@@ -220,8 +249,12 @@ async fn revert(bucket: &Bucket, snapshot: u64) -> Result<(), Error> {
         let versions = page
             .versions
             .into_iter()
-            .filter(|one| one.key.starts_with(DATA_PREFIX));
-        for (key, object) in versions.filter_map(|one| Some((one.key, one.object?))) {
+            .filter_map(|one| Some((one.key.strip_prefix(prefix)?.to_owned(), one.object?)));
+        for (key, object) in versions {
+            is_complete |= key == DEPLOYMENT_KEY;
+            if !key.starts_with(DATA_PREFIX) {
+                continue;
+            }
             let mut is_unchanged = false;
             while let Some((found, etag)) = current.next_up_to(bucket, Some(&key)).await? {
                 is_unchanged = found == key && etag == object.etag;
@@ -241,7 +274,7 @@ async fn revert(bucket: &Bucket, snapshot: u64) -> Result<(), Error> {
         })
         .await?;
         if after.is_none() {
-            return Ok(());
+            return Ok(is_complete);
         }
     }
 }

@@ -3,8 +3,7 @@
 use crate::{access_keys, buckets};
 use console::Console;
 
-/// The bucket that holds server backups, each under the prefix `NAME/`.
-pub const BUCKET: &str = "trousseau-servers";
+pub use protocol::volumes::SERVERS_BUCKET as BUCKET;
 
 /// The key of the object that a node writes after each complete backup of a server. `status` reads
 /// this object's modification time, because the `console` service may not list objects.
