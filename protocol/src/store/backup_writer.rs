@@ -39,6 +39,22 @@ pub enum BackupCall {
         /// The bucket to restore into; `None`: the same name.
         destination: Option<String>,
     },
+    /// Copies an application into the store for `app restore` → [`BackupAnswer::Restored`].
+    /// Harmless to repeat.
+    Stage(StageApplication),
+}
+
+/// Selects the backup of an application.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StageApplication {
+    /// The application.
+    pub name: String,
+    /// A prefix of the backup's name; `None`: the newest that has the application.
+    pub backup: Option<String>,
+    /// Ignore a replicated volume of this name.
+    pub is_local: bool,
+    /// Accept a volume that has lost chunks.
+    pub accepts_damage: bool,
 }
 
 /// The answer to a [`BackupCall`].

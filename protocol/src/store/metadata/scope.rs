@@ -198,7 +198,7 @@ impl Change {
                 &[OBJECTS, BACKUP, IMPORT]
             }
             Self::PutObjectLock { .. } | Self::PutNotification { .. } => &[OBJECTS, BACKUP],
-            Self::PutObject { .. } | Self::DeleteObject { .. } => &[OBJECTS, VOLUME],
+            Self::PutObject { .. } | Self::DeleteObject { .. } => &[OBJECTS, BACKUP, VOLUME],
             Self::CompleteUpload { .. }
             | Self::ChangeAttributes { .. }
             | Self::RenameObject { .. } => &[OBJECTS],

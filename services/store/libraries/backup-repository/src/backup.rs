@@ -6,6 +6,7 @@ use crate::records::{Backup, BucketCopy, KeyCopy, Loss, Record, Scope};
 use crate::repository::Repository;
 use crate::secret::Id;
 use crate::snapshots::Snapshots;
+use crate::volumes::committed_snapshot;
 use crate::{Failure, Result};
 use protocol::block::{BlockRef, HashKey};
 use protocol::bucket_settings::SettingKind;
@@ -104,14 +105,16 @@ async fn copy_all(
     let at_ms = runtime::unix_ms();
     let keys = keys(node).await?;
     let kms_keys = node.get(KmsKeys).await?;
-    let mut vault = vault(node).await?;
+    let mut vault = vault(node, "").await?;
     let users = crate::users::copy(node, &buckets, &mut vault).await?;
     // Take all snapshots up front, so that the buckets are consistent with each other.
     let mut taken = Vec::new();
     for bucket in buckets {
-        if let Some(snapshot) = snapshots.take(node, bucket.id).await? {
-            taken.push((bucket, snapshot));
-        }
+        let snapshot = match protocol::volumes::application_of(&bucket.name) {
+            Some(name) => committed_snapshot(node, snapshots, bucket.id, name, &mut vault).await?,
+            None => snapshots.take(node, bucket.id).await?,
+        };
+        taken.extend(snapshot.map(|snapshot| (bucket, snapshot)));
     }
     let mut copies = Vec::new();
     for (bucket, snapshot) in &taken {
@@ -140,12 +143,12 @@ async fn keys(node: &Node) -> Result<Vec<KeyCopy>> {
     Ok(copies)
 }
 
-/// Fetches all vault entries, including their secrets.
-async fn vault(node: &Node) -> Result<Vec<VaultEntry>> {
+/// Fetches the vault entries with this prefix, including their secrets.
+pub(crate) async fn vault(node: &Node, prefix: &str) -> Result<Vec<VaultEntry>> {
     let (mut copies, mut after) = (Vec::new(), None);
     loop {
         let page = ListVault {
-            prefix: String::new(),
+            prefix: prefix.into(),
             after,
             due_ms: None,
         };
@@ -153,6 +156,7 @@ async fn vault(node: &Node) -> Result<Vec<VaultEntry>> {
         for VaultEntry { name, .. } in entries {
             let skipped = [
                 OWN_ENTRIES,
+                crate::restore::staging::ENTRY_PREFIX,
                 RESERVED_NAMES_PREFIX,
                 protocol::import::VAULT_PREFIX,
             ];

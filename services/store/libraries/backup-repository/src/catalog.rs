@@ -14,6 +14,17 @@ pub(crate) fn read(repository: &Repository, name: &str) -> Result<Option<Backup>
         .map_err(with_context(format!("backup {name}")))
 }
 
+/// The names of the backups that match the name prefix `start`, the oldest first.
+pub(crate) fn matching(repository: &Repository, start: Option<&str>) -> Vec<String> {
+    let mut names = repository.backups();
+    match start {
+        Some(start) if names.iter().any(|name| name == start) => names = vec![start.into()],
+        Some(start) => names.retain(|name| name.starts_with(start)),
+        None => {}
+    }
+    names
+}
+
 /// The newest backup that matches the name prefix `start` and contains all `buckets`. Empty backups
 /// are a last resort, because a new node may create one before it is restored.
 pub(crate) fn find(
@@ -21,12 +32,7 @@ pub(crate) fn find(
     start: Option<&str>,
     buckets: &[String],
 ) -> Result<(String, Backup)> {
-    let mut names = repository.backups();
-    match start {
-        Some(start) if names.iter().any(|name| name == start) => names = vec![start.into()],
-        Some(start) => names.retain(|name| name.starts_with(start)),
-        None => {}
-    }
+    let names = matching(repository, start);
     let mut newest = None;
     for name in names.iter().rev() {
         let Some(backup) = read(repository, name)? else {

@@ -4,11 +4,13 @@ use crate::arguments::Arguments;
 use crate::node::Node;
 use crate::records::Loss;
 use crate::repository::{Repository, require_repository};
+use crate::restore::staging::{Staged, stage};
 use crate::snapshots::Interruption;
 use crate::storage::Storage;
 use crate::targets::Target;
 use crate::{Failure, Result, backup, catalog, maintenance, restore, with_context};
 use protocol::Channel;
+use protocol::backup_writer::StageApplication;
 use protocol::text::count;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -151,6 +153,18 @@ pub fn restore_from(arguments: &Arguments, data: &Path, connect: Connect) -> Res
         restore_into(node, &mut repository, arguments).await
     })?;
     Ok(restore_report(repository, arguments, outcome))
+}
+
+/// Copies an application from a backup into the store, where the installer can switch to it.
+pub fn stage_from(
+    arguments: &Arguments,
+    wanted: &StageApplication,
+    socket: Channel,
+) -> Result<Staged> {
+    let mut repository = open_for_reading(arguments)?;
+    Node::run(socket, async |node| {
+        stage(node, &mut repository, wanted).await
+    })
 }
 
 /// The backup's name; the buckets that are missing from it, each with the newest backup that

@@ -23,6 +23,7 @@ mod index;
 mod locks;
 mod maintenance;
 mod node;
+mod objects;
 mod packs;
 mod process;
 mod records;
@@ -36,11 +37,13 @@ mod targets;
 #[cfg(test)]
 mod tests;
 mod users;
+mod volumes;
 
 pub use arguments::{Arguments, read_passphrase};
-pub use command::{Report, back_up, check, delete, list, restore_from};
+pub use command::{Report, back_up, check, delete, list, restore_from, stage_from};
 pub use directories::{DirectoryBackup, DirectoryBackups};
 pub use node::{Node, call_metadata};
+pub use restore::staging::{Staged, StagedVolume};
 pub use scheduled::{ScheduledBackup, ScheduledTarget};
 
 use s3_client::{Failure, Result, with_context};

@@ -11,7 +11,10 @@ mod keys;
 mod objects;
 mod progress;
 mod repair;
+mod selection;
+pub(crate) mod staging;
 mod users;
+mod volumes;
 
 use crate::arguments::Arguments;
 use crate::node::Node;
@@ -21,6 +24,7 @@ use crate::{Failure, Result};
 use identities::Identities;
 use progress::{Progress, Stage};
 use protocol::metadata::{Bucket, Request};
+use protocol::volumes::application_of;
 use std::collections::HashMap;
 
 pub(crate) use progress::interrupted_backup;
@@ -76,6 +80,7 @@ pub(crate) async fn restore(
     backup: &Backup,
     arguments: &Arguments,
 ) -> Result<RestoreResult> {
+    volumes::check_destination(arguments)?;
     let copies = chosen_buckets(backup, &arguments.buckets)?;
     let buckets = node.buckets().await?.into_iter();
     let existing: HashMap<String, Bucket> = buckets.map(|one| (one.name.clone(), one)).collect();
@@ -112,7 +117,14 @@ pub(crate) async fn restore(
     progress.advance(Stage::Objects).await?;
 
     for destination in &destinations {
-        restore.objects(repository, destination).await?;
+        match application_of(&destination.bucket.name) {
+            Some(_) => {
+                restore
+                    .volume(repository, destination, backup, !is_full_restore)
+                    .await?
+            }
+            None => restore.objects(repository, destination, true).await?,
+        }
         restore.result.buckets.push(destination.bucket.name.clone());
     }
     for destination in destinations.iter().filter(|one| one.is_created_by_restore) {

@@ -4,6 +4,7 @@
 use crate::files::Files;
 use crate::node::Node;
 use crate::repository::Repository;
+use crate::restore::staging::stage;
 use crate::snapshots::Interruption;
 use crate::storage::Storage;
 use crate::targets::bucket_address;
@@ -56,6 +57,15 @@ impl ScheduledBackup {
         process::set_service_tag(&self.node_key);
         match call {
             BackupCall::Write(call) => self.write(&call).map(BackupAnswer::Written),
+            BackupCall::Stage(wanted) => {
+                let mut repository = self.open_for_reading()?;
+                Node::run_over(self.connections, async |node| {
+                    let staged = stage(node, &mut repository, &wanted).await?;
+                    let line = format!("Read {} from backup {}.", wanted.name, staged.backup);
+                    staged.store(node, &wanted.name).await?;
+                    Ok(BackupAnswer::Restored(vec![line]))
+                })
+            }
             BackupCall::List => self.list().map(BackupAnswer::Listed),
             BackupCall::Restore {
                 bucket,

@@ -7,6 +7,7 @@ use nix::sys::signal::{SigSet, Signal, raise};
 use protocol::Channel;
 use protocol::metadata::request::{self, DropSnapshot, TakeSnapshot};
 use protocol::metadata::{Bucket, BucketId, MetadataError, Snapshot};
+use protocol::volumes::BACKUP_SNAPSHOT;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -52,7 +53,10 @@ impl Interruption {
     /// Starts tracking snapshots for the repository `target`. The command must hold its lock.
     pub(crate) fn snapshots(self, target: &[u8]) -> Snapshots {
         Snapshots {
-            prefix: format!("backup-{}-", hex::encode(target.get(..6).unwrap_or(target))),
+            prefix: format!(
+                "{BACKUP_SNAPSHOT}{}-",
+                hex::encode(target.get(..6).unwrap_or(target))
+            ),
             taken: self.0,
         }
     }
@@ -91,7 +95,7 @@ impl Snapshots {
     pub(crate) async fn drop_abandoned(&self, node: &Node, buckets: &[Bucket]) -> Result<()> {
         let is_abandoned = |Snapshot { name, .. }: &&Snapshot| {
             name.starts_with(&self.prefix)
-                || name.starts_with("backup-") && process::has_ended(name)
+                || name.starts_with(BACKUP_SNAPSHOT) && process::has_ended(name)
         };
         let mut abandoned = Vec::new();
         for Bucket { id, .. } in buckets {

@@ -16,6 +16,7 @@ use protocol::metadata::{
     Attributes, Bucket, Content, MetadataError, Part, StoredVersion, Upload, Versioning,
 };
 use protocol::text::count;
+use protocol::volumes::{STAGED_PREFIX, application_of};
 use std::cell::RefCell;
 use std::collections::HashMap;
 
@@ -49,10 +50,12 @@ struct Inventory {
 }
 
 impl Restore<'_> {
+    /// Repairs the versions that have lost blocks. `adds_missing`: also restores absent versions.
     pub(super) async fn objects(
         &mut self,
         repository: &mut Repository,
         destination: &Destination<'_>,
+        adds_missing: bool,
     ) -> Result<()> {
         let Destination { copy, bucket, .. } = destination;
         let (mut inventory, is_versioned) = match destination.is_new {
@@ -90,7 +93,7 @@ impl Restore<'_> {
                     }
                 } else if object.is_none() && known.is_some() && is_source {
                     removed_markers += 1;
-                } else {
+                } else if adds_missing {
                     missing.push(copy);
                 }
             }
@@ -119,7 +122,7 @@ impl Restore<'_> {
         Ok(())
     }
 
-    async fn versions(
+    pub(super) async fn versions(
         &mut self,
         repository: &mut Repository,
         bucket: &Bucket,
@@ -214,6 +217,16 @@ impl Writer<'_> {
     }
 
     async fn commit(&self, version: &StoredVersion) -> Result<Outcome> {
+        // A volume in use refuses `RestoreVersion`.
+        if application_of(&self.bucket.name).is_some()
+            && version.key.starts_with(STAGED_PREFIX)
+            && let Some(object) = version.object.clone()
+        {
+            let put = self
+                .node
+                .put_object(self.bucket.id, version.key.clone(), object);
+            return put.await.map(|()| Outcome::Restored);
+        }
         let change = RestoreVersion {
             bucket: self.bucket.id,
             version: version.clone(),
