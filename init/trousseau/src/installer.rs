@@ -1,6 +1,7 @@
 //! Installs and removes unmodified servers on a running node, and revokes their rights.
 
 mod backup;
+mod from_backup;
 mod kept_version;
 mod plan;
 mod pull;

@@ -1,6 +1,7 @@
 //! The command line. This process runs the commands that have a module here. It sends all others to
 //! the running node, whose `console` service parses them with the same definitions.
 
+mod app;
 mod apps;
 mod backup;
 mod caps;
@@ -92,6 +93,9 @@ enum Command {
     /// List the installed servers of this node: state, node, addresses, health, memory and version.
     #[command(add = local("apps"))]
     Apps,
+    /// Restore an application from a backup.
+    #[command(subcommand)]
+    App(Box<app::Command>),
     /// Run a command in a container of an application. The exit status is the command's.
     #[command(add = local("exec cloud --service db -- psql"))]
     Exec(exec::Options),
@@ -272,6 +276,7 @@ fn dispatch(
         },
         Command::Install(options) => options.run(data)?,
         Command::Update(options) => options.run(data)?,
+        Command::App(command) => command.run(data)?,
         Command::Apps => apps::list(data)?,
         Command::Exec(options) => return Ok(options.run(data)?.into()),
         Command::Withdraw(options) => options.run(data)?,

@@ -110,6 +110,11 @@ fn run_command(data: &Path, mut cli_args: Vec<String>) -> Result<Output, Error> 
             "`volume import` and `volume export` need a shell on the node's host".into(),
         )),
         Ok(Command::Volume(command)) => command.run(data),
+        Ok(Command::App(command)) if command.has_target() => Err(Error::Usage(
+            "--from needs a shell on the node's host; without it, the scheduled backups are used"
+                .into(),
+        )),
+        Ok(Command::App(command)) => command.run(data),
         Ok(Command::Backup(options)) => options.back_up_server(data),
         Ok(Command::Restore(options)) => options.restore_server(data),
         _ => Err(Error::Usage("not a server command".into())),

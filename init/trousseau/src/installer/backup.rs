@@ -4,7 +4,7 @@
 use super::kept_version::PREVIOUS;
 use super::{Installer, Prepared};
 use crate::local_s3::LocalS3;
-use crate::output::Output;
+use crate::output::{Output, notice};
 use crate::running_node::{READY_TIMEOUT, field, query};
 use backup_repository::DirectoryBackups;
 use s3_wire::dates::{iso8601, parse_iso8601};
@@ -100,6 +100,17 @@ impl Installer<'_> {
         if !options.storage.local && self.has_volume(name)? {
             return self.restore_volume(name, time, options);
         }
+        self.restore_directory(name, name, time, options)
+    }
+
+    /// Restores a local server from the backups in this `folder` of the bucket.
+    pub(super) fn restore_directory(
+        &self,
+        name: &str,
+        folder: &str,
+        time: &str,
+        options: Options,
+    ) -> Result<Output, String> {
         if options.storage.required_storage(self.previous(name))? == Storage::Replicated {
             return Err(format!(
                 "a backup of a directory must be restored with --local; you can then run `trousseau volume replicate {name}`"
@@ -110,12 +121,13 @@ impl Installer<'_> {
         }
         let until = parse_time_prefix(time)?;
         let s3 = LocalS3::open(self.data)?;
-        let mut backups = self.backups(&s3, name, false)?;
+        let mut backups = self.backups(&s3, folder, false)?;
         let (time, backup) = backups.at(&until)?;
         let note: Note = serde_json::from_str(&backup.note)
             .map_err(|error| format!("backup {time}: {error}"))?;
         let options = options.restore(name, note.server, &self.servers)?;
         self.check_policy(&options.server)?;
+        notice(&format!("This copy of {name} was made at {time}.\n"));
         self.confirm(&options)?;
         let (mut text, _) = self.replace(&options, |server| {
             backups.restore(
@@ -154,10 +166,10 @@ impl Installer<'_> {
     fn backups(
         &self,
         s3: &LocalS3<'_>,
-        name: &str,
+        folder: &str,
         may_be_new: bool,
     ) -> Result<DirectoryBackups, String> {
-        let bucket = s3.private_bucket(&format!("{BUCKET}/{name}"), may_be_new);
+        let bucket = s3.private_bucket(&format!("{BUCKET}/{folder}"), may_be_new);
         let bucket = bucket.map_err(|why| format!("no backups: {why}"))?;
         Ok(DirectoryBackups::open(bucket, may_be_new)?)
     }

@@ -7,18 +7,21 @@
 mod data_transfer;
 mod files;
 mod records;
+mod restored;
 mod snapshots;
 pub(crate) mod sync;
 
 pub(super) use data_transfer::{Import, confirm_import};
 
 use super::{APPLICATION_TIMEOUT, Installer, plan};
+use crate::control::connect_for_backup;
 use crate::local_s3::LocalS3;
 use crate::output::{Output, warn};
 use crate::running_node::{ServiceList, field, query};
+use backup_repository::Node;
 use files::StoredParts;
 use protocol::applications::{ApplicationStatus, VolumeSpec};
-use protocol::volumes::bucket_of;
+use protocol::volumes::{FILES_PREFIX, bucket_of};
 use records::{Record, Records};
 use serde::Deserialize;
 use serde_json::json;
@@ -39,9 +42,6 @@ const STANDBY_TIMEOUT: Duration = Duration::from_secs(20);
 const OTHER_STANDBYS_TIMEOUT: Duration = Duration::from_secs(8);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// The key prefix of the root filesystems in an application's bucket.
-const FILES_PREFIX: &str = "files/";
 
 /// The result of the node's `placement` command.
 #[derive(Deserialize)]
@@ -121,6 +121,9 @@ impl Installer<'_> {
                 ),
             });
         }
+        if volume.restore_from.is_none() {
+            self.check_restored_data(name, current.deployment != 0)?;
+        }
         // TOML has only signed integers.
         (volume.serial, volume.deployment) = (
             volume.serial + 1,
@@ -136,16 +139,16 @@ impl Installer<'_> {
         let tree = self.change.tree(server);
         servers::add_volume_mount_point(&tree, server)?;
         let s3 = LocalS3::open(self.data)?;
-        let hash = files::upload(&self.parts(&s3, server)?, &tree, server.owners());
+        let hash = files::upload(&self.parts(&s3, server, "")?, &tree, server.owners());
         server.files_hash = Some(hash.map_err(|error| format!("cannot store its files: {error}"))?);
         Ok(())
     }
 
-    /// Writes the root filesystem of `stored` to `tree`, which is replaced.
-    fn download_files(&self, stored: &Server, tree: &Path) -> Result<(), String> {
+    /// Writes the root filesystem of `stored`, from below `prefix`, to `tree`, which is replaced.
+    fn download_files(&self, stored: &Server, prefix: &str, tree: &Path) -> Result<(), String> {
         let (s3, new) = (LocalS3::open(self.data)?, self.change.downloads());
         let (parts, hash) = (
-            self.parts(&s3, stored)?,
+            self.parts(&s3, stored, prefix)?,
             stored.files_hash.as_deref().unwrap_or_default(),
         );
         let result = file_trees::remove(&new)
@@ -157,14 +160,19 @@ impl Installer<'_> {
             .map_err(|error| format!("cannot fetch its files: {error}"))
     }
 
-    fn parts(&self, s3: &LocalS3<'_>, server: &Server) -> Result<StoredParts, String> {
-        let path = format!(
-            "{}/{FILES_PREFIX}{}",
-            bucket_of(&server.name),
-            files_name(server)
-        );
+    fn parts(
+        &self,
+        s3: &LocalS3<'_>,
+        server: &Server,
+        prefix: &str,
+    ) -> Result<StoredParts<'_>, String> {
+        let bucket = bucket_of(&server.name);
+        let prefix = format!("{prefix}{FILES_PREFIX}{}", files_name(server));
         Ok(StoredParts {
-            bucket: s3.private_bucket(&path, false)?,
+            reader: s3.private_bucket(&format!("{bucket}/{prefix}"), false)?,
+            data: self.data,
+            bucket,
+            prefix,
             key: self.records().key(server)?,
         })
     }
@@ -173,25 +181,28 @@ impl Installer<'_> {
     /// version, and whether it belongs to `server`. Anything that a failure leaves behind is
     /// deleted after the next change.
     pub(super) fn delete_files(&self, server: &Server, selects: impl Fn(u32, bool) -> bool) {
-        let delete = || {
-            let s3 = LocalS3::open(self.data)?;
-            let bucket = s3.bucket(&format!("{}/{FILES_PREFIX}", bucket_of(&server.name)))?;
-            let is_selected = |key: &&String| {
-                let version = key.split('-').next().and_then(|text| text.parse().ok());
-                version
-                    .is_some_and(|version| selects(version, key.starts_with(&files_name(server))))
-            };
-            Ok::<_, String>(
-                bucket
-                    .list("")?
-                    .iter()
-                    .filter(is_selected)
-                    .try_for_each(|key| bucket.delete(key))?,
-            )
+        let is_selected = |key: &str| {
+            let key = key.strip_prefix(FILES_PREFIX).unwrap_or(key);
+            let version = key.split('-').next().and_then(|text| text.parse().ok());
+            version.is_some_and(|version| selects(version, key.starts_with(&files_name(server))))
         };
         if server.volume.is_some() {
-            let _ = delete();
+            let _ = self.delete_objects(&bucket_of(&server.name), FILES_PREFIX, is_selected);
         }
+    }
+
+    /// See [`Node::delete_objects`].
+    pub(super) fn delete_objects(
+        &self,
+        bucket: &str,
+        prefix: &str,
+        selects: impl Fn(&str) -> bool,
+    ) -> Result<(), String> {
+        let delete = async |node: &Node| match node.bucket(bucket).await? {
+            Some(bucket) => node.delete_objects(bucket.id, prefix, selects).await,
+            None => Ok(()),
+        };
+        Ok(Node::run(connect_for_backup(self.data)?, delete)?)
     }
 
     /// Assigns an installed application to this node, without waiting for its start.

@@ -19,7 +19,7 @@ pub(super) struct Prepared {
     pub(super) timeout: Duration,
     /// How long it must then run without a crash.
     pub(super) watch: Duration,
-    /// Whether it was built from sources, so that the version that it replaces is kept.
+    /// Whether it brings another program, so that the version that it replaces is kept.
     pub(super) is_update: bool,
     /// Files for its replicated volume.
     pub(super) import: Option<Import>,

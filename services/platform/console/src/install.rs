@@ -107,6 +107,9 @@ pub(crate) enum ServerCommand {
     /// Over ssh: start `restore --at`.
     #[command(add = admin("server restore wiki --at now --yes"))]
     Restore(Arguments),
+    /// Over ssh: start `app restore`, from the node's scheduled backups.
+    #[command(add = admin("server app restore wiki --yes"))]
+    App(Arguments),
     /// Over ssh: start `run` with manifests in the uploaded tar archive.
     #[command(add = admin("server run hello/manifest.toml"))]
     Run(Arguments),
@@ -168,6 +171,7 @@ impl ServerCommand {
             Self::Volume(arguments) => ("volume", arguments),
             Self::Backup(arguments) => ("backup", arguments),
             Self::Restore(arguments) => ("restore", arguments),
+            Self::App(arguments) => ("app", arguments),
             Self::Run(arguments) => ("run", arguments),
             Self::Stop(arguments) => ("stop", arguments),
         };

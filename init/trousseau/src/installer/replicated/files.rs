@@ -5,9 +5,11 @@
 //! parsed before it is verified.
 
 use super::records::random;
+use crate::control::connect_for_backup;
+use backup_repository::Node;
 use file_trees::{Entry, Owners, Writer};
 use object_encryption::{SALT_BYTES, Secret, open_secret, seal_secret};
-use s3_client::Bucket;
+use s3_client::{Bucket, Failure};
 use std::io::{self, Cursor, Error, Read, Write};
 use std::path::Path;
 
@@ -24,24 +26,35 @@ pub(super) trait Parts {
     fn get(&self, name: &str) -> io::Result<Vec<u8>>;
 }
 
-/// The objects below one prefix of a bucket.
-pub(super) struct StoredParts {
-    pub(super) bucket: Bucket,
+/// The objects below one prefix of a volume's bucket.
+pub(super) struct StoredParts<'a> {
+    pub(super) reader: Bucket,
+    /// The node's data directory. Writes use its `backup` service, because S3 refuses them.
+    pub(super) data: &'a Path,
+    pub(super) bucket: String,
+    pub(super) prefix: String,
     pub(super) key: Secret,
 }
 
-impl Parts for StoredParts {
+impl Parts for StoredParts<'_> {
     fn put(&self, name: &str, plain: &[u8]) -> io::Result<()> {
         let salt = random::<SALT_BYTES>().map_err(Error::other)?;
         let sealed = seal_secret(&self.key, &salt, name.as_bytes(), plain).map_err(Error::other)?;
-        self.bucket
-            .put(name, &[&salt, &sealed[..]].concat())
-            .map_err(Error::other)
+        let (key, stored) = (
+            format!("{}{name}", self.prefix),
+            [&salt, &sealed[..]].concat(),
+        );
+        let put = async |node: &Node| match node.bucket(&self.bucket).await? {
+            Some(bucket) => node.put_bytes(&bucket, key, &stored).await,
+            None => Err(Failure("its volume has been deleted".into())),
+        };
+        let socket = connect_for_backup(self.data).map_err(Error::other)?;
+        Node::run(socket, put).map_err(Error::other)
     }
 
     fn get(&self, name: &str) -> io::Result<Vec<u8>> {
         let stored = self
-            .bucket
+            .reader
             .get(name, None)
             .map_err(Error::other)?
             .unwrap_or_default();
@@ -51,7 +64,7 @@ impl Parts for StoredParts {
         plain.ok_or_else(|| {
             Error::other(format!(
                 "{} is missing or damaged",
-                self.bucket.object_url(name)
+                self.reader.object_url(name)
             ))
         })
     }

@@ -55,6 +55,15 @@ pub(super) struct SignedRecord {
 }
 
 impl SignedRecord {
+    pub(super) fn from_backup(name: &str, header: Header, signed: Vec<u8>) -> Self {
+        Self {
+            name: name.into(),
+            header,
+            revision: 0,
+            signed,
+        }
+    }
+
     /// `None` if the signature is invalid.
     pub(super) fn signer(&self) -> Option<NodeKey> {
         self.verify().map(|(signer, _)| signer)

@@ -1,18 +1,18 @@
 //! `backup --server`, `restore --at` and `volume delete` for an application with a replicated volume.
 
 use super::mounted_volume;
+use super::restored::warn_unsigned;
 use crate::installer::backup::parse_time_prefix;
 use crate::installer::kept_version::{self, PREVIOUS};
-use crate::installer::{Installer, Prepared, ask_yes_no};
-use crate::local_s3::LocalS3;
+use crate::installer::{Installer, ask_yes_no};
 use crate::output::{Output, notice};
 use crate::running_node::query;
 use protocol::metadata::request::{DropSnapshot, Snapshots, TakeSnapshot};
 use protocol::metadata::{BucketId, SNAPSHOTS_MAX, Snapshot};
-use protocol::volumes::{SCHEDULED_SNAPSHOT, UNDO_SNAPSHOT, bucket_of};
+use protocol::volumes::{DEPLOYMENT_KEY, SCHEDULED_SNAPSHOT, UNDO_SNAPSHOT, bucket_of};
 use s3_wire::dates::iso8601;
 use serde_json::json;
-use servers::{Options, Server, Storage};
+use servers::{Options, Server};
 use std::fs::File;
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ const MANUAL_SNAPSHOTS_MAX: usize = SNAPSHOTS_MAX - 30;
 const LATEST: &str = "latest";
 
 impl Installer<'_> {
-    fn snapshots(&self, name: &str) -> Result<(BucketId, Vec<Snapshot>), String> {
+    pub(super) fn snapshots(&self, name: &str) -> Result<(BucketId, Vec<Snapshot>), String> {
         let bucket = self
             .records()
             .bucket(name)?
@@ -131,32 +131,12 @@ impl Installer<'_> {
             if time != LATEST || self.find(name).is_ok() {
                 return Err(format!("{name}: {}", self.untrusted_reason(name, &stored)?));
             }
-            notice(&format!(
-                "No trusted node has signed {name}. Continue only if you trust the backup that it came from.\n"
-            ));
+            warn_unsigned(name);
         }
-        let saved = stored.open()?.server;
-        let (version, snapshot) = self.select(&saved, time)?;
-        let mut installation = options.restore(name, version.clone(), &self.servers)?;
-        let server = &mut installation.server;
-        (server.user, server.volume, server.version) =
-            (saved.user, saved.volume, saved.version + 1);
-        installation.storage.apply(server, Some(&saved))?;
-        server
-            .volume
-            .iter_mut()
-            .for_each(|volume| volume.restore_from = snapshot.as_ref().map(|one| one.number));
-        self.choose_storage(&mut installation, Storage::Replicated)?;
-        self.check_policy(&installation.server)?;
-        self.confirm(&installation)?;
-        self.begin_deployment(&mut installation.server)?;
-        let (mut text, _) = self.replace(&installation, |server| {
-            self.download_files(version, &self.change.tree(server))?;
-            servers::update_access_key(&self.change.tree(server), server)?;
-            Ok(Prepared::slow())
-        })?;
-        self.previous(name)
-            .map_or(Ok(()), |previous| self.change.discard(previous))?;
+        let last = stored.open()?.server;
+        let (version, snapshot) = self.select(&last, time)?;
+        let number = snapshot.as_ref().map(|one| one.number);
+        let mut text = self.run_saved(version, "", number, options)?;
         let time = snapshot.map(|one| iso8601(one.at_ms));
         if let Some(time) = &time {
             text += &format!(
@@ -199,12 +179,10 @@ impl Installer<'_> {
                 snapshot: number,
             })?;
         }
-        let s3 = LocalS3::open(self.data)?;
-        let objects = s3.bucket(&bucket_of(name))?;
-        objects
-            .list("")?
-            .iter()
-            .try_for_each(|key| objects.delete(key))?;
+        // In this order, an interruption leaves a volume that is known to be incomplete.
+        for prefix in [DEPLOYMENT_KEY, ""] {
+            self.delete_objects(&bucket_of(name), prefix, |_| true)?;
+        }
         query(self.data, &["bucket", "delete", &bucket_of(name)])?;
         Ok((
             format!("Deleted the volume of {name}.\n"),

@@ -143,7 +143,7 @@ impl Installer<'_> {
                 one.files_hash != server.files_hash || one.version != server.version
             })
         {
-            self.download_files(server, &tree)?;
+            self.download_files(server, "", &tree)?;
         }
         if server.site.is_some() {
             enable_web(self.data)?;

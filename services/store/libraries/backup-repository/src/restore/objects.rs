@@ -1,7 +1,7 @@
 //! Restores the versions that are missing from a bucket.
 
 use super::repair::{LostBlocks, find_lost};
-use super::{Destination, Restore};
+use super::{Destination, Restore, RestoreResult};
 use crate::node::Node;
 use crate::records::{Loss, VersionCopy};
 use crate::repository::Repository;
@@ -97,7 +97,10 @@ impl Restore<'_> {
                     missing.push(copy);
                 }
             }
-            self.versions(repository, bucket, missing).await?;
+            for copy in missing.iter_mut().filter(|_| !self.is_dry_run) {
+                self.identities.version(&mut copy.version).await?;
+            }
+            self.copier().versions(repository, bucket, missing).await?;
             self.repair(repository, bucket, &damaged).await?;
         }
         let (name, notes) = (&bucket.name, &mut self.result.notes);
@@ -122,13 +125,30 @@ impl Restore<'_> {
         Ok(())
     }
 
+    pub(super) fn copier(&mut self) -> Copier<'_> {
+        Copier {
+            node: self.node,
+            is_dry_run: self.is_dry_run,
+            result: &mut self.result,
+        }
+    }
+}
+
+/// Copies versions from a backup, and records the outcomes.
+pub(super) struct Copier<'a> {
+    pub(super) node: &'a Node,
+    pub(super) is_dry_run: bool,
+    pub(super) result: &'a mut RestoreResult,
+}
+
+impl Copier<'_> {
     pub(super) async fn versions(
         &mut self,
         repository: &mut Repository,
         bucket: &Bucket,
         versions: Vec<VersionCopy>,
     ) -> Result<()> {
-        let (mut complete, incomplete): (Vec<_>, Vec<_>) = versions
+        let (complete, incomplete): (Vec<_>, Vec<_>) = versions
             .into_iter()
             .partition(|copy| copy.is_complete(repository));
         let lost = incomplete
@@ -144,9 +164,6 @@ impl Restore<'_> {
                 self.result.changes.push(change);
             }
             return Ok(());
-        }
-        for copy in &mut complete {
-            self.identities.version(&mut copy.version).await?;
         }
         let writer = Writer {
             node: self.node,

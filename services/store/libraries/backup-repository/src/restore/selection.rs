@@ -1,6 +1,6 @@
 //! The objects of one application in a backup, which are usable only as a whole.
 
-use super::Restore;
+use super::objects::Copier;
 use crate::Result;
 use crate::objects::Etags;
 use crate::records::{BucketCopy, Loss, VersionCopy};
@@ -56,7 +56,7 @@ impl Selection {
     }
 }
 
-impl Restore<'_> {
+impl Copier<'_> {
     /// Writes the selected objects below `prefix`, except those whose new keys `skips` accepts.
     pub(super) async fn selection(
         &mut self,

@@ -1,9 +1,10 @@
 //! The first half of `app restore`: copies an application from a backup into the store, beside its
 //! current data. The application keeps running, and a repeated call continues an interrupted one.
 
+use super::RestoreResult;
+use super::objects::Copier;
 use super::selection::Selection;
 use super::volumes::{check_state, is_part_of_volume};
-use super::{Restore, RestoreResult};
 use crate::files::{BACKUPS, decode, encode};
 use crate::node::{Node, unexpected};
 use crate::records::{Backup, Loss};
@@ -190,18 +191,18 @@ impl Staging<'_> {
         present.retain(|key, etag| is_staged_from(saved, key, etag));
         node.delete_objects(bucket.id, prefix, |key| !present.contains_key(key))
             .await?;
-        let mut restore = Restore {
+        let mut result = RestoreResult::default();
+        let mut copier = Copier {
             node,
             is_dry_run: false,
-            with_keys: false,
-            result: RestoreResult::default(),
+            result: &mut result,
         };
         let skips = |key: &str| present.contains_key(key);
-        restore
+        copier
             .selection(self.repository, saved, (bucket, STAGED_PREFIX), skips)
             .await?;
         self.repository.mark_damaged_packs();
-        let lost = [saved.lost.clone(), restore.result.lost].concat();
+        let lost = [saved.lost.clone(), result.lost].concat();
         if let Err(refusal) = self.accept_losses(&lost) {
             node.delete_objects(bucket.id, prefix, |_| true).await?;
             return Err(refusal);

@@ -113,7 +113,8 @@ impl Restore<'_> {
             Err(Failure(why)) => self.result.lost.push(Loss::in_bucket(&bucket.name, &why)),
         }
         let skips = |key: &str| key == DEPLOYMENT_KEY || present.contains_key(key);
-        self.selection(repository, &saved, (bucket, ""), skips)
+        self.copier()
+            .selection(repository, &saved, (bucket, ""), skips)
             .await?;
         if self.result.lost.len() > earlier_losses {
             self.result.notes.push(format!(
@@ -125,7 +126,8 @@ impl Restore<'_> {
             version,
             parts: Vec::new(),
         });
-        self.versions(repository, bucket, Vec::from_iter(last))
+        self.copier()
+            .versions(repository, bucket, Vec::from_iter(last))
             .await?;
         if let Some(Application { record, .. }) = application {
             let has_definition = match self.node.vault_entry(&record.name).await? {

@@ -4,7 +4,7 @@ use super::{NOT_CONFIGURED, RESULT_TIMEOUT, is_configured, writer};
 use command_syntax::{admin, admin_unaudited};
 use console::Console;
 use console::report::{Answer, CommandError, Report, done};
-use protocol::backup_writer::{BackupAnswer, BackupCall, SERVICE};
+use protocol::backup_writer::{BackupAnswer, BackupCall, SERVICE, StageApplication};
 use serde_json::json;
 use std::rc::Rc;
 use std::sync::LazyLock;
@@ -47,6 +47,12 @@ pub(crate) enum Command {
         #[arg(long = "as", value_name = "BUCKET")]
         destination: Option<String>,
     },
+    /// The part of `app restore` that reads the target.
+    #[command(hide = true, add = admin(""))]
+    Stage {
+        #[arg(value_parser = |json: &str| serde_json::from_str::<StageApplication>(json))]
+        application: StageApplication,
+    },
     /// Show the result of the last `backups restore`.
     #[command(add = admin_unaudited("backups result"))]
     Result,
@@ -59,6 +65,7 @@ impl Command {
             Self::Result => result(),
             _ if !is_configured() => Err(CommandError::Failed(NOT_CONFIGURED.into())),
             _ if is_busy => Err(CommandError::Failed(BUSY.into())),
+            Self::Stage { application } => start(BackupCall::Stage(application)).await,
             Self::List => list(console).await,
             Self::Restore {
                 bucket,
@@ -68,18 +75,23 @@ impl Command {
                 if let Some(name) = &destination {
                     crate::buckets::check_name(name)?;
                 }
-                RESTORE.send_replace(Restore::Running(BackupCall::Restore {
+                start(BackupCall::Restore {
                     bucket,
                     backup,
                     destination,
-                }));
-                let mut changes = RESTORE.subscribe();
-                let ended = changes.wait_for(|state| matches!(state, Restore::Ended(_)));
-                let _ = timeout(RESULT_TIMEOUT, ended).await;
-                result()
+                })
+                .await
             }
         }
     }
+}
+
+async fn start(call: BackupCall) -> Answer {
+    RESTORE.send_replace(Restore::Running(call));
+    let mut changes = RESTORE.subscribe();
+    let ended = changes.wait_for(|state| matches!(state, Restore::Ended(_)));
+    let _ = timeout(RESULT_TIMEOUT, ended).await;
+    result()
 }
 
 async fn list(console: &Console) -> Answer {

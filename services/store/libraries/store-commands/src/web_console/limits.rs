@@ -28,7 +28,7 @@ pub(crate) async fn check(
             "apps" | "result" | "backup" | "withdraw" | "uninstall" | "stop",
         ] => return Ok(()),
         ["server", "run"] | ["recovery-key" | "unlock", ..] => Permission::Host,
-        ["server", ..] => Permission::Applications,
+        ["server", ..] | ["backups", "stage"] => Permission::Applications,
         ["install", ..] if verifies_systems(console).await => return Ok(()),
         // The pieces of an application's archive arrive in the same way.
         ["install", "piece"] => Permission::Applications,

@@ -1,0 +1,83 @@
+//! `app restore`: stages an application from a backup of the store, and then switches to it.
+
+use super::Installer;
+use crate::control::connect_for_backup;
+use crate::output::{Output, notice, warn};
+use crate::running_node::query;
+use backup_repository::{Arguments, Node, Staged, stage_from};
+use protocol::backup_writer::StageApplication;
+use protocol::volumes::{SERVERS_BUCKET, STAGED_PREFIX, bucket_of};
+use serde_json::{Value, json};
+use servers::{Catalog, Options};
+use std::path::Path;
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+impl<'a> Installer<'a> {
+    /// Without a `target`, it uses the node's scheduled backups.
+    pub(crate) fn restore_application(
+        data: &'a Path,
+        mut wanted: StageApplication,
+        target: Option<&Arguments>,
+        options: Options,
+    ) -> Result<Output, String> {
+        let (name, catalog) = (&wanted.name, Catalog(data));
+        wanted.is_local |= catalog
+            .all()?
+            .iter()
+            .any(|one| one.name == *name && catalog.has_local_data(one));
+        // This can take hours, so other applications can still be changed meanwhile.
+        let Staged {
+            backup,
+            volume,
+            warnings,
+        } = match target {
+            Some(target) => stage_from(target, &wanted, connect_for_backup(data)?)?,
+            None => stage_scheduled(data, &wanted)?,
+        };
+        warnings.iter().for_each(|text| warn(text));
+        notice(&format!(
+            "This replaces the program and the data of {name} with those in backup {backup}. Any current data is kept.\n"
+        ));
+        let installer = Self::open(data)?;
+        let (bucket, prefix, result) = match volume {
+            Some(volume) => {
+                let result = installer.restore_staged_volume(name, volume, options);
+                (bucket_of(name), STAGED_PREFIX.into(), result)
+            }
+            None => {
+                let folder = format!("{STAGED_PREFIX}{name}");
+                let result = installer.restore_directory(name, &folder, "now", options);
+                (SERVERS_BUCKET.into(), format!("{folder}/"), result)
+            }
+        };
+        if let Err(why) = installer.delete_objects(&bucket, &prefix, |_| true) {
+            warn(&format!(
+                "cannot delete the temporary copy in {bucket}: {why}"
+            ));
+        }
+        let (text, facts) = result?;
+        Ok((
+            format!("{text}Restored {name} from backup {backup}.\n"),
+            json!({
+                "name": name, "backup": backup, "warnings": warnings,
+                "former_data": facts.get("former_data"), "former_snapshot": facts.get("former_snapshot"),
+            }),
+        ))
+    }
+}
+
+/// Has `backup-writer` read the target, because only that service has its secrets.
+fn stage_scheduled(data: &Path, wanted: &StageApplication) -> Result<Staged, String> {
+    if query(data, &["status"])?.get("backup_target").is_none() {
+        return Err("this node makes no scheduled backups; name a target with --from".into());
+    }
+    let mut state = query(data, &["backups", "stage", &json!(wanted).to_string()])?;
+    while state.get("running") == Some(&Value::Bool(true)) {
+        std::thread::sleep(POLL_INTERVAL);
+        state = query(data, &["backups", "result"])?;
+    }
+    let take = async |node: &Node| Staged::take(node, &wanted.name).await;
+    Ok(Node::run(connect_for_backup(data)?, take)?)
+}
