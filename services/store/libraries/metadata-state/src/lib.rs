@@ -70,8 +70,8 @@ pub use notifications::next_events;
 pub use policy_listing::policies;
 pub use reads::{is_scanning_read, read};
 pub use registry::{
-    BucketInShard, buckets_in_shard, find_bucket, is_versioned, missing_keys, next_bucket,
-    registered, revision, usage,
+    BucketInShard, bucket_name, buckets_in_shard, find_bucket, is_versioned, missing_keys,
+    next_bucket, registered, revision, usage,
 };
 pub use roster::{ClusterChange, is_invited, roster};
 pub use rows::format_of_row;

@@ -74,6 +74,11 @@ pub fn missing_keys<R: Rows>(rows: &R, access_keys: Vec<String>) -> Result<Vec<S
     Ok(missing)
 }
 
+/// The name of a bucket in this shard.
+pub fn bucket_name<R: Rows>(rows: &R, id: BucketId) -> Result<Option<String>, Error> {
+    Ok(bucket_row(rows, id)?.map(|bucket| bucket.name))
+}
+
 /// The usage of a bucket in this shard. Empty if the bucket does not exist.
 pub fn usage<R: Rows>(rows: &R, id: BucketId) -> Result<BucketUsage, Error> {
     Ok(bucket_row(rows, id)?

@@ -72,7 +72,9 @@ impl Worker {
         let _guard = self.lock.lock().await;
         let registry = self.registry_lease.registry().await?;
         let buckets = registry.spawn_read(metadata_state::lifecycles).await;
-        let buckets = buckets.map_err(unavailable)?;
+        let mut buckets = buckets.map_err(unavailable)?;
+        // Release 0.3 accepted rules for volumes, whose expired chunks would read as zeros.
+        buckets.retain(|(bucket, _)| protocol::volumes::application_of(&bucket.name).is_none());
         if !buckets.is_empty() {
             // Another node may know of a clock jump that makes objects look older than they are.
             self.proposer.clock().compare(&self.proposer).await;

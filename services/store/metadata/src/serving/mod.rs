@@ -15,6 +15,7 @@
 //! - `snapshots.rs`: how a bucket is reverted to a snapshot
 //! - `upload_entries.rs`: upload listings while some nodes run an older release
 //! - `user_quota.rs`: one quota for all buckets of a user
+//! - `volumes.rs`, `volume_guard.rs`: what a volume service, and what others, may do with its bucket
 
 pub(crate) mod buckets;
 pub(crate) mod events;
@@ -30,5 +31,6 @@ pub(crate) mod service;
 pub(crate) mod snapshots;
 pub(crate) mod upload_entries;
 mod user_quota;
+mod volume_guard;
 pub(crate) mod volumes;
 pub(crate) mod zone_reads;

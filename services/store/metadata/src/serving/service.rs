@@ -22,6 +22,7 @@ use crate::serving::last_changes::LastChanges;
 use crate::serving::read_leases::ReadLeases;
 use crate::serving::registry_lease::RegistryLease;
 use crate::serving::snapshots;
+use crate::serving::volume_guard;
 use crate::serving::volumes::VolumeSession;
 use crate::serving::zone_reads::Neighbours;
 use metadata_raft::{Consensus, Shard};
@@ -91,6 +92,7 @@ impl Serve<Metadata> for Service {
             let answer = Box::pin(self.answer_from_last_copy(scope, call.operation)).await;
             return (answer, Vec::new());
         }
+        let scope = volume_guard::effective_scope(scope, &call.operation);
         (self.answer_in(scope, call).await, Vec::new())
     }
 }
@@ -176,6 +178,7 @@ impl Service {
         if let Some(shard) = read_target(&operation) {
             return self.read(scope, shard, &operation, revision).await;
         }
+        self.guard_volumes(scope, &operation)?;
         if self.space.is_full()
             && (adds_data(&operation) || self.creates_marker(&operation).await?)
         {

@@ -1,7 +1,6 @@
 //! The scope `volume`: confines each volume service to its own bucket, and to fenced writes.
 
 use crate::error::{refused, unavailable};
-use crate::proposer::Failure;
 use crate::serving::service::{ReadTarget, Service, read_target};
 use metadata_state::Outcome;
 use protocol::metadata::request::{self, Authorize};
@@ -107,25 +106,6 @@ fn is_allowed(operation: &Operation, own: BucketId) -> bool {
         change => metadata_state::is_fenced(change),
     };
     is_safe && change.bucket() == Some(own)
-}
-
-impl Service {
-    /// Refuses a restore into a volume that this cluster has opened. A restore adds missing
-    /// objects, which would bring back log records and chunks that the volume has deleted. The
-    /// owner object is never restored, so an interrupted restore into a new bucket can be repeated.
-    pub(crate) async fn check_restore(&self, bucket: BucketId, key: &str) -> Result<(), Failure> {
-        let rows = self.proposer.read(self.proposer.shard(bucket)).await?;
-        let owner = request::GetObject {
-            bucket,
-            key: OWNER_KEY.into(),
-            version: None,
-        };
-        let is_open = matches!(metadata_state::read(rows, &owner.into())?, Some(Ok(_)));
-        match is_open || key == OWNER_KEY {
-            true => Err(MetadataError::PreconditionFailed.into()),
-            false => Ok(()),
-        }
-    }
 }
 
 #[cfg(test)]
