@@ -248,6 +248,18 @@ def test_local_application_is_updated_restored_and_removed(home, log_in, wiki):
     operator.run("Uninstall", **{"to confirm": "wiki"})
     operator.sees("No applications yet")
 
+    operator.go("Buckets")
+    expect(operator.main).not_to_contain_text("trousseau-")
+    (target := home.directory / "backups").mkdir()
+    home.run_json("backup", target)
+    home.run_json("config", "set", f"backup.target={target}")
+    wait_until(lambda: "own file system" in home.trousseau("status").stdout, 120, "the node has restarted")
+    operator.go("Cluster")
+    operator.go("Backups")
+    operator.waits_for("A restore adds missing files")
+    operator.run("Restore an application", Name="wiki")
+    assert get(address, "version") == "1"
+
 
 @pytest.mark.long
 def test_backup_is_set_up_and_a_bucket_restored(log_in):

@@ -172,7 +172,10 @@ export default {
   "Restart all nodes": "Redémarrer tous les nœuds",
   "Restart this node": "Redémarrer ce nœud",
   "Restarts": "Redémarrages",
+  "Restarts it with its program and data of {}. Its current data is kept. If it is not installed, it gets the rights that it had then.":
+    "La redémarre avec son programme et ses données du {}. Ses données actuelles sont conservées. Si elle n’est pas installée, elle retrouve ses droits d’alors.",
   "Restore": "Restaurer",
+  "Restore an application": "Restaurer une application",
   "Review the change": "Vérifier la modification",
   "Review the layout": "Voir la répartition",
   "Revoke": "Révoquer",

@@ -39,7 +39,7 @@ export default function ({name = "", node}) {
         details && card({title: t("Its rights")}, rightList(details.rights))),
       quorumNotice(),
       canChange() && !details && notice("info", t("To manage it, open the console of {}.", application.node ?? "")),
-      snapshots && snapshotCard(name, snapshots, isManaged),
+      snapshots && snapshotCard(name, snapshots.filter(isRestorable), isManaged),
       !replicated && isManaged && backupCard(name),
       card({title: t("Log"), flush: true, actions: log && linkButton(t("Search the log"), viewUrl("logs", {log: "processes", service: name}), {small: true})},
         log ? logLines(log) : hint(t("Its log is on the node that runs it."))),
@@ -93,6 +93,9 @@ const openUpdate = name => openJob(t("Update"), {
   fields: () => checkbox(t("Accept a change of its rights"), "yes", {value: "--yes", help: t("Otherwise, such an update stops and lists the new rights.")}),
   words: ({yes}) => ["server", "update", name, yes],
 });
+
+/** Backups and restores also take temporary snapshots. @param {Snapshot} snapshot */
+const isRestorable = ({name}) => /^(scheduled|before-change|manual)-/.test(name);
 
 /** @param {string} name @param {Snapshot[]} snapshots @param {boolean} isManaged */
 function snapshotCard(name, snapshots, isManaged) {

@@ -16,12 +16,16 @@ const t = await translator("buckets");
 /** A key without a user or a role needs one command for each bucket. */
 const KEY_PAGE_BUCKETS = 20;
 
+/** Whether the cluster keeps applications in this bucket. @param {string} name */
+export const isSystemBucket = name => /^trousseau-(app-.+-volume|servers|images)$/.test(name);
+
 /** The buckets that the user can see. @param {string} [search] @returns {Promise<Page>} */
 export async function listBuckets(search = "") {
   /** @param {string[]} position @returns {Promise<Page>} */
   async function page(...position) {
     const {buckets, next} = await command("bucket", "list", "--details", `--search=${search}`, ...position);
-    return {rows: buckets, next: next ? () => page("--after", next) : undefined};
+    const rows = buckets.filter((/** @type {Bucket} */ {name}) => !isSystemBucket(name));
+    return {rows, next: next ? () => page("--after", next) : undefined};
   }
   if (me().role || me().session) return page();
   /** @param {string} name @returns {Promise<Bucket>} */
@@ -32,7 +36,7 @@ export async function listBuckets(search = "") {
     next: names.length > KEY_PAGE_BUCKETS ? () => pageOf(names.slice(KEY_PAGE_BUCKETS)) : undefined,
   });
   const names = all((await s3("GET", "")).xml, "Bucket").map(bucket => text(bucket, "Name"));
-  return pageOf(names.filter(name => name.includes(search.toLowerCase())));
+  return pageOf(names.filter(name => !isSystemBucket(name) && name.includes(search.toLowerCase())));
 }
 
 /** @param {string} name */

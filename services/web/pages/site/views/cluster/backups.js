@@ -6,6 +6,7 @@ import {
 } from "../../ui.js";
 import {watch} from "../../ui/watch.js";
 import {openJob} from "../applications/jobs.js";
+import {isSystemBucket} from "../bucket/list.js";
 import {allows, canChange, commandButton, pause} from "../overview/model.js";
 import {openChange, openInstead} from "./change.js";
 
@@ -114,11 +115,27 @@ async function list(hasSucceeded) {
   const backups = await readTarget().catch(error => hasSucceeded ? Promise.reject(error) : []);
   if (!backups.length) return null;
   return card({title: t("Restore"), description: t("A restore adds missing files to a bucket, and replaces nothing."), flush: true},
-    table([t("Backup"), t("Buckets"), t("Files"), t("Size"), t("Actions")], backups.toSorted((a, b) => b.at_ms - a.at_ms).map(backup => [
-      date(backup.at_ms), number(backup.buckets.length), number(backup.versions), size(backup.bytes),
-      backup.buckets.length > 0 && button(t("Restore"), () => openRestore(backup)),
-    ])),
+    table([t("Backup"), t("Buckets"), t("Files"), t("Size"), t("Actions")], backups.toSorted((a, b) => b.at_ms - a.at_ms).map(backupRow)),
     hint(t("To restore everything, including keys and users, run this on a new node:"), " ", h("code", {}, "trousseau restore TARGET")));
+}
+
+/** @param {Backup} backup */
+function backupRow(backup) {
+  const buckets = backup.buckets.filter(name => !isSystemBucket(name));
+  return [date(backup.at_ms), number(buckets.length), number(backup.versions), size(backup.bytes), [
+    buckets.length > 0 && button(t("Restore"), () => openRestore({...backup, buckets})),
+    allows("applications") && button(t("Restore an application"), () => openApplicationRestore(backup)),
+  ]];
+}
+
+/** The list of a backup names only its replicated applications. @param {Backup} backup */
+function openApplicationRestore({backup, at_ms, buckets}) {
+  const names = buckets.flatMap(name => /^trousseau-app-(.+)-volume$/.exec(name)?.[1] ?? []);
+  openJob(t("Restore an application"), {
+    danger: true, description: t("Restarts it with its program and data of {}. Its current data is kept. If it is not installed, it gets the rights that it had then.", date(at_ms)),
+    fields: () => field(t("Name"), "name", {pattern: "[a-z][a-z0-9\\-]*", placeholder: names.join(", ")}),
+    words: ({name}) => ["server", "app", "restore", name, "--backup", backup, "--yes"],
+  });
 }
 
 /** @param {Backup} backup */

@@ -1,0 +1,199 @@
+"""An application's data comes back from a backup, and nothing else can change its volume."""
+
+import os
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+import pytest
+from botocore.exceptions import ClientError
+
+from guests import install
+from home import Home, program, wait_until
+from mixed_cluster import MixedCluster
+from replicated import output, owner, shell_image
+from scheduled_backups import PASSPHRASE, bucket_keys, wait_for_backup
+from stored import released_program
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a volume")
+
+BUCKET = "trousseau-app-wiki-volume"
+OPTIONS = ["--site", "wiki", "--replicated", "--disk", 128]
+
+
+def run(home, script, name="wiki"):
+    return output(f"127.0.0.1:{home.web_port}", script, host=f"{name}.localhost")
+
+
+def write(home, day, name="wiki"):
+    run(home, f"echo {day} | dd of=/srv/day conv=fsync", name)
+
+
+def state(home):
+    return run(home, "cat /srv/day; md5sum /srv/large")
+
+
+def keys(home, prefix, bucket=BUCKET):
+    return [item["Key"] for item in home.s3.list_objects_v2(Bucket=bucket, Prefix=prefix).get("Contents", [])]
+
+
+def refusal(home, *args):
+    result = home.trousseau(*args, within=300)
+    assert result.returncode == 1, result
+    return result.stdout + result.stderr
+
+
+@pytest.fixture(scope="module")
+def node():
+    with Home.start(web_domains=[]) as home:
+        install(home, "wiki", shell_image(home.directory / "wiki.tar"), *OPTIONS)
+        run(home, "dd if=/dev/urandom of=/srv/large bs=1M count=8 conv=fsync")
+        yield home
+
+
+@pytest.fixture(scope="module")
+def monday(node):
+    """A backup, and the application's state in it."""
+    write(node, "monday")
+    node.run_json("backup", node.directory / "usb")
+    return node.directory / "usb", state(node)
+
+
+def test_root_key_and_bucket_commands_cannot_change_a_volume(node):
+    s3, before = node.s3, keys(node, "data/chunk/") + keys(node, "files/")
+    chunk, expiry = before[0], {"Rules": [{"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}]}
+    for request in (
+        partial(s3.delete_object, Key=chunk),
+        partial(s3.delete_object, Key=before[-1]),
+        partial(s3.put_object, Key=chunk, Body=b"x"),
+        partial(s3.copy_object, Key=chunk, CopySource=f"{BUCKET}/deployment"),
+        partial(s3.create_multipart_upload, Key=chunk),
+        partial(s3.put_bucket_lifecycle_configuration, LifecycleConfiguration=expiry),
+        partial(s3.put_bucket_versioning, VersioningConfiguration={"Status": "Enabled"}),
+        s3.delete_bucket,
+    ):
+        with pytest.raises(ClientError, match="volume of the application wiki"):
+            request(Bucket=BUCKET)
+    assert s3.delete_objects(Bucket=BUCKET, Delete={"Objects": [{"Key": chunk}]})["Errors"]
+    for words in ("quota", BUCKET, "--max-objects", 1), ("alias", "add", BUCKET, "other"), ("public", BUCKET, "on"):
+        assert "volume of the application wiki" in refusal(node, "bucket", *words)
+    assert set(before) <= set(keys(node, ""))
+
+
+def test_installed_application_is_restored_and_its_data_kept(node, monday):
+    usb, saved = monday
+    write(node, "tuesday")
+    plain = node.run_json("restore", usb)
+    assert (plain["kept"], plain["versions"]) == (0, 0) and "app restore wiki" in str(plain["notes"])
+    assert "differs" in refusal(node, "restore", usb, "--bucket", BUCKET)
+    assert "no backup of the application" in refusal(node, "app", "restore", "wika", "--from", usb, "--yes")
+    assert "cancelled" in refusal(node, "app", "restore", "wiki", "--from", usb)
+    assert run(node, "cat /srv/day") == "tuesday"
+
+    restored = node.run_json("app", "restore", "wiki", "--from", usb, "--yes")
+    assert state(node) == saved and not keys(node, ".staged/")
+    node.run_json("restore", "wiki", "--at", restored["former_snapshot"], "--yes")
+    assert run(node, "cat /srv/day") == "tuesday"
+
+
+def test_install_does_not_erase_a_restored_volume(node, monday):
+    usb, saved = monday
+    node.run_json("uninstall", "wiki")
+    node.run_json("volume", "delete", "wiki", "--yes")
+    node.run_json("restore", usb)
+    chunks = keys(node, "data/")
+    assert "app restore wiki" in install(node, "wiki", node.directory / "wiki.tar", *OPTIONS, fails=True)
+    assert keys(node, "data/") == chunks
+    node.run_json("app", "restore", "wiki", "--from", usb, "--yes")
+    assert state(node) == saved
+
+
+def test_damaged_backup_starts_nothing_unless_accepted(node, monday, tmp_path):
+    usb, saved = monday
+    damaged = shutil.copytree(usb, tmp_path / "damaged")
+    pack = max(damaged.glob("packs/*/*"), key=lambda path: path.stat().st_size)
+    with pack.open("r+b") as file:
+        file.seek(4 << 20)
+        file.write(bytes(16))
+    write(node, "friday")
+    node.run_json("backup", tmp_path / "friday")
+    assert "--accept-damage" in refusal(node, "app", "restore", "wiki", "--from", damaged, "--yes")
+    assert run(node, "cat /srv/day") == "friday"
+    with Home.start(web_domains=[]) as new:
+        refusal(new, "restore", damaged)
+        assert "incomplete" in refusal(new, "restore", "wiki", "--at", "latest", "--yes")
+        new.run_json("restore", usb)
+        restored = keys(new, "")
+        new.run_json("restore", tmp_path / "friday")
+        assert keys(new, "") == restored, "two states of the volume are mixed"
+        new.run_json("restore", "wiki", "--at", "latest", "--yes")
+        assert state(new) == saved
+    accepted = node.run_json("app", "restore", "wiki", "--from", damaged, "--accept-damage", "--yes")
+    assert "zeros" in str(accepted["warnings"]) and run(node, "cat /srv/day") == "monday"
+
+
+def test_backup_during_an_update_has_the_previous_version(node, tmp_path):
+    write(node, "sunday")
+    migration = "echo migrating | dd of=/srv/day conv=fsync; echo half-migrated; sleep 5; exit 1"
+    with ThreadPoolExecutor() as pool:
+        update = pool.submit(install, node, "wiki", shell_image(tmp_path / "2.tar", migration), fails=True)
+        wait_until(lambda: "half-migrated" in node.trousseau("logs", "wiki").stdout, 120, "the update changes the data")
+        node.run_json("backup", tmp_path / "backup")
+        update.result()
+    with Home.start(web_domains=[]) as new:
+        new.run_json("app", "restore", "wiki", "--from", tmp_path / "backup", "--yes")
+        assert run(new, "cat /srv/day") == "sunday"
+
+
+def test_both_kinds_return_from_an_encrypted_scheduled_backup(node, tmp_path, monkeypatch):
+    install(node, "notes", node.directory / "wiki.tar", "--site", "notes", "--local")
+    for name in "wiki", "notes":
+        write(node, "saved", name)
+    node.run_json("backup", "--server", "notes")
+    with Home.start() as store:
+        store.s3.create_bucket(Bucket="vault")
+        settings = bucket_keys(store, "vault") | {"passphrase": PASSPHRASE}
+        node.run_json("config", "set", *(f"backup.{key}={value}" for key, value in settings.items()))
+        wait_until(lambda: "backup_target" in node.trousseau("status", "--json").stdout, 120, "the node restarts")
+        wait_for_backup(node, within=120)
+        for name in "wiki", "notes":
+            write(node, "mistake", name)
+        node.run_json("backup", "--server", "notes", "--keep", 1)
+        node.run_json("app", "restore", "wiki", "--yes")
+        assert not node.services()["backup-writer"]["denied"]
+
+        (passphrase := tmp_path / "passphrase").write_text(PASSPHRASE)
+        for variable, value in store.aws_variables.items():
+            monkeypatch.setenv(variable, value)
+        node.run_json("app", "restore", "notes", "--from", settings["target"], "--passphrase-file", passphrase, "--yes")
+    assert [run(node, "cat /srv/day", name) for name in ("wiki", "notes")] == ["saved"] * 2
+    assert not keys(node, ".staged/", "trousseau-servers")
+
+
+def test_backup_and_lifecycle_rule_of_release_0_3_lose_nothing(tmp_path):
+    def run_in(home, script):
+        result = home.trousseau("exec", "wiki", "--", "busybox", "sh", "-c", script)
+        assert result.returncode == 0, result
+        return result.stdout
+
+    with MixedCluster.of(2, builds=[released_program("11a62333"), program()]) as cluster:
+        old, new = cluster
+        install(old, "wiki", shell_image(tmp_path / "wiki.tar"), "--replicated", "--disk", 128)
+        run_in(old, "echo monday | dd of=/srv/day conv=fsync")
+        old.run_json("backup", tmp_path / "usb")
+        run_in(old, "echo tuesday | dd of=/srv/day conv=fsync")
+        new.run_json("app", "restore", "wiki", "--from", tmp_path / "usb", "--yes")
+        owner(cluster, "wiki", 1)
+        new.run_json("move", "wiki", old.name)
+        assert run_in(old, "cat /srv/day") == "monday\n"
+
+        old.run_json("uninstall", "wiki")
+        rule = {"Status": "Enabled", "Filter": {}, "Expiration": {"Date": "2020-01-01T00:00:00Z"}}
+        old.s3.put_bucket_lifecycle_configuration(Bucket=BUCKET, LifecycleConfiguration={"Rules": [rule]})
+        assert old.stop() == 0
+        old.program = program()
+        cluster.restart(0).wait_until_serving()
+        before = keys(old, "")
+        for home in cluster:
+            home.run_json("lifecycle")
+        assert keys(old, "") == before
