@@ -90,9 +90,9 @@ def test_installed_application_is_restored_and_its_data_kept(node, monday):
     assert "cancelled" in refusal(node, "app", "restore", "wiki", "--from", usb)
     assert run(node, "cat /srv/day") == "tuesday"
 
-    restored = node.run_json("app", "restore", "wiki", "--from", usb, "--yes")
+    node.run_json("app", "restore", "wiki", "--from", usb, "--yes")
     assert state(node) == saved and not keys(node, ".staged/")
-    node.run_json("restore", "wiki", "--at", restored["former_snapshot"], "--yes")
+    node.run_json("restore", "wiki", "--at", "previous", "--yes")
     assert run(node, "cat /srv/day") == "tuesday"
 
 
@@ -149,6 +149,7 @@ def test_both_kinds_return_from_an_encrypted_scheduled_backup(node, tmp_path, mo
     install(node, "notes", node.directory / "wiki.tar", "--site", "notes", "--local")
     for name in "wiki", "notes":
         write(node, "saved", name)
+    assert "backup --server notes" in node.trousseau("backup", tmp_path / "early").stderr
     node.run_json("backup", "--server", "notes")
     with Home.start() as store:
         store.s3.create_bucket(Bucket="vault")

@@ -3,12 +3,12 @@
 use super::SharedOptions;
 use crate::control::connect_for_backup;
 use crate::installer::Installer;
-use crate::output::{Error, Output, show, show_output};
+use crate::output::{Error, Output, show, show_output, warn};
 use crate::running_node::query;
 use backup_repository::{Arguments, Report, read_passphrase};
 use clap::{Args, Subcommand};
 use command_syntax::local;
-use servers::Retention;
+use servers::{Catalog, Retention, Server, State};
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::process::ExitCode;
@@ -109,6 +109,9 @@ impl Options {
                     )
                 };
                 check_not_mistyped(&arguments.target, &shared.data)?;
+                if arguments.buckets.is_empty() {
+                    warn_of_local_servers(&shared.data);
+                }
                 backup_repository::back_up(&arguments, &shared.data, connect_for_backup)
             }
         };
@@ -124,6 +127,23 @@ impl Options {
             former_nodes: self.former_nodes,
         };
         Ok(Installer::open(data)?.back_up(&name, retention)?)
+    }
+}
+
+fn warn_of_local_servers(data: &Path) {
+    for Server {
+        name,
+        state,
+        volume,
+        runtime,
+        ..
+    } in Catalog(data).readable().0
+    {
+        if state != State::Stopped && volume.is_none() && runtime.is_none() {
+            warn(&format!(
+                "the data of {name} is on this node only; this backup has only the copies that `trousseau backup --server {name}` has made"
+            ));
+        }
     }
 }
 

@@ -24,7 +24,7 @@ use crate::{Failure, Result};
 use identities::Identities;
 use progress::{Progress, Stage};
 use protocol::metadata::{Bucket, Request};
-use protocol::volumes::application_of;
+use protocol::volumes::{SERVERS_BUCKET, application_of};
 use std::collections::HashMap;
 
 pub(crate) use progress::interrupted_backup;
@@ -124,6 +124,11 @@ pub(crate) async fn restore(
                     .await?
             }
             None => restore.objects(repository, destination, true).await?,
+        }
+        if destination.bucket.name == SERVERS_BUCKET {
+            restore.result.notes.push(format!(
+                "Bucket {SERVERS_BUCKET} holds only copies of applications. To run one from its copy: `trousseau app restore NAME --from TARGET`"
+            ));
         }
         restore.result.buckets.push(destination.bucket.name.clone());
     }
