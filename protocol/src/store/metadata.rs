@@ -165,7 +165,8 @@ pub struct Call {
 impl Call {
     /// In place of a revision, for operators' calls: a node that has no registry lease answers from
     /// its last copy of the registry, and fails at once if the call needs a leader. A node with a
-    /// lease answers [`MetadataError::Stale`]. Never forwarded.
+    /// lease answers [`MetadataError::Stale`]. Never forwarded. `web` may use it, too, but only on a
+    /// node that keeps a complete copy.
     pub const LAST_COPY: u64 = u64::MAX;
 }
 

@@ -15,5 +15,6 @@ pub mod metadata;
 pub mod peers;
 pub mod placement;
 pub mod recovery;
+pub mod reserved_names;
 pub mod traffic;
 pub mod volumes;

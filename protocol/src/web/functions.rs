@@ -1,5 +1,8 @@
-//! The conversation of `web` with `functions`: a connection to a function, for one request.
+//! The conversation of `web` with `functions`: a connection to a function, for one request. Also
+//! the relation between a bucket and the bucket of its programs.
 
+use crate::bucket_settings::{SettingKind, SettingKinds};
+use crate::metadata::{Bucket, Quota};
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 
@@ -7,6 +10,34 @@ use serde::{Deserialize, Serialize};
 pub const QUEUE: &str = "trousseau.functions";
 /// The header that names a function call's trigger: `web`, `event` or `clock`.
 pub const TRIGGER: &str = "x-trousseau-trigger";
+
+/// The name prefix of the buckets that hold functions.
+pub const BUCKET_PREFIX: &str = "functions-";
+/// The quota with which `function allow` creates such a bucket. Without a grant, only this quota
+/// distinguishes it from an ordinary bucket that has the prefix.
+pub const PROGRAMS_QUOTA: Quota = Quota {
+    bytes_max: Some(1 << 30),
+    objects_max: Some(100_000),
+};
+
+/// The bucket with the functions of `bucket`.
+pub fn bucket_for(bucket: &str) -> String {
+    format!("{BUCKET_PREFIX}{bucket}")
+}
+
+/// Whether `programs` may hold the functions of `source`. A bucket that somebody else created, or
+/// that belonged to an earlier bucket of this name, would let unauthorized users run programs.
+pub fn is_bucket_for(
+    (programs, programs_kinds): &(Bucket, SettingKinds),
+    (source, source_kinds): (&Bucket, SettingKinds),
+) -> bool {
+    // A restore creates the two buckets in any order.
+    let is_granted =
+        source_kinds.has(SettingKind::Functions) && programs_kinds.has(SettingKind::Tagging);
+    programs.owner.is_empty()
+        && programs.name == bucket_for(&source.name)
+        && (is_granted || programs.created_ms >= source.created_ms)
+}
 
 /// Marker of this conversation.
 pub enum Functions {}

@@ -123,7 +123,7 @@ pub enum MetadataError {
     /// The name of the group is taken.
     #[error("a group with this name already exists")]
     GroupExists,
-    /// A user may not give a bucket this name: a complete message.
+    /// The name is reserved, or has another owner: a complete message.
     #[error("{0}")]
     NameNotAllowed(String),
 }

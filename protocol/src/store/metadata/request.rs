@@ -517,7 +517,7 @@ requests!(
         /// 0.3.
         #[reply(super::Footprint)]
         GetFootprint {
-            /// At most [`USER_BUCKETS_MAX`](super::USER_BUCKETS_MAX).
+            /// At most twice [`USER_BUCKETS_MAX`](super::USER_BUCKETS_MAX).
             buckets: Vec<BucketId>,
         },
         /// How many reads this node has answered under a read lease. Never forwarded. Read.

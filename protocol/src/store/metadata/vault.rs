@@ -17,7 +17,7 @@ pub const VAULT_SECRET_BYTES_MAX: usize = 16 * 1024;
 pub const ROLE_PREFIX: &str = "role/";
 
 /// The name prefix of the entries in which each node lists the names of its own hosts and of its
-/// applications' sites, one in each line. No user can create a bucket with such a name.
+/// applications' sites: see [`crate::reserved_names`].
 pub const RESERVED_NAMES_PREFIX: &str = "reserved-names/";
 
 /// One entry.

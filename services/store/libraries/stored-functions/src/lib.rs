@@ -11,8 +11,8 @@ use s3_wire::query::{Query, encode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The name prefix of the buckets that hold functions.
-pub const BUCKET_PREFIX: &str = "functions-";
+pub use protocol::functions::{BUCKET_PREFIX, bucket_for};
+
 /// Key prefix, followed by `NAME`. Holds the program, with its [`Manifest`] as metadata.
 pub const PROGRAMS: &str = "programs/";
 /// Key prefix, followed by `NAME`. Holds the interval at which the function is called, such as
@@ -26,11 +26,6 @@ pub const LOGS: &str = "logs/";
 pub const PROGRAM_BYTES_MAX: u32 = 16 << 20;
 /// Every node picks up a new version or grant within this time.
 pub const FUNCTION_CACHE_TTL: std::time::Duration = std::time::Duration::from_secs(1);
-
-/// The bucket with the functions of `bucket`.
-pub fn bucket_for(bucket: &str) -> String {
-    format!("{BUCKET_PREFIX}{bucket}")
-}
 
 /// What the operator allows the functions of one bucket to use. Stored as JSON.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
