@@ -61,7 +61,8 @@ pub fn check(operation: &Operation) -> Result<(), MetadataError> {
             bound(longest.unwrap_or(0) <= NAME_BYTES_MAX, "access key")
         }
         Operation::GetFootprint { buckets } => {
-            bound(buckets.len() <= USER_BUCKETS_MAX, "number of buckets")
+            // Each bucket may have a second one for its functions.
+            bound(buckets.len() <= 2 * USER_BUCKETS_MAX, "number of buckets")
         }
         Operation::Recover { lost, .. } => bound(lost.len() <= NODES_MAX, "number of nodes"),
         Operation::Invite { for_ms } => bound(

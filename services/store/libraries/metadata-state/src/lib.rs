@@ -27,9 +27,11 @@ mod layout;
 mod lifecycle;
 mod listing;
 mod locks;
+pub mod names;
 mod notifications;
 mod objects;
 mod policy_listing;
+pub mod program_buckets;
 mod quotas;
 mod reads;
 mod registry;
@@ -83,10 +85,7 @@ pub use sweeping::{garbage, has_barrier, is_referenced, reclaimable};
 pub use upload_listing::Page as UploadPage;
 pub use upload_quota::{bucket_with_byte_quota, has_upload_count};
 pub use user_quota::{Allowance, needs_allowance};
-pub use users::{
-    FreshKey, check_user_bucket_name, find_user, has_users, hide_expired_keys, owned_buckets,
-    quota_of_owner,
-};
+pub use users::{FreshKey, find_user, has_users, hide_expired_keys, owned_buckets, quota_of_owner};
 
 use protocol::block::{BlockRef, Epoch, HashKey};
 use protocol::metadata::{

@@ -7,7 +7,7 @@ use super::registry::{find_bucket, find_key, finish_change};
 use super::rows;
 use super::store::Rows;
 use crate::Error;
-use protocol::bucket_settings::{AccessDocuments, Lifecycle, SettingKind};
+use protocol::bucket_settings::{AccessDocuments, Lifecycle, SettingKind, SettingKinds};
 use protocol::metadata::{Bucket, BucketId, MetadataError, Reply};
 use std::ops::ControlFlow;
 
@@ -38,6 +38,16 @@ pub(super) fn access_documents<R: Rows>(
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(documents)
+}
+
+/// The bucket with this name or alias, and the kinds of its settings.
+pub(super) fn bucket_with_kinds<R: Rows>(
+    rows: &R,
+    name: &str,
+) -> Result<Option<(Bucket, SettingKinds)>, Error> {
+    let bucket = find_bucket(rows, name)?;
+    let kinds = access_documents(rows, None, bucket.as_ref())?.kinds;
+    Ok(bucket.map(|bucket| (bucket, kinds)))
 }
 
 pub(super) fn set_key_policy<R: Rows>(

@@ -18,10 +18,8 @@ mod groups;
 mod keys;
 mod listing;
 mod logins;
-mod names;
 
 pub use keys::hide_expired_keys;
-pub use names::check_user_bucket_name;
 
 use super::changes::{self, Changes, scan_prefix};
 use super::registry::{find_key, raise_revision};

@@ -68,7 +68,12 @@ impl Buckets {
                     owner: bucket.owner,
                 });
             }
-            self.next_id(registry, &owner).map_err(unavailable)?
+            // Programs count against the quota of their bucket's owner.
+            let source = name.strip_prefix(protocol::functions::BUCKET_PREFIX);
+            let source = source.map(|source| metadata_state::find_bucket(registry, source));
+            let source = source.transpose().map_err(unavailable)?.flatten();
+            let charged = source.as_ref().map_or(&owner, |source| &source.owner);
+            self.next_id(registry, charged).map_err(unavailable)?
         };
         let group = self.proposer.shard(id);
         let open = AnyChange::OpenBucket {

@@ -1,9 +1,10 @@
-//! Operators' reads on a node that cannot reach a majority: see [`Call::LAST_COPY`].
+//! Reads on a node that cannot reach a majority: see [`Call::LAST_COPY`].
 
 use crate::error::{refused, unavailable};
 use crate::proposer::Failure;
 use crate::serving::service::{ReadTarget, Service, read_target};
-use protocol::metadata::{Answer, Call, MetadataError, Operation, Reply};
+use metadata_raft::raft_id_of;
+use protocol::metadata::{Answer, Call, MetadataError, Operation, Reply, scope};
 
 const NO_QUORUM: &str = "this node cannot reach a majority of its cluster";
 
@@ -21,6 +22,31 @@ impl Service {
             }
             _ if self.group(&operation).is_some() => self.answer_with(Err(unavailable(NO_QUORUM))),
             _ => self.answer_in(scope, Call::from(operation)).await,
+        }
+    }
+
+    /// Lets `web` check the password of a local application without a majority. An incomplete copy
+    /// would report that there is none.
+    pub(super) async fn answer_web_from_last_copy(&self, operation: Operation) -> Answer {
+        let own = self.proposer.store().raft_id();
+        let is_replica = self.proposer.registry().peers().contains_key(&own);
+        // A replica is not always told of its removal.
+        let is_kept = self
+            .proposer
+            .roster()
+            .borrow()
+            .as_ref()
+            .is_none_or(|roster| {
+                roster
+                    .members()
+                    .any(|node| raft_id_of(&node.key) == own && node.capacity_bytes > 0)
+            });
+        match is_replica && is_kept && !self.registry_lease.is_filling_copy() {
+            true => {
+                self.answer_from_last_copy(scope::PUBLIC_OBJECTS, operation)
+                    .await
+            }
+            false => self.answer_with(Err(MetadataError::Stale)),
         }
     }
 

@@ -12,6 +12,8 @@
 //! - `keyring.rs`: the master keys for encrypted objects
 //! - `last_changes.rs`: when each bucket was last written
 //! - `last_copy.rs`: operators' reads without a quorum
+//! - `program_buckets.rs`: how the functions of a bucket are deleted with it
+//! - `site_passwords.rs`: when the password of an application's site is acknowledged
 //! - `snapshots.rs`: how a bucket is reverted to a snapshot
 //! - `upload_entries.rs`: upload listings while some nodes run an older release
 //! - `user_quota.rs`: one quota for all buckets of a user
@@ -24,10 +26,12 @@ pub(crate) mod keyring;
 pub(crate) mod last_changes;
 mod last_copy;
 pub(crate) mod peer_service;
+mod program_buckets;
 pub(crate) mod read_leases;
 pub(crate) mod registry_lease;
 pub(crate) mod routing;
 pub(crate) mod service;
+mod site_passwords;
 pub(crate) mod snapshots;
 pub(crate) mod upload_entries;
 mod user_quota;

@@ -26,13 +26,15 @@ use crate::serving::volume_guard;
 use crate::serving::volumes::VolumeSession;
 use crate::serving::zone_reads::Neighbours;
 use metadata_raft::{Consensus, Shard};
-use metadata_state::{Allowance, AnyChange, FreshKey, Outcome};
+use metadata_state::{Allowance, AnyChange, FreshKey, Outcome, names};
 use protocol::block::{BlockRef, Epoch};
+use protocol::bucket_settings::SettingKind;
 use protocol::bus::Accept;
 use protocol::metadata::{
     AccessKey, Answer, AttributeChange, BucketId, Call, Change, Hidden, Metadata, MetadataError,
-    Operation, Reply, UserChange, scope, user_of_id,
+    Operation, Reply, Request, UserChange, scope, user_of_id,
 };
+use protocol::release;
 use runtime::Serve;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
@@ -78,6 +80,10 @@ impl Serve<Metadata> for Service {
         call: Call,
         _descriptors: Vec<OwnedFd>,
     ) -> (Answer, Vec<OwnedFd>) {
+        if call.revision == Call::LAST_COPY && scope == scope::PUBLIC_OBJECTS {
+            let answer = Box::pin(self.answer_web_from_last_copy(call.operation)).await;
+            return (answer, Vec::new());
+        }
         // Operator calls are served even before the node knows the block placement.
         let is_operator = scope::OPERATOR.contains(&scope.as_str());
         if !is_operator && !self.proposer.is_alone() && !self.block_layout.has_placement().await {
@@ -91,6 +97,20 @@ impl Serve<Metadata> for Service {
         if is_operator && call.revision == Call::LAST_COPY {
             let answer = Box::pin(self.answer_from_last_copy(scope, call.operation)).await;
             return (answer, Vec::new());
+        }
+        if let Operation::Change(Change::SetBucketSetting {
+            name,
+            kind: SettingKind::SitePassword,
+            document: Some(_),
+            ..
+        }) = &call.operation
+            && scope != scope::BACKUP
+        {
+            let answer = Box::pin(self.set_site_password(scope, name.clone(), call)).await;
+            return (
+                answer.unwrap_or_else(|error| self.answer_with(Err(error))),
+                Vec::new(),
+            );
         }
         let scope = volume_guard::effective_scope(scope, &call.operation);
         (self.answer_in(scope, call).await, Vec::new())
@@ -153,6 +173,13 @@ impl Service {
         self.answer_with(result.map_err(MetadataError::from))
     }
 
+    /// Makes a call on this service's own behalf, whichever node leads its shard.
+    pub(super) async fn request<R: Request>(&self, request: R) -> Result<R::Reply, MetadataError> {
+        let call = Call::from(request);
+        let scope = call.operation.scopes().first().unwrap_or(&scope::NODE);
+        R::unpack(Box::pin(self.answer_in(scope, call)).await.result?)
+    }
+
     /// Whether no other node has rows or blocks.
     fn is_alone(&self) -> bool {
         self.proposer.is_alone() && !self.block_layout.is_shared()
@@ -188,6 +215,13 @@ impl Service {
                 return Err(unavailable(why).into());
             }
             return Err(MetadataError::Full.into());
+        }
+        // A restore or an import brings data back under its name; `status` reports a conflict.
+        if scope != scope::BACKUP
+            && let Some(conflict) = names::conflict(self.proposer.registry().rows(), &operation)?
+            && self.proposer.all_support(release::V0_4)
+        {
+            return Err(conflict.into());
         }
         let mut change = match operation {
             Operation::Change(change) => change,
@@ -298,7 +332,7 @@ impl Service {
                 // A restore recreates the names that the operator has given to users' buckets.
                 if scope != scope::BACKUP && user_of_id(&owner).is_some() {
                     let registry = self.proposer.read(self.proposer.registry()).await?;
-                    metadata_state::check_user_bucket_name(registry, &name)??;
+                    names::check_user_bucket_name(registry, &name)??;
                 }
                 let outcome = self.buckets.create(name, owner, hash_key, locked).await;
                 self.propagate_change(outcome).await?
@@ -308,6 +342,7 @@ impl Service {
                 self.propagate_change(outcome).await?
             }
             Operation::DeleteBucket { name } => {
+                self.delete_functions(&name).await?;
                 let outcome = self.buckets.delete(name).await;
                 self.propagate_change(outcome).await?
             }

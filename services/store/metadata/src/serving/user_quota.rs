@@ -8,9 +8,10 @@ use crate::proposer::{Failure, shard_of};
 use crate::serving::service::Service;
 use futures_util::future::join_all;
 use metadata_raft::Group;
-use metadata_state::{Allowance, AnyChange};
+use metadata_state::{Allowance, AnyChange, program_buckets};
 use protocol::metadata::request::GetFootprint;
 use protocol::metadata::{BucketId, Call, Change, Footprint, MetadataError, Request, scope};
+use protocol::release;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -28,10 +29,22 @@ impl Service {
         }
         // The caller has checked the revision of this copy, and checks it again before it proposes.
         let registry = self.proposer.registry().rows();
-        let Some(quota) = metadata_state::quota_of_owner(registry, bucket)? else {
+        let shard = self.proposer.shard(bucket).rows();
+        let charged = match program_buckets::charged_bucket(registry, shard, bucket)? {
+            Some(same) if same == bucket => bucket,
+            _ if !self.proposer.all_support(release::V0_4) => bucket,
+            Some(source) => source,
+            None if metadata_state::needs_allowance(shard, change)? => {
+                let why =
+                    "This bucket holds the functions of a deleted bucket, and accepts no data";
+                return Err(MetadataError::QuotaExceeded(why.into()).into());
+            }
+            None => bucket,
+        };
+        let Some(quota) = self.quota_of_owner(charged)? else {
             return Ok(None);
         };
-        match metadata_state::needs_allowance(self.proposer.shard(bucket).rows(), change)? {
+        match metadata_state::needs_allowance(shard, change)? {
             true => self.measure(bucket, quota).await.map(Some),
             false => Ok(None),
         }
@@ -42,10 +55,23 @@ impl Service {
         &self,
         bucket: BucketId,
     ) -> Result<Option<Allowance>, Failure> {
-        match metadata_state::quota_of_owner(self.proposer.registry().rows(), bucket)? {
+        match self.quota_of_owner(bucket)? {
             Some(quota) => self.measure(bucket, quota).await.map(Some),
             None => Ok(None),
         }
+    }
+
+    /// The quota of the user who owns this bucket, and all buckets that count against it.
+    fn quota_of_owner(&self, bucket: BucketId) -> Result<Option<(u64, Vec<BucketId>)>, Failure> {
+        let registry = self.proposer.registry().rows();
+        let mut quota = metadata_state::quota_of_owner(registry, bucket)?;
+        if let Some((_, counted)) = &mut quota {
+            let programs = program_buckets::of_owner(registry, bucket)?;
+            if !programs.is_empty() && self.proposer.all_support(release::V0_4) {
+                counted.extend(programs);
+            }
+        }
+        Ok(quota)
     }
 
     /// The allowance of a bucket whose owner has this quota and these buckets.
