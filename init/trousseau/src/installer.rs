@@ -6,6 +6,7 @@ mod kept_version;
 mod plan;
 mod pull;
 pub(crate) mod replicated;
+mod site;
 mod sources;
 mod trial;
 pub(crate) mod unpack;
@@ -187,10 +188,7 @@ impl<'a> Installer<'a> {
             let checked = Secrets::of(self.data, &[]).check(folder);
             checked.map_err(|why| format!("--folder {why}. Choose another directory"))?;
         }
-        if let Some(site) = &server.site {
-            s3_wire::names::validate_bucket_name(site)
-                .map_err(|error| format!("--site must be a valid bucket name: {error}"))?;
-        }
+        self.check_site(server)?;
         if server.tls_site().is_some() && ServiceList::fetch(self.data)?.get("https").is_none() {
             return Err(
                 "--listen with /tls needs the node's certificates; start the node with --https"

@@ -57,6 +57,7 @@ impl Installer<'_> {
                 filled = self.run_trial(&mut server, &prepared, options.wait)?;
                 server.kept_version = self.version_to_keep(&server, prepared.is_update)?;
             }
+            self.check_site(&server)?;
             // A replicated version may be in effect even if publishing it fails, so it is not undone.
             server
                 .volume

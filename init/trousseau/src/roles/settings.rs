@@ -427,19 +427,17 @@ fn url(url: &Option<node_config::PublicUrl>) -> Option<String> {
 fn own_hosts(node: &NodeConfig) -> Vec<String> {
     let urls = node.console.url.iter().chain(&node.s3.url);
     let of_urls = urls.filter_map(|url| Some(url.host_and_port()?.0.to_owned()));
-    let sites = node
+    lowercase(&[s3_hosts(node), site_domains(node), of_urls.collect()].concat())
+}
+
+/// The parent domains of web sites, including the one at a proxy.
+fn site_domains(node: &NodeConfig) -> Vec<String> {
+    let at_proxy = node
         .web
         .url
         .iter()
         .filter_map(|url| url.domain().map(str::to_owned));
-    lowercase(
-        &[
-            s3_hosts(node),
-            web_domains(node),
-            of_urls.chain(sites).collect(),
-        ]
-        .concat(),
-    )
+    lowercase(&[web_domains(node), at_proxy.collect()].concat())
 }
 
 fn public_address(node: &NodeConfig) -> store_commands::PublicAddress {
@@ -451,6 +449,7 @@ fn public_address(node: &NodeConfig) -> store_commands::PublicAddress {
         is_forwarded: !https.public_addresses.is_empty(),
         is_public: https.is_public(),
         own_hosts: own_hosts(node),
+        site_domains: site_domains(node),
         has_authority: https.authority().is_some(),
         web_url: node.web.url.as_ref().map(|url| url.as_str().into()),
         web: web_port.zip(web_domains(node).into_iter().next()),

@@ -286,6 +286,9 @@ async fn set_rights(console: &Console, requested: &RightsOptions, value: bool) -
         write: change(current.write, requested.write),
         owner: change(current.owner, requested.owner),
     };
+    if current.owner && !rights.owner {
+        buckets::functions::remove_deployer(console, &access_key, bucket).await?;
+    }
     grant(console, &access_key, bucket, rights).await?;
     let fields = json!({"access_key": access_key, "bucket": bucket, "read": rights.read, "write": rights.write, "owner": rights.owner});
     let current = describe_rights(rights);

@@ -51,7 +51,7 @@ pub(crate) enum Command {
         /// The bucket.
         bucket: String,
     },
-    /// Delete an empty bucket.
+    /// Delete an empty bucket, and its functions.
     #[command(add = admin("bucket delete photos").or(Audience::BucketManagers))]
     Delete {
         /// The bucket.
@@ -262,9 +262,16 @@ async fn create(console: &Console, name: &str) -> Answer {
 }
 
 async fn delete(console: &Console, name: &str) -> Answer {
+    let programs = functions::programs_of(console, name).await.ok().flatten();
     let request = request::DeleteBucket { name: name.into() };
     change(console, name, request).await?;
-    done(format!("Deleted bucket {name}."), json!({"deleted": name}))
+    let sentence = match programs {
+        Some(programs) if find(console, &programs.name).await.is_err() => {
+            format!("Deleted bucket {name} and its functions.")
+        }
+        _ => format!("Deleted bucket {name}."),
+    };
+    done(sentence, json!({"deleted": name}))
 }
 
 async fn add_alias(console: &Console, name: &str, alias: &str) -> Answer {
@@ -431,6 +438,10 @@ async fn info(console: &Console, name: &str) -> Answer {
     if kinds.has(SettingKind::SitePassword) {
         insert(&mut fields, "site_password", true);
     }
+    let reserved = crate::reserved_names::read(console)
+        .await
+        .unwrap_or_default();
+    crate::site_owners::describe(&mut fields, &reserved, &bucket, kinds);
     insert(&mut fields, "logged", !kinds.has(SettingKind::Unlogged));
     Ok(Report::Facts(fields))
 }

@@ -196,6 +196,12 @@ pub(crate) enum Command {
     /// For `install` and `apps`: where this node serves a web site.
     #[command(hide = true, add = inspect(""))]
     SiteUrl { site: String },
+    /// For `install`: whether an application may have a site.
+    #[command(hide = true, add = inspect(""))]
+    CheckSite(crate::site_owners::CheckOptions),
+    /// For `site`: the application that has a site.
+    #[command(hide = true, add = inspect(""))]
+    SiteApplication { site: String },
     /// For `install` and `apps`: where the replicated applications run.
     #[command(hide = true, add = inspect(""))]
     Placement,
@@ -218,6 +224,13 @@ impl Command {
             Self::SiteUrl { site } => Ok(Report::Facts(
                 serde_json::json!({"url": publish::site_url(&site)}),
             )),
+            Self::CheckSite(options) => crate::site_owners::check(console, options).await,
+            Self::SiteApplication { site } => {
+                let application = crate::reserved_names::application_at(console, &site).await;
+                Ok(Report::Facts(
+                    serde_json::json!({"application": application}),
+                ))
+            }
             Self::Status if call.json => status::status(console).await,
             Self::Status => status::with_usage(console).await,
             Self::Overview => crate::overview::overview(console).await,

@@ -8,13 +8,12 @@ mod claims;
 mod listing;
 mod name;
 mod rate_limit;
-pub(crate) mod reserved;
 mod verification;
 
 pub(crate) use claims::delete_claims_of;
 
 use crate::access_keys::authorize;
-use crate::{buckets, caller, publish};
+use crate::{buckets, caller, publish, reserved_names};
 use claims::Claim;
 use command_syntax::{Audience, admin, admin_unaudited};
 use console::Console;
@@ -105,7 +104,7 @@ async fn check_available(console: &Console, domain: &str) -> Result<(), CommandE
                 .into(),
         );
     }
-    match reserved::is_reserved(console, domain).await? {
+    match reserved_names::is_reserved(console, domain).await? {
         true => fail(format!(
             "{domain} is one of the cluster's own names, or is below one. Use a domain of your own"
         )),
@@ -135,6 +134,11 @@ async fn detach(console: &Console, domain: &str, site: &Bucket) -> Result<(), Co
 
 async fn add(console: &Console, domain: &str, site: &str) -> Answer {
     check_available(console, domain).await?;
+    if let Some(application) = reserved_names::application_at(console, site).await {
+        return fail(format!(
+            "{site} is the site of the application {application}. To serve it at this domain, install it with --site {domain}"
+        ));
+    }
     let site = managed_site(console, site).await?;
     let user = caller::user().map(|user| user.name);
     let own = Claim::of_user(console, user.as_deref()).await?;

@@ -45,6 +45,7 @@ mod recovery;
 mod relaying;
 mod replacement;
 mod requests;
+mod reserved_names;
 mod roles;
 mod router;
 mod safety;
@@ -52,6 +53,7 @@ mod scheduled_backups;
 pub mod server_backups;
 mod servers;
 mod signed;
+mod site_owners;
 mod snapshots;
 mod status;
 #[cfg(test)]

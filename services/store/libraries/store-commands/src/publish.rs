@@ -36,6 +36,8 @@ pub struct PublicAddress {
     pub is_public: bool,
     /// The host names of S3 and of the console, and the parent domains of all web sites.
     pub own_hosts: Vec<String>,
+    /// Those of `own_hosts` that are parent domains of web sites.
+    pub site_domains: Vec<String>,
     /// Whether the node orders certificates from a CA.
     pub has_authority: bool,
     /// The port and the first domain for plain-HTTP web sites.
@@ -236,6 +238,7 @@ mod tests {
             is_forwarded: false,
             is_public: true,
             own_hosts: Vec::new(),
+            site_domains: Vec::new(),
             has_authority: true,
             web: None,
         };

@@ -149,14 +149,15 @@ pub(crate) async fn collect(console: &Console) -> Result<Collected, CommandError
         let node = console::status::of_node(console).await?;
         Ok::<_, CommandError>((Membership::read(console, &node).await, node))
     };
-    let (store, (fields, notes), servers, applications, crash_loops, paths, disks) = tokio::join!(
+    let (store, (fields, notes), servers, applications, crash_loops, paths, disks, hidden_sites) = tokio::join!(
         store,
         auxiliary_checks(console),
         Servers::read(console),
         Applications::read(console),
         CrashLoops::read(console),
         console::status::paths(console),
-        Disks::of_status(console)
+        Disks::of_status(console),
+        crate::site_owners::hidden::findings(console)
     );
     let (membership, mut node) = store?;
     for (name, value) in fields
@@ -180,6 +181,7 @@ pub(crate) async fn collect(console: &Console) -> Result<Collected, CommandError
         .findings
         .extend(encryption.and_then(crate::disk_encryption::finding));
     assessment.findings.extend(notes);
+    assessment.findings.extend(hidden_sites);
     Ok(Collected {
         node,
         membership,

@@ -430,6 +430,9 @@ export const FINDINGS = {
   "Many programs trust this address without a password": "Beaucoup de programmes font confiance à cette adresse sans mot de passe",
   "Make sure that the program admits its clients from other addresses, then run on {}: `trousseau withdraw {} --loopback-clients`":
     "Vérifiez que le programme accepte ses clients depuis d’autres adresses, puis lancez sur {} : `trousseau withdraw {} --loopback-clients`",
+  "The application {} hides the site {} of the bucket {}": "L’application {} masque le site {} du bucket {}",
+  "The host of S3 or of the console hides the site {} of the bucket {}": "L’hôte de S3 ou de la console masque le site {} du bucket {}",
+  "Give one of them another name": "Donnez un autre nom à l’un des deux",
   "The server {} on {} runs without its folder {}": "Le serveur {} sur {} tourne sans son dossier {}",
   "If it has run with this folder, it may have read these secrets": "S’il a tourné avec ce dossier, il a pu lire ces secrets",
   "Install it with another `--folder`, or run on {}: `trousseau withdraw {} --folder`":

@@ -9,6 +9,7 @@ use futures_util::future::try_join_all;
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::reply::Buckets;
 use protocol::metadata::{Bucket, BucketUsage, PAGE_MAX, request};
+use protocol::reserved_names::ReservedNames;
 use s3_wire::hosts::is_public;
 use serde_json::{Value, json};
 
@@ -44,11 +45,14 @@ pub(crate) struct Options {
 
 pub(super) async fn list(console: &Console, options: Options) -> Answer {
     let (page, next) = page(console, options).await?;
+    let reserved = crate::reserved_names::read(console)
+        .await
+        .unwrap_or_default();
     let mut rows = Vec::new();
     for chunk in page.chunks(CONCURRENT_MAX) {
         let reads = chunk
             .iter()
-            .map(|(bucket, usage)| row(console, bucket, usage));
+            .map(|(bucket, usage)| row(console, bucket, usage, &reserved));
         rows.extend(try_join_all(reads).await?);
     }
     let more = Vec::from_iter(next.iter().map(|name| format!("For more: --after {name}")));
@@ -102,6 +106,7 @@ async fn row(
     console: &Console,
     bucket: &Bucket,
     usage: &BucketUsage,
+    reserved: &ReservedNames,
 ) -> Result<Value, CommandError> {
     let kinds = authorize(console, None, Some(&bucket.name))
         .await?
@@ -139,5 +144,6 @@ async fn row(
         kinds.has(SettingKind::SitePassword),
     );
     insert(&mut row, "functions", kinds.has(SettingKind::Functions));
+    crate::site_owners::describe(&mut row, reserved, bucket, kinds);
     Ok(row)
 }

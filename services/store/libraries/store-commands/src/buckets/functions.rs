@@ -1,21 +1,22 @@
 //! `function allow` and `function deny`: the operator grants or revokes a bucket's permission to
 //! run functions. Both commands are safe to repeat after an interruption.
 
-use super::{QuotaOptions, check_name, create, find, set_quota, settings, sharing};
+use super::{QuotaOptions, check_name, create, find, set_quota, settings, sharing, usage};
 use crate::access_keys;
 use command_syntax::{admin, number};
 use console::Console;
 use console::report::{Answer, CommandError, done};
 use protocol::bucket_settings::{SettingKind, SettingKinds};
-use protocol::metadata::{Bucket, Rights, request};
+use protocol::functions::{BUCKET_PREFIX, PROGRAMS_QUOTA, is_bucket_for};
+use protocol::metadata::{Bucket, BucketId, Rights, User, request};
 use s3_wire::xml::Tagging;
 use serde_json::json;
 use stored_functions::{Grant, Limits, bucket_for};
 
 /// The default quota of the bucket that holds programs, logs and events.
 const QUOTA: QuotaOptions = QuotaOptions {
-    bytes_max: Some(1 << 30),
-    objects_max: Some(100_000),
+    bytes_max: PROGRAMS_QUOTA.bytes_max,
+    objects_max: PROGRAMS_QUOTA.objects_max,
     none: false,
 };
 const READ_WRITE: Rights = Rights {
@@ -80,6 +81,7 @@ impl FunctionCommand {
 
 async fn allow(console: &Console, name: &str, limits: &LimitOptions) -> Answer {
     let (bucket, kinds) = find(console, name).await?;
+    crate::reserved_names::check_no_application(console, &bucket.name).await?;
     let previous = read_grant(console, &bucket, kinds).await?;
     let limits = limits.or(previous.as_ref().map_or(Limits::DEFAULT, |one| one.limits));
     let programs = program_bucket(console, &bucket, kinds).await?;
@@ -161,23 +163,66 @@ async fn share_programs(
     Ok(())
 }
 
-/// Updates who may deploy, after the owner or the shares of a bucket have changed.
-pub(super) async fn update_deployers(
+/// The bucket with the programs of the bucket `name`, even if its functions are denied.
+pub(super) async fn programs_of(
     console: &Console,
-    bucket: &Bucket,
-    kinds: SettingKinds,
-) -> Result<(), CommandError> {
-    if read_grant(console, bucket, kinds).await?.is_none() {
-        return Ok(());
-    }
-    let name = bucket_for(&bucket.name);
-    let programs = access_keys::authorize(console, None, Some(&name)).await?;
-    // Somebody else may have taken the name, after the bucket of the programs was deleted.
-    match programs.bucket {
-        Some(programs) if programs.name == name && programs.owner.is_empty() => {
-            share_programs(console, &bucket.name, &name).await
+    name: &str,
+) -> Result<Option<Bucket>, CommandError> {
+    let (source, kinds) = find(console, name).await?;
+    let found = access_keys::authorize(console, None, Some(&bucket_for(&source.name))).await?;
+    let found = found.bucket.map(|bucket| (bucket, found.documents.kinds));
+    let Some((programs, _)) = found.filter(|found| is_bucket_for(found, (&source, kinds))) else {
+        return Ok(None);
+    };
+    let was_allowed = kinds.has(SettingKind::Functions)
+        || usage(console, &programs).await?.quota == PROGRAMS_QUOTA;
+    Ok(was_allowed.then_some(programs))
+}
+
+/// The buckets with the programs of a user's buckets.
+pub(crate) async fn programs_of_user(
+    console: &Console,
+    user: &User,
+) -> Result<Vec<BucketId>, CommandError> {
+    let list = request::ListUserRights {
+        user: user.name.clone(),
+        after: Some(BUCKET_PREFIX.into()),
+    };
+    let (shared, mut all) = (console.read(list).await?.rights, Vec::new());
+    for source in shared
+        .iter()
+        .filter_map(|(name, _)| name.strip_prefix(BUCKET_PREFIX))
+    {
+        if user.buckets.iter().any(|(name, _)| name == source) {
+            all.extend(
+                programs_of(console, source)
+                    .await?
+                    .map(|programs| programs.id),
+            );
         }
-        _ => Ok(()),
+    }
+    Ok(all)
+}
+
+/// Updates who may deploy, after the owner or the shares of a bucket have changed.
+pub(super) async fn update_deployers(console: &Console, bucket: &str) -> Result<(), CommandError> {
+    match programs_of(console, bucket).await? {
+        Some(programs) => share_programs(console, bucket, &programs.name).await,
+        None => Ok(()),
+    }
+}
+
+/// Stops a key from deploying, before it loses the right `owner` on a bucket.
+pub(crate) async fn remove_deployer(
+    console: &Console,
+    access_key: &str,
+    bucket: &str,
+) -> Result<(), CommandError> {
+    match programs_of(console, bucket).await? {
+        Some(programs) => {
+            access_keys::grant(console, access_key, &programs.name, Rights::default()).await
+        }
+        None => Ok(()),
     }
 }
 
@@ -226,8 +271,7 @@ async fn new_grant(
     })
 }
 
-/// Finds or creates the bucket for the programs. Reusing one that a user created, or that belonged
-/// to an earlier bucket of this name, would let unauthorized users run programs.
+/// Finds or creates the bucket for the programs.
 async fn program_bucket(
     console: &Console,
     source: &Bucket,
@@ -239,13 +283,9 @@ async fn program_bucket(
         create(console, &name).await?;
         set_quota(console, &name, QUOTA).await?;
     }
-    let (programs, kinds) = find(console, &name).await?;
-    let is_granted = source_kinds.has(SettingKind::Functions) && kinds.has(SettingKind::Tagging);
-    match programs.owner.is_empty()
-        && programs.name == name
-        && (is_granted || programs.created_ms >= source.created_ms)
-    {
-        true => Ok(programs),
+    let programs = find(console, &name).await?;
+    match is_bucket_for(&programs, (source, source_kinds)) {
+        true => Ok(programs.0),
         false => Err(CommandError::Failed(format!(
             "the functions of {} need the bucket {name}, which is in use for something else; delete it first",
             source.name

@@ -3,6 +3,7 @@
 use super::settings::{get, set};
 use super::{check_name, create, delete, find, public, usage, website};
 use crate::access_keys::authorize;
+use crate::reserved_names::application_at;
 use console::Console;
 use console::report::{Answer, CommandError, done};
 use protocol::bucket_settings::{SettingKind, SettingKinds};
@@ -93,6 +94,9 @@ impl<'a> Plan<'a> {
     pub(crate) async fn apply(&self, console: &Console) -> Result<(), CommandError> {
         let name = self.name;
         if self.bucket.is_none() {
+            if application_at(console, name).await.is_some() {
+                return Ok(()); // its site needs only the certificate
+            }
             create(console, name).await?;
         }
         let (bucket, kinds) = find(console, name).await?;
@@ -154,6 +158,11 @@ pub(crate) async fn unpublish(console: &Console, name: &str) -> Answer {
     }
     if kinds.has(SettingKind::Functions) {
         routes.push(format!("Everybody may call its functions, which can read its files: `trousseau function deny {name}` stops them."));
+    }
+    if !kinds.has(SettingKind::SitePassword)
+        && let Some(application) = application_at(console, name).await
+    {
+        routes.push(format!("The application {application} serves this site: `trousseau withdraw {application} --site` stops that."));
     }
     if !routes.is_empty() {
         let text = [routes, lines].concat().join("\n");

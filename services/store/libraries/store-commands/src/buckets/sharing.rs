@@ -89,7 +89,7 @@ pub(super) async fn share(
         None => Grantee::Group(grantee.group.unwrap_or_default()),
     };
     let (kind, name) = kind_and_name(&grantee);
-    let (bucket, kinds) = find(console, bucket).await?;
+    let (bucket, _) = find(console, bucket).await?;
     let change = request::ShareBucket {
         bucket: bucket.name.clone(),
         grantee: grantee.clone(),
@@ -97,7 +97,7 @@ pub(super) async fn share(
     };
     let with_name = |error| with_group_name(name, with_user_name(name, error));
     console.change(change).await.map_err(with_name)?;
-    functions::update_deployers(console, &bucket, kinds).await?;
+    functions::update_deployers(console, &bucket.name).await?;
     let sentence = format!(
         "Rights of {kind} {name} on bucket {}: {}.",
         bucket.name,
@@ -108,7 +108,7 @@ pub(super) async fn share(
 
 /// `bucket owner`. Without `user`, the bucket has no owner.
 pub(super) async fn set_owner(console: &Console, bucket: &str, user: Option<String>) -> Answer {
-    let (bucket, kinds) = find(console, bucket).await?;
+    let (bucket, _) = find(console, bucket).await?;
     let name = bucket.name.as_str();
     if let Some(user) = &user {
         let is_internal = protocol::volumes::application_of(name).is_some()
@@ -125,7 +125,7 @@ pub(super) async fn set_owner(console: &Console, bucket: &str, user: Option<Stri
         user: user.clone(),
     };
     super::change(console, name, change).await?;
-    functions::update_deployers(console, &bucket, kinds).await?;
+    functions::update_deployers(console, &bucket.name).await?;
     let mut sentence = match &user {
         Some(user) => {
             format!("Bucket {name} belongs to user {user}, and counts against their quota.")

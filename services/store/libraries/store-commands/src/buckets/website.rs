@@ -49,10 +49,14 @@ pub(super) async fn website(console: &Console, name: &str, options: Options) -> 
     WebsiteConfiguration::parse(document.as_bytes())
         .map_err(|error| CommandError::Failed(error.message))?;
     let (bucket, kinds) = find(console, name).await?;
-    if public {
-        make_public(console, &bucket, kinds).await?;
-    }
+    // The objects become public last, because the site is refused if its name has another owner.
+    let previous = get(console, &bucket, kinds, SettingKind::Website).await?;
     set(console, &bucket, SettingKind::Website, Some(document)).await?;
+    if public && let Err(error) = make_public(console, &bucket, kinds).await {
+        let previous = previous.and_then(|document| String::from_utf8(document).ok());
+        set(console, &bucket, SettingKind::Website, previous).await?;
+        return Err(error);
+    }
     let access = match public {
         true => "everybody may read all of its objects",
         false => {
@@ -67,7 +71,7 @@ pub(super) async fn website(console: &Console, name: &str, options: Options) -> 
 }
 
 /// The bucket's website configuration for `bucket info`.
-pub(super) async fn to_json(
+pub(crate) async fn to_json(
     console: &Console,
     bucket: &Bucket,
     kinds: SettingKinds,

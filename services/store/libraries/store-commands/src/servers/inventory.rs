@@ -1,8 +1,7 @@
 //! The installed servers of all nodes. Each node stores its own list in the vault, so that the
 //! others know its servers even while it is offline.
 
-use crate::domains::reserved;
-use crate::{QUERY_TIMEOUT, vault};
+use crate::{QUERY_TIMEOUT, reserved_names, vault};
 use console::{Console, optional_with_timeout};
 use protocol::metadata::VaultEntry;
 use serde::{Deserialize, Serialize};
@@ -83,7 +82,7 @@ async fn try_publish(console: &Console) -> Option<()> {
     let members = console::status::members(console).await;
     let (node_key, servers) = (members.first()?.key.to_string(), own(console));
     refresh(console).await.then_some(())?;
-    reserved::try_publish(console, &node_key).await?;
+    reserved_names::try_publish(console, &node_key).await?;
     if list_for_node(&node_key) == servers {
         return Some(());
     }

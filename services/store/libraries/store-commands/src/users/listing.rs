@@ -35,15 +35,15 @@ pub(crate) struct Options {
 
 /// What counts against a user's quota; `None` if a shard does not respond.
 pub(super) async fn footprint(console: &Console, user: &User) -> Option<Footprint> {
-    let buckets = Vec::from_iter(user.buckets.iter().map(|(_, id)| *id));
+    let mut buckets = Vec::from_iter(user.buckets.iter().map(|(_, id)| *id));
     if buckets.is_empty() {
         return Some(Footprint::default());
     }
-    optional_with_timeout(
-        USAGE_TIMEOUT,
-        console.read(request::GetFootprint { buckets }),
-    )
-    .await
+    let read = async {
+        buckets.extend(crate::buckets::functions::programs_of_user(console, user).await?);
+        console.read(request::GetFootprint { buckets }).await
+    };
+    optional_with_timeout(USAGE_TIMEOUT, read).await
 }
 
 fn state(user: &User) -> &'static str {

@@ -1,0 +1,49 @@
+//! `status` findings about conflicts that an earlier release, a restore or a new configuration has
+//! left.
+
+use super::serves_visitors;
+use crate::safety::{Finding, Kind, Level};
+use crate::{QUERY_TIMEOUT, buckets, reserved_names};
+use console::report::CommandError;
+use console::{Console, optional_with_timeout};
+use futures_util::future::join_all;
+use protocol::reserved_names::Holder;
+
+/// The sites of buckets that this node's applications and endpoints hide.
+pub(crate) async fn findings(console: &Console) -> Vec<Finding> {
+    let mut names = reserved_names::own_names(console);
+    names.retain(|(name, holder)| *holder != Holder::Operator && buckets::check_name(name).is_ok());
+    let checks = names.iter().map(|(name, holder)| {
+        optional_with_timeout(QUERY_TIMEOUT, hidden_site(console, name, holder))
+    });
+    join_all(checks)
+        .await
+        .into_iter()
+        .flatten()
+        .flatten()
+        .collect()
+}
+
+async fn hidden_site(
+    console: &Console,
+    name: &str,
+    holder: &Holder,
+) -> Result<Option<Finding>, CommandError> {
+    let (bucket, kinds) = buckets::find(console, name).await?;
+    let is_hidden = serves_visitors(console, &bucket, kinds).await?;
+    let bucket = &bucket.name;
+    Ok(is_hidden.then(|| Finding {
+        kind: Kind::new("site-hidden").with("bucket", bucket),
+        level: Level::Note,
+        subject: format!("site {name}"),
+        message: match holder.application() {
+            Some(application) => format!(
+                "The application {application} hides the site {name} of the bucket {bucket}."
+            ),
+            None => format!(
+                "The host of S3 or of the console hides the site {name} of the bucket {bucket}."
+            ),
+        },
+        remedy: "Give one of them another name.".into(),
+    }))
+}
