@@ -54,6 +54,8 @@ pub(super) enum Command {
         target: Target,
     },
     /// Protect a site with a password, which is read from standard input.
+    ///
+    /// It covers the files or the application at that host name, but no functions.
     #[command(add = local("site password --site blog"))]
     Password {
         /// Remove the password.
@@ -273,16 +275,37 @@ fn set_password(data: &Path, target: &Target, may_create: bool) -> Result<Output
             "the password must be one line on the standard input; --none removes it".into(),
         );
     }
-    let site = match may_create {
-        true => target.open_or_create(data)?,
-        false => target.open(data)?,
-    };
+    // The password of an application's site is a setting of a private bucket with the site's name.
+    let application = target.application(data);
+    let is_new = (may_create || application.is_some()) && target.create(data)?;
+    let site = target.open(data)?;
+    if is_new && application.is_none() {
+        match site.publish() {
+            // An S3 endpoint reveals an application only in this way.
+            Err(why) if why.contains("is the site of the application") => {}
+            published => published?,
+        }
+    }
     site.set_password(Some(&Password::new(password.as_bytes(), random()?)))?;
-    let text = format!(
+    let mut text = format!(
         "Site {} now asks for this password, with any user name.\n",
         site.name
     );
-    Ok((text, json!({"site": site.name, "password": true})))
+    if let Some(application) = application {
+        text += &format!(
+            "It covers the application {application}, except for ports that were opened with --listen.\n"
+        );
+    }
+    let mut fields = json!({"site": site.name, "password": true});
+    match site.functions(target) {
+        Ok(names) if names.is_empty() => {}
+        Ok(names) => {
+            text += &format!("It does not cover these functions: {}.\n", names.join(", "));
+            console::report::insert(&mut fields, "exempt_functions", names);
+        }
+        Err(_) => text += "It does not cover functions; see `trousseau function list`.\n",
+    }
+    Ok((printable(&text), fields))
 }
 
 fn random<const N: usize>() -> Result<[u8; N], String> {

@@ -185,6 +185,7 @@ pub(super) fn web(&Facts { node, policy, .. }: &Facts<'_>) -> web::Settings {
         name: site.into(),
         service: server.into(),
         stops_when_idle: policy.get(server).is_some_and(|one| one.stops_when_idle),
+        is_local: policy.get(server).is_some_and(|one| one.volume.is_none()),
     });
     web::Settings {
         region: region(node),

@@ -10,7 +10,8 @@
 //! finds the website and chooses the response; [`object`] serves an object, [`error_page`] writes
 //! the error pages, and [`forward`] passes a request on to one of the [`programs`]. An
 //! installed server is one of the [`sites`]; [`proxy`] serves its requests, and [`tunnel`] its
-//! WebSockets. [`deployed`] serves a site that has deploys, and [`password`] protects a site.
+//! WebSockets. [`deployed`] serves a site that has deploys, and [`password`] protects a site;
+//! [`server_password`] finds the password of a server.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -25,6 +26,7 @@ mod password;
 mod programs;
 mod proxy;
 mod request;
+mod server_password;
 mod sites;
 mod tunnel;
 mod website;
@@ -73,6 +75,8 @@ pub struct ServerSite {
     pub service: String,
     /// Whether a request may have to wait for the server's start.
     pub stops_when_idle: bool,
+    /// Whether the server runs on this node only, and so needs no majority of the cluster.
+    pub is_local: bool,
 }
 
 /// Takes the descriptors, starts the threads, serves until the supervisor stops the process.

@@ -2,7 +2,7 @@
 
 use crate::request::WebRequest;
 use http::StatusCode;
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, CACHE_CONTROL, HeaderValue};
 use object_http::credentials::SITE_PASSWORD;
 use object_http::metadata::Failure;
 use object_http::response::{self, Response};
@@ -32,18 +32,30 @@ pub(crate) fn tick() {
     ATTEMPTS.take();
 }
 
-/// Checks a request to a site that has a password. The error is the response. Accepts only
-/// previously verified passwords, unless the cached settings are `fresh`.
-pub(crate) async fn check(request: &WebRequest<'_>, fresh: bool) -> Result<(), Box<Response>> {
+/// [`check`] with the password of the request's bucket.
+pub(crate) async fn check_bucket(
+    request: &WebRequest<'_>,
+    fresh: bool,
+) -> Result<(), Box<Response>> {
     let found = request
         .worker
         .setting(&request.bucket, false, &SITE_PASSWORD)
         .await;
     let (_, stored) =
         found.map_err(|error| request.error_page(&Failure::from(error).into(), None))?;
+    check(request, stored.as_deref().ok_or_else(challenge)?, fresh)
+}
+
+/// Checks a request to a site that has a password. The error is the response. Accepts only
+/// previously verified passwords, unless `stored` is `fresh`.
+pub(crate) fn check(
+    request: &WebRequest<'_>,
+    stored: &Password,
+    fresh: bool,
+) -> Result<(), Box<Response>> {
     let header = request.head.headers.get(AUTHORIZATION);
     let sent = header.and_then(|value| Password::from_basic_auth(value.to_str().ok()?));
-    let (stored, sent) = stored.zip(sent).ok_or_else(challenge)?;
+    let sent = sent.ok_or_else(challenge)?;
     let fingerprint = stored.fingerprint(&sent);
     if VERIFIED.with_borrow(|verified| verified.contains(&fingerprint)) {
         return Ok(());
@@ -61,6 +73,12 @@ pub(crate) async fn check(request: &WebRequest<'_>, fresh: bool) -> Result<(), B
         verified.insert(fingerprint);
     });
     Ok(())
+}
+
+/// Keeps a protected response out of shared caches.
+pub(crate) fn mark_private(response: &mut Response) {
+    let private = HeaderValue::from_static("private");
+    response.headers_mut().append(CACHE_CONTROL, private);
 }
 
 fn admit_attempt(client: IpAddr) -> bool {

@@ -55,7 +55,7 @@ thread_local! {
 
 /// One thread's handle to the server of a site.
 pub(crate) struct Server {
-    site: Arc<Site>,
+    pub(crate) site: Arc<Site>,
     /// Not a [`runtime::Link`], which needs a name that is never freed.
     link: Mutex<Option<Rc<PortLink>>>,
     last_use: Cell<Instant>,

@@ -11,8 +11,9 @@ use crate::object::{Purpose, exists, object};
 use crate::password;
 use crate::programs;
 use crate::proxy::Server;
+use crate::server_password;
 use crate::website::{Website, bucket_of, host};
-use http::header::{CACHE_CONTROL, HeaderValue, LOCATION, ORIGIN};
+use http::header::{AUTHORIZATION, HeaderValue, LOCATION, ORIGIN};
 use http::request::Parts;
 use http::{Method, Request as HttpRequest, StatusCode, Uri};
 use http_body_util::Either;
@@ -20,6 +21,7 @@ use hyper::body::{Body, Incoming};
 use object_http::client::{Client, Peer};
 use object_http::cors;
 use object_http::limits::STALE_RETRIES_MAX;
+use object_http::metadata::Failure;
 use object_http::parsed_request::ParsedRequest;
 use object_http::response::{self, Response};
 use object_http::server::Handler;
@@ -73,10 +75,11 @@ impl Handler for Web {
         crate::coalescing::is_own_site(worker, host).await
     }
 
-    fn tick(self, _: &Rc<Worker>) {
+    fn tick(self, worker: &Rc<Worker>) {
         Server::refresh();
         deploy_cache::tick();
         password::tick();
+        server_password::tick(worker);
     }
 }
 
@@ -154,10 +157,9 @@ impl<'a> WebRequest<'a> {
     /// functions, so metadata is asked before a request fails.
     async fn respond(&mut self, body: &mut Option<Incoming>) -> Response {
         if let Some(server) = Server::find(&self.bucket)
-            && let Some(body) = body.take()
+            && let Some(response) = Box::pin(self.call_server(server, body)).await
         {
-            let head = self.forwarded_head();
-            return Box::pin(server.respond(self.worker, &self.head, head, body)).await;
+            return response;
         }
         if let Some((id, site)) = find_preview(self.worker, &self.bucket).await {
             (self.preview, self.bucket) = (Some(id.to_owned()), site.to_owned());
@@ -170,6 +172,35 @@ impl<'a> WebRequest<'a> {
             true => self.call_function(body, true).await.unwrap_or(response),
             false => response,
         }
+    }
+
+    /// `None` if the server has been removed meanwhile.
+    async fn call_server(
+        &self,
+        server: Rc<Server>,
+        body: &mut Option<Incoming>,
+    ) -> Option<Response> {
+        let stored = match server_password::current(self.worker, &server.site).await {
+            Ok(stored) => stored,
+            Err(error) => return Some(self.error_page(&Failure::from(error).into(), None)),
+        };
+        if server.site.is_removed() {
+            return Box::pin(self.call_server(Server::find(&self.bucket)?, body)).await;
+        }
+        let mut head = self.forwarded_head();
+        if let Some(stored) = &stored {
+            if let Err(refusal) = password::check(self, stored, true) {
+                return Some(*refusal);
+            }
+            head.headers.remove(AUTHORIZATION);
+        }
+        let mut response = server
+            .respond(self.worker, &self.head, head, body.take()?)
+            .await;
+        if stored.is_some() {
+            password::mark_private(&mut response);
+        }
+        Some(response)
     }
 
     /// `None` if the path names no function.
@@ -225,7 +256,9 @@ impl<'a> WebRequest<'a> {
                 Err(error) => return self.error_page(&error, None),
             };
             let has_password = website.authorized.kinds.has(SettingKind::SitePassword);
-            if has_password && let Err(refusal) = Box::pin(password::check(self, fresh)).await {
+            if has_password
+                && let Err(refusal) = Box::pin(password::check_bucket(self, fresh)).await
+            {
                 match fresh {
                     true => return *refusal,
                     false => fresh = true,
@@ -245,8 +278,7 @@ impl<'a> WebRequest<'a> {
             };
             let mut response = self.page(&website, index, error.as_deref()).await;
             if has_password {
-                let private = HeaderValue::from_static("private");
-                response.headers_mut().append(CACHE_CONTROL, private);
+                password::mark_private(&mut response);
             }
             if self.worker.credentials.revision() == website.authorized.revision {
                 return response;

@@ -2,6 +2,7 @@
 //! replaces it while they run.
 
 use crate::ServerSite;
+use crate::server_password::Lookup;
 use object_http::limits::ConnectionLimits;
 use runtime::log::LimitWarning;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -20,13 +21,17 @@ pub(crate) struct Sites {
     all: Mutex<Vec<Arc<Site>>>,
 }
 
-/// One site. Assigning its name to another server replaces the entry.
+/// One site. Assigning its name to another server, or a new password, replaces the entry.
 pub(crate) struct Site {
     pub(crate) name: String,
     /// The service name of the installed server.
     pub(crate) service: String,
     /// See [`ServerSite::stops_when_idle`].
     pub(crate) stops_when_idle: AtomicBool,
+    /// See [`ServerSite::is_local`].
+    pub(crate) is_local: AtomicBool,
+    /// The last lookup of its password. The lock is held during a lookup.
+    pub(crate) password: tokio::sync::Mutex<Option<Lookup>>,
     connections: AtomicUsize,
     connections_max: usize,
     warning: LimitWarning,
@@ -64,26 +69,54 @@ impl Sites {
                 |site: &Arc<Site>| site.name == server.name && site.service == server.service;
             let site = match old_sites.iter().position(is_same) {
                 Some(index) => old_sites.swap_remove(index),
-                None => Arc::new(Site {
-                    name: server.name,
-                    service: server.service,
-                    stops_when_idle: AtomicBool::default(),
-                    connections: AtomicUsize::new(0),
-                    connections_max: limits.proxied_max() * SITE_SHARE_PERCENT / 100,
-                    warning: LimitWarning::new(),
-                    removal: Semaphore::new(0),
-                }),
+                None => Arc::new(Site::new(
+                    server.name,
+                    server.service,
+                    limits.proxied_max() * SITE_SHARE_PERCENT / 100,
+                )),
             };
             site.stops_when_idle
                 .store(server.stops_when_idle, Ordering::Relaxed);
+            site.is_local.store(server.is_local, Ordering::Relaxed);
             all.push(site);
         }
         self.revision.fetch_add(1, Ordering::Release);
         old_sites.iter().for_each(|site| site.removal.close());
     }
+
+    /// Closes all connections of a site, by replacing its entry.
+    pub(crate) fn disconnect(&self, old: &Arc<Site>) {
+        if let Some(site) = self.lock().iter_mut().find(|site| Arc::ptr_eq(site, old)) {
+            *site = Arc::new(Site {
+                stops_when_idle: old.stops_when_idle.load(Ordering::Relaxed).into(),
+                is_local: old.is_local.load(Ordering::Relaxed).into(),
+                ..Site::new(old.name.clone(), old.service.clone(), old.connections_max)
+            });
+            self.revision.fetch_add(1, Ordering::Release);
+            old.removal.close();
+        }
+    }
 }
 
 impl Site {
+    fn new(name: String, service: String, connections_max: usize) -> Self {
+        Self {
+            name,
+            service,
+            stops_when_idle: AtomicBool::default(),
+            is_local: AtomicBool::default(),
+            password: tokio::sync::Mutex::default(),
+            connections: AtomicUsize::new(0),
+            connections_max,
+            warning: LimitWarning::new(),
+            removal: Semaphore::new(0),
+        }
+    }
+
+    pub(crate) fn has_connections(&self) -> bool {
+        self.connections.load(Ordering::Relaxed) > 0
+    }
+
     /// Takes a connection slot. Logs a warning and returns `None` if the site is at its limit.
     pub(crate) fn admit(self: &Arc<Self>) -> Option<Admission> {
         let others = self.connections.fetch_add(1, Ordering::Relaxed);
@@ -122,6 +155,7 @@ mod tests {
             name: name.into(),
             service: service.into(),
             stops_when_idle: false,
+            is_local: true,
         });
         sites.replace(servers.collect(), ConnectionLimits::EXTENDED);
         sites.lock().clone()

@@ -65,35 +65,38 @@ impl Target {
         })
     }
 
+    /// The application that has this site. Only the local node can tell.
+    pub(super) fn application(&self, data: &Path) -> Option<String> {
+        self.endpoint.is_none().then_some(())?;
+        let found = query(data, &["site-application", &self.site]).ok()?;
+        Some(found.get("application")?.as_str()?.into())
+    }
+
+    /// Creates a private bucket if there is none, and returns whether it did.
+    pub(super) fn create(&self, data: &Path) -> Result<bool> {
+        if self.endpoint.is_some() {
+            let bucket = self.open(data)?.deploys;
+            let create = || bucket.request(Method::PUT, "", &[]);
+            return Ok(bucket.0.is_missing()?.then(create).transpose()?.is_some());
+        }
+        query(data, &["status"])?; // fails if the node is not running
+        let is_missing = query(data, &["bucket", "info", &self.site]).is_err();
+        let create = || query(data, &["bucket", "create", &self.site]);
+        Ok(is_missing.then(create).transpose()?.is_some())
+    }
+
     /// A missing bucket is created as a public web site. An existing one is never made public.
     pub(super) fn open_or_create<'a>(&self, data: &'a Path) -> Result<Connection<'a>> {
-        let name = &self.site;
-        let announce = || notice(&format!("Creating bucket {name} as a public web site.\n"));
-        if self.endpoint.is_none() {
-            query(data, &["status"])?; // fails if the node is not running
-            if query(data, &["bucket", "info", name]).is_err() {
-                announce();
-                query(data, &["bucket", "create", name])?;
-                query(data, &["bucket", "website", name, "--public"])?;
-            }
-            return self.open(data);
+        if let Some(application) = self.application(data) {
+            return Err(format!(
+                "{} is the site of the application {application}; choose another name",
+                self.site
+            ));
         }
-        let site = self.open(data)?;
-        if site.deploys.0.is_missing()? {
-            announce();
-            let website = WebsiteConfiguration::Pages {
-                index: "index.html".into(),
-                error: None,
-                rules: Vec::new(),
-            };
-            let policy = store_commands::public_policy(name).unwrap_or_default();
-            for (query, body) in [
-                ("", ""),
-                ("policy", &policy),
-                ("website", &website.to_xml()),
-            ] {
-                site.deploys.request(Method::PUT, query, body.as_bytes())?;
-            }
+        let (is_new, site) = (self.create(data)?, self.open(data)?);
+        if is_new && let Err(why) = site.publish() {
+            let _ = site.deploys.request(Method::DELETE, "", &[]);
+            return Err(why);
         }
         Ok(site)
     }
@@ -106,6 +109,40 @@ impl Connection<'_> {
 
     pub(super) fn describe(&self) -> Result<Description> {
         self.deploys.describe()
+    }
+
+    /// Makes a new bucket a public web site.
+    pub(super) fn publish(&self) -> Result<()> {
+        let name = &self.name;
+        let website = WebsiteConfiguration::Pages {
+            index: "index.html".into(),
+            error: None,
+            rules: Vec::new(),
+        };
+        // First, because it is refused if the host name has another owner.
+        self.deploys
+            .request(Method::PUT, "website", website.to_xml().as_bytes())?;
+        notice(&format!("Creating bucket {name} as a public web site.\n"));
+        if let Some((data, _)) = &self.local {
+            return query(data, &["bucket", "website", name, "--public"]).map(drop);
+        }
+        let policy = store_commands::public_policy(name).unwrap_or_default();
+        self.deploys
+            .request(Method::PUT, "policy", policy.as_bytes())
+            .map(drop)
+    }
+
+    /// The names of the site's functions.
+    pub(super) fn functions(&self, target: &Target) -> Result<Vec<String>> {
+        let Some(bucket) = self.describe()?.functions_bucket else {
+            return Ok(Vec::new());
+        };
+        let path = format!("{bucket}/{}", stored_functions::PROGRAMS);
+        let programs = match &self.local {
+            Some((_, s3)) => s3.bucket(&path)?,
+            None => Bucket::at(target.endpoint.as_deref().unwrap_or_default(), &path)?,
+        };
+        Ok(programs.list("")?)
     }
 
     /// Makes the local node serve web sites, if it does not yet.

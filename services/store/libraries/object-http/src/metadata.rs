@@ -39,8 +39,9 @@ impl MetadataLink {
         }
     }
 
-    /// As [`MetadataLink::read`], for a request that relies on `revision` (0 if it relies on none).
-    pub(crate) async fn request<R: Request>(
+    /// Sends a read that relies on `revision` (0 if it relies on none), with retries. Also returns
+    /// the revision of the reply.
+    pub async fn request<R: Request>(
         &self,
         request: R,
         revision: u64,

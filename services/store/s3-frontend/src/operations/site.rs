@@ -27,6 +27,7 @@ const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(600);
 pub(super) async fn describe(request: &Request<'_>) -> Result<Response, S3Error> {
     check_right(request).await?;
     let admission = &request.admission;
+    let programs = protocol::functions::bucket_for(&admission.bucket()?.name);
     json(&Description {
         addresses: request.site_addresses.clone(),
         is_website: admission.has_setting(SettingKind::Website),
@@ -34,6 +35,9 @@ pub(super) async fn describe(request: &Request<'_>) -> Result<Response, S3Error>
             .bucket_policy()
             .is_some_and(|policy| policy.is_public()),
         has_password: admission.has_setting(SettingKind::SitePassword),
+        functions_bucket: admission
+            .has_setting(SettingKind::Functions)
+            .then_some(programs),
         state: site_store::state(request).await?,
     })
 }

@@ -70,10 +70,10 @@ const ownerCard = ({name, user}) => card({
 });
 
 /** @param {BucketInfo} info */
-function deletionCard({name, objects, bytes}) {
+function deletionCard({name, objects, bytes, functions}) {
   const isOwner = may(name, "owner"), canEmpty = isOwner && may(name, "read") && may(name, "write");
   const remove = longAction(t("Delete bucket"), {
-    icon: "trash", danger: true, confirm: name, description: t("This cannot be undone. The name becomes available to others."),
+    icon: "trash", danger: true, confirm: name, description: t("This cannot be undone. The name becomes available to others.") + (functions ? ` ${t("Its functions are deleted, too.")}` : ""),
     fields: () => canEmpty && checkbox(t("Also delete everything in it"), "force", {value: "--force", help: t("{} ({}), and all older versions", fileCount(objects), size(bytes))}),
     args: ({force}) => isOwner ? ["aws", "s3", "rb", `s3://${name}`, force] : ["trousseau", "bucket", "delete", name],
     after: () => navigate("buckets"),

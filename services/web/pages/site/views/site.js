@@ -22,6 +22,9 @@ const PASSWORD_ITERATIONS = 20_000;
 export default async function ({bucket}) {
   /** @type {BucketInfo} */
   const info = await command("bucket", "info", bucket), {name, site_url} = info;
+  if (info.application) {
+    return [bucketHeader(name, info, "site"), notice("info", t("The application {} serves this site.", info.application)), may(name, "owner") && passwordCard(info)];
+  }
   if (!info.website) return [bucketHeader(name, info, "site"), card({}, offer(info))];
   const canDeploy = may(name, "read") && may(name, "write");
   const [site, domains] = await Promise.all([
@@ -94,8 +97,10 @@ async function hashOf(password) {
 }
 
 /** @param {BucketInfo} info */
-const passwordCard = ({name, site_password}) => card({
-  title: t("Password"), icon: "lock", description: site_password ? t("Visitors need a password.") : t("Visitors need no password."),
+const passwordCard = ({name, site_password, site_password_needs_upgrade, functions}) => card({
+  title: t("Password"), icon: "lock",
+  description: site_password_needs_upgrade ? t("Nodes before release 0.4 serve applications without a password.")
+    : !site_password ? t("Visitors need no password.") : functions ? t("Visitors need a password, except for functions.") : t("Visitors need a password."),
   actions: [
     site_password && action(t("Remove password"), {
       danger: true, description: t("Anyone on the internet will be able to see the site."),

@@ -17,9 +17,12 @@ const t = await translator("buckets");
  * @property {string | null} user The owner, if that is a user.
  * @property {boolean} public
  * @property {boolean} versioned
+ * @property {boolean} functions
  * @property {object | null} website
  * @property {string | null} site_url
  * @property {boolean} [site_password]
+ * @property {boolean} [site_password_needs_upgrade] A node of release 0.3 may serve the site without it.
+ * @property {string} [application] The application whose site has the bucket's name.
  */
 
 /** Null if the key may not run the command; a policy can still allow it to use the files. @param {string} bucket @returns {Promise<BucketInfo | null>} */
@@ -31,8 +34,9 @@ export const mayAdminister = bucket => isAdmin() || (me().session && may(bucket,
 /** The first view of a bucket that the user may open. @param {string} bucket */
 export const firstView = bucket => may(bucket, "read") || may(bucket, "write") ? "files" : mayManage(bucket) && "sharing";
 
-/** @param {{public: boolean, site_password?: boolean}} bucket */
+/** @param {{public: boolean, site_password?: boolean, site_password_needs_upgrade?: boolean}} bucket */
 export function accessBadge(bucket) {
+  if (bucket.site_password_needs_upgrade) return badge(t("Upgrade needed"), "warn", "eye");
   if (bucket.site_password) return badge(t("Password"), "info", "key");
   return bucket.public ? badge(t("Public"), "warn", "eye") : badge(t("Private"), "neutral", "lock");
 }
