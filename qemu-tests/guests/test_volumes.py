@@ -16,6 +16,7 @@ from guests import archive, image, install, minimal_packages, python
 from home import Home, wait_until
 from ports import free_port
 from replicated import SERVE, append_and_sync, output, owner, shell, shell_image, state_of
+from site_passwords import CREDENTIALS, protected
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a volume")
 
@@ -68,6 +69,11 @@ def test_application_is_reached_from_every_node_and_keeps_its_data(cluster, tmp_
     assert first.trousseau("exec", "notes", "--", "busybox", "cat", "/srv/notes").stdout.strip() == expected
     assert "notes runs on n0" in refusal(third, "exec", "notes", "--", "true")
     assert subprocess.run(["grep", "-rq", "secret-of-n", *(home.data for home in cluster)]).returncode == 1
+
+    with protected(second, "notes"):
+        for home in cluster:
+            script = ("notes.localhost", "/cgi-bin/sh", "POST", "true")
+            assert (home.visit(*script)[0], home.visit(*script, **CREDENTIALS)[0]) == (401, 200)
 
     first.run_json("node", "drain", "n0")
     wait_until(lambda: owner(cluster, "notes", 1) != 0, 60, "a drained node hands its applications over")

@@ -15,6 +15,7 @@ from guests import HTTPD, archive, image, install, python
 from home import Home, wait_until
 from ports import free_port
 from samples import MIB
+from site_passwords import CREDENTIALS, protected
 from variants import long
 
 HOST = "chat.web.localhost"
@@ -134,6 +135,19 @@ def echoes(connection, reader, message=b"ping"):
 
 def wait_until_no_tunnel(node):
     wait_until(lambda: node.visit(HOST, "/tunnels")[2] == b"0", 30, "the server's connections are closed")
+
+
+def test_password_guards_requests_and_tunnels(node):
+    upgrade = {"Connection": "Upgrade", "Upgrade": "websocket"}
+    with tunnel(node) as (_, earlier), protected(node, "chat"):
+        assert earlier.read() == b""
+        for wrong in {}, {"authorization": "Basic YTpi"}:
+            assert node.visit(HOST, "/echo", **upgrade, **wrong)[0] == 401
+            assert node.visit(HOST.upper(), "/upload", "POST", b"ab", **wrong)[0] == 401
+        assert node.visit(HOST, "/echo", **upgrade, **CREDENTIALS)[0] == 101
+        status, headers, received = node.visit(HOST, **CREDENTIALS)
+        assert (status, headers["Cache-Control"]) == (200, "private") and b"authorization" not in received
+    assert b"authorization" in node.visit(HOST, **CREDENTIALS)[2]
 
 
 @BOTH_SCHEMES

@@ -19,6 +19,7 @@ from guests import archive, install, probe_in, python
 from home import DidNotStart, wait_until
 from multiplexed import Http2, Http3
 from samples import KIB, MIB, SIZES, bytes_of
+from site_passwords import CREDENTIALS, protected
 from test_https import PAGE, HttpsHome
 
 SITE, APP, FUNCTION, S3 = (f"{name}.example.org" for name in ("site", "app", "probe", "site.s3"))
@@ -108,6 +109,13 @@ def curl(node, host, path, *options):
     address = ["--resolve", f"{host}:{node.https_port}:127.0.0.1", f"https://{host}:{node.https_port}{path}"]
     command = ["curl", "-sS", "--noproxy", "*", "--cacert", node.root, *options, *address]
     return subprocess.run(command, capture_output=True, check=True, timeout=60).stdout
+
+
+@VERSIONS
+def test_password_guards_an_application(node, version):
+    with protected(node, "app"), client(node, version, APP) as browser:
+        assert browser.fetch().status == 401
+        assert browser.fetch(headers=CREDENTIALS.items()).status == 200
 
 
 def test_curl_gets_http2_for_sites_and_not_for_s3(node):
