@@ -30,7 +30,7 @@ impl Service {
     pub(super) async fn answer_web_from_last_copy(&self, operation: Operation) -> Answer {
         let own = self.proposer.store().raft_id();
         let is_replica = self.proposer.registry().peers().contains_key(&own);
-        // A replica is not always told of its removal.
+        // A replica is not always notified of its removal.
         let is_kept = self
             .proposer
             .roster()

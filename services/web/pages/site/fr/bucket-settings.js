@@ -79,6 +79,7 @@ export default {
   "This bucket belongs to {}.": "Ce bucket appartient à {}.",
   "This bucket has no limit of its own.": "Ce bucket n’a pas de limite propre.",
   "This bucket has snapshots. Delete them first.": "Ce bucket a des instantanés. Supprimez-les d’abord.",
+  "Its functions are deleted, too.": "Ses fonctions sont aussi supprimées.",
   "This cannot be undone. The name becomes available to others.":
     "Cette action est irréversible. Le nom redevient disponible pour d’autres.",
   "This is not valid JSON: {}": "Ce n’est pas du JSON valide : {}",

@@ -17,6 +17,7 @@ export default {
   "New bucket": "Nouveau bucket",
   "No buckets yet": "Aucun bucket pour l’instant",
   "Password": "Mot de passe",
+  "Upgrade needed": "Mise à niveau requise",
   "Private": "Privé",
   "Public": "Public",
   "Public buckets": "Buckets publics",

@@ -99,8 +99,6 @@ export default {
   "Visitors need a password.": "Les visiteurs ont besoin d’un mot de passe.",
   "Visitors need a password, except for functions.": "Les visiteurs ont besoin d’un mot de passe, sauf pour les fonctions.",
   "Nodes before release 0.4 serve applications without a password.": "Les nœuds antérieurs à la version 0.4 servent les applications sans mot de passe.",
-  "Its functions are deleted, too.": "Ses fonctions sont aussi supprimées.",
-  "Upgrade needed": "Mise à niveau requise",
   "The application {} serves this site.": "L’application {} sert ce site.",
   "Visitors need no password.": "Les visiteurs n’ont pas besoin de mot de passe.",
   "Waiting for DNS": "En attente du DNS",
