@@ -101,7 +101,7 @@ fn holder_of<R: Rows>(rows: &R, name: &str) -> Result<Option<String>, Error> {
         .strip_prefix("recovered-")
         .is_some_and(|id| id.parse::<u64>().is_ok());
     let is_system = protocol::volumes::application_of(name).is_some()
-        || ["trousseau-images", "trousseau-servers"].contains(&name);
+        || ["trousseau-images", protocol::volumes::SERVERS_BUCKET].contains(&name);
     if is_system || is_recovered && find_bucket(rows, name)?.is_none() {
         return Ok(Some(format!(
             "{name} is among those that are reserved for the system"
