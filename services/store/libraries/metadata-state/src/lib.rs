@@ -88,6 +88,7 @@ pub use user_quota::{Allowance, needs_allowance};
 pub use users::{FreshKey, find_user, has_users, hide_expired_keys, owned_buckets, quota_of_owner};
 
 use protocol::block::{BlockRef, Epoch, HashKey};
+use protocol::bucket_settings::SettingKind;
 use protocol::metadata::{
     BucketId, Change, MetadataError, Precondition, Reply, UserChange, Versioning,
 };
@@ -98,10 +99,15 @@ use serde::{Deserialize, Serialize};
 /// rows contain. A new enum variant after the existing ones does not need a new version.
 pub const FORMAT: u32 = 7;
 
-/// The highest format that this program opens. A data directory is upgraded to it by the first
-/// command that needs it ([`AnyChange::format`]). Until then, a node whose upgrade fails can roll
-/// back to release 0.2.
-pub const FORMAT_MAX: u32 = 8;
+/// The format of data that release 0.2 cannot read.
+const FORMAT_0_3: u32 = 8;
+/// The format of data that release 0.3 cannot read.
+const FORMAT_0_4: u32 = 9;
+
+/// The highest format that this program opens. The format of a data directory is raised by the
+/// first command that needs it ([`AnyChange::format`]). Until then, a node whose upgrade fails can
+/// roll back to the earlier release.
+pub const FORMAT_MAX: u32 = FORMAT_0_4;
 
 /// The result of a command: a reply, or the reason for the refusal.
 pub type Outcome = Result<Reply, MetadataError>;
@@ -255,22 +261,35 @@ impl AnyChange {
     /// The minimum data directory format whose log can contain this change.
     pub fn format(&self) -> u32 {
         match self {
+            Self::Client(Change::RestoreKmsKey(_))
+            | Self::Users {
+                change: UserChange::RestoreGroup { .. },
+                ..
+            } => FORMAT_0_4,
             Self::CountUploads { .. }
             | Self::Counted { .. }
             | Self::Users { .. }
             | Self::MeterBucket { .. }
             | Self::Metered { .. }
-            | Self::MeteredRevert { .. } => FORMAT_MAX,
+            | Self::MeteredRevert { .. } => FORMAT_0_3,
             Self::Client(change) | Self::Witnessed { change, .. }
                 if is_fenced(change) || matches!(change, Change::Import { .. }) =>
             {
-                FORMAT_MAX
+                FORMAT_0_3
             }
-            Self::Client(Change::SetBucketSetting { kind, .. }) if kind.needs_release_0_3() => {
-                FORMAT_MAX
-            }
+            Self::Client(Change::SetBucketSetting { kind, .. }) => format_of_setting(*kind),
             _ => FORMAT,
         }
+    }
+}
+
+fn format_of_setting(kind: SettingKind) -> u32 {
+    if kind.needs_release_0_4() {
+        FORMAT_0_4
+    } else if kind.needs_release_0_3() {
+        FORMAT_0_3
+    } else {
+        FORMAT
     }
 }
 

@@ -504,10 +504,8 @@ fn unescaped(key: &[u8]) -> Result<(String, &[u8]), Error> {
 /// cached upload size or the origins of an import, and cannot decode newer bucket settings.
 pub fn format_of_row(key: &[u8]) -> u32 {
     match key.first() {
-        Some(b'y' | b'z' | b'i' | b'Z') => crate::FORMAT_MAX,
-        Some(b'S') if setting_of(key).is_ok_and(SettingKind::needs_release_0_3) => {
-            crate::FORMAT_MAX
-        }
+        Some(b'y' | b'z' | b'i' | b'Z') => crate::FORMAT_0_3,
+        Some(b'S') => setting_of(key).map_or(crate::FORMAT, crate::format_of_setting),
         _ => crate::FORMAT,
     }
 }

@@ -198,10 +198,11 @@ fn lifecycle_keeps_fields_that_metadata_ignores() {
 fn new_kinds_of_settings_raise_the_data_format() {
     use protocol::bucket_settings::SettingKind;
     for (kind, format) in [
-        (SettingKind::Functions, crate::FORMAT),
-        (SettingKind::ReadThrough, crate::FORMAT_MAX),
-        (SettingKind::Site, crate::FORMAT_MAX),
-        (SettingKind::SitePassword, crate::FORMAT_MAX),
+        (SettingKind::Functions, 7),
+        (SettingKind::ReadThrough, 8),
+        (SettingKind::Site, 8),
+        (SettingKind::SitePassword, 8),
+        (SettingKind::LeadingSlashes, 9),
     ] {
         let change = Change::SetBucketSetting {
             name: String::new(),
