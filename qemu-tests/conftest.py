@@ -10,10 +10,10 @@ from clients import big, run, tree  # noqa: F401 - fixtures
 from cluster import Cluster
 from home import USERS, Home
 from machine import Image, Machine, node_toml
-from stored import RELEASED, released_program
+from stored import RELEASES, released_program
+from variants import long
 from wire import Key
 
-COMMITS = sorted(path.stem for path in RELEASED.glob("*.json") if not path.stem.endswith("-cluster"))
 MEASURED = "measured"
 
 
@@ -45,7 +45,7 @@ def pytest_runtest_makereport(item, call):
     Home.last_output = Machine.last_output = None
 
 
-@pytest.fixture(scope="module", params=COMMITS)
+@pytest.fixture(scope="module", params=[*map(long, RELEASES[:-1]), RELEASES[-1]])
 def old_program(request):
     """The path of a released program."""
     return released_program(request.param)

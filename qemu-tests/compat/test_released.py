@@ -3,11 +3,14 @@ and backups."""
 
 import pytest
 
+from console import console_options
 from guests import get
 from home import Home, s3_client, wait_until
+from hosted import check_application, check_site, check_users, next_counts
 from ports import free_port
 from stored import (
     QUOTA_OBJECTS,
+    RELEASE_0_3,
     RELEASED,
     check,
     check_new,
@@ -24,6 +27,8 @@ from stored import (
 NAMES = sorted(path.stem for path in RELEASED.glob("*.json"))
 COUNTER_ADDRESS = "127.0.0.1:3976"
 """The address of the `count` server in the saved data from release 0.2."""
+WEB_PORT, CONSOLE_PORT = 3970, 3980
+"""The nodes of a stored cluster also use the ports that follow these."""
 
 
 def clients(home, expected):
@@ -70,10 +75,16 @@ def test_function_server_and_backup_from_release_0_2_work():
         assert int(get(COUNTER_ADDRESS)) == 4
 
 
-def test_backups_of_release_0_2_restore_completely(tmp_path):
-    backups, expected = tmp_path / "backups", description("ad8588a")
-    unpack("ad8588a-backups", backups)
+def unpacked_backups(commit, source, directory):
+    """The backups of a release, and a description of what they have of the data set `source`."""
+    backups, expected = directory / "backups", description(source)
+    unpack(f"{commit}-backups", backups)
     expected["objects"] = [item for item in expected["objects"] if item["key"] != "multi"]
+    return backups, expected
+
+
+def test_backups_of_release_0_2_restore_completely(tmp_path):
+    backups, expected = unpacked_backups("ad8588a", "ad8588a", tmp_path)
     with Home.start() as home:
         home.run_json("backup", "check", backups / "plain")
         home.run_json("restore", backups / "plain")
@@ -82,6 +93,30 @@ def test_backups_of_release_0_2_restore_completely(tmp_path):
         home.run_json("restore", backups / "encrypted", "--passphrase-file", backups / "passphrase")
         (page,) = (item for item in expected["objects"] if item["bucket"] == "site")
         assert sha256(home.get(page["key"], bucket="site")) == page["sha256"]
+
+
+@pytest.mark.parametrize("name", [RELEASE_0_3, f"{RELEASE_0_3}-cluster"])
+def test_users_site_and_application_from_release_0_3_work(name):
+    with released(name) as (home, expected):
+        home.web_port = WEB_PORT
+        home.arguments += ["--web", f"127.0.0.1:{WEB_PORT}", "--console", f"127.0.0.1:{CONSOLE_PORT}"]
+        home.run()
+        check_application(home, expected)
+        check_users(home, expected)
+        check_site(home)
+        run_command(home, "restore", "pair", "--at", "now", "--yes")
+        assert next_counts(home) == [3, 3]
+
+
+def test_backup_of_release_0_3_restores_completely(tmp_path):
+    backups, expected = unpacked_backups(RELEASE_0_3, f"{RELEASE_0_3}-cluster", tmp_path)
+    with Home.start(web_domains=[], options=console_options()) as home:
+        run_command(home, "restore", backups / "encrypted", "--passphrase-file", backups / "passphrase")
+        run_command(home, "restore", "pair", "--at", "latest", "--yes")
+        check(home.client(expected), expected)
+        check_application(home, expected)
+        check_users(home, expected)
+        check_site(home)
 
 
 def test_data_of_the_current_program_survives_a_restart():

@@ -10,9 +10,11 @@ import subprocess
 
 import pytest
 
+from console import console_options
 from home import Home, program, wait_until
 from ports import free_port
-from stored import RELEASED, commit_of
+from replicated import shell_image
+from stored import RELEASE_0_1, RELEASE_0_2, RELEASE_0_3, RELEASED, RELEASES, commit_of
 
 POLICY = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}]}
 SCRIPT = """\
@@ -96,7 +98,60 @@ backup check TARGET
 restore TARGET --bucket album --as copy
 """
 """These run first, because SCRIPT ends with a cluster that has lost a node."""
-SCRIPTS = {"85fcad5": SCRIPT, "ad8588a": ADDED_BY_0_2 + SCRIPT}
+ADDED_BY_0_3 = """\
+overview
+alerts show
+config show
+disk list
+user invite writer --quota 50MB
+user invite reader
+user quota writer 2GB
+user role writer inspect
+user key create writer laptop
+user key list writer
+user session list writer
+user session end writer --all
+user suspend writer
+user resume writer
+group create board
+group add board reader
+group list
+bucket create minutes
+bucket owner minutes writer
+bucket share minutes --group board --read --write
+bucket share minutes --user reader --read
+bucket shares minutes
+bucket list --details --search min
+user info writer
+user list --search wri --limit 50
+key list --search root --limit 50
+site deploy FILES --site blog
+site deploy FILES --site blog --preview 7d
+site deploy OTHER_FILES --site blog
+site list --site blog
+site rollback --site blog
+site prune --site blog --keep 1
+site password --site blog --none
+domain list --site blog
+install IMAGE --name wiki --site wiki --dry-run
+install IMAGE --name wiki --site wiki --replicated --disk 128 --yes
+apps
+backup --server wiki
+restore wiki --at now --yes
+update wiki --yes
+volume grow wiki --disk 256
+backup TARGET --keep 5
+restore TARGET --dry-run
+restore TARGET --bucket minutes --with-keys
+uninstall wiki
+volume delete wiki --yes
+bucket unshare minutes --user reader
+group remove board reader
+group delete board
+user key delete writer laptop
+user delete reader
+"""
+SCRIPTS = {RELEASE_0_1: SCRIPT, RELEASE_0_2: ADDED_BY_0_2 + SCRIPT, RELEASE_0_3: ADDED_BY_0_3 + ADDED_BY_0_2 + SCRIPT}
 PLACEHOLDERS = {"key create app --create-buckets": ("KEY", "access_key"), "layout": ("VERSION", "version")}
 """Command → a placeholder in later commands, and the response field that replaces it."""
 REFUSED = ["bucket info absent", "node leave absent --force", "bucket quota", "frobnicate"]
@@ -119,22 +174,31 @@ def differences(released, current, path):
     return []
 
 
+def files_in(directory):
+    """Placeholder → a file or directory that the scripts use."""
+    paths = {word: directory / word.lower() for word in ("POLICY", "TARGET", "FILES", "OTHER_FILES")}
+    for word in "FILES", "OTHER_FILES":
+        paths[word].mkdir(parents=True)
+        (paths[word] / "index.html").write_text(word)
+    paths["POLICY"].write_text(json.dumps(POLICY))
+    return paths | {"IMAGE": shell_image(directory / "image.tar")}
+
+
 def run_script(script, built, directory):
     """Command → exit status and output, on a node that was started with every released flag."""
-    directory.mkdir()
-    (directory / "policy.json").write_text(json.dumps(POLICY))
+    values = files_in(directory)
     options = ["--name", "attic", "--zone", "home", "--capacity", "2GB", "--copies", "1"]
     options += ["--ssh", f"127.0.0.1:{free_port()}", "--gossip", f"127.0.0.1:{free_port()}"]
     options += ["--webhook", f"orders=http://user:password@127.0.0.1:{free_port()}/events"]
+    options += console_options() if "user invite" in script else []  # Release 0.1 has no console.
     with (
         Home.start(built=built, web_domains=["web.example.org"], mesh=True, options=options) as home,
         Home.start(built=built, mesh=True, options=["--name", "cellar", "--join", home.invitation()]),
     ):
         wait_until(lambda: "cellar" in home.trousseau("layout", "assign", "cellar").stdout, 60, "it has joined")
         outputs = {"up": (0, home.ready)}
-        values = {"POLICY": directory / "policy.json", "TARGET": directory / "backups"}
         for line in script.splitlines() + REFUSED:
-            result = home.trousseau(*(values.get(word, word) for word in line.split()), "--json")
+            result = home.trousseau(*(values.get(word, word) for word in line.split()), "--json", within=300)
             assert result.stdout or line in REFUSED, f"{built} {line}: {result.stderr}"
             outputs[line] = result.returncode, json.loads(result.stdout or "null")
             if line in PLACEHOLDERS:
@@ -160,30 +224,44 @@ def test_commands_keep_their_status_and_json_form(old_program, tmp_path):
     assert [item for line in released for item in differences(released[line][1], current[line][1], line)] == []
 
 
+def flags_in_help(built, *command):
+    return set(re.findall(r"(?<![\w-])--?[a-z][a-z-]*", subprocess.check_output([built, *command], text=True)))
+
+
+def flags_by_command(built):
+    overview = subprocess.check_output([built, "--help"], text=True)
+    commands = re.findall(r"^  ([a-z][a-z-]*(?: [a-z][a-z-]*(?= |$))*)", overview.partition("Commands:")[2], re.M)
+    return {name: flags_in_help(built, "help", *name.split()) for name in commands}
+
+
 def test_every_released_flag_is_still_in_the_help(old_program):
-    def flags(*command):
-        return set(re.findall(r"(?<![\w-])--?[a-z][a-z-]*", subprocess.check_output(command, text=True)))
-
-    released = flags(old_program, "--help")
-    assert {"--join", "--max-size", "-o"} <= released
-    overview = subprocess.check_output([program(), "--help"], text=True)
-    commands = re.findall(r"^  ([a-z][a-z-]*(?: [a-z]+(?= |$))*)", overview.partition("Commands:")[2], re.MULTILINE)
-    assert released - set().union(*(flags(program(), "help", *name.split()) for name in commands)) == set()
-
-
-def written_for(old_program, kind):
-    return RELEASED / f"{commit_of(old_program)}-{kind}.toml"
+    current = flags_by_command(program())
+    if commit_of(old_program) in (RELEASE_0_1, RELEASE_0_2):  # They have one page of help.
+        released, current = {"": flags_in_help(old_program, "--help")}, {"": set().union(*current.values())}
+    else:
+        released = flags_by_command(old_program)
+    assert {"--join", "--max-size", "-o"} <= set().union(*released.values())
+    assert {name: lost for name, flags in released.items() if (lost := flags - current[name])} == {}
 
 
-def test_released_node_toml_is_valid(old_program):
-    command = [program(), "image", "--node", written_for(old_program, "node"), "--check"]
+@pytest.mark.parametrize("commit", RELEASES)
+def test_released_node_toml_is_valid(commit):
+    command = [program(), "image", "--node", RELEASED / f"{commit}-node.toml", "--check"]
     result = subprocess.run(command, capture_output=True, text=True)
     assert result.returncode == 0, result.stderr
 
 
-@pytest.mark.parametrize("is_released", [True, False])
-def test_released_manifest_runs(old_program, is_released, tmp_path):
-    manifest = tmp_path / "manifest.toml"
-    manifest.write_text(written_for(old_program, "manifest").read_text().replace("PROGRAM", str(program("hostile"))))
-    with Home.start(built=old_program if is_released else None, services=[manifest]) as home:
+def check_manifest_runs(commit, built, directory):
+    manifest = directory / "manifest.toml"
+    manifest.write_text((RELEASED / f"{commit}-manifest.toml").read_text().replace("PROGRAM", str(program("hostile"))))
+    with Home.start(built=built, services=[manifest]) as home:
         wait_until(lambda: home.services()["mine"]["state"] == "ready", 30, "it serves")
+
+
+@pytest.mark.parametrize("commit", RELEASES)
+def test_released_manifest_runs(commit, tmp_path):
+    check_manifest_runs(commit, program(), tmp_path)
+
+
+def test_released_manifest_runs_on_its_own_release(old_program, tmp_path):
+    check_manifest_runs(commit_of(old_program), old_program, tmp_path)

@@ -17,11 +17,13 @@ import time
 import pytest
 
 from cluster import Writers
+from guests import install
 from history import FAILED
-from home import program, wait_until
+from home import Home, program, wait_until
 from mixed_cluster import RECOVERY_TIMEOUT, MixedCluster
+from replicated import append_and_sync, owner, shell_image
 from samples import INLINE_MAX, KIB, MIB, PACKED_MAX, bytes_of, refused
-from stored import RELEASE_0_1, RELEASE_0_2, commit_of
+from stored import RELEASE_0_1, RELEASE_0_2, RELEASE_0_3, RELEASES, check, commit_of, fill, released_program
 from variants import long
 
 CLIENTS = 4
@@ -89,7 +91,7 @@ class ExpectedObjects:
 
 
 @pytest.mark.parametrize(
-    "old_program, pause", [(RELEASE_0_2, 1), long(RELEASE_0_2, 0.25), long(RELEASE_0_1, 0.25)], indirect=["old_program"]
+    "old_program, pause", [(RELEASES[-1], 1), *(long(commit, 0.25) for commit in RELEASES)], indirect=["old_program"]
 )
 def test_cluster_is_updated_node_by_node_during_use(old_program, pause, report):
     with MixedCluster.of(3, builds=[old_program] * 3) as cluster:
@@ -122,7 +124,23 @@ def test_cluster_is_updated_node_by_node_during_use(old_program, pause, report):
             assert cluster[0].get(key) == body, key
 
 
-def test_nodes_of_two_releases_join_each_other(old_program):
+def test_rollback_to_0_3_works_until_the_format_changes(tmp_path):
+    old_program = released_program(RELEASE_0_3)
+    with Home.start() as home:
+        expected = fill(home)
+        home.run_json("backup", tmp_path / "backup")
+        home.switch_program(old_program)
+        check(home.s3, expected)
+    with Home.start() as home:
+        home.run_json("restore", tmp_path / "backup")  # It has a KMS key.
+        home.switch_program(old_program, await_ready=False)
+        wait_until(lambda: "has format 9" in home.log(), 30, home.log)
+        home.kill_tree()
+        home.program = program()
+        check(home.run().s3, expected)
+
+
+def test_nodes_of_two_releases_join_each_other(old_program, tmp_path):
     with MixedCluster.of(3, builds=[program(), old_program, program()]) as cluster:
         for number, home in enumerate(cluster):
             for size in SIZES:
@@ -132,11 +150,40 @@ def test_nodes_of_two_releases_join_each_other(old_program):
             for number, _ in enumerate(cluster):
                 for size in SIZES:
                     assert home.get(f"{number}/{size}") == bytes_of(size, number)
-        check_that_imports_wait_for_the_upgrade(cluster[0])
         if commit_of(old_program) == RELEASE_0_1:
+            check_that_imports_wait_for_the_upgrade(cluster[0])
             check_that_release_0_1_gets_nothing_new(cluster)
-        else:
+        elif commit_of(old_program) == RELEASE_0_2:
+            check_that_imports_wait_for_the_upgrade(cluster[0])
             check_that_users_wait_for_the_upgrade(cluster[0])
+        else:
+            check_that_users_work_on_both_releases(cluster)
+            check_that_an_application_moves_between_releases(cluster, tmp_path)
+
+
+def check_that_users_work_on_both_releases(cluster):
+    for name, creator, other in ("newer", cluster[0], cluster[1]), ("older", cluster[1], cluster[0]):
+        creator.run_json("user", "invite", name, "--quota", "1MB")
+        key = other.run_json("user", "key", "create", name, "laptop")
+        creator.client(key).create_bucket(Bucket=f"{name}-files")
+        other.client(key).put_object(Bucket=f"{name}-files", Key="k", Body=b"mine")
+        assert creator.client(key).get_object(Bucket=f"{name}-files", Key="k")["Body"].read() == b"mine"
+        other.run_json("user", "suspend", name)
+        with refused("InvalidAccessKeyId", 403):
+            creator.client(key).get_object(Bucket=f"{name}-files", Key="k")
+
+
+def check_that_an_application_moves_between_releases(cluster, directory):
+    install(cluster[0], "notes", shell_image(directory / "notes.tar"), "--disk", 128)
+    visited = []
+    for number in 1, 2:
+        before = owner(cluster, "notes")
+        visited.append(str(before))
+        result = cluster[before].trousseau("exec", "notes", "--", "busybox", "sh", "-c", append_and_sync(before, "log"))
+        assert result.returncode == 0, result.stderr
+        cluster[before].run_json("move", "notes", f"n{number}")
+        assert owner(cluster, "notes") == number
+        assert cluster[number].trousseau("exec", "notes", "--", "busybox", "cat", "/srv/log").stdout.split() == visited
 
 
 def check_that_users_wait_for_the_upgrade(home):

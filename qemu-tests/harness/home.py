@@ -294,6 +294,12 @@ class Home(Store):
         self.launcher.stdout.close()
         return status
 
+    def switch_program(self, built, await_ready=True):
+        """Restarts the node with another program."""
+        assert self.stop() == 0
+        self.program = built
+        self.run(await_ready)
+
     def certificate_authority(self, within=30):
         """Waits until the local CA exists, and returns its certificate in PEM."""
         return wait_until(lambda: self.trousseau("certificate", "authority").stdout, within, self.log)

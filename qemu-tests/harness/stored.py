@@ -20,10 +20,13 @@ from home import REPOSITORY, Home, program, s3_client, wait_until
 from samples import MIB, PART_MIN, bytes_of, refused
 
 RELEASED = REPOSITORY / "qemu-tests/released"
-RELEASE_0_1, RELEASE_0_2 = "85fcad5", "ad8588a"
+RELEASES = (RELEASED / "commits").read_text().split()
+"""The released commits, oldest first. Only long tests run other programs than the last."""
+RELEASE_0_1, RELEASE_0_2, RELEASE_0_3 = RELEASES
 CLUSTER_PORT = 3990
 """The base port of a stored cluster. Its nodes find each other on the ports that follow it."""
 FREE_PORT_TIMEOUT = 300
+TAR = ["tar", "--zstd", "--numeric-owner", "--xattrs"]
 ALIAS = "www.example.org"
 QUOTA_OBJECTS = 1_000
 LOCKED_UNTIL = datetime.datetime(2056, 1, 1, tzinfo=datetime.UTC)
@@ -234,7 +237,7 @@ def description(name):
 
 def unpack(name, directory):
     directory.mkdir()
-    subprocess.run(["tar", "--zstd", "-xpf", RELEASED / f"{name}.tar.zst", "-C", directory], check=True)
+    subprocess.run([*TAR, "-xpf", RELEASED / f"{name}.tar.zst", "-C", directory], check=True)
 
 
 def is_free(port):
@@ -256,15 +259,19 @@ def home_of(name):
     return home
 
 
-def run_command(home, *args):
-    """Runs a command on the only or first node; returns the parsed output."""
+def command_output(home, *args):
+    """Runs a command on the only or first node."""
     first = home.data / "n1"
     data = first if first.exists() else home.data
-    result = subprocess.run(
-        [program(), "--data", data, *map(str, args), "--json"], capture_output=True, text=True, timeout=60
-    )
+    command = [program(), "--data", data, *map(str, args)]
+    result = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=300)
     assert result.returncode == 0, result.stderr
-    return json.loads(result.stdout)
+    return result.stdout
+
+
+def run_command(home, *args):
+    """Like `command_output`, with the parsed output of --json."""
+    return json.loads(command_output(home, *args, "--json"))
 
 
 def save_release_data(name):
@@ -274,7 +281,7 @@ def save_release_data(name):
         expected = fill(home)
         expected |= {"access_key": home.ready["access_key"], "secret_key": home.ready["secret_key"]}
         assert home.stop() == 0
-        subprocess.run(["tar", "--zstd", "-cSpf", RELEASED / f"{name}.tar.zst", "-C", home.data, "."], check=True)
+        subprocess.run([*TAR, "-cSpf", RELEASED / f"{name}.tar.zst", "-C", home.data, "."], check=True)
         (RELEASED / f"{name}.json").write_text(json.dumps(expected, indent=1) + "\n")
 
 

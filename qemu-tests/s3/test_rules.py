@@ -47,12 +47,6 @@ def with_two_statements(bucket):
     return f'{{"Statement": {deny},\n"Statement": {allow}}}'
 
 
-def upgrade(home):
-    assert home.stop() == 0
-    home.program = program()
-    home.run()
-
-
 def test_unfinished_uploads_count_towards_the_quota(home, s3, bucket):
     home.run_json("bucket", "quota", bucket, "--max-size", "3MiB")
     s3.put_object(Bucket=bucket, Key="source", Body=bytes(MIB))
@@ -72,6 +66,7 @@ def test_unfinished_uploads_count_towards_the_quota(home, s3, bucket):
     s3.put_object(Bucket=bucket, Key="large", Body=bytes(2 * MIB))
 
 
+@pytest.mark.long
 def test_uploads_count_once_the_whole_cluster_is_upgraded(release_0_2):
     with MixedCluster([program(), release_0_2]) as cluster:
         new, old = cluster.add("z0"), cluster.add("z1")
@@ -82,7 +77,7 @@ def test_uploads_count_once_the_whole_cluster_is_upgraded(release_0_2):
         for number, home in enumerate(cluster, 1):
             home.s3.upload_part(**upload, PartNumber=number, Body=bytes(1024))
         assert unfinished(new, "home") == (None, None)
-        upgrade(old)
+        old.switch_program(program())
 
         def is_counted(home):
             try:
@@ -98,20 +93,16 @@ def test_uploads_count_once_the_whole_cluster_is_upgraded(release_0_2):
             wait_until(lambda: unfinished(home, "home") == (1, 2048), 60, "`bucket info` shows them")
 
 
+@pytest.mark.long
 def test_downgrade_to_0_2_works_until_uploads_are_counted(release_0_2):
-    def switch(home, built, await_ready=True):
-        assert home.stop() == 0
-        home.program = built
-        home.run(await_ready)
-
     with Home.start() as home:
         home.put("large", bytes(MIB))
-        switch(home, release_0_2)
+        home.switch_program(release_0_2)
         assert home.get("large") == bytes(MIB)
-        switch(home, program())
+        home.switch_program(program())
         home.run_json("bucket", "quota", "home", "--max-size", "5MiB")
         home.s3.upload_part(**upload_of(home.s3, "home"), PartNumber=1, Body=b"part")
-        switch(home, release_0_2, await_ready=False)
+        home.switch_program(release_0_2, await_ready=False)
         wait_until(lambda: "is of form 8" in home.log(), 30, home.log)
         home.kill_tree()
         home.program = program()
@@ -128,6 +119,7 @@ def test_new_policy_with_a_mistake_is_refused(home, s3, bucket, tmp_path):
         assert result.returncode == 1 and "Statement 2" in result.stderr, resource
 
 
+@pytest.mark.long
 def test_stored_policy_with_a_mistake_works_and_is_reported(release_0_2, tmp_path):
     with Home.start(built=release_0_2) as home:
         home.put("k", b"data")
@@ -135,7 +127,7 @@ def test_stored_policy_with_a_mistake_works_and_is_reported(release_0_2, tmp_pat
         file = key_policy(tmp_path / "policy", "arn:aws:s3::home/*")
         home.run_json("key", "policy", key["access_key"], "--file", file)
         home.s3.put_bucket_policy(Bucket="home", Policy=with_two_statements("home"))
-        upgrade(home)
+        home.switch_program(program())
         home.run_json("backup", tmp_path / "backup")
         with Home.start() as restored:
             restored.run_json("restore", tmp_path / "backup")

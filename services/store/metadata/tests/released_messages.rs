@@ -26,9 +26,10 @@ use protocol::peers::{PeersAnswer, PeersCall};
 use serde::{Serialize, de::DeserializeOwned};
 use std::fmt::{Debug, Write};
 
-const RELEASED: [&str; 2] = [
+const RELEASED: [&str; 3] = [
     include_str!("released/85fcad5.txt"),
     include_str!("released/ad8588a.txt"),
+    include_str!("released/11a62333.txt"),
 ];
 
 /// An action for each kind of message.
