@@ -12,9 +12,11 @@ import urllib3
 from botocore.exceptions import ClientError
 
 from cluster import Cluster, Writers
-from home import Home, wait_until
+from home import Home, program, wait_until
+from mixed_cluster import MixedCluster
 from other_stores import Garage, Minio
 from samples import KIB, MIB, PART_MIN, bytes_of
+from stored import released_program
 
 ODD_KEYS = ["a b+c%20d", "ü/日本語", "dir/", "x&y<z>?#=", "empty"]
 CORS = {"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["https://example.org"]}]}
@@ -385,6 +387,16 @@ def test_leading_slashes_resolve_as_in_the_old_store(request, kind, tmp_path):
             assert status_of(call, **at, Key="/private/a") == 403
         assert status_of(s3.copy_object, **at, Key="leak", CopySource="media//private/a") == 403
         assert s3.delete_objects(**at, Delete={"Objects": [{"Key": "/private/a"}]})["Errors"]
+
+
+@pytest.mark.long
+def test_cluster_with_release_0_3_imports_and_warns_of_slashes(minio):
+    minio.s3.create_bucket(Bucket="mixed")
+    minio.s3.put_object(Bucket="mixed", Key="/a", Body=b"photo")
+    with MixedCluster.of(2, builds=[program(), released_program("11a62333")]) as cluster:
+        assert "leading slash" in str(run_import(cluster[0], minio, "s3://mixed", "--finish")["warnings"])
+        for home in cluster:
+            assert [status_of(home.s3.head_object, Bucket="mixed", Key=key) for key in ("a", "/a")] == [200, 404]
 
 
 @pytest.mark.parametrize("name", ["deleted-parent", "live-parent"])

@@ -6,8 +6,8 @@ use crate::content::{abort_uploads, random};
 use crate::plan::{self, Target};
 use crate::settings::Settings;
 use crate::{
-    BucketImport, Failure, KeyList, Node, Progress, Record, Report, Result, Source, records,
-    slashes, with_context,
+    BucketImport, Failure, KeyList, Node, Progress, Record, Report, Result, Source, hidden,
+    records, slashes, with_context,
 };
 use futures_util::{StreamExt, stream};
 use protocol::Channel;
@@ -256,6 +256,12 @@ impl Session<'_> {
         };
         let before = record.clone();
         record.is_minio = record.is_minio || source.is_minio().await?;
+        let named = self.arguments.keys.of(&target.name);
+        let may_miss_keys = record.is_minio && named.is_empty();
+        // The comparison warns, too, but then the import may have ended.
+        if may_miss_keys && matches!(mode, Mode::Copy | Mode::ReadThrough) {
+            self.progress.warn(&bucket.name, hidden::WARNING);
+        }
         let has_settings = self
             .settings
             .carry_over(&mut record, mode != Mode::Check)
@@ -288,7 +294,6 @@ impl Session<'_> {
                 "reading through fails; see `trousseau logs importer`",
             ));
         }
-        let named = self.arguments.keys.of(&target.name);
         if mode != Mode::Check {
             if !old.copy_prefix("").await? {
                 return Ok(());
@@ -303,7 +308,7 @@ impl Session<'_> {
             local,
             reads_content: self.arguments.reads_content,
             repairs: mode == Mode::Finish,
-            may_miss_keys: record.is_minio && named.is_empty(),
+            may_miss_keys,
         };
         if mode != Mode::Copy && comparison.run().await? && has_settings && mode == Mode::Finish {
             records::set_finished(node, bucket.id, true).await?;

@@ -12,6 +12,8 @@ use s3_wire::dates::parse_http_date;
 use s3_wire::names::check_key;
 use std::collections::BTreeMap;
 
+pub(crate) const WARNING: &str = "MinIO does not list an object a/b while a exists or has a delete marker. Such objects cannot be found by listing, and are missing here if there are any. To copy them, add --keys to --finish: see docs/operations/import.md#objects-that-minio-does-not-list";
+
 /// The file of `--keys`: the keys of each old bucket.
 #[derive(Debug, Default)]
 pub struct KeyList(BTreeMap<String, Vec<String>>);
@@ -131,8 +133,7 @@ impl BucketImport<'_> {
         let (name, Some(newest)) = (&self.bucket.name, pair.old.first()) else {
             return;
         };
-        let text = "MinIO does not list an object a/b while a exists or has a delete marker. Such objects cannot be found by listing, and are missing here if there are any. --keys copies them (with --again after --finish): see docs/operations/import.md#objects-that-minio-does-not-list";
-        self.progress.warn(name, text);
+        self.progress.warn(name, WARNING);
         if newest.object.is_none() && !pair.key.ends_with('/') {
             let text = "Below a deleted key, so MinIO does not list any objects that are there";
             self.progress.warn(&format!("{name}/{}/", pair.key), text);
@@ -155,7 +156,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_line_of_a_key_list_is_dropped(text in "([aé./\n]|/xl.meta|__XLDIR__){0,20}") {
+        fn no_line_of_a_key_list_is_dropped(text in "([aé./\n]|/xl[.]meta|__XLDIR__){0,20}") {
             if let Ok(list) = KeyList::parse(&text) {
                 assert_eq!(list.0.values().flatten().count(), text.split_whitespace().count());
             }
