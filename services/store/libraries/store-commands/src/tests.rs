@@ -294,9 +294,9 @@ fn bucket_gets_an_alias_a_quota_and_a_web_site() {
                 quota
             })
         );
-        // The policy comes first, so that the site is readable as soon as it exists.
+        // The policy comes last, so that a refused site leaves the objects private.
         assert!(
-            public(&changes[3]) && website(&changes[4]) && changes.len() == 5,
+            website(&changes[3]) && public(&changes[4]) && changes.len() == 5,
             "{changes:?}"
         );
         let (status, why) =

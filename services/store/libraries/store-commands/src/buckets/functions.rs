@@ -168,7 +168,10 @@ pub(super) async fn programs_of(
     console: &Console,
     name: &str,
 ) -> Result<Option<Bucket>, CommandError> {
-    let (source, kinds) = find(console, name).await?;
+    let found = access_keys::authorize(console, None, Some(name)).await?;
+    let (Some(source), kinds) = (found.bucket, found.documents.kinds) else {
+        return Ok(None);
+    };
     let found = access_keys::authorize(console, None, Some(&bucket_for(&source.name))).await?;
     let found = found.bucket.map(|bucket| (bucket, found.documents.kinds));
     let Some((programs, _)) = found.filter(|found| is_bucket_for(found, (&source, kinds))) else {
