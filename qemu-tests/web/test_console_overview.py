@@ -9,7 +9,7 @@ from playwright.sync_api import expect
 
 from cluster import Cluster
 from console import ConsoleUser, browser_profile, console_options, launch_chromium, node_fixtures
-from guests import HTTPD, get, image
+from guests import HTTPD, get, image, install
 from home import Home, wait_until
 from ports import free_port
 from registry import Registry
@@ -212,6 +212,19 @@ def test_risky_setting_is_undone_unless_confirmed(home, log_in):
     operator.submit("Apply")
     operator.do("Keep the change")
     assert "s3.example.org" not in saved.read_text()
+
+
+def test_crash_loop_is_shown(home, log_in, tmp_path):
+    back = {"image": "a:1", "restart": "always", "command": ["sleep 3; exit 1"]}
+    (compose := tmp_path / "compose.yaml").write_text(json.dumps({"services": {"web": {"image": "a:1"}, "back": back}}))
+    install(home, "shop", compose, image(tmp_path / "a.tar", HTTPD, name="a:1"))
+    operator = log_in(home)
+    operator.waits_for("The application shop is in a crash loop")
+    operator.go("Applications")
+    operator.waits_for("Crash loop")
+    operator.go("shop")
+    operator.waits_for("back · Crash loop")
+    home.run_json("uninstall", "shop")
 
 
 @pytest.mark.long
