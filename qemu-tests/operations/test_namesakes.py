@@ -94,6 +94,8 @@ def test_policies_and_acls_follow_the_person(home, tmp_path):
     run(home, "user delete ana", f"restore {tmp_path}/first --with-keys")
     assert run(home, "user info ana")["id"] == deleted["id"] != second_id
     assert (access(home, "of-first", first), access(home, "of-second", first)) == (GRANTED, set())
+    run(home, f"restore {tmp_path}/first --bucket of-first --as renamed --with-keys")
+    assert access(home, "renamed", first) == GRANTED
 
     with Home.start() as new:
         namesake = member(new, "ana")
@@ -169,17 +171,24 @@ def test_console_restores_a_deleted_bucket_completely(home):
     for grantee in "--user gus", "--group choir", "--user ida":
         run(home, f"bucket share docs {grantee} --read")
     home.s3.put_bucket_tagging(Bucket="docs", Tagging={"TagSet": (tags := [{"Key": "a", "Value": "b"}])})
+    run(home, "function allow docs")
+    home.put("a", bucket="functions-docs")
+    (functions_key,) = (key["access_key"] for key in run(home, "key list") if key["name"].startswith("functions-"))
     (target := home.directory / "backups").mkdir()
     run(home, f"config set backup.target={target}")
     wait_until_passes(lambda: wait_for_backup(home, "backup_problem"))  # The node restarts.
     run(home, "backup now --new")
     wait_for_backup(home)
-    delete_bucket(home, "docs")
+    run(home, "function deny docs")
+    for bucket in "functions-docs", "docs":
+        delete_bucket(home, bucket)
     run(home, "user delete ida")
 
     output = restore()
     assert all(can_read(home, key, "docs.example.net") for key in (owner, friend, singer, application))
     assert home.s3.get_bucket_tagging(Bucket="docs")["TagSet"] == tags
+    assert can_read(home, owner, "functions-docs")
+    assert functions_key in str(run(home, "bucket key list functions-docs"))
     assert "user ida" in output and "--with-keys" not in output
     assert home.trousseau("user", "info", "ida").returncode == 1
 

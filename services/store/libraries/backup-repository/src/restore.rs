@@ -6,6 +6,7 @@
 //! resume an interrupted restore.
 
 mod buckets;
+mod functions;
 mod identities;
 mod keys;
 mod objects;
@@ -98,14 +99,30 @@ pub(crate) async fn restore(
         result: RestoreResult::default(),
     };
 
+    let is_recreated = |copy: &BucketCopy| {
+        let name = &copy.bucket.name;
+        existing
+            .get(name)
+            .is_none_or(|known| known.hash_key == progress.hash_key(name))
+    };
+    let functions = copies
+        .first()
+        .filter(|copy| arguments.is_console && arguments.name.is_none() && is_recreated(copy))
+        .and_then(|copy| functions::of(backup, copy));
+    let (programs, functions_key) = functions
+        .filter(|(programs, _)| is_recreated(programs))
+        .unzip();
+
     restore.kms_keys(&backup.kms_keys).await?;
     let keys = keys::select_keys(backup, &arguments.buckets);
-    let mut rights = restore.access_keys(&keys, &progress).await?;
+    let mut rights = restore
+        .access_keys(&keys, functions_key.as_deref(), &progress)
+        .await?;
     if is_full_restore {
         restore.vault(&backup.vault).await?;
     }
     let mut destinations = Vec::new();
-    for copy in copies {
+    for copy in copies.into_iter().chain(programs) {
         let name = arguments.name.as_ref().unwrap_or(&copy.bucket.name);
         let opened = restore.open_bucket(copy, name, &existing, &progress, &mut rights);
         destinations.extend(opened.await?);

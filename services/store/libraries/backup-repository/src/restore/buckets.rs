@@ -12,6 +12,7 @@ use protocol::metadata::request::{
     PutVersioning, SetBucketSetting, SetQuota, SetRights,
 };
 use protocol::metadata::{Bucket, MetadataError, Quota, Rights, Versioning};
+use s3_wire::policy::rename_bucket;
 use std::collections::HashMap;
 
 /// The bucket settings that grant access.
@@ -232,10 +233,13 @@ impl Restore<'_> {
         if !destination.is_new && self.node.get(present).await?.is_some() {
             return Ok(());
         }
-        let document = match self.is_dry_run {
+        let mut document = match self.is_dry_run {
             true => document.into(),
             false => self.identities.setting(kind, document).await?,
         };
+        if kind == SettingKind::Policy && *name != destination.copy.bucket.name {
+            document = rename_bucket(&String::from_utf8_lossy(&document), name).into();
+        }
         let change = SetBucketSetting {
             name: name.clone(),
             bucket,

@@ -92,10 +92,12 @@ impl Restore<'_> {
     }
 
     /// Creates the access keys that are missing on the node, with their policies. A key whose name
-    /// is taken gets a suffix. Returns the node's resulting set of keys.
+    /// is taken gets a suffix. Returns the node's resulting set of keys. `functions_key` needs no
+    /// `--with-keys`, because no client has it.
     pub(super) async fn access_keys(
         &mut self,
         copies: &[&KeyCopy],
+        functions_key: Option<&str>,
         progress: &Progress<'_>,
     ) -> Result<RightsByKey> {
         let (mut names, mut unfinished, mut known) =
@@ -119,7 +121,7 @@ impl Restore<'_> {
                 }
                 let kind = if key.root { "root key" } else { "access key" };
                 let description = format!("create the {kind} {access_key} ({:?})", key.name);
-                if !self.with_keys {
+                if !self.with_keys && functions_key != Some(&access_key) {
                     self.result.withheld.push(description);
                     continue;
                 }

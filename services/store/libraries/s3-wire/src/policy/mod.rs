@@ -21,7 +21,7 @@ mod tests;
 pub use actions::{ResourceType, action, implemented_actions};
 pub use conditions::EXISTING_TAG;
 pub use pattern::matches;
-pub use renaming::rename_users;
+pub use renaming::{rename_bucket, rename_users};
 
 use crate::error::{ErrorCode, S3Error};
 use conditions::Condition;

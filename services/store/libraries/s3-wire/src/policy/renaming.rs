@@ -1,7 +1,7 @@
-//! Replaces the names of users in the text of a policy, and leaves all other text as written.
+//! Replaces the names of users or of the bucket in a policy, and leaves all other text as written.
 
-use super::POLICY_BYTES_MAX;
 use super::parse::user_of_arn;
+use super::{ARN, POLICY_BYTES_MAX};
 use serde_json::{Deserializer, Value};
 
 /// A name that no user has, and that is not longer than any name.
@@ -10,11 +10,11 @@ const NOBODY: &str = "#";
 /// Replaces each name in a principal, or in a condition on the caller's name, for which `rename`
 /// returns a new one. If the policy would become too long, the names that grow match nobody.
 pub fn rename_users(policy: &str, rename: impl Fn(&str) -> Option<String>) -> String {
-    let renamed = replace(policy, &rename);
+    let renamed = replace_names(policy, &rename);
     if renamed.len() <= POLICY_BYTES_MAX {
         return renamed;
     }
-    replace(policy, &|name| {
+    replace_names(policy, &|name| {
         rename(name).map(|new| match new.len() > name.len() {
             true => NOBODY.into(),
             false => new,
@@ -22,7 +22,32 @@ pub fn rename_users(policy: &str, rename: impl Fn(&str) -> Option<String>) -> St
     })
 }
 
-fn replace(policy: &str, rename: &dyn Fn(&str) -> Option<String>) -> String {
+/// Makes a bucket's policy that of the bucket `name`. A policy with the resources of another bucket
+/// is invalid, and denies everything.
+pub fn rename_bucket(policy: &str, name: &str) -> String {
+    replace_values(policy, &|field, text| {
+        let resource = text
+            .strip_prefix(ARN)
+            .filter(|_| matches!(field, "resource" | "notresource"))?;
+        let (bucket, path) = resource.split_at(resource.find('/').unwrap_or(resource.len()));
+        let wildcard = if bucket.ends_with('*') { "*" } else { "" };
+        Some(format!("{ARN}{name}{wildcard}{path}"))
+    })
+}
+
+fn replace_names(policy: &str, rename: &dyn Fn(&str) -> Option<String>) -> String {
+    replace_values(policy, &|field, text| {
+        let name = match field {
+            "aws" | "aws:principalarn" => user_of_arn(text)?,
+            "aws:username" => text,
+            _ => return None,
+        };
+        Some([text.strip_suffix(name)?, &rename(name)?].concat())
+    })
+}
+
+/// Calls `replace` with the lower-case name of each field, and each string in its value.
+fn replace_values(policy: &str, replace: &dyn Fn(&str, &str) -> Option<String>) -> String {
     let (mut output, mut rest, mut field) = (String::new(), policy, String::new());
     while let Some(start) = rest.find('"') {
         let (before, from_quote) = rest.split_at(start);
@@ -31,17 +56,12 @@ fn replace(policy: &str, rename: &dyn Fn(&str) -> Option<String>) -> String {
             break;
         };
         let (literal, after) = from_quote.split_at(strings.byte_offset());
-        let is_field = after.trim_start().starts_with(':');
-        if is_field {
+        let new = if after.trim_start().starts_with(':') {
             field = text.to_ascii_lowercase();
-        }
-        let name = match field.as_str() {
-            _ if is_field => None,
-            "aws" | "aws:principalarn" => user_of_arn(&text),
-            "aws:username" => Some(text.as_str()),
-            _ => None,
+            None
+        } else {
+            replace(&field, &text)
         };
-        let new = name.and_then(|name| Some([text.strip_suffix(name)?, &rename(name)?].concat()));
         output += before;
         output += &new.map_or_else(|| literal.into(), |new| Value::from(new).to_string());
         rest = after;
