@@ -12,8 +12,9 @@ use metadata_raft::Group;
 use metadata_raft::first_release;
 use protocol::block::Epoch;
 use protocol::bucket_settings::{Lifecycle, SettingKind};
+use protocol::metadata::identity::FIRST_USER_PREFIX;
 use protocol::metadata::request::GetUsage;
-use protocol::metadata::scope::{CLUSTER, KEYS, NODE, OBJECTS};
+use protocol::metadata::scope::{BACKUP, CLUSTER, KEYS, NODE, OBJECTS};
 use protocol::metadata::{
     Answer, AttributeChange, BucketId, BucketUsage, Call, Change, Encryption, KeySource, KmsKey,
     MetadataError, Operation, Reply, Request, UserChange, UserRead,
@@ -55,6 +56,15 @@ impl Service {
         {
             call.operation = substitute;
         }
+        let scope = match &call.operation {
+            // The only scope in which leaders of both release 0.3 and 0.4 accept this entry.
+            Operation::Change(Change::PutVaultEntry(entry))
+                if entry.name.starts_with(FIRST_USER_PREFIX) =>
+            {
+                BACKUP
+            }
+            _ => scope,
+        };
         if needs_release_0_2(&call.operation) {
             self.check_releases(&call.operation).await?;
         }
