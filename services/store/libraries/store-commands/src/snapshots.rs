@@ -1,5 +1,7 @@
 //! `snapshot`: point-in-time snapshots of a bucket, and restoring them.
 
+mod deploys;
+
 use crate::buckets::{self, find};
 use crate::caller;
 use command_syntax::{Audience, admin, duration_ms, inspect};
@@ -118,6 +120,7 @@ async fn delete(console: &Console, bucket: &str, name: &str) -> Answer {
         snapshot: found.number,
     };
     buckets::change(console, &bucket.name, change).await?;
+    deploys::delete(console, &bucket, &found).await?;
     let sentence = format!("Deleted snapshot {name} of bucket {}.", bucket.name);
     done(sentence, json!({"deleted": name}))
 }
@@ -184,7 +187,12 @@ async fn create_snapshot(
         name,
         until_ms: for_ms.map(|ms| runtime::unix_ms().saturating_add(ms)),
     };
-    buckets::change(console, &bucket.name, change).await
+    let site = deploys::current(console, bucket).await?;
+    let snapshot = buckets::change(console, &bucket.name, change).await?;
+    if let Some(state) = site {
+        deploys::save(console, bucket, &snapshot, &state).await?;
+    }
+    Ok(snapshot)
 }
 
 async fn restore(console: &Console, bucket: &str, name: &str, prefix: &str) -> Answer {
@@ -196,6 +204,8 @@ async fn restore(console: &Console, bucket: &str, name: &str, prefix: &str) -> A
     }
     let before = format!("before-restore-{}", time_as_name());
     let before = create_snapshot(console, &bucket, before, Some(BEFORE_RESTORE_MS)).await?;
+    // Visitors leave the live deploy before its files are deleted.
+    deploys::restore(console, &bucket, &snapshot, prefix).await?;
     let start = Instant::now();
     let (mut total, mut after) = (0, None);
     loop {
@@ -224,8 +234,10 @@ async fn restore(console: &Console, bucket: &str, name: &str, prefix: &str) -> A
             )));
         }
     }
+    // A deploy that finished in the meantime may have lost its files.
+    let site = deploys::restore(console, &bucket, &snapshot, prefix).await?;
     let sentence = format!(
-        "Restored bucket {} to snapshot {name}; {} changed. Snapshot {} keeps the previous state for 7 days.",
+        "Restored bucket {} to snapshot {name}; {} changed. Snapshot {} keeps the previous state for 7 days.{site}",
         bucket.name,
         count(total, "object"),
         before.name

@@ -104,6 +104,21 @@ impl State {
         from_live.skip(1).find(|deploy| deploy.expires_ms.is_none())
     }
 
+    /// This state with only some of its deploys. If the live one is not among them, the nearest
+    /// earlier one takes its place.
+    #[must_use]
+    pub fn only(&self, is_kept: impl Fn(&Deploy) -> bool) -> Self {
+        let mut state = self.clone();
+        state
+            .deploys
+            .retain(|deploy| is_kept(deploy) || Some(&deploy.id) == self.live.as_ref());
+        if !state.live().is_some_and(&is_kept) {
+            state.live = state.previous().map(|deploy| deploy.id.clone());
+        }
+        state.deploys.retain(is_kept);
+        state
+    }
+
     /// Adds a deploy, and makes it live unless it is a preview.
     pub fn add(&mut self, deploy: Deploy, now_ms: u64) -> Result<(), String> {
         let (id, is_preview) = (deploy.id.clone(), deploy.expires_ms.is_some());
