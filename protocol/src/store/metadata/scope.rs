@@ -239,11 +239,11 @@ impl UserChange {
             | Self::DeleteUser { .. }
             | Self::CreateUserKey { .. }
             | Self::DeleteUserKey { .. }
-            | Self::DeleteGroup { .. }
-            | Self::SetMember { .. } => &[KEYS],
-            Self::CreateGroup { .. } | Self::ShareBucket { .. } | Self::SetBucketOwner { .. } => {
-                &[KEYS, BACKUP]
-            }
+            | Self::DeleteGroup { .. } => &[KEYS],
+            Self::CreateGroup { .. }
+            | Self::SetMember { .. }
+            | Self::ShareBucket { .. }
+            | Self::SetBucketOwner { .. } => &[KEYS, BACKUP],
             Self::CreateOpenIdUser { .. } | Self::PutLogin { .. } | Self::CreateSession { .. } => {
                 &[ACCOUNTS]
             }

@@ -5,6 +5,7 @@ use crate::node::{Node, OWN_ENTRIES, unexpected};
 use crate::records::{Backup, BucketCopy, KeyCopy, Loss, Record, Scope};
 use crate::repository::Repository;
 use crate::secret::Id;
+use crate::sites::Deploys;
 use crate::snapshots::Snapshots;
 use crate::volumes::committed_snapshot;
 use crate::{Failure, Result};
@@ -51,9 +52,16 @@ pub(crate) async fn backup(
         }
     }
     snapshots.drop_abandoned(node, &buckets).await?;
-    let (buckets, omitted): (Vec<_>, Vec<_>) = buckets
-        .into_iter()
-        .partition(|bucket| chosen.is_empty() || chosen.contains(&bucket.name));
+    let programs = Vec::from_iter(
+        chosen
+            .iter()
+            .map(|name| protocol::functions::bucket_for(name)),
+    );
+    let (buckets, omitted): (Vec<_>, Vec<_>) = buckets.into_iter().partition(|bucket| {
+        chosen.is_empty()
+            || chosen.contains(&bucket.name)
+            || bucket.owner.is_empty() && programs.contains(&bucket.name)
+    });
     let origin = node.create_origin().await?;
     let mut progress = Progress {
         interval: progress_interval,
@@ -116,9 +124,13 @@ async fn copy_all(
         };
         taken.extend(snapshot.map(|snapshot| (bucket, snapshot)));
     }
+    // Snapshots contain no settings, so read those before the copying, which can take hours.
     let mut copies = Vec::new();
-    for (bucket, snapshot) in &taken {
-        copies.push(copy_bucket(node, repository, bucket, snapshot, progress).await?);
+    for (bucket, _) in &taken {
+        copies.push(settings(node, bucket).await?);
+    }
+    for (copy, (_, snapshot)) in copies.iter_mut().zip(&taken) {
+        copy_objects(node, repository, copy, snapshot, progress).await?;
     }
     Ok(Backup {
         at_ms,
@@ -206,14 +218,14 @@ impl Progress {
     }
 }
 
-async fn copy_bucket(
+async fn copy_objects(
     node: &Node,
     repository: &mut Repository,
-    bucket: &Bucket,
+    copy: &mut BucketCopy,
     snapshot: &Snapshot,
     progress: &mut Progress,
-) -> Result<BucketCopy> {
-    let mut copy = settings(node, bucket).await?;
+) -> Result<()> {
+    let (bucket, mut deploys) = (&copy.bucket, Deploys::of(copy));
     let mut chunk: Vec<Record> = Vec::new();
     let (mut chunk_bytes, mut after) = (0, None);
     loop {
@@ -241,6 +253,7 @@ async fn copy_bucket(
                     .unsaved
                     .push(Loss::for_version(&bucket.name, &version, &reason));
             }
+            deploys.note_saved(&version.key);
             copy.versions += 1;
             copy.bytes += object.map_or(0, |object| object.size);
             progress.versions += 1;
@@ -265,7 +278,8 @@ async fn copy_bucket(
     if !chunk.is_empty() {
         copy.chunks.push(add_chunk(repository, &chunk)?);
     }
-    Ok(copy)
+    deploys.remove_missing(copy);
+    Ok(())
 }
 
 fn add_chunk(repository: &mut Repository, chunk: &[Record]) -> Result<Id> {

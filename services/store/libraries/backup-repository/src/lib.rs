@@ -31,6 +31,7 @@ mod repository;
 mod restore;
 mod scheduled;
 mod secret;
+mod sites;
 mod snapshots;
 mod storage;
 mod targets;

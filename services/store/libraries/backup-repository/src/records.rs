@@ -6,6 +6,7 @@ use crate::repository::Repository;
 use crate::secret::{Format, Id};
 use crate::users::UserCopies;
 use protocol::block::BlockRef;
+use protocol::bucket_settings::SettingKind;
 use protocol::metadata::{
     AccessKey, Bucket, Content, KmsKey, Notification, ObjectLock, Part, Quota, Rights,
     StoredVersion, VaultEntry, Versioning,
@@ -108,6 +109,16 @@ pub(crate) struct BucketCopy {
     pub(crate) bytes: u64,
     /// The IDs of pieces that each contain a list of [`Record`]s.
     pub(crate) chunks: Vec<Id>,
+}
+
+impl BucketCopy {
+    pub(crate) fn setting(&self, kind: SettingKind) -> Option<&[u8]> {
+        let found = self
+            .settings
+            .iter()
+            .find(|(number, _)| *number == kind.number());
+        found.map(|(_, document)| document.as_slice())
+    }
 }
 
 /// An entry in a chunk.

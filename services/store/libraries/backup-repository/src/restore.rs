@@ -99,20 +99,14 @@ pub(crate) async fn restore(
         result: RestoreResult::default(),
     };
 
-    let is_recreated = |copy: &BucketCopy| {
-        let name = &copy.bucket.name;
-        existing
-            .get(name)
-            .is_none_or(|known| known.hash_key == progress.hash_key(name))
+    let (copies, functions_key) = match arguments.name {
+        Some(_) => (copies, None),
+        None => {
+            restore
+                .with_programs(backup, &copies, &existing, &progress)
+                .await?
+        }
     };
-    let functions = copies
-        .first()
-        .filter(|copy| arguments.is_console && arguments.name.is_none() && is_recreated(copy))
-        .and_then(|copy| functions::of(backup, copy));
-    let (programs, functions_key) = functions
-        .filter(|(programs, _)| is_recreated(programs))
-        .unzip();
-
     restore.kms_keys(&backup.kms_keys).await?;
     let keys = keys::select_keys(backup, &arguments.buckets);
     let mut rights = restore
@@ -122,7 +116,7 @@ pub(crate) async fn restore(
         restore.vault(&backup.vault).await?;
     }
     let mut destinations = Vec::new();
-    for copy in copies.into_iter().chain(programs) {
+    for copy in copies {
         let name = arguments.name.as_ref().unwrap_or(&copy.bucket.name);
         let opened = restore.open_bucket(copy, name, &existing, &progress, &mut rights);
         destinations.extend(opened.await?);

@@ -8,11 +8,11 @@ use crate::records::{BucketCopy, Loss};
 use crate::{Failure, Result, with_context};
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::request::{
-    AddAlias, CreateBucket, GetBucketSetting, GetUsage, ListShares, PutNotification, PutObjectLock,
-    PutVersioning, SetBucketSetting, SetQuota, SetRights,
+    AddAlias, Authorize, CreateBucket, GetBucketSetting, GetUsage, ListShares, PutNotification,
+    PutObjectLock, PutVersioning, SetBucketSetting, SetQuota, SetRights,
 };
 use protocol::metadata::{Bucket, MetadataError, Quota, Rights, Versioning};
-use s3_wire::policy::rename_bucket;
+use s3_wire::policy::{Policy, PolicyOwner, rename_bucket};
 use std::collections::HashMap;
 
 /// The bucket settings that grant access.
@@ -25,7 +25,7 @@ const GRANTS: [SettingKind; 3] = [
 impl Restore<'_> {
     /// Whether an existing bucket is someone else's, who would receive the saved objects. The saved
     /// bucket itself is not if an operator has transferred it, except to a namesake of its owner.
-    async fn is_foreign(&self, known: &Bucket, saved: &Bucket) -> Result<bool> {
+    pub(super) async fn is_foreign(&self, known: &Bucket, saved: &Bucket) -> Result<bool> {
         let is_transferred = known.hash_key == saved.hash_key && known.owner != saved.owner;
         if is_transferred || self.identities.is_same_owner(&known.owner, &saved.owner) {
             return Ok(false);
@@ -38,6 +38,32 @@ impl Restore<'_> {
         Ok(shares
             .iter()
             .any(|(grantee, _)| self.identities.presence(grantee) != Presence::Same))
+    }
+
+    /// Whether a public bucket has taken the name of a private one.
+    async fn would_publish(&self, known: &Bucket, copy: &BucketCopy) -> Result<bool> {
+        let is_public = |policy: Option<&[u8]>| {
+            let policy =
+                policy.and_then(|text| Policy::parse(text, PolicyOwner::Bucket(&known.name)).ok());
+            policy.is_some_and(|policy| policy.is_public())
+        };
+        if known.name != copy.bucket.name
+            || known.hash_key == copy.bucket.hash_key
+            || is_public(copy.setting(SettingKind::Policy))
+                && copy.setting(SettingKind::SitePassword).is_none()
+        {
+            return Ok(false);
+        }
+        let (access_key, bucket) = (None, Some(known.name.clone()));
+        let current = self
+            .node
+            .get(Authorize { access_key, bucket })
+            .await?
+            .documents;
+        Ok(
+            is_public(current.bucket_policy.as_deref().map(str::as_bytes))
+                && !current.kinds.has(SettingKind::SitePassword),
+        )
     }
 
     /// Finds or creates the destination bucket `name`. `None` if another bucket has taken the name.
@@ -67,6 +93,11 @@ impl Restore<'_> {
                 if !is_created_by_restore && self.is_foreign(known, &copy.bucket).await? =>
             {
                 None
+            }
+            Some(known) if !is_created_by_restore && self.would_publish(known, copy).await? => {
+                let why = "it was private, and a public bucket now has its name; unpublish that one, or use --as with a new name";
+                self.result.lost.push(Loss::in_bucket(name, why));
+                return Ok(None);
             }
             Some(known) => Some(known.clone()),
             None => self.create_bucket(bucket, copy.lock.is_some()).await?,

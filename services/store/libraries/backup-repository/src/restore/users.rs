@@ -9,7 +9,7 @@ use protocol::bucket_settings::SettingKind;
 use protocol::metadata::identity::ID_SEPARATOR;
 use protocol::metadata::request::{
     Authorize, FindPolicies, ListShares, RestoreGroup, RestoreUser, SetBucketOwner,
-    SetBucketSetting, ShareBucket,
+    SetBucketSetting, SetMember, ShareBucket,
 };
 use protocol::metadata::{
     Grantee, MetadataError, PolicyHolder, Request, Rights, UserBackup, user_id,
@@ -41,7 +41,7 @@ impl Restore<'_> {
         for name in &copies.groups {
             let group = Grantee::Group(name.clone());
             if self.identities.presence(&group) == Presence::Same
-                || is_needed(&group.id()) && self.group(name).await?
+                || is_needed(&group.id()) && self.group(name, copies).await?
             {
                 known.insert(group.id());
             }
@@ -93,8 +93,9 @@ impl Restore<'_> {
         Ok(true)
     }
 
-    /// Creates a missing group. Returns false if its name is taken.
-    async fn group(&mut self, name: &str) -> Result<bool> {
+    /// Creates a missing group, with those of its members who exist. Returns false if its name is
+    /// taken.
+    async fn group(&mut self, name: &str, copies: &UserCopies) -> Result<bool> {
         if self.identities.presence(&Grantee::Group(name.into())) == Presence::Namesake {
             self.result.notes.push(format!(
                 "Skipped group {name} and its rights: the name now belongs to another group."
@@ -105,8 +106,26 @@ impl Restore<'_> {
             group: name.into(),
             created_ms: self.identities.group_created_ms(name),
         };
-        self.grant(format!("create the group {name}"), create, false)
-            .await
+        if !self
+            .grant(format!("create the group {name}"), create, false)
+            .await?
+        {
+            return Ok(false);
+        }
+        for UserBackup { user, .. } in &copies.users {
+            if user.groups.iter().any(|group| group == name)
+                && self.identities.presence(&Grantee::User(user.name.clone())) == Presence::Same
+            {
+                let add = SetMember {
+                    group: name.into(),
+                    user: user.name.clone(),
+                    is_member: true,
+                };
+                let description = format!("add the user {} to the group {name}", user.name);
+                self.grant(description, add, false).await?;
+            }
+        }
+        Ok(true)
     }
 
     /// Creates a missing user, as a member of those of their groups that are `known`. Returns
