@@ -1,6 +1,7 @@
 //! Installs and removes unmodified servers on a running node, and revokes their rights.
 
 mod backup;
+mod buckets;
 mod from_backup;
 mod kept_version;
 mod plan;
@@ -18,7 +19,7 @@ pub(crate) use sources::{Sources, is_image_name};
 use crate::cli::remote;
 
 use crate::output::Output;
-use crate::running_node::{self, READY_TIMEOUT, ServiceList, allow, field, query, reload};
+use crate::running_node::{self, READY_TIMEOUT, ServiceList, query, reload};
 use crate::stored_services::StoredServices;
 use crate::{extra_services, output};
 use pull::Downloads;
@@ -137,6 +138,7 @@ impl<'a> Installer<'a> {
     /// Shows the rights, asks the operator, and enables web sites if the server needs them.
     fn confirm(&self, options: &Installation) -> Result<(), String> {
         let server = &options.server;
+        self.check_buckets(options)?;
         self.check_rights(server)?;
         output::notice(&format!(
             "{} will be allowed to:\n{}",
@@ -173,10 +175,6 @@ impl<'a> Installer<'a> {
     /// Checks that the resources granted to the server exist and are not in use.
     fn check_rights(&self, server: &Server) -> Result<(), String> {
         let (previous, data) = (self.previous(&server.name), self.change.data(server));
-        for bucket in &server.buckets {
-            query(self.data, &["bucket", "info", bucket])
-                .map_err(|why| format!("--bucket {bucket}: {why}"))?;
-        }
         if let Some(folder) = &server.folder {
             // Checked here because a backup can also specify a folder, and an ssh administrator can
             // write backups.
@@ -242,9 +240,8 @@ impl<'a> Installer<'a> {
                 "`{right}` is not one of its rights. {name} is allowed to:\n{rights}"
             ));
         }
-        if let (["--bucket", bucket], Some((key, _))) = (right, &server.key) {
-            let args = ["key", "deny", key, "--bucket", bucket, "--read", "--write"];
-            query(self.data, &args)?;
+        if let ["--bucket", _] = right {
+            self.revoke_unlisted_buckets(&server)?;
         }
         self.publish(&server, true)?;
         self.commit(&server)?;
@@ -327,29 +324,6 @@ impl<'a> Installer<'a> {
             true => Ok(()),
             false => running_node::stop_process(self.data, &server.name),
         }
-    }
-
-    /// Creates an access key for this version, so that a failed update leaves no permissions
-    /// behind.
-    fn create_key(&self, server: &mut Server) -> Result<(), String> {
-        if server.buckets.is_empty() {
-            return Ok(());
-        }
-        let name = format!("server-{}-{}", server.name, runtime::unix_ms());
-        let created = query(self.data, &["key", "create", &name])?;
-        let key = field(&created, "access_key");
-        server.key = Some((key.into(), field(&created, "secret_key").into()));
-        for bucket in &server.buckets {
-            allow(self.data, key, bucket, &["--read", "--write"])?;
-        }
-        Ok(())
-    }
-
-    fn delete_key(&self, server: &Server) -> Result<(), String> {
-        server
-            .key
-            .iter()
-            .try_for_each(|(key, _)| query(self.data, &["key", "delete", key]).map(drop))
     }
 }
 

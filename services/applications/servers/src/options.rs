@@ -123,6 +123,8 @@ pub struct Installation {
     pub wait: Option<Duration>,
     /// Where its data is to be stored.
     pub storage: StorageOptions,
+    /// The values of `--bucket` in this command.
+    pub named_buckets: Vec<String>,
     /// Whether the server has no data yet.
     pub(crate) is_first: bool,
     /// The options that this command set explicitly.
@@ -264,7 +266,7 @@ impl Options {
             .map(|site| site.to_ascii_lowercase())
             .or(server.site);
         server.uses.extend(self.uses);
-        server.buckets.extend(self.buckets);
+        server.buckets.extend(self.buckets.iter().cloned());
         server.internet |= self.internet;
         server.folder = self.folder.or(server.folder);
         server.loopback_clients |= self.loopback_clients;
@@ -297,6 +299,7 @@ impl Options {
         }
         Ok(Installation {
             is_first,
+            named_buckets: self.buckets,
             storage: self.storage,
             chosen: ExplicitOptions {
                 memory: self.memory.is_some(),

@@ -188,19 +188,32 @@ pub struct Logging {
     pub access_key: String,
     /// Where the log goes.
     pub target: BucketLogging,
+    /// When the target bucket was created, and its owner as ACLs name them, both as they were when
+    /// logging was enabled. Release 0.3 does not record them.
+    pub recipient: Option<(u64, String)>,
 }
 
 impl Logging {
-    /// Encodes the setting for storage: the access key, a line feed, and XML.
+    /// Encodes the setting for storage: the access key, a line feed, and XML. The recipient is a
+    /// final XML comment, which earlier releases ignore.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let xml = BucketLogging::to_xml(Some(&self.target));
+        let mut xml = BucketLogging::to_xml(Some(&self.target));
+        if let Some((created_ms, owner)) = &self.recipient {
+            // A comment cannot contain two hyphens in a row.
+            xml += &format!("<!--{created_ms} {}-->", owner.replace('-', " "));
+        }
         format!("{}\n{xml}", self.access_key).into_bytes()
     }
 
     /// Parses the output of [`Self::to_bytes`].
     pub fn from_bytes(document: &[u8]) -> Option<Self> {
         let (access_key, xml) = std::str::from_utf8(document).ok()?.split_once('\n')?;
+        let recipient = xml.strip_suffix("-->").and_then(|rest| {
+            let (created_ms, owner) = rest.rsplit_once("<!--")?.1.split_once(' ')?;
+            Some((created_ms.parse().ok()?, owner.replace(' ', "-")))
+        });
         Some(Self {
+            recipient,
             access_key: access_key.to_owned(),
             target: BucketLogging::parse(xml.as_bytes()).ok()??,
         })

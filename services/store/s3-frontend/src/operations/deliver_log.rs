@@ -31,5 +31,18 @@ pub(crate) async fn deliver_log(
         let message = "The user who turned on logging has been deleted";
         return Err(S3Error::with(ErrorCode::InvalidAccessKeyId, message));
     }
+    // A transfer keeps the bucket's time of creation, and a restore keeps its owner.
+    let bucket = admission.bucket()?;
+    if let Some((created_ms, owner)) = &logging.recipient
+        && bucket.owning_user().is_some()
+        && bucket.created_ms != *created_ms
+        && acl_id(worker, &bucket.owner).await? != *owner
+    {
+        let message = "Another user's bucket now has the name of the target";
+        return Err(S3Error::with(
+            ErrorCode::InvalidTargetBucketForLogging,
+            message,
+        ));
+    }
     put_bytes(&Rc::new(admission), key, "text/plain", text.as_bytes()).await
 }

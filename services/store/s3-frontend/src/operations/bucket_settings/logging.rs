@@ -10,10 +10,12 @@ use object_http::access_lists::acl_id;
 use object_http::credentials::Logging;
 use object_http::response::{self, Response};
 use protocol::bucket_settings::SettingKind;
+use protocol::metadata::Bucket;
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::headers::ACCOUNT_ID;
 use s3_wire::names::check_key;
 use s3_wire::settings::{BucketLogging, LogSource};
+use std::rc::Rc;
 
 /// GetBucketLogging: where the access log of a bucket goes.
 pub(crate) async fn get(request: &mut Request<'_>) -> Result<Response, S3Error> {
@@ -29,11 +31,18 @@ pub(crate) async fn put(request: &mut Request<'_>) -> Result<Response, S3Error> 
     let target = BucketLogging::parse(&document)?;
     // Disabling a disabled log writes nothing, so it also works with nodes of release 0.1.
     if target.is_some() || read(request, SettingKind::Logging).await?.is_some() {
+        let mut recipient = None;
         if let Some(target) = &target {
-            check(request, target).await?;
+            let bucket = check(request, target).await?;
+            let owner = acl_id(request.admission.worker(), &bucket.owner).await?;
+            recipient = Some((bucket.created_ms, owner));
         }
         let access_key = acl_id(request.admission.worker(), request.admission.caller_id()).await?;
-        let logging = target.map(|target| Logging { access_key, target });
+        let logging = target.map(|target| Logging {
+            access_key,
+            target,
+            recipient,
+        });
         let document = logging.map(|logging| logging.to_bytes());
         write(request, SettingKind::Logging, document).await?;
     }
@@ -41,7 +50,7 @@ pub(crate) async fn put(request: &mut Request<'_>) -> Result<Response, S3Error> 
 }
 
 /// Checks that the caller may write to the target, since logs are delivered with its permissions.
-async fn check(request: &Request<'_>, logging: &BucketLogging) -> Result<(), S3Error> {
+async fn check(request: &Request<'_>, logging: &BucketLogging) -> Result<Rc<Bucket>, S3Error> {
     let admission = &request.admission;
     if admission.caller_id().is_empty() {
         return Err(ErrorCode::AccessDenied.into());
@@ -69,7 +78,7 @@ async fn check(request: &Request<'_>, logging: &BucketLogging) -> Result<(), S3E
         .check_bucket(bucket, RequiredRight::Write, target)
         .await
     {
-        Ok(_) => return Ok(()),
+        Ok(bucket) => return Ok(bucket),
         Err(error) => error,
     };
     let code = ErrorCode::InvalidTargetBucketForLogging;

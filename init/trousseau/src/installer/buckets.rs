@@ -1,0 +1,98 @@
+//! The access key of a server, and its rights on buckets. An operator can delete the key or a
+//! bucket at any time.
+
+use super::Installer;
+use crate::output::notice;
+use crate::running_node::{allow, field, query};
+use serde_json::Value;
+use servers::{Installation, Server};
+
+impl Installer<'_> {
+    /// Checks that the server's buckets exist. Each version gets its rights by name, so this also
+    /// keeps it out of a user's new bucket that has the name of a deleted one.
+    pub(super) fn check_buckets(&self, installation: &Installation) -> Result<(), String> {
+        let name = &installation.server.name;
+        for bucket in &installation.server.buckets {
+            let info = query(self.data, &["bucket", "info", bucket])
+                .map_err(|why| format!("--bucket {bucket}: {why}"))?;
+            let user = field(&info, "user");
+            if user.is_empty() {
+                continue;
+            }
+            if !installation.named_buckets.contains(bucket)
+                && let Some(previous) = self.previous(name)
+                && let Some(granted) = self.granted_buckets(previous)?
+                && !granted.iter().any(|one| one == field(&info, "name"))
+            {
+                return Err(format!(
+                    "{name} has lost its rights on the bucket {bucket}, which belongs to user {user}. Run `trousseau withdraw {name} --bucket {bucket}`, or grant them again with `install --bucket {bucket}`"
+                ));
+            }
+            notice(&format!("The bucket {bucket} belongs to user {user}.\n"));
+        }
+        Ok(())
+    }
+
+    /// Creates an access key for this version, so that a failed update leaves no permissions
+    /// behind.
+    pub(super) fn create_key(&self, server: &mut Server) -> Result<(), String> {
+        if server.buckets.is_empty() {
+            return Ok(());
+        }
+        let name = format!("server-{}-{}", server.name, runtime::unix_ms());
+        let created = query(self.data, &["key", "create", &name])?;
+        let key = field(&created, "access_key");
+        server.key = Some((key.into(), field(&created, "secret_key").into()));
+        for bucket in &server.buckets {
+            allow(self.data, key, bucket, &["--read", "--write"])?;
+        }
+        Ok(())
+    }
+
+    /// Revokes the key's rights on every bucket that `server` no longer lists. The withdrawn name
+    /// is of no use here: it may be a deleted bucket, or an alias that has moved.
+    pub(super) fn revoke_unlisted_buckets(&self, server: &Server) -> Result<(), String> {
+        let (Some((key, _)), Some(granted)) = (&server.key, self.granted_buckets(server)?) else {
+            return Ok(());
+        };
+        for bucket in granted.iter().filter(|one| !server.buckets.contains(*one)) {
+            let info = query(self.data, &["bucket", "info", bucket])?;
+            let mut aliases = items(info.get("aliases")).filter_map(Value::as_str);
+            if !aliases.any(|alias| server.buckets.contains(alias)) {
+                query(
+                    self.data,
+                    &["key", "deny", key, "--bucket", bucket, "--read", "--write"],
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn delete_key(&self, server: &Server) -> Result<(), String> {
+        let Some((key, _)) = &server.key else {
+            return Ok(());
+        };
+        match query(self.data, &["key", "delete", key]) {
+            Err(why) if self.granted_buckets(server) != Ok(None) => Err(why),
+            _ => Ok(()),
+        }
+    }
+
+    /// The buckets on which the server's key has a right; `None` if there is no such key.
+    fn granted_buckets(&self, server: &Server) -> Result<Option<Vec<String>>, String> {
+        let Some((key, _)) = &server.key else {
+            return Ok(None);
+        };
+        let keys = query(self.data, &["key", "list", "--search", key])?;
+        let found = items(Some(&keys)).find(|one| field(one, "access_key") == key);
+        Ok(found.map(|found| {
+            items(found.get("rights"))
+                .map(|one| field(one, "bucket").into())
+                .collect()
+        }))
+    }
+}
+
+fn items(list: Option<&Value>) -> impl Iterator<Item = &Value> {
+    list.and_then(Value::as_array).into_iter().flatten()
+}
