@@ -9,7 +9,9 @@ use crate::output::{Output, notice};
 use crate::running_node::query;
 use protocol::metadata::request::{DropSnapshot, Snapshots, TakeSnapshot};
 use protocol::metadata::{BucketId, SNAPSHOTS_MAX, Snapshot};
-use protocol::volumes::{DEPLOYMENT_KEY, SCHEDULED_SNAPSHOT, UNDO_SNAPSHOT, bucket_of};
+use protocol::volumes::{
+    BACKUP_SNAPSHOT, DEPLOYMENT_KEY, STAGED_SNAPSHOT, UNDO_SNAPSHOT, bucket_of,
+};
 use s3_wire::dates::iso8601;
 use serde_json::json;
 use servers::{Options, Server};
@@ -195,8 +197,9 @@ impl Installer<'_> {
 /// a repeated restore has the same result.
 fn choose(mut all: Vec<Snapshot>, time: &str) -> Result<Snapshot, String> {
     let until = parse_time_prefix(time)?;
-    let kinds = [MANUAL_SNAPSHOT, SCHEDULED_SNAPSHOT, UNDO_SNAPSHOT];
-    all.retain(|one| kinds.iter().any(|kind| one.name.starts_with(kind)));
+    // These belong to a running backup or restore. `snapshot create` can use any other name.
+    let internal = [BACKUP_SNAPSHOT, STAGED_SNAPSHOT, "restore-"];
+    all.retain(|one| !internal.iter().any(|kind| one.name.starts_with(kind)));
     let matches = |one: &&Snapshot| match iso8601(one.at_ms) {
         _ if until.is_empty() => !one.name.starts_with(UNDO_SNAPSHOT),
         taken => taken < until || taken.starts_with(&until),
