@@ -100,6 +100,12 @@ pub(super) async fn check_block(
     bucket: &Bucket,
     kinds: SettingKinds,
 ) -> Result<(), CommandError> {
+    if holds_secrets(console, &bucket.name).await? {
+        return Err(CommandError::Failed(format!(
+            "bucket {} holds programs and their secrets, and cannot be public",
+            bucket.name
+        )));
+    }
     let block = access_block(console, bucket, kinds).await?;
     if block.block_public_policy || block.restrict_public_buckets {
         return Err(CommandError::Failed(format!(
@@ -108,6 +114,20 @@ pub(super) async fn check_block(
         )));
     }
     Ok(())
+}
+
+/// Whether the node stores server backups, a volume or functions in this bucket.
+async fn holds_secrets(console: &Console, name: &str) -> Result<bool, CommandError> {
+    if let Some(source) = name.strip_prefix(protocol::functions::BUCKET_PREFIX)
+        && crate::access_keys::authorize(console, None, Some(source))
+            .await?
+            .bucket
+            .is_some()
+    {
+        let programs = super::functions::programs_of(console, source).await?;
+        return Ok(programs.is_some_and(|programs| programs.name == name));
+    }
+    Ok(name == crate::server_backups::BUCKET || protocol::volumes::application_of(name).is_some())
 }
 
 pub(super) async fn change_policy(
