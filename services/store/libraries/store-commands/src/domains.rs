@@ -189,10 +189,16 @@ async fn remove(console: &Console, domain: &str) -> Answer {
     let mut detached = None;
     if let Some(holder) = holder_of(console, domain).await?
         && holder.name != domain
-        && may_manage(console, &holder.name).await?
     {
-        detach(console, domain, &holder).await?;
-        detached = Some(holder.name);
+        if may_manage(console, &holder.name).await? {
+            detach(console, domain, &holder).await?;
+            detached = Some(holder.name);
+        } else if claims.iter().any(|claim| claim.site == holder.name) {
+            return fail(format!(
+                "{domain} is attached to site {}, which you no longer own. Ask its owner to remove the domain, or add it to a site of yours and verify it",
+                holder.name
+            ));
+        }
     }
     for claim in &claims {
         claim.delete(console).await?;
