@@ -637,7 +637,12 @@ impl Admission {
                 let id = authorized.bucket.as_ref().map(|bucket| bucket.id);
                 if right.bucket.as_ref().is_some_and(|old| Some(old.id) != id) {
                     // The name no longer refers to the bucket that the request was meant for.
-                    return Err(MetadataError::NoSuchBucket.into());
+                    // The cache may have been outdated, so a new bucket must not look missing.
+                    id.ok_or(MetadataError::NoSuchBucket)?;
+                    return Err(Failure::Denied(S3Error::with(
+                        ErrorCode::ServiceUnavailable,
+                        "The bucket has been replaced. Please send the request again.",
+                    )));
                 }
                 revisions.push(authorized.revision);
                 self.note_read_through(&authorized);
