@@ -1,0 +1,1 @@
+"""The columns of the table: one module for each operation."""
