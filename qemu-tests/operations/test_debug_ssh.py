@@ -302,7 +302,8 @@ def test_local_port_forwarding_is_refused(home):
                     with socket.create_connection(("127.0.0.1", port), 5) as client:
                         if option == "-D":  # SOCKS4: connect to 127.0.0.1 port 24
                             client.sendall(b"\x04\x01\x00\x18\x7f\x00\x00\x01\x00")
-                        return client.recv(100) in (b"", b"\x00\x5b\x00\x00\x00\x00\x00\x00") or True
+                        client.recv(100)  # Waits until ssh has read the request.
+                        return True
                 except ConnectionRefusedError:
                     return False
 

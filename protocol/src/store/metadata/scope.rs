@@ -152,7 +152,7 @@ impl Operation {
 }
 
 /// Whether this vault entry grants rights, so that the scope `vault` must not change it.
-fn grants_rights(name: &str) -> bool {
+pub fn grants_rights(name: &str) -> bool {
     name.starts_with(ROLE_PREFIX)
         || name.starts_with(VAULT_PREFIX)
         || name.starts_with(FIRST_USER_PREFIX)

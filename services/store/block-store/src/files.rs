@@ -194,8 +194,8 @@ impl<D: Disk> Files<D> {
     }
 
     /// Whether the file has no writer, after waiting for one that is about to disappear: a kernel
-    /// thread of io_uring holds the file of the reservation until it runs again, which on a busy
-    /// computer can be long after it has reported the result.
+    /// thread of io_uring may hold the file of the reservation until it runs again, which on a
+    /// busy computer can be long after it has reported the result.
     async fn await_no_writer(&self, file: &OwnedFd) -> Result<bool, Errno> {
         let mut pause = Duration::from_millis(1);
         while !self.disk.has_no_writer(file.as_fd())? {

@@ -195,9 +195,14 @@ impl HealthMonitor {
         &self,
         with_layout: bool,
     ) -> (NodeHealth, NodeBacklog, Damage) {
+        let ((health, backlog), damage) =
+            tokio::join!(self.health_and_backlog(with_layout), self.damage.recent());
+        (health, backlog, damage)
+    }
+
+    async fn health_and_backlog(&self, with_layout: bool) -> (NodeHealth, NodeBacklog) {
         let store = timeout(BLOCKS_TIMEOUT, self.ask_backlog());
-        let (mut health, store, damage) =
-            tokio::join!(self.local_health(false), store, self.damage.recent());
+        let (mut health, store) = tokio::join!(self.local_health(false), store);
         // Read together with the progress, because this node may have stepped down meanwhile.
         health.shards = self.local_shards();
         let placement = self.placement_if(with_layout);
@@ -209,7 +214,7 @@ impl HealthMonitor {
             store: store.ok().flatten(),
             shards: groups.filter_map(|group| group.log_progress()).collect(),
         };
-        (health, backlog, damage)
+        (health, backlog)
     }
 
     async fn ask_backlog(&self) -> Option<StoreBacklog> {
@@ -324,7 +329,7 @@ impl HealthMonitor {
             if raft_id_of(&node.key) != own {
                 return (node.key, self.ask(node, with_layout).await);
             }
-            let (health, backlog, _) = self.local_safety(false).await;
+            let (health, backlog) = self.health_and_backlog(false).await;
             let backlog = Some(backlog);
             (
                 node.key,

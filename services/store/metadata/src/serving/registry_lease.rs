@@ -35,9 +35,8 @@
 use crate::error::unavailable;
 use crate::proposer::{Failure, Leader, Proposer, search_deadline, unexpected};
 use metadata_raft::{Consensus, Group, Shard};
-use protocol::metadata::{Change, MetadataError, Operation, ROLE_PREFIX};
+use protocol::metadata::{Change, MetadataError, Operation, ROLE_PREFIX, scope};
 use protocol::peers::{LEASE_MS, PeersAnswer, PeersCall, RENEWAL_INTERVAL_MS};
-use protocol::volumes::VAULT_PREFIX;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -437,9 +436,7 @@ unavailable(format!("the change is committed, but an unreachable node may still 
 /// applications decides nothing: each node polls it.
 fn decides_access(read: &Operation) -> bool {
     match read {
-        Operation::VaultEntry { name } => {
-            name.starts_with(ROLE_PREFIX) || name.starts_with(VAULT_PREFIX)
-        }
+        Operation::VaultEntry { name } => scope::grants_rights(name),
         Operation::ListVault { prefix, .. } => prefix.starts_with(ROLE_PREFIX),
         _ => false,
     }
