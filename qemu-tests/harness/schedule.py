@@ -22,7 +22,7 @@ other test runs meanwhile: an emulated computer that is starved of CPU time miss
 clock falls behind."""
 
 SLOW_FILES = [
-    "test_soak.py", "test_failover.py", "test_volumes.py", "test_application_restore.py",
+    "test_soak.py", "test_combinations.py", "test_failover.py", "test_volumes.py", "test_application_restore.py",
     "test_cluster_status.py", "test_node_failures.py", "test_garbage.py", "test_console.py",
     "test_console_users.py", "test_released.py", "test_released_commands.py", "test_host_names.py",
     "test_updates.py", "test_lost_first_node.py",
