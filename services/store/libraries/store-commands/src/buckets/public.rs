@@ -100,6 +100,12 @@ pub(super) async fn check_block(
     bucket: &Bucket,
     kinds: SettingKinds,
 ) -> Result<(), CommandError> {
+    if let Some(application) = protocol::volumes::application_of(&bucket.name) {
+        return Err(CommandError::Failed(format!(
+            "bucket {} holds the volume of the application {application}, and cannot be public",
+            bucket.name
+        )));
+    }
     if holds_secrets(console, &bucket.name).await? {
         return Err(CommandError::Failed(format!(
             "bucket {} holds programs and their secrets, and cannot be public",
@@ -116,7 +122,7 @@ pub(super) async fn check_block(
     Ok(())
 }
 
-/// Whether the node stores server backups, a volume or functions in this bucket.
+/// Whether the node stores server backups or functions in this bucket.
 async fn holds_secrets(console: &Console, name: &str) -> Result<bool, CommandError> {
     if let Some(source) = name.strip_prefix(protocol::functions::BUCKET_PREFIX)
         && crate::access_keys::authorize(console, None, Some(source))
@@ -127,7 +133,7 @@ async fn holds_secrets(console: &Console, name: &str) -> Result<bool, CommandErr
         let programs = super::functions::programs_of(console, source).await?;
         return Ok(programs.is_some_and(|programs| programs.name == name));
     }
-    Ok(name == crate::server_backups::BUCKET || protocol::volumes::application_of(name).is_some())
+    Ok(name == crate::server_backups::BUCKET)
 }
 
 pub(super) async fn change_policy(
