@@ -134,7 +134,7 @@ pub(crate) fn works_while_locked(call: &InspectCall) -> bool {
     use InspectCall::{Logs, Node, Power, Processes, Restart, RestartNode, Services, Unlock};
     matches!(
         call,
-        Node | Processes
+        Node | Processes { .. }
             | Services
             | Logs { .. }
             | Restart { .. }

@@ -84,8 +84,11 @@ impl Init {
                     .map(|appliance| appliance_facts::machine(appliance, &config.node, encryption)),
                 upgrade: upgrade(config, appliance.as_ref()),
             })),
-            InspectCall::Processes => {
+            InspectCall::Processes { with_descriptors } => {
                 let mut all = processes.all();
+                if with_descriptors {
+                    processes.add_descriptors(&mut all);
+                }
                 all.retain(|process| !self.drives.has_job(process.pid));
                 InspectAnswer::Processes(all)
             }

@@ -9,6 +9,9 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
+/// Enough for a typical `status` file. An empty buffer would need eight reads for each.
+const STATUS_BYTES: usize = 2_048;
+
 /// The host's /proc, opened at start.
 pub(crate) struct Processes {
     proc: OwnedFd,
@@ -44,10 +47,7 @@ impl Processes {
         let mut all: Vec<Process> = first
             .into_iter()
             .take(LIST_MAX)
-            .map(|(pid, status)| Process {
-                descriptors: self.descriptors(*pid),
-                ..self.describe(*pid, status)
-            })
+            .map(|(pid, status)| self.describe(*pid, status))
             .collect();
         for (pid, status) in descendants {
             let (part, first) = (self.describe(*pid, status), service_root(*pid));
@@ -58,10 +58,17 @@ impl Processes {
                 whole.threads += part.threads;
             }
         }
-        sockets::fill_peers(&mut all, |file| {
+        all
+    }
+
+    /// Fills in the descriptors of processes, and the peers of their sockets.
+    pub(crate) fn add_descriptors(&self, processes: &mut [Process]) {
+        for process in processes.iter_mut() {
+            process.descriptors = self.descriptors(process.host_pid);
+        }
+        sockets::fill_peers(processes, |file| {
             read(self.proc.as_fd(), &format!("self/net/{file}"))
         });
-        all
     }
 
     /// Counts init's confined children: the daemons, and orphaned services of a daemon that has
@@ -202,7 +209,7 @@ fn cpu_ms(stat: &str) -> u64 {
 
 fn read(proc: BorrowedFd<'_>, path: &str) -> Option<String> {
     let file = openat(proc, path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).ok()?;
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(STATUS_BYTES);
     // A process can exit meanwhile.
     let _ = std::fs::File::from(file).read_to_end(&mut bytes);
     Some(String::from_utf8_lossy(&bytes).into_owned())

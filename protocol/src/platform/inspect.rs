@@ -114,7 +114,10 @@ impl Conversation for Inspect {
 pub enum InspectCall {
     /// To `init`: every process of the node, as the kernel reports it →
     /// [`InspectAnswer::Processes`].
-    Processes,
+    Processes {
+        /// Whether to list their descriptors and sockets, which reads all sockets of the host.
+        with_descriptors: bool,
+    },
     /// To `init`: the state of the node → [`InspectAnswer::Node`].
     Node,
     /// To the orchestrator: its services → [`InspectAnswer::Services`]. To `init`: the daemons.

@@ -28,9 +28,16 @@ pub async fn node(console: &Console) -> Result<Node, CommandError> {
     }
 }
 
-/// All processes of the node, from the kernel.
+/// All processes of the node, with their descriptors, from the kernel.
 pub(crate) async fn processes(console: &Console) -> Result<Vec<Process>, CommandError> {
-    let call = InspectCall::Processes;
+    list_processes(console, true).await
+}
+
+async fn list_processes(
+    console: &Console,
+    with_descriptors: bool,
+) -> Result<Vec<Process>, CommandError> {
+    let call = InspectCall::Processes { with_descriptors };
     match console.inspect(Supervisor::Init, call).await? {
         InspectAnswer::Processes(processes) => Ok(processes),
         _ => Err(CommandError::Mismatch("init")),
@@ -72,7 +79,8 @@ fn row(service: &Service, processes: &[Process]) -> Value {
 }
 
 async fn rows(console: &Console) -> Result<Vec<Value>, CommandError> {
-    let (services, processes) = (supervised(console).await?, processes(console).await?);
+    let services = supervised(console).await?;
+    let processes = list_processes(console, false).await?;
     let own = processes.iter().find(|process| process.pid == 1);
     let init = own.map(|process| {
         json!({

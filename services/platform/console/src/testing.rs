@@ -368,7 +368,7 @@ impl MockNode {
                 upgrade: self.upgrade.borrow().clone(),
                 ..node()
             })),
-            (true, InspectCall::Processes) => {
+            (true, InspectCall::Processes { .. }) => {
                 let names = [(1, "init"), (2, "bus")];
                 InspectAnswer::Processes(names.map(|(pid, name)| process(pid, name)).into())
             }
