@@ -40,5 +40,7 @@ def next_counts(home):
 
 def check_application(home, expected):
     assert next_counts(home) == [4, 4]
-    environment = command_output(home, "exec", "pair", "--service", "back", "--", "/env")
+    (service,) = (row for row in run_command(home, "services") if row["name"] == "pair")
+    node = service["state"].removeprefix("on ") if service["state"].startswith("on ") else "n1"
+    environment = command_output(home, "exec", "pair", "--service", "back", "--", "/env", node=node)
     assert f"SECRET={expected['generated']}" in environment.split()

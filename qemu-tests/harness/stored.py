@@ -259,10 +259,9 @@ def home_of(name):
     return home
 
 
-def command_output(home, *args):
-    """Runs a command on the only or first node."""
-    first = home.data / "n1"
-    data = first if first.exists() else home.data
+def command_output(home, *args, node="n1"):
+    """Runs a command on the only node, or on one of a cluster."""
+    data = home.data / node if "--nodes" in home.arguments else home.data
     command = [program(), "--data", data, *map(str, args)]
     result = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=300)
     assert result.returncode == 0, result.stderr
