@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Like `cargo test --workspace`, plus lints and the ignored tests, which need extra packages. Runs
-several test programs at a time, since they often wait."""
+"""Like `cargo test --workspace`, plus lints and the ignored tests, which need root or extra
+packages. Runs two test programs at a time, since they often wait."""
 
 import json
 import subprocess
@@ -22,7 +22,7 @@ def passes(built):
 options = ["--quiet", "--no-run", "--workspace", "--all-targets", "--message-format=json-render-diagnostics"]
 messages = subprocess.check_output([Path(__file__).with_name("linting-cargo"), "test", *options]).splitlines()
 programs = [one for one in map(json.loads, messages) if one.get("executable") and one["profile"]["test"]]
-with ThreadPoolExecutor(4) as pool:
+with ThreadPoolExecutor(2) as pool:
     passed = sum(pool.map(passes, programs))
 print(f"{passed} of {len(programs)} test programs have passed")
 sys.exit(not 0 < passed == len(programs))

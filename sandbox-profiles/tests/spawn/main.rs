@@ -1,7 +1,7 @@
 //! Starts real processes under real profiles, as root and as an ordinary user.
 //!
 //! This test has its own main function. When started under a payload's name, it acts as that
-//! payload (`payload.rs`). Otherwise it runs the cases. As root, it then runs them again inside an
+//! payload (`payload.rs`). Otherwise it runs the cases as root, if it is root, and then inside an
 //! ordinary user's user namespace, as `trousseau up` does without root.
 
 #![allow(
@@ -35,9 +35,9 @@ fn main() -> ExitCode {
         .iter()
         .skip(1)
         .find(|argument| !argument.starts_with('-'));
-    let mut failed = run_cases(only);
+    let mut failed = rustix::process::getuid().is_root() && run_cases(only);
     let inside = arguments.iter().any(|argument| argument == "--inside");
-    if rustix::process::getuid().is_root() && !inside {
+    if !inside {
         failed |= !run_as_ordinary_user(only);
     }
     if failed {
@@ -80,11 +80,13 @@ fn run_as_ordinary_user(only: Option<&String>) -> bool {
     }
     println!("as an ordinary user:");
     let mut command = Command::new("setpriv");
-    command.args([
-        &format!("--reuid={NOBODY}"),
-        &format!("--regid={NOBODY}"),
-        "--clear-groups",
-    ]);
+    if rustix::process::getuid().is_root() {
+        command.args([
+            &format!("--reuid={NOBODY}"),
+            &format!("--regid={NOBODY}"),
+            "--clear-groups",
+        ]);
+    }
     command.args([
         "unshare",
         "--user",

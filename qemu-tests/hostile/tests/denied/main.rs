@@ -78,6 +78,7 @@ fn check_result(profile: &'static Profile, attempt: &Attempt, result: &str) {
 }
 
 #[test]
+#[ignore = "needs root; qemu-tests/quick runs it"]
 fn every_attempt_after_ready_is_denied_or_fatal() {
     for profile in supervised_profiles() {
         check(profile, &system_call_attempts(), &Settings::default());
@@ -86,6 +87,7 @@ fn every_attempt_after_ready_is_denied_or_fatal() {
 
 /// The filter is most permissive before Ready, but even then no attempt may succeed.
 #[test]
+#[ignore = "needs root; qemu-tests/quick runs it"]
 fn no_attempt_before_ready_succeeds() {
     let at_start = Settings {
         when: "start",
@@ -122,6 +124,7 @@ fn no_attempt_before_ready_succeeds() {
 }
 
 #[test]
+#[ignore = "needs root; qemu-tests/quick runs it"]
 fn ring_refuses_all_other_operations() {
     let attempts: Vec<_> = all().filter(|attempt| attempt.needs_ring()).collect();
     let names: Vec<&str> = attempts.iter().map(|attempt| attempt.name).collect();
@@ -141,6 +144,7 @@ fn ring_refuses_all_other_operations() {
 
 /// A supervisor's own profile refuses calls with ENOSYS, because it has no listener.
 #[test]
+#[ignore = "needs root; qemu-tests/quick runs it"]
 fn supervisor_profile_refuses_with_enosys() {
     let orchestrator = profile("orchestrator").unwrap();
     let attempts: Vec<&Attempt> = system_call_attempts()
@@ -166,6 +170,7 @@ fn supervisor_profile_refuses_with_enosys() {
 
 /// Under these profiles no supervisor kills the process, so each attempt returns.
 #[test]
+#[ignore = "needs root; qemu-tests/quick runs it"]
 fn functions_and_servers_succeed_only_within_their_namespaces() {
     // These affect only the server's own processes, files and loopback network. In this test the
     // server is PID 1 itself.
@@ -199,6 +204,7 @@ fn functions_and_servers_succeed_only_within_their_namespaces() {
 }
 
 #[test]
+#[ignore = "needs root; qemu-tests/quick runs it"]
 fn floods_end_at_the_limits() {
     let metadata = profile("metadata").unwrap();
     let settings = Settings {
@@ -219,6 +225,7 @@ fn floods_end_at_the_limits() {
 
 /// An invalid message on the start channel ends the conversation, and has no other effect.
 #[test]
+#[ignore = "needs root; qemu-tests/quick runs it"]
 fn supervisor_detects_invalid_messages() {
     let console = profile("console").unwrap();
     for attempt in [
@@ -235,6 +242,7 @@ fn supervisor_detects_invalid_messages() {
 }
 
 #[test]
+#[ignore = "needs root; qemu-tests/quick runs it"]
 fn exits_and_crashes_are_distinguished() {
     let console = profile("console").unwrap();
     let status = |attempt| supervisor::run(console, attempt, &Settings::default()).status;
