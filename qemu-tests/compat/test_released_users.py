@@ -3,7 +3,7 @@
 from home import program
 from mixed_cluster import MixedCluster
 from samples import refused
-from stored import released_program
+from stored import RELEASE_0_3, released_program
 
 
 def run(home, *lines):
@@ -11,7 +11,7 @@ def run(home, *lines):
 
 
 def test_users_of_0_3_differ_from_their_namesakes(tmp_path):
-    with MixedCluster.of(2, builds=[released_program("11a62333"), program()]) as cluster:
+    with MixedCluster.of(2, builds=[released_program(RELEASE_0_3), program()]) as cluster:
         old, new = cluster
         restore = f"restore {tmp_path}/old --with-keys"
 

@@ -13,7 +13,7 @@ from home import Home, program, wait_until
 from mixed_cluster import MixedCluster
 from replicated import output, owner, shell_image
 from scheduled_backups import PASSPHRASE, bucket_keys, wait_for_backup
-from stored import released_program
+from stored import RELEASE_0_3, released_program
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a volume")
 
@@ -177,7 +177,7 @@ def test_backup_and_lifecycle_rule_of_release_0_3_lose_nothing(tmp_path):
         assert result.returncode == 0, result
         return result.stdout
 
-    with MixedCluster.of(2, builds=[released_program("11a62333"), program()]) as cluster:
+    with MixedCluster.of(2, builds=[released_program(RELEASE_0_3), program()]) as cluster:
         old, new = cluster
         install(old, "wiki", shell_image(tmp_path / "wiki.tar"), "--replicated", "--disk", 128)
         run_in(old, "echo monday | dd of=/srv/day conv=fsync")

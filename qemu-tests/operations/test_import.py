@@ -16,7 +16,7 @@ from home import Home, program, wait_until
 from mixed_cluster import MixedCluster
 from other_stores import Garage, Minio
 from samples import KIB, MIB, PART_MIN, bytes_of
-from stored import released_program
+from stored import RELEASE_0_3, released_program
 
 ODD_KEYS = ["a b+c%20d", "ü/日本語", "dir/", "x&y<z>?#=", "empty"]
 CORS = {"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["https://example.org"]}]}
@@ -393,7 +393,7 @@ def test_leading_slashes_resolve_as_in_the_old_store(request, kind, tmp_path):
 def test_cluster_with_release_0_3_imports_and_warns_of_slashes(minio):
     minio.s3.create_bucket(Bucket="mixed")
     minio.s3.put_object(Bucket="mixed", Key="/a", Body=b"photo")
-    with MixedCluster.of(2, builds=[program(), released_program("11a62333")]) as cluster:
+    with MixedCluster.of(2, builds=[program(), released_program(RELEASE_0_3)]) as cluster:
         assert "leading slash" in str(run_import(cluster[0], minio, "s3://mixed", "--finish")["warnings"])
         for home in cluster:
             assert [status_of(home.s3.head_object, Bucket="mixed", Key=key) for key in ("a", "/a")] == [200, 404]

@@ -11,7 +11,7 @@ from home import Home, program, wait_until
 from mixed_cluster import MixedCluster
 from samples import MIB, refused
 from site_passwords import CREDENTIALS, protected, set_password
-from stored import released_program
+from stored import RELEASE_0_3, released_program
 
 
 @pytest.fixture(scope="module")
@@ -153,7 +153,7 @@ class Sites(MixedCluster):
 
 
 def test_names_and_passwords_through_an_upgrade_and_an_outage(application, pages):
-    with Sites.of(3, builds=[program(), program(), released_program("11a62333")]) as cluster:
+    with Sites.of(3, builds=[program(), program(), released_program(RELEASE_0_3)]) as cluster:
         first, second, old = cluster
         old.run_json("site", "deploy", pages, "--site", "wiki")
         install(old, "editor", application, "--site", "wiki", "--local")
