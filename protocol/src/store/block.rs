@@ -319,6 +319,8 @@ pub enum BlockCall {
     UpgradedPeers {
         /// Their names.
         nodes: Vec<String>,
+        /// Whether all members run [`crate::release::V0_4`] or later.
+        all_run_0_4: bool,
     },
     /// The state of each disk → [`BlockAnswer::Disks`]. No side effect.
     Disks,

@@ -33,6 +33,7 @@ impl Conversation for Copies {
             CopyCall::Assemble { .. } => &"Assemble",
             CopyCall::GetPart { .. } => &"GetPart",
             CopyCall::Fetch { .. } => &"Fetch",
+            CopyCall::Forward(_) => &"Forward",
         }
     }
 }
@@ -44,6 +45,19 @@ pub struct TransferId {
     pub sender: Epoch,
     /// The transfer's sequence number in that store.
     pub serial: u64,
+}
+
+/// A copy that one node sends on behalf of another.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ForwardRequest {
+    /// The transfer that brings the block. The forwarded parts belong to the same transfer.
+    pub transfer: TransferId,
+    /// The name of the block.
+    pub id: BlockId,
+    /// Its length.
+    pub length: u32,
+    /// The name of the node that gets the copy.
+    pub target: String,
 }
 
 /// A call to another node's block-store. Each is harmless to repeat.
@@ -124,6 +138,10 @@ pub enum CopyCall {
         /// See [`CopyCall::Get`].
         block: BlockRef,
     },
+    /// Asks the node to send a block to a third node while it arrives → [`CopyAnswer::Forwarding`],
+    /// or the third node's [`CopyAnswer::Kept`]. The node stops if the call is not repeated. Needs
+    /// [`crate::release::V0_4`].
+    Forward(ForwardRequest),
 }
 
 impl std::fmt::Debug for CopyCall {
@@ -140,6 +158,7 @@ impl std::fmt::Debug for CopyCall {
             Self::Assemble { id, .. } => write!(f, "Assemble {id:?}"),
             Self::GetPart { block, offset, .. } => write!(f, "GetPart {:?} at {offset}", block.id),
             Self::Fetch { block } => write!(f, "Fetch {:?}", block.id),
+            Self::Forward(request) => write!(f, "Forward {:?} to {}", request.id, request.target),
         }
     }
 }
@@ -187,4 +206,9 @@ pub enum CopyAnswer {
     },
     /// The transfer is in progress. The caller repeats [`CopyCall::Fetch`].
     Fetching,
+    /// The copy is not complete. The caller repeats [`CopyCall::Forward`].
+    Forwarding {
+        /// The bytes of the block that the node has sent.
+        sent: u32,
+    },
 }

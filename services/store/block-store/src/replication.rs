@@ -7,6 +7,7 @@
 //! - [`commit`], [`stragglers`]: a commit succeeds once a majority of the replicas has the block
 //! - [`transfers`]: sends blocks to a node
 //! - [`lanes`], [`parts`], [`window`], [`assembly`]: share a slow link between transfers
+//! - [`chain`], [`forward`], [`meter`]: send one copy over a slow uplink, which its receiver forwards
 //! - [`pending`]: completes the remaining copies, which are recorded in `owed/`
 //! - [`backlog`]: reports which nodes are missing those copies
 //! - [`audit`]: compares all partitions between nodes, to replace lost copies and to move blocks to
@@ -21,13 +22,16 @@
 mod assembly;
 mod audit;
 mod backlog;
+mod chain;
 mod commit;
 mod confirm;
 mod fetch;
+mod forward;
 mod in_flight;
 mod inquiries;
 mod inventory;
 mod lanes;
+mod meter;
 mod parts;
 mod pending;
 mod placement_file;
@@ -107,9 +111,12 @@ pub(crate) struct Replication<D: Disk> {
     fetch_budgets: PerLane<Budget<4>>,
     /// See [`protocol::block::BlockCall::UpgradedPeers`].
     pub(crate) upgraded_peers: RefCell<Vec<String>>,
-    /// Number of blocks that were sent in parts.
+    pub(crate) all_run_0_4: Cell<bool>,
+    /// The serial number of the next transfer.
     transfer_count: Cell<u64>,
     assemblies: Assemblies,
+    uplink: chain::Uplink,
+    forwards: forward::Forwards,
     pulls: Pulls,
     pub(crate) repair_rate: RepairRate,
     /// Number of prefetches in progress, which no read has requested yet.
@@ -170,8 +177,11 @@ impl<D: Disk> Replication<D> {
             fetches: InFlight::default(),
             fetch_budgets: PerLane::default(),
             upgraded_peers: RefCell::default(),
+            all_run_0_4: Cell::new(false),
             transfer_count: Cell::new(0),
             assemblies: Assemblies::default(),
+            uplink: chain::Uplink::default(),
+            forwards: forward::Forwards::default(),
             pulls: Pulls::default(),
             repair_rate: RepairRate::default(),
             prefetch_count: Cell::new(0),

@@ -448,7 +448,8 @@ impl<D: Disk> Store<D> {
                 BlockAnswer::Missing(self.replication.find_missing(blocks).await?)
             }
             BlockCall::Backlog => BlockAnswer::Backlog(self.replication.backlog()?),
-            BlockCall::UpgradedPeers { nodes } => {
+            BlockCall::UpgradedPeers { nodes, all_run_0_4 } => {
+                self.replication.all_run_0_4.set(all_run_0_4);
                 self.replication.upgraded_peers.replace(nodes);
                 BlockAnswer::Done
             }

@@ -80,6 +80,11 @@ impl Assemblies {
         self.0.borrow().contains_key(transfer)
     }
 
+    /// A copy of the part that begins at `offset`, if it has arrived.
+    pub(super) fn part(&self, transfer: &TransferId, offset: u32) -> Option<Vec<u8>> {
+        self.0.borrow().get(transfer)?.parts.get(&offset).cloned()
+    }
+
     /// Removes a block and returns it, unverified; `None` if parts are missing.
     pub(super) async fn take(&self, transfer: &TransferId) -> Option<Contents> {
         let is_complete = |one: &Assembly| one.received >= one.length;

@@ -1,12 +1,14 @@
 //! Sends the block of a client's commit to its replicas, and waits for a quorum.
 
+use super::lanes::Charge;
 use super::stragglers::{GracePeriod, is_worth_waiting_for};
-use super::transfers::unless_stalled;
+use super::transfers::{TransferQueue, unless_stalled};
 use super::{Holders, Lane, ReplicaSet, Replication};
 use crate::disk::Disk;
 use crate::peers::PeerError;
 use crate::pins::LocalId;
 use protocol::block::{BlockError, BlockId, BlockRef, Epoch, HashKey};
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -28,6 +30,53 @@ const RETRIES_MAX: u32 = 256;
 pub(crate) type Upload = (HashKey, Vec<u8>);
 /// The results of a commit's transfers, by node.
 type Results = mpsc::UnboundedReceiver<(u8, Result<Epoch, PeerError>)>;
+
+/// The copies of one commit. They continue after the commit has returned.
+pub(super) struct Commit<D: Disk> {
+    pub(super) replication: Rc<Replication<D>>,
+    pub(super) replicas: ReplicaSet,
+    pub(super) block: BlockRef,
+    pub(super) lane: Lane,
+    /// When the copies started. `None` while they wait for the uplink, which is not a stall.
+    pub(super) departure: Cell<Option<Instant>>,
+    results: mpsc::UnboundedSender<(u8, Result<Epoch, PeerError>)>,
+    grace: GracePeriod,
+}
+
+impl<D: Disk> Commit<D> {
+    fn start_copies(self: &Rc<Self>) {
+        let chained = self.start_chain();
+        for node in self.replicas.others() {
+            if !chained.contains(&node) {
+                tokio::task::spawn_local(self.clone().send_copy(node));
+            }
+        }
+    }
+
+    async fn send_copy(self: Rc<Self>, node: u8) {
+        let name = self.replicas.name(node);
+        let sent = self.replication.send(name, &self.block, self.lane).await;
+        self.report(node, sent);
+    }
+
+    async fn retry_copy(self: Rc<Self>, node: u8) {
+        tokio::time::sleep(RETRY_DELAY).await;
+        // Closed if the quorum was reached in the meantime.
+        if !self.results.is_closed() {
+            self.send_copy(node).await;
+        }
+    }
+
+    /// Reports the result of one copy.
+    pub(super) fn report(&self, node: u8, sent: Result<Epoch, PeerError>) {
+        self.grace.record_transfer(&self.queue(node), sent.is_ok());
+        let _ = self.results.send((node, sent));
+    }
+
+    pub(super) fn queue(&self, node: u8) -> Rc<TransferQueue> {
+        self.replication.transfer_queue(self.replicas.name(node))
+    }
+}
 
 impl<D: Disk> Replication<D> {
     /// Keeps a verified block in memory until the result is dropped. Transfers that begin until then
@@ -60,28 +109,18 @@ impl<D: Disk> Replication<D> {
         let Some(replicas) = self.replicas(&block.id) else {
             return stored_here.await;
         };
-        let others = replicas.others();
+        let _queued = Charge::new(&self.uplink.commit_bytes, block.length as usize);
         let (results, mut finished) = mpsc::unbounded_channel();
-        let grace = Rc::new(GracePeriod::default());
-        let send = |node: u8, is_retry: bool| {
-            let (replication, block, results) = (self.clone(), *block, results.clone());
-            let (name, grace) = (replicas.name(node).to_owned(), grace.clone());
-            // Continues after this call has returned, to complete the remaining copies.
-            tokio::task::spawn_local(async move {
-                if is_retry {
-                    tokio::time::sleep(RETRY_DELAY).await;
-                    if results.is_closed() {
-                        return; // The quorum was reached in the meantime.
-                    }
-                }
-                let sent = replication.send(&name, &block, lane).await;
-                grace.record_transfer(&replication.transfer_queue(&name), sent.is_ok());
-                let _ = results.send((node, sent));
-            });
-        };
-        for node in &others {
-            send(*node, false);
-        }
+        let commit = Rc::new(Commit {
+            replication: self.clone(),
+            replicas: replicas.clone(),
+            block: *block,
+            lane,
+            results,
+            grace: GracePeriod::default(),
+            departure: Cell::new(Some(Instant::now())),
+        });
+        commit.start_copies();
         let start_time = Instant::now();
         // The other nodes may store the block nevertheless.
         stored_here.await.inspect_err(|_| self.request_audit())?;
@@ -90,8 +129,11 @@ impl<D: Disk> Replication<D> {
         let mut holders: Holders = own.into_iter().collect();
         let mut retries = 0;
         let (mut failures, mut all_full) = (Vec::new(), true);
-        let mut outstanding = BTreeSet::from_iter(others.iter().copied());
-        let progress = |node: &u8| self.last_progress(replicas.name(*node), lane, start_time);
+        let mut outstanding = BTreeSet::from_iter(replicas.others());
+        let progress = |node: &u8| {
+            let departure = commit.departure.get().unwrap_or_else(Instant::now);
+            self.last_progress(replicas.name(*node), lane, departure)
+        };
         while !replicas.has_quorum(&holders) {
             if outstanding.is_empty() {
                 // If all disks are full, a retry cannot succeed before something is deleted.
@@ -113,7 +155,7 @@ impl<D: Disk> Replication<D> {
                     if progress(&node).elapsed() < RETRY_PERIOD && retries < RETRIES_MAX =>
                 {
                     retries += 1;
-                    send(node, true);
+                    tokio::task::spawn_local(commit.clone().retry_copy(node));
                 }
                 Some(Some((node, Err(error)))) => {
                     outstanding.remove(&node);
@@ -126,7 +168,7 @@ impl<D: Disk> Replication<D> {
                 }
             }
         }
-        let end = grace.begin(start_time);
+        let end = commit.grace.begin(start_time);
         self.collect_stragglers(&replicas, &mut holders, finished, end)
             .await;
         self.record_copies(block, &replicas, &holders).await

@@ -4,11 +4,12 @@
 
 use protocol::block::BLOCK_BYTES_MAX;
 use std::cell::Cell;
+use std::rc::Rc;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 /// Client blocks of up to this size are sent in one message, and bypass the windows.
-const SMALL_BYTES_MAX: u32 = 128 << 10;
+pub(super) const SMALL_BYTES_MAX: u32 = 128 << 10;
 
 /// The kind of a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,13 +74,31 @@ impl<const BLOCKS: usize> Budget<BLOCKS> {
     }
 }
 
+/// Adds an amount to a counter until it is dropped.
+pub(super) struct Charge(Rc<Cell<usize>>, usize);
+
+impl Charge {
+    pub(super) fn new(counter: &Rc<Cell<usize>>, amount: usize) -> Self {
+        counter.set(counter.get() + amount);
+        Self(counter.clone(), amount)
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.0.set(self.0.get() - self.1);
+    }
+}
+
 /// One lane to one node.
 #[derive(Default)]
 pub(super) struct LaneState {
     /// The blocks that are being sent: one is in transit while the node writes the other to disk.
     pub(super) budget: Budget<2>,
     /// The number of blocks waiting for `budget`.
-    pub(super) length: Cell<usize>,
+    pub(super) length: Rc<Cell<usize>>,
+    /// The bytes that the node has yet to forward for this one.
+    pub(super) forward_bytes: Rc<Cell<usize>>,
     /// Held by the block whose parts are being sent.
     pub(super) sending: Mutex<()>,
     /// Held by the block whose parts are being requested.

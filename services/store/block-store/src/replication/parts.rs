@@ -1,21 +1,45 @@
 //! Sends and fetches a block in parts, as fast as the [`Window`](super::window::Window) allows.
 
-use super::Replication;
 use super::lanes::Lane;
 use super::transfers::{SEND_TIMEOUT, unexpected_response};
 use super::window::PARTS_MAX;
+use super::{Replication, block_ref};
 use crate::disk::Disk;
 use crate::files::ranges::BlockRanges;
 use crate::peers::PeerError;
-use futures_util::stream::{StreamExt, once, unfold};
+use futures_util::stream::{StreamExt, TryStreamExt, once, try_unfold, unfold};
 use protocol::block::{BlockError, BlockLocation, BlockRef, HashKey};
 use protocol::copies::{CopyAnswer, CopyCall, TransferId};
 use std::pin::pin;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::sync::MutexGuard;
 
 /// Time limit for one call that fetches a block or a part.
 pub(super) const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The bytes of a block that is being sent. They are taken in order.
+pub(super) trait PartSource {
+    /// Waits for bytes at `offset`, and returns their number.
+    async fn wait_for_bytes(&self, offset: u32) -> Result<u32, BlockError>;
+    /// Takes some of these bytes.
+    async fn take_bytes(&self, offset: u32, length: u32) -> Result<Vec<u8>, BlockError>;
+    /// The key of the block.
+    async fn key(&self) -> Result<HashKey, BlockError>;
+}
+
+impl<D: Disk> PartSource for BlockRanges<D> {
+    async fn wait_for_bytes(&self, offset: u32) -> Result<u32, BlockError> {
+        Ok(self.length - offset)
+    }
+
+    async fn take_bytes(&self, offset: u32, length: u32) -> Result<Vec<u8>, BlockError> {
+        self.read(offset, length).await
+    }
+
+    async fn key(&self) -> Result<HashKey, BlockError> {
+        Ok(self.key)
+    }
+}
 
 impl<D: Disk> Replication<D> {
     /// Opens a local block for reading in parts.
@@ -30,72 +54,91 @@ impl<D: Disk> Replication<D> {
     /// [`CopyAnswer::Discarded`]. Only the receiver hashes the block.
     pub(super) async fn send_parts(
         &self,
+        transfer: TransferId,
         node: &str,
         block: &BlockRef,
         lane: Lane,
     ) -> Result<CopyAnswer, PeerError> {
-        let queue = &*self.transfer_queue(node);
-        let (state, window) = (queue.lanes.get(lane), queue.outgoing(lane));
         let source = &match block.place {
             BlockLocation::File => self.files.open_unverified(&block.id).await?,
             BlockLocation::Packed { .. } => self.open_ranges(block).await?,
         };
-        let (transfer, length) = (self.next_transfer(), source.length);
-        let turn = state.sending.lock().await;
-        // The next block may start as soon as the last part has been sent.
-        let parts = unfold((0, turn), async |(offset, turn)| {
+        let (queue, block) = (
+            self.transfer_queue(node),
+            block_ref(block.id, source.length),
+        );
+        let turn = Some(queue.lanes.get(lane).sending.lock().await);
+        let answer = self
+            .stream_parts(transfer, node, &block, lane, source, turn)
+            .await?;
+        if matches!(answer, CopyAnswer::Kept(_)) {
+            self.files.record_verified(&block.id, source);
+        }
+        Ok(answer)
+    }
+
+    /// Like [`Self::send_parts`], from any source. Releases `turn` as soon as the last part has been
+    /// sent, so that the next block can start.
+    pub(super) async fn stream_parts(
+        &self,
+        transfer: TransferId,
+        node: &str,
+        block: &BlockRef,
+        lane: Lane,
+        source: &impl PartSource,
+        turn: Option<MutexGuard<'_, ()>>,
+    ) -> Result<CopyAnswer, PeerError> {
+        let (queue, length) = (&*self.transfer_queue(node), block.length);
+        let parts = try_unfold((0, turn), async |(offset, turn)| {
             if offset >= length {
-                return None;
+                return Ok::<_, BlockError>(None);
             }
-            let slot = window.reserve(length - offset).await;
+            let available = source.wait_for_bytes(offset).await?;
+            let slot = queue.outgoing(lane).reserve(available).await;
             if lane == Lane::Repair {
                 self.limit_repair(node, slot.bytes).await;
             }
             let end = offset + slot.bytes;
-            let call = source.read(offset, slot.bytes).await;
-            let call = call.map(|bytes| CopyCall::PutPart {
+            let bytes = source.take_bytes(offset, slot.bytes).await?;
+            let call = CopyCall::PutPart {
                 transfer,
                 length,
                 offset,
                 bytes,
-            });
-            Some(((call, Some(slot)), (end, turn)))
+            };
+            Ok(Some(((call, Some(slot)), (end, turn))))
         });
         // Sent right after the parts, without waiting for their responses, which saves a round
         // trip.
-        let assemble = CopyCall::Assemble {
-            transfer,
-            id: block.id,
-            key: source.key,
-            repair: lane == Lane::Repair,
+        let assemble = async {
+            let call = CopyCall::Assemble {
+                transfer,
+                id: block.id,
+                key: source.key().await?,
+                repair: lane == Lane::Repair,
+            };
+            Ok((call, None))
         };
-        let calls = parts.chain(once(std::future::ready((Ok(assemble), None))));
-        let answers = calls.map(async |(call, slot)| {
-            let answer = self.call_peer(node, call?, SEND_TIMEOUT);
-            match slot {
-                Some(slot) => slot.measure(&queue.base_delay, answer).await,
-                None => answer.await,
-            }
-        });
-        let mut answers = pin!(answers.buffer_unordered(PARTS_MAX));
-        while let Some(answer) = answers.next().await {
-            match answer? {
-                CopyAnswer::Received => state.last_progress.set(Some(Instant::now())),
-                kept @ CopyAnswer::Kept(_) => {
-                    self.files.record_verified(&block.id, source);
-                    return Ok(kept);
-                }
-                answer => return Ok(answer),
+        let answers =
+            parts
+                .chain(once(assemble))
+                .map_err(PeerError::from)
+                .map_ok(async |(call, slot)| {
+                    let answer = self.call_peer(node, call, SEND_TIMEOUT);
+                    let Some(slot) = slot else {
+                        return answer.await;
+                    };
+                    let bytes = slot.bytes;
+                    let answer = slot.measure(&queue.base_delay, answer).await;
+                    answer.inspect(|_| self.record_sent(queue, lane, bytes))
+                });
+        let mut answers = pin!(answers.try_buffer_unordered(PARTS_MAX));
+        while let Some(answer) = answers.try_next().await? {
+            if answer != CopyAnswer::Received {
+                return Ok(answer);
             }
         }
         Err(unexpected_response())
-    }
-
-    fn next_transfer(&self) -> TransferId {
-        let serial = self.transfer_count.get();
-        self.transfer_count.set(serial + 1);
-        let sender = self.shared.epochs.current();
-        TransferId { sender, serial }
     }
 
     /// Fetches a block in parts. The caller verifies it.

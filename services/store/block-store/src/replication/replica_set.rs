@@ -10,6 +10,7 @@ use std::rc::Rc;
 pub(crate) type Holders = BTreeMap<u8, Epoch>;
 
 /// The replicas of one partition.
+#[derive(Clone)]
 pub(crate) struct ReplicaSet {
     placement: Rc<Placement>,
     partition: usize,
@@ -55,13 +56,16 @@ impl ReplicaSet {
         node.map_or("", |node| &node.name)
     }
 
+    /// The zone of a node.
+    pub(crate) fn zone(&self, node: u8) -> &str {
+        let node = self.placement.nodes.get(usize::from(node));
+        node.map_or("", |node| &node.zone)
+    }
+
     /// Whether the node is in the same zone as this one.
     pub(crate) fn is_in_own_zone(&self, node: u8) -> bool {
-        let zone = |node: u8| Some(&self.placement.nodes.get(usize::from(node))?.zone);
-        self.placement
-            .own
-            .and_then(zone)
-            .is_some_and(|own| zone(node) == Some(own))
+        let own = self.placement.own;
+        own.is_some_and(|own| self.zone(own) == self.zone(node))
     }
 
     /// All other nodes of the cluster, with the replicas first.

@@ -67,12 +67,11 @@ impl<D: Disk> Replication<D> {
                 if !self.assemblies.contains(&transfer) && !self.has_space_for(length as usize)? {
                     return Err(BlockError::Full);
                 }
-                Ok(
-                    match self.assemblies.add(transfer, length, offset, bytes)? {
-                        true => CopyAnswer::Received,
-                        false => CopyAnswer::Discarded,
-                    },
-                )
+                if !self.assemblies.add(transfer, length, offset, bytes)? {
+                    return Ok(CopyAnswer::Discarded);
+                }
+                self.forwards.wake(|request| request.transfer == transfer);
+                Ok(CopyAnswer::Received)
             }
             CopyCall::Assemble {
                 transfer,
@@ -93,6 +92,7 @@ impl<D: Disk> Replication<D> {
                     .await
             }
             CopyCall::Fetch { block } => self.answer_fetch(block).await,
+            CopyCall::Forward(request) => self.answer_forward(request).await,
             CopyCall::Get { block } => {
                 let (key, bytes) = self.read_block(&block).await?;
                 Ok(CopyAnswer::Block { key, bytes })
@@ -137,6 +137,7 @@ impl<D: Disk> Replication<D> {
             self.check_tombstone(&id)?;
         }
         let length = self.store_block(&id, key, contents).await?;
+        self.forwards.wake(|request| request.id == id);
         if is_new {
             self.received_copies.borrow_mut().add(length);
         }

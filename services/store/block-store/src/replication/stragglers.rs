@@ -10,8 +10,6 @@ use tokio::time::Instant;
 
 /// A commit waits at most this long, and no longer than it has waited for its quorum.
 const WAIT_MAX: Duration = Duration::from_millis(25);
-/// No commit waits for a node whose idle round trip time is longer.
-const ROUND_TRIP_MAX: Duration = Duration::from_millis(5);
 
 /// The time until which one commit would wait for its last copies. Unknown until it has a quorum.
 #[derive(Default)]
@@ -35,6 +33,5 @@ impl GracePeriod {
 /// Whether the node is near, and has stored its latest copy in time. So a slow or unresponsive node
 /// delays only the commits that first find it late.
 pub(super) fn is_worth_waiting_for(queue: &TransferQueue) -> bool {
-    let round_trip = queue.base_delay.get();
-    !queue.is_late.get() && round_trip.is_some_and(|time| time <= ROUND_TRIP_MAX)
+    !queue.is_late.get() && queue.is_near()
 }

@@ -2,6 +2,7 @@
 //! network that a test can cut and slow down.
 
 mod backlog;
+mod chains;
 mod damage;
 mod full;
 mod garbage;
@@ -44,8 +45,9 @@ struct Network {
     rates: RefCell<BTreeMap<String, u64>>,
     /// The time from which `rates` apply.
     start_time: Cell<Option<Instant>>,
-    /// The emulated uplinks of nodes; the others have no limit.
-    uplinks: RefCell<BTreeMap<String, Rc<slow_links::Uplink>>>,
+    /// The emulated lines of nodes; the others have no limit.
+    uplinks: RefCell<BTreeMap<String, Rc<slow_links::Line>>>,
+    downlinks: RefCell<BTreeMap<String, Rc<slow_links::Line>>>,
     /// The bytes of blocks that have arrived, by sender and receiver.
     arrived: RefCell<BTreeMap<(String, String), u64>>,
     /// Number of blocks that were sent.
@@ -187,6 +189,7 @@ impl Cluster {
             .replication
             .upgraded_peers
             .replace(upgraded.collect());
+        started.store.replication.all_run_0_4.set(self.is_upgraded);
         let stores = &self.network.stores;
         stores
             .borrow_mut()

@@ -3,12 +3,13 @@
 
 use super::Replication;
 use super::in_flight::InFlight;
-use super::lanes::{Budget, Lane, LaneState, PerLane};
+use super::lanes::{Budget, Charge, Lane, LaneState, PerLane};
+use super::meter::{Meter, Sample};
 use super::window::{BaseDelay, Policy, Window};
 use crate::disk::Disk;
 use crate::peers::PeerError;
 use protocol::block::{BlockError, BlockId, BlockRef, Epoch};
-use protocol::copies::{CopyAnswer, CopyCall};
+use protocol::copies::{CopyAnswer, CopyCall, TransferId};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,6 +23,10 @@ const QUEUE_LENGTH_MAX: usize = 1_024;
 pub(super) const SEND_TIMEOUT: Duration = Duration::from_secs(70);
 /// Time limit for a call without block contents.
 pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+/// A node is *near* if its idle round trip time is at most this.
+const NEAR_ROUND_TRIP_MAX: Duration = Duration::from_millis(5);
+/// A near node that accepts this many bytes per second counts as part of the local network.
+const LOCAL_RATE_MIN: f64 = 12.5e6;
 
 /// One block that is being sent to a node, and the result.
 pub(super) type Transfer = Rc<OnceCell<Result<Epoch, PeerError>>>;
@@ -47,6 +52,10 @@ pub(crate) struct TransferQueue {
     round_trip: Cell<Option<Duration>>,
     /// When the peer last accepted a block.
     pub(super) last_accepted: Cell<Option<Instant>>,
+    /// The bytes of clients' blocks that this node has sent to the peer.
+    pub(super) meter: Meter,
+    /// When the peer last failed to forward a block in time.
+    pub(super) last_forward_failure: Cell<Option<Instant>>,
 }
 
 impl Default for TransferQueue {
@@ -64,6 +73,8 @@ impl Default for TransferQueue {
             transfers: InFlight::default(),
             round_trip: Cell::new(None),
             last_accepted: Cell::new(None),
+            meter: Meter::default(),
+            last_forward_failure: Cell::new(None),
         }
     }
 }
@@ -72,6 +83,16 @@ impl TransferQueue {
     /// The smoothed round trip time; `None` before the first measurement.
     pub(crate) fn round_trip(&self) -> Option<Duration> {
         self.round_trip.get()
+    }
+
+    pub(super) fn is_near(&self) -> bool {
+        let round_trip = self.base_delay.get();
+        round_trip.is_some_and(|time| time <= NEAR_ROUND_TRIP_MAX)
+    }
+
+    /// Whether the path is as good as a local network. A gateway does not know its zone.
+    pub(super) fn is_local(&self) -> bool {
+        self.is_near() && self.meter.rate().is_some_and(|rate| rate >= LOCAL_RATE_MIN)
     }
 
     pub(super) fn add_round_trip(&self, time: Duration) {
@@ -99,22 +120,6 @@ impl TransferQueue {
         } else {
             clients
         }
-    }
-}
-
-/// A guard that counts one block toward the queue length until it is dropped.
-struct QueueSlot<'a>(&'a LaneState);
-
-impl<'a> QueueSlot<'a> {
-    fn begin(queue: &'a LaneState) -> Self {
-        queue.length.set(queue.length.get() + 1);
-        Self(queue)
-    }
-}
-
-impl Drop for QueueSlot<'_> {
-    fn drop(&mut self) {
-        self.0.length.set(self.0.length.get() - 1);
     }
 }
 
@@ -181,17 +186,37 @@ impl<D: Disk> Replication<D> {
         block: &BlockRef,
         lane: Lane,
     ) -> Result<Epoch, PeerError> {
+        self.transfer_as(self.next_transfer(), node, block, lane)
+            .await
+    }
+
+    pub(super) fn next_transfer(&self) -> TransferId {
+        let serial = self.transfer_count.get();
+        self.transfer_count.set(serial + 1);
+        let sender = self.shared.epochs.current();
+        TransferId { sender, serial }
+    }
+
+    /// Like [`Self::transfer_block`], with a given id for the transfer.
+    pub(super) async fn transfer_as(
+        &self,
+        transfer: TransferId,
+        node: &str,
+        block: &BlockRef,
+        lane: Lane,
+    ) -> Result<Epoch, PeerError> {
         let queue = self.transfer_queue(node);
         let state = queue.lanes.get(lane);
         if state.length.get() >= QUEUE_LENGTH_MAX {
             return Err(PeerError::Unreachable("the transfer queue is full".into()));
         }
-        let slot = QueueSlot::begin(state);
+        let slot = Charge::new(&state.length, 1);
         let _room = state.budget.admit(block.length).await;
         drop(slot);
+        let samples = [&queue.meter, &self.uplink.meter].map(Meter::begin_sample);
         let answer = match lane != Lane::Small && self.supports_parts(node) {
             // Boxed, because thousands of these futures may wait in the queues.
-            true => match Box::pin(self.send_parts(node, block, lane)).await {
+            true => match Box::pin(self.send_parts(transfer, node, block, lane)).await {
                 // Reading the whole block also finds and records damage on this disk.
                 Ok(CopyAnswer::Discarded) | Err(PeerError::Refused(BlockError::Damaged)) => None,
                 answer => Some(answer?),
@@ -205,13 +230,37 @@ impl<D: Disk> Replication<D> {
         let CopyAnswer::Kept(epoch) = answer else {
             return Err(unexpected_response());
         };
-        state.last_progress.set(Some(Instant::now()));
-        queue.last_accepted.set(Some(Instant::now()));
-        self.record_holder(&block.id, node, true);
+        if lane != Lane::Repair {
+            samples.into_iter().for_each(Sample::finish);
+        }
+        self.record_kept(node, &block.id, lane);
         Ok(epoch)
     }
 
-    async fn send_whole(
+    /// Records that a node has stored a block.
+    pub(super) fn record_kept(&self, node: &str, id: &BlockId, lane: Lane) {
+        let (queue, now) = (self.transfer_queue(node), Some(Instant::now()));
+        queue.lanes.get(lane).last_progress.set(now);
+        queue.last_accepted.set(now);
+        self.record_holder(id, node, true);
+    }
+
+    /// Records that a node has received bytes from this one.
+    pub(super) fn record_sent(&self, queue: &TransferQueue, lane: Lane, bytes: u32) {
+        queue
+            .lanes
+            .get(lane)
+            .last_progress
+            .set(Some(Instant::now()));
+        if lane != Lane::Repair {
+            queue.meter.add(bytes);
+            if !queue.is_local() {
+                self.uplink.meter.add(bytes);
+            }
+        }
+    }
+
+    pub(super) async fn send_whole(
         &self,
         node: &str,
         block: &BlockRef,
@@ -240,7 +289,9 @@ impl<D: Disk> Replication<D> {
             bytes,
             repair,
         };
-        self.call_peer(node, put, SEND_TIMEOUT).await
+        let answer = self.call_peer(node, put, SEND_TIMEOUT).await?;
+        self.record_sent(&queue, lane, block.length);
+        Ok(answer)
     }
 
     /// Asks a node which of these blocks it is missing. Also returns the epoch of its reply.

@@ -114,8 +114,10 @@ impl BlockLayout {
     async fn report_upgraded_peers(&self) {
         if self.shared.get() == Some(true) {
             let nodes = self.proposer.peers_supporting(protocol::release::V0_3);
+            let all_run_0_4 = self.proposer.all_support(protocol::release::V0_4);
+            let call = BlockCall::UpgradedPeers { nodes, all_run_0_4 };
             // After a failure, the next call follows within the poll interval.
-            let _ = block_store::ask(&self.blocks, &BlockCall::UpgradedPeers { nodes }).await;
+            let _ = block_store::ask(&self.blocks, &call).await;
         }
     }
 

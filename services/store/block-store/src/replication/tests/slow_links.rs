@@ -4,17 +4,25 @@ use super::*;
 use futures_util::future::join_all;
 use std::num::NonZeroU64;
 
-const BLOCK: usize = BLOCK_BYTES_MAX as usize;
+pub(super) const BLOCK: usize = BLOCK_BYTES_MAX as usize;
 
 /// A router that sends the bytes of one node in order, at a fixed rate.
-pub(super) struct Uplink {
+pub(super) struct Line {
     bytes_per_second: u32,
     free: Cell<Instant>,
     /// The longest time from entering the queue to leaving it.
     delay_max: Cell<Duration>,
 }
 
-impl Uplink {
+impl Line {
+    pub(super) fn new(kbit_per_second: u32) -> Rc<Self> {
+        Rc::new(Self {
+            bytes_per_second: kbit_per_second * 125,
+            free: Cell::new(Instant::now()),
+            delay_max: Cell::default(),
+        })
+    }
+
     async fn send(&self, bytes: usize) {
         let time = Duration::from_secs(1) * bytes as u32 / self.bytes_per_second;
         let end = self.free.get().max(Instant::now()) + time;
@@ -28,8 +36,9 @@ impl Uplink {
 impl Network {
     pub(super) async fn transmit(&self, from: &str, to: &str, bytes: usize) {
         let uplink = self.uplinks.borrow().get(from).cloned();
-        if let Some(uplink) = uplink {
-            uplink.send(bytes).await;
+        let downlink = self.downlinks.borrow().get(to).cloned();
+        for line in uplink.into_iter().chain(downlink) {
+            line.send(bytes).await;
         }
         let mut arrived = self.arrived.borrow_mut();
         *arrived.entry((from.into(), to.into())).or_default() += bytes as u64;
@@ -43,13 +52,8 @@ impl Network {
 
 impl Cluster {
     /// Gives every node an uplink of this rate, and a round trip time of 20 ms.
-    async fn slow_down(&self, kbit_per_second: u32) {
+    pub(super) async fn slow_down(&self, kbit_per_second: u32) {
         for node in (0..self.nodes.len()).map(name) {
-            let uplink = Uplink {
-                bytes_per_second: kbit_per_second * 125,
-                free: Cell::new(Instant::now()),
-                delay_max: Cell::default(),
-            };
             let mut delays = self.network.delays.borrow_mut();
             delays
                 .entry(node.clone())
@@ -57,7 +61,7 @@ impl Cluster {
             self.network
                 .uplinks
                 .borrow_mut()
-                .insert(node, Rc::new(uplink));
+                .insert(node, Line::new(kbit_per_second));
         }
         for node in 0..self.nodes.len() {
             self.replication(node).measure_peers().await;
@@ -118,9 +122,9 @@ fn small_writes_overtake_an_upload_that_takes_minutes() {
             }
         };
         tokio::join!(cluster.write_blocks(4, BLOCK), others);
-        // The link needs 143 s for two copies of everything.
+        // The link needs 72 s for one copy of everything.
         assert!(
-            (100..160).contains(&start.elapsed().as_secs()),
+            (67..80).contains(&start.elapsed().as_secs()),
             "{:?}",
             start.elapsed()
         );
@@ -134,7 +138,7 @@ fn write_fails_when_bytes_stop_moving() {
         cluster.set_placement(1, THREE, None).await;
         cluster.slow_down(500).await;
         let stall = async {
-            tokio::time::sleep(Duration::from_secs(100)).await;
+            tokio::time::sleep(Duration::from_secs(50)).await;
             let mut delays = cluster.network.delays.borrow_mut();
             delays
                 .values_mut()
