@@ -111,7 +111,8 @@ impl Disk {
         let Tables {
             database, state, ..
         } = tables.clone();
-        let merger = Merger::start(state.clone(), tables.batch_lock().clone())?;
+        let tables = Arc::new(tables);
+        let merger = Merger::start(&tables)?;
         let queue = Arc::new(Queue::default());
         let (sender, progress) = mpsc::unbounded_channel();
         let (log_states, entries) = (log.shards().clone(), log.reader());

@@ -7,6 +7,7 @@
 //! A node's *promises* to a group are its votes and its acknowledgements of log entries.
 
 mod batch;
+mod blob_files;
 mod data_dir;
 mod disk;
 mod encoding;

@@ -1,17 +1,19 @@
-//! The thread that runs the table merges (compactions) that the database does not run itself.
+//! The thread that flushes memtables, and runs the table merges (compactions) that the database
+//! does not run itself.
 //!
 //! The database runs one merge per flushed memtable. That is not enough in two cases:
 //! - A large state with keys in random order needs about one merge for each of its levels.
 //! - On a full disk only removals are written, and they are too small to fill a memtable. Without a
 //!   merge of all tables, the removed rows would stay on the disk forever.
 
-use super::tables::{BatchLock, Tables, seal_memtable, sync_blob_directory};
+use super::queue::Write;
+use super::tables::Tables;
 use crate::Error;
 use fjall::{AbstractTree, Keyspace};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// The merger thread starts merging when this many flushed memtables are unmerged. Starting earlier
@@ -19,13 +21,11 @@ use tokio::sync::oneshot;
 pub(super) const MERGE_THRESHOLD_FILES: usize = 8;
 /// Writes stall while this many flushed memtables are unmerged.
 pub(super) const UNMERGED_FILES_MAX: usize = 30;
-/// The timeout for flushing the memtables. After that the merge starts without them.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 /// The first merge detects which blob files are unused. The second one removes them.
 const MERGE_PASSES: usize = 2;
 /// The key of a dummy row, which sorts after all shard rows.
 const DUMMY_KEY: [u8; 5] = [u8::MAX; 5];
-/// How often to check whether a flush or a merge has finished.
+/// How often to check whether a merge has finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The channel to the thread. The thread exits when all clones are dropped.
@@ -39,7 +39,7 @@ pub(super) struct Merger {
 enum Executor {
     Thread(Sender<Request>),
     /// In a simulation, the caller executes each request.
-    Caller(Keyspace, BatchLock),
+    Caller(Arc<Tables>),
 }
 
 #[derive(Default)]
@@ -48,30 +48,37 @@ struct Flags {
     is_merge_all_queued: AtomicBool,
     /// A [`Request::MergeNext`] is queued or in progress.
     is_merge_next_queued: AtomicBool,
-    /// A [`Request::MergeNext`] has failed.
+    /// A [`Request::StartFlush`] is queued or in progress.
+    is_flush_queued: AtomicBool,
+    /// A flush or a [`Request::MergeNext`] has failed.
     failed: AtomicBool,
 }
 
 enum Request {
     MergeAll,
-    /// Run the most urgent merge. Contains [`Tables::gc_watermark`].
-    MergeNext(u64),
+    /// Run the most urgent merge.
+    MergeNext,
+    /// Write the memtable to files.
+    StartFlush,
     /// Write the memtables to files, and notify the sender of the request when that is done.
     Flush(oneshot::Sender<()>),
 }
 
 impl Merger {
-    pub(super) fn start(state: Keyspace, batch_lock: BatchLock) -> Result<Self, std::io::Error> {
+    pub(super) fn start(tables: &Arc<Tables>) -> Result<Self, std::io::Error> {
         let flags = Arc::new(Flags::default());
         if crate::simulation::active().is_some() {
-            let executor = Executor::Caller(state, batch_lock);
+            let executor = Executor::Caller(tables.clone());
             return Ok(Self { executor, flags });
         }
         let (requests, receiver) = channel();
-        let shared = flags.clone();
+        // An idle thread must not keep the database open.
+        let (weak_tables, shared) = (Arc::downgrade(tables), flags.clone());
         let run = move || {
-            while let Ok(request) = receiver.recv() {
-                execute(&state, &batch_lock, request, &shared);
+            while let Ok(request) = receiver.recv()
+                && let Some(tables) = weak_tables.upgrade()
+            {
+                execute(&tables, request, &shared);
             }
         };
         std::thread::Builder::new()
@@ -85,7 +92,7 @@ impl Merger {
         match &self.executor {
             // An error means that the process is exiting.
             Executor::Thread(requests) => drop(requests.send(request)),
-            Executor::Caller(state, batch_lock) => execute(state, batch_lock, request, &self.flags),
+            Executor::Caller(tables) => execute(tables, request, &self.flags),
         }
     }
 
@@ -96,9 +103,19 @@ impl Merger {
         }
     }
 
-    /// Called by the writer thread after each batch. Requests a merge if the database is behind on
-    /// merges, and blocks while it is too far behind.
+    /// Requests a flush of the memtable, without waiting for it.
+    pub(super) fn start_flush(&self) {
+        if !self.flags.is_flush_queued.swap(true, Ordering::Relaxed) {
+            self.send(Request::StartFlush);
+        }
+    }
+
+    /// Called by the writer thread after each batch. Requests a flush or a merge if one is due, and
+    /// blocks while the database is too far behind on merges.
     pub(super) fn throttle(&self, tables: &Tables) -> Result<(), Error> {
+        if tables.needs_flush() {
+            self.start_flush();
+        }
         loop {
             if self.flags.failed.load(Ordering::Relaxed) {
                 return Err(fjall::Error::Poisoned.into());
@@ -110,7 +127,7 @@ impl Merger {
                     .is_merge_next_queued
                     .swap(true, Ordering::Relaxed)
             {
-                self.send(Request::MergeNext(tables.gc_watermark()));
+                self.send(Request::MergeNext);
             }
             if files < UNMERGED_FILES_MAX {
                 return Ok(());
@@ -128,29 +145,39 @@ impl Merger {
     }
 }
 
-fn execute(state: &Keyspace, batch_lock: &BatchLock, request: Request, flags: &Flags) {
+fn execute(tables: &Tables, request: Request, flags: &Flags) {
+    let state = &tables.state;
+    let fail = |action: &str, error: &dyn std::fmt::Display| {
+        runtime::error!("cannot {action} the tables of metadata/db: {error}");
+        flags.failed.store(true, Ordering::Relaxed);
+    };
     match request {
         Request::MergeAll => {
             flags.is_merge_all_queued.store(false, Ordering::Relaxed);
-            report(merge(state, batch_lock), state);
+            report(merge(tables), state);
         }
-        Request::MergeNext(gc_watermark) => {
+        Request::MergeNext => {
             let strategy = state.config.compaction_strategy.clone();
-            if let Err(error) = state.tree.compact(strategy, gc_watermark) {
-                runtime::error!("cannot merge the tables of metadata/db: {error}");
-                flags.failed.store(true, Ordering::Relaxed);
+            if let Err(error) = state.tree.compact(strategy, tables.gc_watermark()) {
+                fail("merge", &error);
             }
             flags.is_merge_next_queued.store(false, Ordering::Relaxed);
         }
-        Request::Flush(sender) => match flush(state, batch_lock, None) {
+        Request::StartFlush => {
+            if let Err(error) = tables.flush_state() {
+                fail("flush", &error);
+            }
+            flags.is_flush_queued.store(false, Ordering::Relaxed);
+        }
+        Request::Flush(sender) => match flush(tables) {
             // An error means that the caller has stopped waiting.
             Ok(()) => drop(sender.send(())),
-            Err(error) => runtime::error!("cannot flush the tables of metadata/db: {error}"),
+            Err(error) => fail("flush", &error),
         },
     }
 }
 
-fn report(merged: Result<u64, fjall::Error>, state: &Keyspace) {
+fn report(merged: Result<u64, Error>, state: &Keyspace) {
     match merged {
         Ok(before) => {
             let (before, after) = (before >> 20, state.disk_space() >> 20);
@@ -162,42 +189,24 @@ fn report(merged: Result<u64, fjall::Error>, state: &Keyspace) {
 }
 
 // Some of these fjall calls are undocumented, but fjall's own worker uses them.
-fn merge(state: &Keyspace, batch_lock: &BatchLock) -> Result<u64, fjall::Error> {
-    let before = state.disk_space();
+fn merge(tables: &Tables) -> Result<u64, Error> {
+    let before = tables.state.disk_space();
     for _ in 0..MERGE_PASSES {
-        flush(state, batch_lock, Some(FLUSH_TIMEOUT))?;
-        state.major_compact()?;
+        flush(tables)?;
+        tables.state.major_compact()?;
     }
     // A later write removes the files of versions that are no longer read.
-    flush(state, batch_lock, Some(FLUSH_TIMEOUT))?;
+    flush(tables)?;
     Ok(before)
 }
 
 /// Writes the memtable to a file. This includes its tombstones.
-fn flush(
-    state: &Keyspace,
-    batch_lock: &BatchLock,
-    timeout: Option<Duration>,
-) -> Result<(), fjall::Error> {
-    {
-        let _guard = batch_lock.lock();
-        // This write ensures that the memtable is not empty, and that its sequence number is higher
-        // than those of all earlier reads and merges.
-        state.insert(DUMMY_KEY, [])?;
-        seal_memtable(state)?;
-    }
-    let start = Instant::now();
-    let mut polls = 0_u32;
-    while state.sealed_memtable_count() > 0
-        && timeout.is_none_or(|timeout| start.elapsed() < timeout)
-    {
-        std::thread::sleep(POLL_INTERVAL);
-        polls += 1;
-        if polls.is_multiple_of(100) {
-            // Returns an error if the worker that writes the memtables has failed.
-            let _guard = batch_lock.lock();
-            state.insert(DUMMY_KEY, [])?;
-        }
-    }
-    sync_blob_directory(state)
+fn flush(tables: &Tables) -> Result<(), Error> {
+    // This write ensures that the memtable is not empty, and that its sequence number is higher
+    // than those of all earlier reads and merges.
+    tables.store(vec![Write {
+        key: DUMMY_KEY.into(),
+        value: Some([].into()),
+    }])?;
+    Ok(tables.flush_state()?)
 }

@@ -11,18 +11,18 @@
 //!
 //! This code depends on one version of fjall, because these calls are not documented.
 
+use super::blob_files::BlobDirectory;
 use super::encoding;
 use super::queue::Write;
 use super::types::LogId;
 use crate::{Error, simulation};
 use fjall::compaction::Leveled;
+use fjall::compaction::filter::Factory;
 use fjall::{
     AbstractTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, PersistMode,
     Slice,
 };
 use std::collections::{BTreeMap, VecDeque};
-use std::fs::File;
-use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -50,8 +50,8 @@ const BLOB_STALENESS_THRESHOLD: f32 = 0.5;
 const WORKERS: usize = 1;
 /// The maximum number of open table files.
 const OPEN_FILES_MAX: usize = 256;
-/// When this many memtables wait for the worker, the writer thread writes them to a file itself.
-const SEALED_MEMTABLES_MAX: usize = 4;
+/// If the merger thread is busy, the writer thread flushes a memtable of this size itself.
+pub(super) const MEMTABLE_BYTES_MAX: u64 = 3 * MEMTABLE_BYTES;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The maximum length of [`FlushedEntries::samples`].
 const SAMPLES_MAX: usize = 8;
@@ -66,14 +66,15 @@ pub(crate) struct Tables {
     /// The identity of the directory, for versions of this program that do not support this format.
     pub(super) meta: Keyspace,
     batch_lock: BatchLock,
+    blobs: BlobDirectory,
 }
 
 /// A lock that is held during a batch, and while a memtable is sealed to become a file.
 #[derive(Clone, Default)]
-pub(crate) struct BatchLock(Arc<Mutex<()>>);
+struct BatchLock(Arc<Mutex<()>>);
 
 impl BatchLock {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, ()> {
+    fn lock(&self) -> MutexGuard<'_, ()> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -85,7 +86,11 @@ impl Tables {
     }
 
     pub(super) fn with_workers(path: &Path, workers: usize) -> Result<Self, Error> {
+        let blobs = BlobDirectory::default();
+        let filter: Arc<dyn Factory> = Arc::new(blobs.clone());
+        let filter_of = move |name: &str| (name == "state").then(|| filter.clone());
         let database = Database::builder(path)
+            .with_compaction_filter_factories(Arc::new(filter_of))
             .cache_size(CACHE_BYTES)
             .worker_threads_unchecked(workers)
             .max_cached_files(Some(OPEN_FILES_MAX))
@@ -102,17 +107,17 @@ impl Tables {
             .separation_threshold(BLOB_BYTES_MIN)
             .file_target_size(BLOB_FILE_BYTES)
             .staleness_threshold(BLOB_STALENESS_THRESHOLD);
+        let meta = database.keyspace("meta", defaults)?;
+        let state =
+            database.keyspace("state", || defaults().with_kv_separation(Some(separation)))?;
+        blobs.locate(&state)?;
         Ok(Self {
-            meta: database.keyspace("meta", defaults)?,
-            state: database
-                .keyspace("state", || defaults().with_kv_separation(Some(separation)))?,
+            meta,
+            state,
             database,
             batch_lock: BatchLock::default(),
+            blobs,
         })
-    }
-
-    pub(crate) fn batch_lock(&self) -> &BatchLock {
-        &self.batch_lock
     }
 
     /// Writes rows atomically. On return they can be read, and they reach table files later.
@@ -126,6 +131,9 @@ impl Tables {
         }
         // Also returns an error if the worker has failed.
         self.database.persist(PersistMode::Buffer)?;
+        if self.blobs.has_failed() {
+            return Err(fjall::Error::Poisoned.into());
+        }
         if rows.is_empty() {
             return Ok(self.database.supervisor.seqno.get().saturating_sub(1));
         }
@@ -142,12 +150,8 @@ impl Tables {
             self.database.supervisor.snapshot_tracker.publish(number);
             number
         };
-        if tree.active_memtable().size() > MEMTABLE_BYTES {
-            self.start_flush()?;
-        }
-        if tree.sealed_memtable_count() >= SEALED_MEMTABLES_MAX {
-            let written = tree.flush(&tree.get_flush_lock(), self.gc_watermark());
-            written.map_err(fjall::Error::from)?;
+        if tree.active_memtable().size() > MEMTABLE_BYTES_MAX {
+            self.flush_state()?;
         }
         Ok(number)
     }
@@ -158,22 +162,51 @@ impl Tables {
         readers.get_seqno_safe_to_gc()
     }
 
-    /// Makes the worker write the memtable to a file, without waiting for it.
-    pub(super) fn start_flush(&self) -> Result<(), Error> {
-        let _guard = self.batch_lock.lock();
-        seal_memtable(&self.state)?;
+    /// Whether the memtable is large enough for a file.
+    pub(super) fn needs_flush(&self) -> bool {
+        self.state.tree.active_memtable().size() > MEMTABLE_BYTES
+    }
+
+    /// Writes the memtable of the shards' rows to files. Durable on return.
+    ///
+    /// Unlike fjall's own flush, this syncs the blob directory before it commits the files. The
+    /// worker waits for the lock, finds nothing left to flush, and starts its merge.
+    pub(super) fn flush_state(&self) -> Result<(), fjall::Error> {
+        let tree = &self.state.tree;
+        let flush_lock = tree.get_flush_lock();
+        // Memtables from the journal of an earlier format must reach the files first.
+        tree.flush(&flush_lock, self.gc_watermark())?;
+        let memtable = tree.active_memtable();
+        {
+            let _guard = self.batch_lock.lock();
+            if !self.state.rotate_memtable()? {
+                return Ok(());
+            }
+        }
+        let (watermark, mut previous_key) = (self.gc_watermark(), None);
+        // The versions of a row are sorted from the newest to the oldest.
+        let needed = memtable.iter().filter(|row| {
+            let key = &row.key.user_key;
+            let is_newest = previous_key.replace(key.clone()).as_ref() != Some(key);
+            is_newest || row.key.seqno >= watermark
+        });
+        if let Some((tables, blobs)) = tree.flush_to_tables(needed.map(Ok))? {
+            self.blobs.sync()?;
+            tree.register_tables(&tables, blobs.as_deref(), None, &[memtable.id()], watermark)?;
+        }
         Ok(())
     }
 
     /// Writes all memtables to files. Durable on return.
     pub(super) fn flush(&self) -> Result<(), Error> {
-        self.start_flush()?;
+        self.flush_state()?;
         seal_memtable(&self.meta)?;
-        while self.state.sealed_memtable_count() + self.meta.sealed_memtable_count() > 0 {
+        while self.meta.sealed_memtable_count() > 0 {
             std::thread::sleep(POLL_INTERVAL);
             self.database.persist(PersistMode::Buffer)?;
         }
-        Ok(sync_blob_directory(&self.state)?)
+        // fjall itself has flushed any journal of an earlier format.
+        Ok(self.blobs.sync()?)
     }
 
     /// Reads every row.
@@ -194,7 +227,7 @@ impl Tables {
 }
 
 /// Makes the worker write the memtable to a file. A simulation has no worker, and writes it at once.
-pub(super) fn seal_memtable(keyspace: &Keyspace) -> Result<(), fjall::Error> {
+fn seal_memtable(keyspace: &Keyspace) -> Result<(), fjall::Error> {
     keyspace.rotate_memtable()?;
     if simulation::active().is_some() {
         keyspace.tree.flush(&keyspace.tree.get_flush_lock(), 0)?;
@@ -202,22 +235,10 @@ pub(super) fn seal_memtable(keyspace: &Keyspace) -> Result<(), fjall::Error> {
     Ok(())
 }
 
-/// Makes the names of all blob files durable. fjall syncs each new blob file, but not its directory,
-/// and cannot open the database if one is missing.
-pub(super) fn sync_blob_directory(keyspace: &Keyspace) -> Result<(), fjall::Error> {
-    match File::open(keyspace.path().join("blobs")) {
-        // The keyspace was created without blob files.
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        directory => Ok(directory?.sync_all()?),
-    }
-}
-
 /// The last entry of each shard whose effects are in table files. At startup these are the last
 /// applied entries. Later they advance when batches reach files.
 pub(super) struct FlushedEntries {
     flushed: BTreeMap<u16, LogId>,
-    /// The last flushed batch at the previous check.
-    in_files: Option<u64>,
     /// The last applied entry of each shard after the latest batch, and after some earlier ones,
     /// with the numbers of the batches.
     latest: BTreeMap<u16, Slice>,
@@ -235,7 +256,6 @@ impl FlushedEntries {
         }
         Ok(Self {
             flushed,
-            in_files: None,
             latest: BTreeMap::new(),
             last: 0,
             samples: VecDeque::new(),
@@ -251,9 +271,6 @@ impl FlushedEntries {
     /// Checks which batches are flushed, and returns each shard's last flushed entry.
     pub(super) fn refresh(&mut self, tables: &Tables) -> Result<&BTreeMap<u16, LogId>, Error> {
         let in_files = tables.last_flushed_batch();
-        if std::mem::replace(&mut self.in_files, in_files) != in_files {
-            sync_blob_directory(&tables.state)?;
-        }
         while let Some((number, applied)) = self.samples.pop_front() {
             if Some(number) > in_files {
                 self.samples.push_front((number, applied));

@@ -37,7 +37,7 @@ pub(crate) enum Progress {
 /// The state of the writer thread.
 pub(crate) struct Writer {
     pub(crate) log: Log<OnDisk>,
-    pub(crate) tables: Tables,
+    pub(crate) tables: Arc<Tables>,
     pub(crate) merger: Merger,
     pub(crate) queue: Arc<Queue>,
     pub(crate) progress: UnboundedSender<Progress>,
@@ -193,7 +193,7 @@ impl Writer {
             }
         }
         if self.log.compact(removable)? && needs_flush {
-            self.tables.start_flush()?;
+            self.merger.start_flush();
         }
         Ok(())
     }

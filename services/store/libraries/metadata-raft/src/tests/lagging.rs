@@ -2,16 +2,22 @@
 
 use crate::merger::{MERGE_THRESHOLD_FILES, Merger, UNMERGED_FILES_MAX};
 use crate::queue::{Queue, Record, Write};
-use crate::tables::Tables;
+use crate::tables::{MEMTABLE_BYTES_MAX, Tables};
 use fjall::AbstractTree;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// Tables whose worker never runs, as during a long merge.
-fn tables_without_worker() -> (TempDir, Tables) {
+fn tables_without_worker() -> (TempDir, Arc<Tables>) {
     let directory = tempfile::tempdir().unwrap();
     let tables = Tables::with_workers(directory.path(), 0).unwrap();
-    (directory, tables)
+    (directory, Arc::new(tables))
+}
+
+fn store_row(tables: &Tables, key: u8, value: Option<&[u8]>) {
+    let (key, value) = ([key].into(), value.map(Into::into));
+    tables.store(vec![Write { key, value }]).unwrap();
 }
 
 /// Stores rows in a new memtable. The key ranges of all such memtables overlap.
@@ -21,17 +27,35 @@ fn store_memtable(tables: &Tables, number: u8) {
         value: Some([number].into()),
     });
     tables.store(writes.into()).unwrap();
-    tables.start_flush().unwrap();
+    tables.flush_state().unwrap();
 }
 
 #[test]
-fn memtables_do_not_pile_up_while_the_worker_is_busy() {
+fn memtable_is_bounded_while_the_merger_is_busy() {
     let (_directory, tables) = tables_without_worker();
-    for number in 0..10 {
-        store_memtable(&tables, number);
-        assert!(tables.state.sealed_memtable_count() <= 4);
+    for number in 0..30 {
+        store_row(&tables, number, Some(&vec![number; 1 << 20]));
+        assert!(tables.state.tree.active_memtable().size() <= MEMTABLE_BYTES_MAX);
+        assert_eq!(tables.state.sealed_memtable_count(), 0);
     }
-    assert_eq!(tables.state.len().unwrap(), 20);
+    assert_eq!(tables.state.len().unwrap(), 30);
+}
+
+#[test]
+fn flush_keeps_removals_and_drops_replaced_values() {
+    let (directory, tables) = tables_without_worker();
+    store_row(&tables, 1, Some(b"removed later"));
+    tables.flush_state().unwrap();
+    store_row(&tables, 1, None);
+    for version in 0..100 {
+        store_row(&tables, 2, Some(&[version; 4_096]));
+    }
+    tables.flush_state().unwrap();
+    drop(tables);
+    let state = &Tables::with_workers(directory.path(), 0).unwrap().state;
+    assert_eq!(state.get([1]).unwrap(), None);
+    assert_eq!(*state.get([2]).unwrap().unwrap(), [99; 4_096]);
+    assert!(state.disk_space() < 10 * 4_096);
 }
 
 #[test]
@@ -40,10 +64,9 @@ fn writes_resume_after_a_merge_of_too_many_files() {
     let tree = &tables.state.tree;
     for number in 0..u8::try_from(UNMERGED_FILES_MAX).unwrap() {
         store_memtable(&tables, number);
-        tree.flush(&tree.get_flush_lock(), 0).unwrap();
     }
     assert_eq!(tree.l0_run_count(), UNMERGED_FILES_MAX);
-    let merger = Merger::start(tables.state.clone(), tables.batch_lock().clone()).unwrap();
+    let merger = Merger::start(&tables).unwrap();
     merger.throttle(&tables).unwrap();
     assert!(tree.l0_run_count() < MERGE_THRESHOLD_FILES);
     assert_eq!(tables.state.len().unwrap(), 2 * UNMERGED_FILES_MAX);
