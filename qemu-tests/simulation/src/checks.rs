@@ -6,6 +6,8 @@ use crate::setup::text;
 use crate::workload::{Client, Precondition, any_value};
 use crate::world::{fail, now, world};
 use crate::{event, other_buckets};
+use metadata_raft::raft_id_of;
+use metadata_raft::simulation::replica;
 use protocol::block::BlockId;
 use protocol::metadata::Bucket;
 use protocol::metadata::request::{Health, Safety, Sweep};
@@ -14,7 +16,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How long after the faults requests may still fail. Dead connections alone last 20 s.
-const SERVICE_TIMEOUT: Duration = Duration::from_secs(120);
+pub const SERVICE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The time limit of repairs. A node accepts no repair of a removed block for ten minutes.
 pub const REPAIR_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 /// The longest pause between two attempts. An attempt costs about as much as an idle second.
@@ -124,6 +126,32 @@ pub async fn check_healing() {
         has_all_copies(is_lost).await
     })
     .await;
+}
+
+/// Waits until all voters, and all copies of the registry, have applied what is committed now.
+pub async fn wait_for_replicas() {
+    for shard in 0..world().shape.shards as usize {
+        let state = |node: &Node| replica(raft_id_of(&node.key), shard).unwrap_or_default();
+        let applied = world()
+            .members()
+            .into_iter()
+            .map(|node| state(node).applied);
+        let committed = applied.max().unwrap_or(0);
+        eventually("every replica catches up", SERVICE_TIMEOUT, async || {
+            let leader = world().knowledge.leader(shard).ok_or("no leader")?;
+            let voters = state(leader).voters.concat();
+            let is_behind = |node: &&Node| {
+                let has_registry = shard == 0 && node.shape.capacity_bytes > 0;
+                (has_registry || voters.contains(&raft_id_of(&node.key)))
+                    && state(node).applied < committed
+            };
+            match world().members().into_iter().find(is_behind) {
+                Some(node) => Err(format!("{node} lacks entry {committed} of shard {shard}")),
+                None => Ok(()),
+            }
+        })
+        .await;
+    }
 }
 
 /// Whether no blocks are moving, and each shard has a leader and all its voters, according to `node`.

@@ -1,6 +1,6 @@
 //! Builds the cluster as an operator does, without faults.
 
-use crate::checks::{eventually, has_settled};
+use crate::checks::{eventually, has_settled, wait_for_replicas};
 use crate::node::Node;
 use crate::s3::CREDENTIALS;
 use crate::workload::{Client, Precondition, any_value};
@@ -60,6 +60,19 @@ pub async fn create_cluster() {
         has_settled(founder).await
     })
     .await;
+    if shape.nodes.len() > 1 {
+        // A node stores the commit of an entry with the next one.
+        let invite = async || {
+            founder
+                .ask(Invite {
+                    for_ms: INVITATION_MS_MAX,
+                })
+                .await
+                .map_err(text)
+        };
+        eventually("setup: last entry", TIMEOUT, invite).await;
+        wait_for_replicas().await;
+    }
     event!("the cluster is ready");
 }
 

@@ -23,8 +23,7 @@ fn is_true(seen: &Observation, finding: Finding<'_>) -> bool {
     }
     let node = || finding.node.expect("the node of a finding");
     let is_any_unreachable = || world().nodes().iter().any(|one| seen.is_unreachable(one));
-    // A node describes the layout that it has applied, which may be an earlier one.
-    let has_other_layout = actions.has_changed_layout || seen.replays_setup;
+    let has_other_layout = actions.has_changed_layout;
     let is_revoked = |node: &Node| actions.has_revoked_victim && node.index == world().shape.victim;
     match finding.kind {
         "node-offline" => nodes::is_offline(seen, finding, node()),
@@ -39,7 +38,7 @@ fn is_true(seen: &Observation, finding: Finding<'_>) -> bool {
         }
         "node-unused" => named.iter().all(|node| {
             let was_unassigned = actions.unassigned.contains(&node.index) || is_revoked(node);
-            (was_unassigned || seen.replays_setup)
+            was_unassigned
                 && node.shape.capacity_bytes > 0
                 && seen.holder(node).is_none_or(|holder| !holder.stays)
         }),
@@ -54,10 +53,10 @@ fn is_true(seen: &Observation, finding: Finding<'_>) -> bool {
         "voters-missing" => voters::are_missing(seen, finding),
         "voters-changing" => voters::are_changing(seen, finding, has_other_layout),
 
-        "one-copy" => actions.copies_min() == 1 || seen.replays_setup,
+        "one-copy" => actions.copies_min() == 1,
         "layout-moving" | "layout-staged" => has_other_layout,
-        // The operator stages only valid layouts, but the setup begins with one node.
-        "layout-impossible" => seen.replays_setup,
+        // The operator stages only valid layouts.
+        "layout-impossible" => false,
         "layout-unknown" => has_other_layout || is_any_unreachable(),
 
         "zone-critical" if what.contains("voters of shard") => {

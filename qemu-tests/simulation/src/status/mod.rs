@@ -30,6 +30,8 @@ use crate::setup::text;
 use crate::workload::Workloads;
 use crate::world::{now, world};
 use crate::{bus, event, random};
+use metadata_raft::raft_id_of;
+use metadata_raft::simulation::replica;
 use observation::{Observation, replica_sets};
 use protocol::block::{BlockAnswer, BlockCall, Blocks, scope};
 use protocol::health::Safety;
@@ -87,10 +89,29 @@ impl Oracle {
         if random::chance(80) {
             let oracle = self.clone();
             workloads.repeat(async move || {
-                random::sleep(1..=2_500).await;
-                let _ = oracle.observe(world().any_node()).await;
+                let node = oracle.next_node().await;
+                let _ = oracle.observe(node).await;
             });
         }
+    }
+
+    /// Waits for a while, and returns any member. Returns early with a member that is applying the
+    /// registry's entries from the setup, because that is over within moments.
+    async fn next_node(&self) -> &'static Node {
+        let applied = |node: &Node| replica(raft_id_of(&node.key), 0).map_or(0, |one| one.applied);
+        let end = now() + random::duration(1..=2_500);
+        let mut replaying = world().members();
+        replaying
+            .retain(|node| node.shape.capacity_bytes > 0 && applied(node) < self.ready_index.get());
+        let before = Vec::from_iter(replaying.into_iter().map(|node| (node, applied(node))));
+        while now() < end && !before.is_empty() {
+            random::sleep(1..=20).await;
+            if let Some((node, _)) = before.iter().find(|(node, index)| applied(node) > *index) {
+                return node;
+            }
+        }
+        tokio::time::sleep(end.saturating_sub(now())).await;
+        world().any_node()
     }
 
     /// After the cluster has healed: each node gives the exact verdict, and no promise about blocks
@@ -128,16 +149,11 @@ impl Oracle {
         };
         self.timeline.record();
         let during = self.timeline.since(start);
-        let ready = self.ready_index.get();
         let seen = Observation {
             asked,
             status,
             sets: replica_sets(&report),
             report,
-            replays_setup: during.ever(|sample| {
-                let mut applied = sample.replicas(0).map(|(_, replica)| replica.applied);
-                applied.any(|applied| (1..ready).contains(&applied))
-            }),
             timeline: self.timeline.clone(),
             during,
             recent: self.timeline.before(start, VOTER_STALENESS),

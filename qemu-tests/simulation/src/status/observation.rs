@@ -31,8 +31,6 @@ pub(super) struct Observation {
     pub(super) lately: Window,
     /// When the setup was complete.
     pub(super) ready_at: Duration,
-    /// Whether some node was still applying the changes of the setup.
-    pub(super) replays_setup: bool,
     /// A node that is known to be stalled.
     pub(super) stalled: Option<&'static Node>,
 }

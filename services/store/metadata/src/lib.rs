@@ -240,7 +240,6 @@ impl Parts {
         let rollback = Rc::new(rollback);
         let health = health::HealthMonitor::new(
             proposer.clone(),
-            registry_lease.clone(),
             blocks(),
             sweep.clone(),
             rollback.clone(),

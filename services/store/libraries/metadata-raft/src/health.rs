@@ -42,6 +42,24 @@ impl Group {
         }
     }
 
+    /// Whether the rows may show any state in the shard's history: this node has not yet applied
+    /// its own admission to the group, or its readmission after a loss. Restarts do not change this.
+    pub fn is_replaying(&self) -> bool {
+        let raft_state = self.shard.raft_state();
+        let is_admitted = raft_state
+            .membership
+            .nodes()
+            .any(|(id, _)| *id == self.node);
+        !is_admitted || self.loss_reason().is_some()
+    }
+
+    /// Whether a leader has reported committed entries that this node has not received.
+    pub fn lacks_committed_entries(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.local_committed < metrics.cluster_committed
+    }
+
     /// Returns each member's replication progress; `None` unless this node is the leader.
     pub fn log_progress(&self) -> Option<LogProgress> {
         let metrics = self.raft.metrics();

@@ -17,7 +17,6 @@ use crate::cluster::disk_rollback::RollbackDetector;
 use crate::cluster::voter_changes::{StorageNodes, VoterCandidates};
 use crate::garbage::sweep::{self, Sweep};
 use crate::proposer::Proposer;
-use crate::serving::registry_lease::RegistryLease;
 use backlog::{Report, Reports, SilentMembers, SlowVoters};
 use comparison::{Comparison, History, HolderState};
 use futures_util::future::join_all;
@@ -71,7 +70,6 @@ const POLL_OFFSET_MS: u64 = sweep::SHARED_INTERVAL_MS * 5 / 6;
 /// Collects and compares the reports.
 pub(crate) struct HealthMonitor {
     proposer: Rc<Proposer>,
-    registry_lease: Rc<RegistryLease>,
     blocks: Link<Blocks>,
     sweep: Rc<Sweep>,
     rollback: Rc<RollbackDetector>,
@@ -99,7 +97,6 @@ struct Answers {
 impl HealthMonitor {
     pub(crate) fn new(
         proposer: Rc<Proposer>,
-        registry_lease: Rc<RegistryLease>,
         blocks: Link<Blocks>,
         sweep: Rc<Sweep>,
         rollback: Rc<RollbackDetector>,
@@ -108,7 +105,6 @@ impl HealthMonitor {
     ) -> Self {
         Self {
             proposer,
-            registry_lease,
             blocks,
             sweep,
             rollback,
@@ -244,12 +240,11 @@ impl HealthMonitor {
     /// layouts, the first of which has one copy.
     fn applied_layout(&self) -> Option<metadata_state::Layout> {
         let layout = metadata_state::layout(self.proposer.registry().rows());
-        layout
-            .ok()?
-            .filter(|_| !self.registry_lease.is_filling_copy())
+        let is_replaying = self.proposer.registry().is_replaying() && !self.proposer.is_alone();
+        layout.ok()?.filter(|_| !is_replaying)
     }
 
-    /// The applied layout, unless gossip has brought a newer roster than the applied one.
+    /// The applied layout, unless the leader or gossip has shown that the registry has changed since.
     fn current_layout(&self) -> Option<metadata_state::Layout> {
         let applied = metadata_state::roster(self.proposer.registry().rows()).ok()??;
         let received = self
@@ -260,6 +255,7 @@ impl HealthMonitor {
             .map(|one| one.version);
         self.applied_layout()
             .filter(|_| received <= Some(applied.version))
+            .filter(|_| !self.proposer.registry().lacks_committed_entries())
     }
 
     /// See [`protocol::metadata::Operation::Safety`].

@@ -1,6 +1,6 @@
 //! Which nodes hold each partition: from this node's own layout, or from another node's report.
 
-use super::backlog::Reports;
+use super::backlog::{Report, Reports};
 use metadata_state::{Arrangement, Layout};
 use protocol::backlog::Move;
 use protocol::cluster::{NodeKey, Roster};
@@ -36,18 +36,23 @@ impl ReplicaMap {
         Self { placed, moving }
     }
 
-    /// For a node without a current replica of the registry, such as a gateway.
+    /// For a node without a current replica of the registry, such as a gateway. Takes the layout
+    /// of the node that has applied the most entries.
     pub(super) fn reported(roster: Option<&Roster>, reports: &Reports) -> Option<Self> {
         // A layout that is newer than the roster can have nodes that were not asked.
         let is_known = |node: &Holder| roster.is_some_and(|one| one.entry(&node.key).is_some());
-        let (placed, backlog) = reports
+        let applied = |report: &Report| report.health.shards.first().map(|one| one.applied);
+        let (placed, report) = reports
             .values()
-            .filter_map(|report| Some((report.health.layout.as_ref()?, report.backlog.as_ref())))
+            .filter_map(|report| Some((report.health.layout.as_ref()?, report)))
             .filter(|(placed, _)| placed.holders.iter().all(is_known))
-            .min_by_key(|(_, backlog)| backlog.is_none())?;
+            .max_by_key(|(_, report)| (report.backlog.is_some(), applied(report)))?;
         Some(Self {
             placed: placed.clone(),
-            moving: backlog.and_then(|backlog| backlog.moving.clone()),
+            moving: report
+                .backlog
+                .as_ref()
+                .and_then(|backlog| backlog.moving.clone()),
         })
     }
 
@@ -101,7 +106,6 @@ fn replica_sets(arrangement: &Arrangement, holders: &[Holder]) -> Vec<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::health::backlog::Report;
     use metadata_state::Moving;
     use protocol::backlog::NodeBacklog;
     use protocol::cluster::{ClusterId, GossipKey, NodeEntry, NodeStatus};
