@@ -13,7 +13,8 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
-/// The maximum number of nodes of a cluster, including those that have left.
+/// The maximum number of members of a cluster, and of entries in its roster. Former members make
+/// room for new ones.
 pub const NODES_MAX: usize = 64;
 /// The longest name of a node or a zone, in bytes.
 pub const NODE_NAME_BYTES_MAX: usize = 64;

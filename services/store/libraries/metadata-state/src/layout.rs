@@ -190,7 +190,7 @@ impl Layout {
 
     /// The nodes of the present and the new arrangement. They may have blocks that other nodes
     /// need.
-    fn holders(&self) -> impl Iterator<Item = NodeKey> {
+    pub(crate) fn holders(&self) -> impl Iterator<Item = NodeKey> {
         let roles = self.arrangements().flat_map(|one| &one.roles);
         roles.map(|role| role.key)
     }

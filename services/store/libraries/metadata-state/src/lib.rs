@@ -262,6 +262,7 @@ impl AnyChange {
     pub fn format(&self) -> u32 {
         match self {
             Self::Client(Change::RestoreKmsKey(_))
+            | Self::Cluster(ClusterChange::AdmitAndPrune { .. })
             | Self::Users {
                 change: UserChange::RestoreGroup { .. },
                 ..

@@ -1,15 +1,15 @@
 //! The members of the cluster and the invitations, in rows of shard 0.
 //!
-//! The roster is one row with all nodes that were ever admitted. Each change raises its version. A
-//! node is identified by its key. An invitation is single-use and admits one key. A node stops
-//! being a member when its status changes. A node that has left can return only with a new
+//! The roster is one row with the members and the latest former members. Each change raises its
+//! version. A node is identified by its key. An invitation is single-use and admits one key. A node
+//! stops being a member when its status changes. A node that has left can return only with a new
 //! invitation, and a revoked node can never return.
 
 use super::Outcome;
 use super::changes::{self, Changes, scan_prefix};
 use super::layout;
 use super::registry::raise_revision;
-use super::rows::{self, Invitation};
+use super::rows::{self, FormerMember, Invitation};
 use super::store::Rows;
 use crate::Error;
 use protocol::cluster::{
@@ -69,6 +69,16 @@ pub enum ClusterChange {
         /// The new status. Not `Member`, which requires an invitation.
         standing: NodeStatus,
     },
+    /// Like [`Self::Admit`], but a full roster drops the node that has been a former member for the
+    /// longest time. Since release 0.4.
+    AdmitAndPrune {
+        /// As in [`Self::Admit`].
+        cluster: ClusterId,
+        /// As in [`Self::Admit`].
+        secret_hash: [u8; 32],
+        /// As in [`Self::Admit`].
+        node: NodeEntry,
+    },
 }
 
 /// The roster; `None` before the first [`ClusterChange::Found`].
@@ -108,7 +118,15 @@ pub(super) fn change<R: Rows>(
             cluster,
             secret_hash,
             node,
-        } => admit(changes, roster, *cluster, secret_hash, node),
+        }
+        | ClusterChange::AdmitAndPrune {
+            cluster,
+            secret_hash,
+            node,
+        } => {
+            let prunes = matches!(change, ClusterChange::AdmitAndPrune { .. });
+            admit(changes, roster, *cluster, secret_hash, node, prunes)
+        }
         ClusterChange::SetNode { node } => set_node(changes, roster, node),
         ClusterChange::SetStanding { key, standing } => {
             set_standing(changes, roster, *key, *standing)
@@ -179,6 +197,7 @@ fn admit<R: Rows>(
     cluster: ClusterId,
     secret_hash: &[u8; 32],
     node: &NodeEntry,
+    prunes: bool,
 ) -> Result<Outcome, Error> {
     let refused = |error| Ok(Err(MetadataError::NotAdmitted(error)));
     if cluster != roster.cluster {
@@ -191,6 +210,11 @@ fn admit<R: Rows>(
     };
     let at = roster.nodes.iter().position(|one| one.key == node.key);
     let standing = at.and_then(|at| roster.nodes.get(at)).map(|at| at.standing);
+    let former = former_member(changes, &node.key)?;
+    if former.as_ref().is_some_and(|former| former.key != node.key) {
+        return refused(same_prefix_error());
+    }
+    let standing = standing.or(former.map(|former| former.standing));
     match (invitation.used_by, standing) {
         (_, Some(NodeStatus::Revoked)) => return refused(AdmissionError::Revoked),
         // The node did not receive the reply to its first request.
@@ -206,12 +230,18 @@ fn admit<R: Rows>(
     if let Some(error) = admission_error(&roster, node) {
         return refused(error);
     }
-    if at.is_none() && roster.nodes.len() >= NODES_MAX {
-        return refused(AdmissionError::Full);
-    }
     match at.and_then(|at| roster.nodes.get_mut(at)) {
         Some(entry) => *entry = member(node),
         None => roster.nodes.push(member(node)),
+    }
+    if prunes {
+        prune(changes, &mut roster)?;
+    }
+    if roster.nodes.len() > NODES_MAX {
+        return refused(AdmissionError::Full);
+    }
+    if prunes {
+        changes.delete(rows::former_member(&node.key));
     }
     let used = Invitation {
         used_by: Some(node.key),
@@ -219,6 +249,45 @@ fn admit<R: Rows>(
     };
     changes.put(row, &used)?;
     put_roster(changes, roster)
+}
+
+fn former_member<R: Rows>(
+    changes: &Changes<'_, R>,
+    key: &NodeKey,
+) -> Result<Option<FormerMember>, Error> {
+    changes.get(&rows::former_member(key), "former member")
+}
+
+/// Gives each former member a row, and drops the earliest one if the roster is too long. Recent
+/// ones must stay, because members that missed a revocation learn it from the rosters of the others.
+/// So must those that the layout refers to.
+fn prune<R: Rows>(changes: &mut Changes<'_, R>, roster: &mut Roster) -> Result<(), Error> {
+    let mut former = Vec::new();
+    for node in roster
+        .nodes
+        .iter()
+        .filter(|node| node.standing != NodeStatus::Member)
+    {
+        let row = former_member(changes, &node.key)?.filter(|row| row.standing == node.standing);
+        former.push(row.unwrap_or(FormerMember {
+            key: node.key,
+            standing: node.standing,
+            version: roster.version,
+        }));
+    }
+    if roster.nodes.len() > NODES_MAX {
+        let layout = layout::layout(changes.rows)?;
+        let holders = Vec::from_iter(layout.iter().flat_map(|layout| layout.holders()));
+        let unused = former.iter().filter(|row| !holders.contains(&row.key));
+        let Some(earliest) = unused.min_by_key(|row| row.version) else {
+            return Ok(());
+        };
+        roster.nodes.retain(|node| node.key != earliest.key);
+    }
+    for row in former {
+        changes.put(rows::former_member(&row.key), &row)?;
+    }
+    Ok(())
 }
 
 fn set_node<R: Rows>(
@@ -283,15 +352,18 @@ fn admission_error(roster: &Roster, node: &NodeEntry) -> Option<AdmissionError> 
     for other in roster.nodes.iter().filter(|other| other.key != node.key) {
         // Datagrams and shards identify a node by the first eight bytes of its key.
         if other.key.0.first_chunk::<8>() == node.key.0.first_chunk::<8>() {
-            let why =
-                "its key has the same prefix as another node's; start it with a new data directory";
-            return Some(AdmissionError::Refused(why.into()));
+            return Some(same_prefix_error());
         }
         if other.standing == NodeStatus::Member && other.name == node.name {
             return Some(AdmissionError::NameTaken(node.name.clone()));
         }
     }
     None
+}
+
+fn same_prefix_error() -> AdmissionError {
+    let why = "its key has the same prefix as another node's; start it with a new data directory";
+    AdmissionError::Refused(why.into())
 }
 
 fn member(node: &NodeEntry) -> NodeEntry {

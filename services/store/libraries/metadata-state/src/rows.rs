@@ -18,7 +18,8 @@
 //! | `S` | bucket, setting kind | the setting's document, as received |
 //! | `D` | | [`Layout`](super::Layout): the nodes that store blocks |
 //! | `d` | | the number of copies that the founder has chosen for the first layout |
-//! | `C` | | `Roster`: all nodes that were ever admitted |
+//! | `C` | | `Roster`: the members and the latest former members |
+//! | `F` | first 8 bytes of a node's key | [`FormerMember`] |
 //! | `I` | hash of a secret | [`Invitation`] |
 //! | `O` | | [`Schedule`](super::Schedule): the nodes of each placed service |
 //! | `T` | | `BackupTimes`: when the last backups were completed |
@@ -86,7 +87,10 @@ pub(crate) use blocks::{
     all_references, barrier, block_of_reference_row, garbage, garbage_from, garbage_of, references,
     references_of,
 };
-pub(crate) use cluster::{Invitation, cluster, initial_copies, invitation, invitations, schedule};
+pub(crate) use cluster::{
+    FormerMember, Invitation, cluster, former_member, initial_copies, invitation, invitations,
+    schedule,
+};
 pub(crate) use events::{
     Queue, event, event_number, notification, notifications, queue, webhook_of_queue,
 };
@@ -505,6 +509,7 @@ fn unescaped(key: &[u8]) -> Result<(String, &[u8]), Error> {
 pub fn format_of_row(key: &[u8]) -> u32 {
     match key.first() {
         Some(b'y' | b'z' | b'i' | b'Z') => crate::FORMAT_0_3,
+        Some(b'F') => crate::FORMAT_0_4,
         Some(b'S') => setting_of(key).map_or(crate::FORMAT, crate::format_of_setting),
         _ => crate::FORMAT,
     }

@@ -5,7 +5,6 @@
 
 use crate::cluster::roster::Cluster;
 use crate::serving::service::Service;
-use metadata_state::ClusterChange;
 use protocol::bus::{Accept, Origin};
 use protocol::cluster::{
     Admission, AdmissionCall, AdmissionError, ClusterId, NodeEntry, NodeKey, Roster,
@@ -71,12 +70,7 @@ async fn admit(
         Ok(known) => known.map_err(refusal)?,
         Err(_) => return Err(AdmissionError::UnknownToken),
     }
-    let admitted = cluster.change(ClusterChange::Admit {
-        cluster: cluster_id,
-        secret_hash,
-        node: node.clone(),
-    });
-    match admitted.await {
+    match cluster.admit(cluster_id, secret_hash, node.clone()).await {
         Ok(Reply::Roster(Some(roster))) => Ok(roster),
         Ok(_) => Err(AdmissionError::Unavailable("no roster".into())),
         Err(error) => Err(refusal(error)),
@@ -117,6 +111,7 @@ impl Serve<Admission> for Service {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
     use super::*;
+    use metadata_state::ClusterChange;
 
     use crate::proposer::Proposer;
     use crate::tests::node_entry as node;

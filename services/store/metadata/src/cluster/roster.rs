@@ -10,10 +10,11 @@ use crate::error::{refused, unavailable};
 use crate::proposer::Proposer;
 use metadata_raft::Error;
 use metadata_state::{AnyChange, ClusterChange, Outcome};
-use protocol::cluster::{ClusterId, NodeEntry, NodeKey, NodeStatus, Roster, address_of};
+use protocol::cluster::{ClusterId, NODES_MAX, NodeEntry, NodeKey, NodeStatus, Roster, address_of};
 use protocol::membership::{Member, Membership, MembershipAnswer, MembershipCall};
 use protocol::metadata::{MetadataError, Reply, request, scope};
 use protocol::peers::{PeersAnswer, PeersCall};
+use protocol::release;
 use protocol::token::Token;
 use runtime::{CallError, Client, Link};
 use std::rc::Rc;
@@ -72,6 +73,32 @@ impl Cluster {
         let outcome = outcome.await;
         self.changed.notify_one();
         outcome
+    }
+
+    /// Admits a node with an invitation.
+    pub(crate) async fn admit(
+        &self,
+        cluster: ClusterId,
+        secret_hash: [u8; 32],
+        node: NodeEntry,
+    ) -> Outcome {
+        // A short roster needs no pruning, so nodes of release 0.3 can still join. Starting before
+        // it is full records the order in which nodes have left.
+        let roster = self.applied().map_err(failed)?;
+        let is_long = roster.is_some_and(|roster| roster.nodes.len() >= NODES_MAX / 2);
+        let change = match is_long && self.proposer.all_support(release::V0_4) {
+            true => ClusterChange::AdmitAndPrune {
+                cluster,
+                secret_hash,
+                node,
+            },
+            false => ClusterChange::Admit {
+                cluster,
+                secret_hash,
+                node,
+            },
+        };
+        self.change(change).await
     }
 
     /// See [`protocol::metadata::Operation::Invite`].

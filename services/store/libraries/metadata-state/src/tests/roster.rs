@@ -228,6 +228,74 @@ fn node_can_update_its_entry_idempotently() {
     );
 }
 
+fn join(store: &mut MemoryStore, secret: u8, node: NodeEntry) -> Result<Roster, MetadataError> {
+    invite(store, secret);
+    let change = ClusterChange::AdmitAndPrune {
+        cluster: CLUSTER,
+        secret_hash: [secret; 32],
+        node,
+    };
+    at(store, 5, change)
+}
+
+#[test]
+fn only_members_count_and_revoked_nodes_stay_revoked() {
+    let mut store = with_cluster();
+    for number in 2..=180 {
+        let roster = join(&mut store, number, node(number)).unwrap();
+        assert_eq!(roster.validation_error(), None);
+        let standing = if number == 2 {
+            NodeStatus::Left
+        } else {
+            NodeStatus::Revoked
+        };
+        at(&mut store, 5, set_status(number, standing)).unwrap();
+    }
+    for number in 3..=180 {
+        let again = join(&mut store, 181, node(number));
+        assert_eq!(again, not_admitted(AdmissionError::Revoked), "{number}");
+    }
+    let mut same_raft_id = node(3);
+    same_raft_id.key.0[31] = 0;
+    assert!(join(&mut store, 181, same_raft_id).is_err());
+    join(&mut store, 181, node(2)).unwrap();
+    for number in 182..244 {
+        join(&mut store, number, node(number)).unwrap();
+    }
+    assert_eq!(current_roster(&store).members().count(), NODES_MAX);
+    assert_eq!(
+        join(&mut store, 244, node(244)),
+        not_admitted(AdmissionError::Full)
+    );
+}
+
+#[test]
+fn roster_keeps_recent_revocations_and_nodes_of_the_layout() {
+    let mut store = with_cluster();
+    let role = protocol::metadata::Role {
+        key: node(1).key,
+        zone: "z".into(),
+        capacity_bytes: 1,
+    };
+    run_at(
+        &mut store,
+        0,
+        AnyChange::Layout(crate::LayoutChange::Begin { role }),
+    )
+    .unwrap();
+    for number in 2..=70 {
+        join(&mut store, number, node(number)).unwrap();
+        // Node 2 is an early member, and the last one to be revoked.
+        if number != 3 {
+            at(&mut store, 5, set_status(number - 1, NodeStatus::Revoked)).unwrap();
+        }
+    }
+    at(&mut store, 5, set_status(2, NodeStatus::Revoked)).unwrap();
+    let roster = join(&mut store, 71, node(71)).unwrap();
+    let dropped = (1..=71).filter(|number| roster.entry(&node(*number).key).is_none());
+    assert_eq!(Vec::from_iter(dropped), [3, 4, 5, 6, 7, 8, 9]);
+}
+
 #[test]
 fn numbers_of_nodes_and_invitations_are_bounded() {
     let mut store = with_cluster();
