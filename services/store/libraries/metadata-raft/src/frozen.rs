@@ -120,7 +120,13 @@ impl Shard {
         &self,
         read: impl FnOnce(&FrozenRows) -> Result<T, metadata_state::Error> + Send + 'static,
     ) -> Result<T, Error> {
-        self.spawn_read_with(&self.disk.permits.reads, read).await
+        let prefix = self.state_prefix();
+        let result = self.spawn_read_with(&self.disk.permits.reads, read).await;
+        // Garbage collection would conclude from the missing rows that blocks are unreferenced.
+        if self.is_discarded.get() && self.state_prefix() != prefix {
+            return Err(Error::NotLeader { leader: None });
+        }
+        result
     }
 
     async fn spawn_read_with<T: Send + 'static>(

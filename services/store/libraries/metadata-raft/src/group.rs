@@ -130,6 +130,7 @@ impl Group {
             superblock: superblock.clone(),
             stored: shard.stored.clone(),
             batch: shard.batch.clone(),
+            paused: shard.paused.clone(),
             transfer_term: transfer_term.clone(),
         };
         let raft = Raft::new(node, config, network, log, state_machine)

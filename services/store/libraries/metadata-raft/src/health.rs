@@ -22,6 +22,15 @@ impl Group {
         let leads = self.is_leader();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
+        if self.is_discarded() {
+            return ShardHealth {
+                shard: self.number(),
+                term: 0,
+                applied: 0,
+                current: None,
+                voters: Vec::new(),
+            };
+        }
         let sets = voter_sets(&metrics);
         let current_of = |voters: &BTreeSet<u64>| -> Vec<u64> {
             let is_current = |id: &u64| is_within_lag(&metrics, *id, CURRENT_LAG_MAX);

@@ -9,11 +9,13 @@
 mod batch;
 mod blob_files;
 mod data_dir;
+mod discard;
 mod disk;
 mod encoding;
 mod error;
 pub mod first_release;
 mod frozen;
+mod full_disk;
 mod gaps;
 mod gate;
 mod group;

@@ -31,6 +31,11 @@ pub struct Members {
 }
 
 impl Members {
+    /// Whether the node is a voter or a learner.
+    pub fn contains(&self, node: u64) -> bool {
+        self.learners.contains(&node) || self.voters.iter().any(|set| set.contains(&node))
+    }
+
     /// Treats members that have lost promises as neither reachable nor caught up, because no
     /// decision may rely on them.
     pub fn without(mut self, loss_reports: &BTreeSet<u64>) -> Self {
@@ -49,6 +54,11 @@ impl Group {
         let metrics = metrics.borrow_watched();
         let nodes = metrics.membership_config.nodes();
         nodes.map(|(id, peer)| (*id, peer.clone())).collect()
+    }
+
+    /// The sets of voters whose majorities the group may need, as far as this node knows.
+    pub fn voter_sets(&self) -> Vec<BTreeSet<u64>> {
+        voter_sets(&self.raft.metrics().borrow_watched())
     }
 
     /// Returns the leader's view of the members. `None` on a non-leader, and while a membership
@@ -102,7 +112,8 @@ impl Group {
 
     /// Waits until a majority of `voters` has answered a new heartbeat. A joint configuration cannot
     /// be withdrawn, and a member counts as reachable for a few seconds after it has failed. If the
-    /// new majority needed a member that has just lost its log, the shard would stop for good.
+    /// new majority needed a member that has just lost its log, the shard would stop until that
+    /// member is readmitted.
     async fn confirm_majority_of(&self, voters: &BTreeSet<u64>) -> Result<(), Error> {
         let began = Types::now();
         self.raft.trigger().heartbeat().await.map_err(raft_error)?;

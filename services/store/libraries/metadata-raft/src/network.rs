@@ -7,6 +7,7 @@
 
 use super::batch::Batch;
 use super::encoding;
+use super::full_disk::PausedNodes;
 use super::marks::Mark;
 use super::snapshot::{RaftSnapshot, Snapshot};
 use super::superblock::Superblock;
@@ -66,6 +67,7 @@ pub(crate) struct Network {
     /// The last durable entry on this node.
     pub(crate) stored: Rc<Cell<Option<LogId>>>,
     pub(crate) batch: Rc<Batch>,
+    pub(crate) paused: Rc<PausedNodes>,
     /// See [`Group::transfer_term`](super::Group::transfer_term).
     pub(crate) transfer_term: Rc<Cell<u64>>,
 }
@@ -144,6 +146,10 @@ impl Connection {
         mut request: AppendEntriesRequest<Types>,
         option: &RPCOption,
     ) -> Result<Append, RPCError<Types>> {
+        if !request.entries.is_empty() {
+            let has_room = self.network.paused.check(self.target);
+            has_room.map_err(|error| unreachable(&error.to_string()))?;
+        }
         let timeout = match request.entries.is_empty() {
             true => option.soft_ttl(),
             false => option.soft_ttl().max(APPEND_TIMEOUT_MIN),
@@ -487,6 +493,7 @@ mod tests {
             superblock: Rc::new(Superblock::open(&directory.path().join("memory")).unwrap()),
             stored: Rc::default(),
             batch: Rc::default(),
+            paused: Rc::default(),
             transfer_term: Rc::default(),
         };
         network.batch.release(Some(log_id(count)));

@@ -21,7 +21,7 @@ const READ_BYTES_MAX: usize = 1 << 20;
 const SEARCHED_ENTRIES_MAX: u64 = 256;
 
 impl Group {
-    /// Describes this node's replica.
+    /// Describes this node's replica. A discarded one has no voters.
     pub async fn replica(&self) -> Result<Replica, Error> {
         let members = self.raft.with_raft_state(|state| {
             let members = &state.membership_state;
@@ -38,6 +38,7 @@ impl Group {
         };
         let (from, end) = (index_after(committed), index_after(last));
         let voters = effective.membership().get_joint_config().iter();
+        let voters = voters.filter(|_| !self.is_discarded());
         let mut candidates = effective.voter_ids().chain(previous.voter_ids());
         Ok(Replica {
             term: vote.map_or(0, |vote| vote.leader_id.term),
@@ -45,7 +46,7 @@ impl Group {
             uncommitted: self.last_entry_of_each_leader(from, end)?,
             voters: voters.map(|set| set.iter().copied().collect()).collect(),
             is_voter: candidates.any(|number| number == self.node),
-            has_forgotten: self.loss_reason().is_some(),
+            has_forgotten: self.loss_reason().is_some() || self.is_discarded(),
             changed_ms: self.last_command_ms(end)?,
         })
     }
@@ -85,6 +86,9 @@ impl Group {
         };
         if vote != Some(vote_of(ballot)) {
             return Err(superseded());
+        }
+        if self.is_discarded() {
+            self.continue_without_rows().await?;
         }
         let voters = vec![BTreeSet::from([self.node])];
         let members = Membership::new(voters, members).map_err(raft_error)?;

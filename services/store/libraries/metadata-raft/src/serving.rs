@@ -65,8 +65,17 @@ impl Group {
         self.gate.admit(&request.vote).await?;
         let received = Instant::now();
         self.last_contact.set(received);
-        let answer = self.raft.append_entries(request).await;
-        let answer = answer.map_err(raft_error)?;
+        if !request.entries.is_empty() {
+            self.shard.paused.check(self.node)?;
+        }
+        let answer = match self.is_discarded() {
+            true => Box::pin(self.reject_entries(request)).await?,
+            false => self
+                .raft
+                .append_entries(request)
+                .await
+                .map_err(raft_error)?,
+        };
         if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
             self.last_accepted.set(Some(received));
         }
@@ -83,6 +92,7 @@ impl Group {
         transfer: u64,
         part: SnapshotPart,
     ) -> Result<PeersAnswer, Error> {
+        self.shard.paused.check(self.node)?;
         // Locked until the part is processed, because no other transfer may start during an
         // installation.
         let mut incoming_snapshot = self.incoming_snapshot.lock().await;
@@ -121,6 +131,11 @@ impl Group {
                     snapshot: Snapshot::Staged(staged),
                 };
                 let installed = self.raft.install_full_snapshot(vote, snapshot).await;
+                if self.is_discarded() {
+                    return Err(raft_error(
+                        "the snapshot is not newer than the discarded rows",
+                    ));
+                }
                 return Ok(PeersAnswer::Raft(encode(&installed.map_err(raft_error)?)?));
             }
             _ => return Err(Error::Damaged("snapshot: a part is missing")),

@@ -5,7 +5,7 @@
 //! | key | value |
 //! |---|---|
 //! | shard, generation, key in the state | value in the state |
-//! | after all of these: shard, letter | `a` applied, `m` membership, `g` generation of the state |
+//! | after all of these: shard, letter | `a` applied, `m` membership, `g` generation of the state; `d` discarded, `p` padding (`discard.rs`) |
 //!
 //! Shard and generation are big-endian numbers of two bytes each. The generation changes only when
 //! a snapshot is installed: the snapshot's rows are written beside the old ones, and then one batch
@@ -14,6 +14,7 @@
 use super::batch::Batch;
 use super::disk::Disk;
 use super::encoding::{decode, encode, encode_to_vec, read};
+use super::full_disk::PausedNodes;
 use super::group::LOG_ENTRIES_KEPT;
 use super::queue::{Record, Urgency, Write};
 use super::tables::bookkeeping_key;
@@ -40,6 +41,9 @@ pub struct Shard {
     pub(super) stored: Rc<Cell<Option<LogId>>>,
     /// See [`Group::alone`](super::Group::alone).
     pub(super) alone: Rc<Cell<bool>>,
+    /// See [`Group::is_discarded`](super::Group::is_discarded).
+    pub(super) is_discarded: Cell<bool>,
+    pub(super) paused: Rc<PausedNodes>,
     /// The new entries that wait for more.
     pub(super) batch: Rc<Batch>,
     /// The revision of the registry, as applied. Only shard 0 has one.
@@ -110,6 +114,8 @@ impl Shard {
             raft_state: RefCell::new(raft_state),
             stored: Rc::new(Cell::new(last)),
             alone: Rc::default(),
+            is_discarded: Cell::new(state.contains_key(bookkeeping_key(number, b'd'))?),
+            paused: Rc::default(),
             batch: Rc::default(),
             revision: Cell::new(0),
             revision_changed: Notify::new(),
@@ -346,14 +352,29 @@ impl Shard {
             self.bookkeeping_write(b'g', Some(&generation))?,
             self.bookkeeping_write(b'a', applied.as_ref())?,
             self.bookkeeping_write(b'm', Some(membership))?,
+            self.bookkeeping_write(b'd', None::<&bool>)?,
         ];
         self.disk.write_and_wait(writes).await?;
         self.disk.flush_to_files().await?;
         let mut raft_state = self.raft_state.borrow_mut();
+        self.is_discarded.set(false);
         raft_state.generation = generation;
         raft_state.applied = applied;
         raft_state.membership = membership.clone();
         drop(raft_state);
+        self.refresh_revision()
+    }
+
+    /// Marks the replica as discarded, and switches to a generation without rows. Readers see that
+    /// at once.
+    pub(super) fn discard_generation(&self, empty_generation: u16) -> Result<(), Error> {
+        let writes = vec![
+            self.bookkeeping_write(b'g', Some(&empty_generation))?,
+            self.bookkeeping_write(b'd', Some(&true))?,
+        ];
+        self.disk.write(writes, Urgency::Immediate, None);
+        self.is_discarded.set(true);
+        self.raft_state.borrow_mut().generation = empty_generation;
         self.refresh_revision()
     }
 

@@ -37,7 +37,7 @@ const TABLE_BYTES: u64 = 8 << 20;
 /// Values of at least this many bytes are stored in separate blob files. Merges do not rewrite
 /// these files each time. This cuts CPU time per 4 KiB put by a fifth to a third and memory by a
 /// third, and makes merges small enough for the reserve of a small disk.
-const BLOB_BYTES_MIN: u32 = 1 << 10;
+pub(super) const BLOB_BYTES_MIN: u32 = 1 << 10;
 /// The target size of a blob file, in bytes.
 const BLOB_FILE_BYTES: u64 = 16 << 20;
 /// A blob file is rewritten when this fraction of it is stale. The rewrite also needs space: a

@@ -102,7 +102,7 @@ pub const FORMAT: u32 = 7;
 /// The format of data that release 0.2 cannot read.
 const FORMAT_0_3: u32 = 8;
 /// The format of data that release 0.3 cannot read.
-const FORMAT_0_4: u32 = 9;
+pub const FORMAT_0_4: u32 = 9;
 
 /// The highest format that this program opens. The format of a data directory is raised by the
 /// first command that needs it ([`AnyChange::format`]). Until then, a node whose upgrade fails can

@@ -119,7 +119,11 @@ pub(super) fn choose<'a>(survivors: &'a [NodeEntry], replicas: &'a [Replica]) ->
     let complete = all().filter(|(_, replica)| replica.last().is_some() && is_complete(replica));
     let rank = |replica: &Replica| (replica.last(), !replica.has_forgotten, replica.is_voter);
     if let Some((node, replica)) = complete.max_by_key(|(_, replica)| rank(replica)) {
-        return Choice::Replica(node, replica);
+        // A discarded replica has no rows, but the new log must continue after its last entry.
+        return match replica.has_forgotten && replica.voters.is_empty() {
+            true => Choice::Empty(node),
+            false => Choice::Replica(node, replica),
+        };
     }
     let largest = survivors.iter().max_by_key(|node| node.capacity_bytes);
     let largest = largest.filter(|node| node.capacity_bytes > 0);
