@@ -217,6 +217,28 @@ pub enum PeersCall {
         /// The call.
         call: Call,
     },
+    /// The state of the caller's metadata disk, sent when it changes → [`PeersAnswer::Space`].
+    /// Harmless to repeat. Since release 0.4.
+    Space(SpaceReport),
+    /// To the leader of a shard: asks whether the caller may discard its replica →
+    /// [`PeersAnswer::Parted`] with the leader's vote if so, [`PeersAnswer::Done`] if not, or
+    /// [`PeersAnswer::NotLeader`]. A read. Since release 0.4.
+    ConfirmRemoval {
+        /// The shard.
+        shard: u16,
+    },
+}
+
+/// The state of a node's metadata disk.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpaceReport {
+    /// The free space beyond the reserve. 0 if the disk is full.
+    pub spare_bytes: u64,
+    /// The shards for which the node accepts no entries, each with the estimated size of its
+    /// replica in bytes.
+    pub paused: Vec<(u16, u64)>,
+    /// The shards whose rows the node has discarded.
+    pub discarded: Vec<u16>,
 }
 
 /// An openraft message, encoded with postcard.
@@ -363,4 +385,6 @@ pub enum PeersAnswer {
         /// Whether further reads are unlikely to bring a lease soon.
         is_withheld: bool,
     },
+    /// The response to [`PeersCall::Space`]: the receiver's own report.
+    Space(SpaceReport),
 }

@@ -44,10 +44,11 @@ use cluster::block_layout::BlockLayout;
 use cluster::damage::DamageSearch;
 use cluster::disk_rollback::RollbackDetector;
 use cluster::duties::Duties;
+use cluster::node_space::NodeSpace;
 use cluster::recovery::Exclusions;
 use cluster::roster::Cluster;
 use cluster::service_schedule::{AppSpawner, ServiceSchedule};
-use cluster::{health, voter_changes};
+use cluster::{former_replicas, health, voter_changes};
 use garbage::fence::Fence;
 use garbage::space::Space;
 use garbage::{lifecycle, sweep};
@@ -252,6 +253,7 @@ impl Parts {
             buckets: Buckets::new(proposer.clone()),
             duties: Duties::new(proposer.clone()),
             read_leases: ReadLeases::new(proposer.clone()),
+            node_space: NodeSpace::new(proposer.clone(), space.clone()),
             neighbours: Default::default(),
             proposer,
             fence,
@@ -285,7 +287,10 @@ impl Parts {
     fn start_cluster_tasks(&self, roster_sender: watch::Sender<Option<Roster>>) {
         self.spawn(async move |service| service.cluster.run(roster_sender).await);
         self.spawn(async |service| {
-            let observe = |members: &[Member]| service.health.record_gossip(members);
+            let observe = |members: &[Member]| {
+                service.health.record_gossip(members);
+                service.node_space.record_gossip(members);
+            };
             service.cluster.follow_gossip(observe).await;
         });
         self.spawn(async |service| service.block_layout.run().await);
@@ -307,6 +312,8 @@ impl Parts {
         self.spawn(async move |service| service.sweep.run(requests).await);
         self.spawn(async |service| service.registry_lease.run().await);
         self.spawn(async |service| service.read_leases.run().await);
+        self.spawn(async |service| service.node_space.run().await);
+        self.spawn(async |service| former_replicas::run(&service).await);
         self.spawn(async |service| voter_changes::Executor { service }.run().await);
     }
 

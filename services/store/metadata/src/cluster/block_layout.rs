@@ -85,8 +85,10 @@ impl BlockLayout {
     /// Whether other nodes may have blocks, too. Becomes true before the block-store is told, and
     /// never reverts.
     pub(crate) fn is_shared(&self) -> bool {
-        let rows = self.proposer.registry().rows();
-        let has_layout = || !matches!(metadata_state::layout(rows), Ok(None));
+        let registry = self.proposer.registry();
+        let has_layout = || {
+            registry.is_discarded() || !matches!(metadata_state::layout(registry.rows()), Ok(None))
+        };
         let shared = self.shared.get().unwrap_or_else(has_layout);
         self.shared.set(Some(shared));
         shared

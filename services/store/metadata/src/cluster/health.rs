@@ -154,11 +154,11 @@ impl HealthMonitor {
 
     /// Whether another node could take over leadership of a shard from this node, whose disk is
     /// full. Also true if that is unknown because a leader or membership change is in progress.
-    pub(crate) fn can_hand_over(&self, group: &Group) -> bool {
+    pub(crate) fn can_hand_over(&self, group: &Group, full_nodes: &BTreeSet<u64>) -> bool {
         let own = self.proposer.store().raft_id();
         group
             .members()
-            .is_none_or(|members| has_successor(&members, own, &self.full_nodes()))
+            .is_none_or(|members| has_successor(&members, own, full_nodes))
     }
 
     /// See [`PeersCall::Health`].

@@ -5,6 +5,9 @@
 //! - `joining.rs`: how a new node joins with an invitation
 //! - `voter_plan.rs`: which nodes vote in a shard, and which node leads it
 //! - `voter_changes.rs`: how the leader of a shard changes its voters
+//! - `voter_fitness.rs`: which nodes have room for a shard
+//! - `node_space.rs`: how nodes report their free space, and when a full one pauses its replicas
+//! - `former_replicas.rs`: when a node discards a shard from which it was removed
 //! - `block_layout.rs`: which nodes store which blocks, and how the operator changes that
 //! - `service_plan.rs`: which nodes run a placed service
 //! - `application_plan.rs`: which node runs a replicated application
@@ -22,12 +25,15 @@ pub(crate) mod block_layout;
 pub(crate) mod damage;
 pub(crate) mod disk_rollback;
 pub(crate) mod duties;
+pub(crate) mod former_replicas;
 pub(crate) mod health;
 pub(crate) mod joining;
+pub(crate) mod node_space;
 pub(crate) mod recovery;
 pub(crate) mod rolling_restart;
 pub(crate) mod roster;
 pub(crate) mod service_plan;
 pub(crate) mod service_schedule;
 pub(crate) mod voter_changes;
+pub(crate) mod voter_fitness;
 pub(crate) mod voter_plan;

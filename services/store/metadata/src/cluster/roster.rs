@@ -168,7 +168,8 @@ impl Cluster {
             sleep(CATCH_UP_INTERVAL).await;
             // A node without a replica polls anyway: see `newest`.
             let has_replica = matches!(self.applied(), Ok(Some(_)));
-            if !has_replica || registry.is_leader() || registry.has_recent_contact() {
+            let is_following = registry.has_recent_contact() && !registry.is_paused();
+            if !has_replica || registry.is_leader() || is_following {
                 continue;
             }
             let others = self.proposer.others();

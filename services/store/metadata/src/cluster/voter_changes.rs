@@ -4,6 +4,7 @@
 //! If the process dies in the middle of a step, or loses the leadership, the next leader finds the
 //! result of the step and continues from there.
 
+use crate::cluster::voter_fitness::{AMPLE_FACTOR, Attempts, Fitness};
 use crate::cluster::voter_plan::{self, Node, ShardView, Step};
 use crate::serving::service::Service;
 use metadata_raft::Error;
@@ -38,6 +39,7 @@ const KEYS_TIMEOUT: Duration = Duration::from_secs(10);
 struct ShardState {
     /// The members that do not respond, and when each stopped responding.
     unresponsive: BTreeMap<u64, Instant>,
+    attempts: Attempts,
     /// The last attempt to hand over the leadership.
     transfer: Option<Instant>,
     /// The last time at which a failed step was logged.
@@ -68,6 +70,8 @@ impl ShardState {
 /// block.
 pub(crate) struct StorageNodes {
     keys: BTreeSet<NodeKey>,
+    /// The nodes that have partitions.
+    with_share: BTreeSet<NodeKey>,
     copies: usize,
 }
 
@@ -75,8 +79,10 @@ impl From<&Layout> for StorageNodes {
     fn from(layout: &Layout) -> Self {
         let newest = layout.newest();
         let storing = newest.roles.iter().filter(|role| role.capacity_bytes > 0);
+        let keys = newest.roles.iter().map(|role| role.key);
         Self {
             keys: storing.map(|role| role.key).collect(),
+            with_share: with_share(keys, &newest.partitions),
             copies: newest.copies.into(),
         }
     }
@@ -85,11 +91,20 @@ impl From<&Layout> for StorageNodes {
 impl From<&BlockPlacement> for StorageNodes {
     fn from(placed: &BlockPlacement) -> Self {
         let storing = placed.holders.iter().filter(|holder| holder.stays);
+        let keys = placed.holders.iter().map(|holder| holder.key);
         Self {
             keys: storing.map(|holder| holder.key).collect(),
+            with_share: with_share(keys, &placed.partitions),
             copies: placed.copies.into(),
         }
     }
+}
+
+/// The keys whose index occurs in `partitions`.
+fn with_share(keys: impl Iterator<Item = NodeKey>, partitions: &[Vec<u8>]) -> BTreeSet<NodeKey> {
+    let is_used = |index: &u8| partitions.iter().any(|nodes| nodes.contains(index));
+    let used = (0..=u8::MAX).zip(keys).filter(|(index, _)| is_used(index));
+    used.map(|(_, key)| key).collect()
 }
 
 /// The nodes that may vote, and the wanted number of voters.
@@ -111,6 +126,7 @@ impl VoterCandidates {
                 zone: node.zone.clone(),
                 has_capacity,
                 may_vote: has_capacity && keeps,
+                has_share: storage.is_none_or(|storage| storage.with_share.contains(&node.key)),
             }
         };
         Self {
@@ -129,6 +145,11 @@ impl VoterCandidates {
 struct Plan {
     roster: Roster,
     wanted: VoterCandidates,
+    /// Whether the registry lease guarantees a current roster. With a stale roster, a new node would
+    /// lose its vote again, so only the leadership may move.
+    is_current: bool,
+    /// The estimated size of each shard.
+    shard_bytes: BTreeMap<u16, u64>,
     /// See [`ShardView::avoided_leaders`].
     avoided_leaders: BTreeSet<u64>,
 }
@@ -151,9 +172,8 @@ impl Executor {
         loop {
             let known = roster.borrow_and_update().clone();
             if let Some(known) = known.filter(|_| !self.is_alone()) {
-                // Requires the registry lease, which guarantees a current roster. With a stale
-                // roster, a new node would lose its vote again.
-                if self.service.registry_lease.is_held() {
+                // A full disk can keep this node from getting the lease.
+                if self.service.registry_lease.is_held() || self.service.space.is_full() {
                     self.check_shards(known, &mut states).await;
                 }
             } else if roster.changed().await.is_err() {
@@ -179,6 +199,8 @@ impl Executor {
             wanted: self.wanted(&roster),
             avoided_leaders: self.avoided_leaders(),
             roster,
+            is_current: self.service.registry_lease.is_held(),
+            shard_bytes: self.shard_bytes().await,
         };
         let checks = groups.iter().zip(states);
         let checks = checks.map(|(group, state)| self.check_shard(group, &plan, state));
@@ -195,6 +217,38 @@ impl Executor {
         VoterCandidates::of(roster, storage.as_ref())
     }
 
+    /// Estimates the sizes of the shards, unless every node has ample room for the whole database.
+    async fn shard_bytes(&self) -> BTreeMap<u16, u64> {
+        let (proposer, node_space) = (&self.service.proposer, &self.service.node_space);
+        let ample = proposer.store().state_bytes().saturating_mul(AMPLE_FACTOR);
+        let is_tight = node_space
+            .reports()
+            .values()
+            .any(|report| report.spare_bytes <= ample);
+        let mut sizes = BTreeMap::new();
+        for group in proposer.groups().iter().filter(|_| is_tight) {
+            sizes.insert(group.number(), node_space.shard_bytes(group).await);
+        }
+        sizes
+    }
+
+    fn rate(&self, shard: u16, plan: &Plan, members: &Members, state: &mut ShardState) -> Fitness {
+        let node_space = &self.service.node_space;
+        let bytes = plan.shard_bytes.get(&shard).copied().unwrap_or(0);
+        let mut fitness = state
+            .attempts
+            .rate(shard, bytes, members, &node_space.reports());
+        fitness.unresponsive.extend(node_space.down_since().keys());
+        fitness
+    }
+
+    /// Whether a member of the group needs a snapshot because it has discarded its rows.
+    fn has_discarded_member(&self, shard: u16, members: &Members) -> bool {
+        let reports = self.service.node_space.reports();
+        let mut reports = members.learners.iter().filter_map(|id| reports.get(id));
+        reports.any(|report| report.discarded.contains(&shard))
+    }
+
     /// Whether there is no other node.
     fn is_alone(&self) -> bool {
         let proposer = &self.service.proposer;
@@ -208,7 +262,12 @@ impl Executor {
             }
             return;
         };
-        apply_timeouts(&mut members, state);
+        if self.has_discarded_member(group.number(), &members) {
+            // After a failure, the next check tries again.
+            let _ = group.purge_first_entry().await;
+        }
+        apply_timeouts(&mut members, state, &self.service.node_space.down_since());
+        let fitness = self.rate(group.number(), plan, &members, state);
         // A node that has lost its Raft state is treated as if it did not belong to the cluster,
         // until it has left the group. After that, it is a new node.
         let lost = group.members_with_lost_promises();
@@ -229,14 +288,17 @@ impl Executor {
             nodes: &nodes,
             copies: plan.wanted.copies,
             members: &members,
+            fitness: &fitness,
             avoided_leaders: &plan.avoided_leaders,
             demand: &demand,
             // A new leader does not know yet where the shard's traffic comes from.
             is_demand_known: state.was_sole_voter || leader_since.elapsed() >= DEMAND_HALF_LIFE,
         };
-        let Some(step) = voter_plan::next(&view) else {
-            return;
+        let step = match (plan.is_current, members.voters.last()) {
+            (false, Some(voters)) => voter_plan::transfer(&view, voters),
+            _ => voter_plan::next(&view),
         };
+        let Some(step) = step else { return };
         match self.execute(group, &plan.roster, &step, state).await {
             Ok(()) | Err(Error::NotLeader { .. }) => {}
             Err(error) => {
@@ -258,7 +320,7 @@ impl Executor {
         let proposer = &self.service.proposer;
         let stored = metadata_state::schedule(proposer.registry().rows());
         let keys = stored.map_or_else(|_| BTreeSet::new(), |stored| stored.excluded_leaders());
-        let mut avoided_leaders = self.service.health.full_nodes();
+        let mut avoided_leaders = self.service.full_nodes();
         if self.service.space.is_full() {
             avoided_leaders.insert(proposer.store().raft_id());
         }
@@ -277,7 +339,8 @@ impl Executor {
         match step {
             Step::AddLearner(raft_id) => {
                 let name = name_of(roster, *raft_id)?;
-                self.send_keys(&name).await?;
+                let sent = self.send_keys(&name).await;
+                sent.inspect_err(|_| state.attempts.record_failure(*raft_id))?;
                 if shard == 0 {
                     self.service.registry_lease.reinstate(*raft_id);
                 }
@@ -328,8 +391,12 @@ impl Executor {
 }
 
 /// Gives unresponsive members a grace period: a new learner has not had time to respond, and a
-/// voter may come back soon.
-fn apply_timeouts(members: &mut Members, state: &mut ShardState) {
+/// voter may come back soon. `down_since` is from gossip, so a new leader does not restart the period.
+fn apply_timeouts(
+    members: &mut Members,
+    state: &mut ShardState,
+    down_since: &BTreeMap<u64, Instant>,
+) {
     let voters = members.voters.iter().flatten();
     let all: BTreeSet<u64> = voters.chain(&members.learners).copied().collect();
     let unresponsive =
@@ -348,7 +415,8 @@ fn apply_timeouts(members: &mut Members, state: &mut ShardState) {
         if members.learners.contains(raft_id) && since.elapsed() < LEARNER_TIMEOUT {
             members.reachable.insert(*raft_id);
         }
-        if since.elapsed() >= VOTER_TIMEOUT {
+        let earliest = down_since.get(raft_id).unwrap_or(since).min(since);
+        if since.elapsed() >= LEARNER_TIMEOUT && earliest.elapsed() >= VOTER_TIMEOUT {
             members.presumed_lost.insert(*raft_id);
         }
     }

@@ -4,7 +4,7 @@
 //! - equal in number to the replication factor, in distinct zones if there are enough, and never a
 //!   gateway;
 //! - the current voters, where possible;
-//! - preferably reachable nodes.
+//! - preferably reachable nodes that have free space and a share of the blocks.
 //!
 //! The steps are
 //! 1. A node that should vote becomes a learner, until its log has caught up with the leader's.
@@ -15,6 +15,7 @@
 //! The leader of each shard plans for its own shard only. So two leaders never make conflicting
 //! plans.
 
+use crate::cluster::voter_fitness::{Fitness, Room};
 use metadata_raft::Members;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,6 +30,8 @@ pub(crate) struct Node {
     pub has_capacity: bool,
     /// Whether it may vote: it has capacity and a role in the layout.
     pub may_vote: bool,
+    /// Whether the layout assigns partitions to it. A very small node may get none.
+    pub has_share: bool,
 }
 
 /// What a shard's leader knows.
@@ -44,6 +47,8 @@ pub(crate) struct ShardView<'a> {
     pub copies: Option<usize>,
     /// The members of this shard's group.
     pub members: &'a Members,
+    /// How well each node is suited to this shard.
+    pub fitness: &'a Fitness,
     /// The nodes that should not lead if another one can: they are being drained, are about to
     /// restart, or have a full disk.
     pub avoided_leaders: &'a BTreeSet<u64>,
@@ -104,11 +109,9 @@ pub(crate) fn next(view: &ShardView<'_>) -> Option<Step> {
     };
     let wanted = wanted(view, voters);
     if wanted != *voters {
-        let missing = wanted.iter().find(|raft_id| {
-            reachable_or_unknown(view, **raft_id)
-                && !voters.contains(raft_id)
-                && !learners.contains(raft_id)
-        });
+        let missing = wanted
+            .iter()
+            .find(|raft_id| reachable_or_unknown(view, **raft_id) && can_add(view, **raft_id));
         if let Some(raft_id) = missing {
             return Some(Step::AddLearner(*raft_id));
         }
@@ -123,24 +126,43 @@ pub(crate) fn next(view: &ShardView<'_>) -> Option<Step> {
             return Some(step);
         }
     }
+    if let Some(step) = remove_blocked_voter(view, voters) {
+        return Some(step);
+    }
     let keeps = |raft_id: u64| {
         // Every storage node replicates the registry, to serve reads under a lease.
         let everywhere = view.shard == 0 && is_storage_node(view.nodes, raft_id);
-        everywhere || wanted.contains(&raft_id)
+        (everywhere || wanted.contains(&raft_id)) && view.fitness.room(raft_id) != Room::Blocked
     };
     if let Some(raft_id) = learners.iter().find(|raft_id| !keeps(**raft_id)) {
         return Some(Step::RemoveLearner(*raft_id));
     }
-    let absent = |node: &&Node| {
-        keeps(node.raft_id) && !voters.contains(&node.raft_id) && !learners.contains(&node.raft_id)
-    };
-    if let Some(node) = view.nodes.iter().find(absent) {
-        return Some(Step::AddLearner(node.raft_id));
+    let absent = view.nodes.iter().map(|node| node.raft_id);
+    let absent = absent.filter(|raft_id| keeps(*raft_id) && can_add(view, *raft_id));
+    let (responsive, unresponsive): (Vec<u64>, Vec<u64>) =
+        absent.partition(|raft_id| reachable_or_unknown(view, *raft_id));
+    if let Some(raft_id) = responsive.first() {
+        return Some(Step::AddLearner(*raft_id));
     }
-    if wanted == *voters {
-        return transfer(view, voters);
-    }
-    None
+    // A new leader interrupts the snapshots for new voters, but a full one accepts no writes.
+    let is_growing = wanted.iter().any(|raft_id| learners.contains(raft_id));
+    let may_transfer = !is_growing || view.fitness.room(view.leader) >= Room::Full;
+    let transfer = transfer(view, voters).filter(|_| may_transfer);
+    transfer.or(unresponsive.first().copied().map(Step::AddLearner))
+}
+
+/// Whether a node is outside the group, and has room for the shard.
+fn can_add(view: &ShardView<'_>, raft_id: u64) -> bool {
+    !view.members.contains(raft_id) && view.fitness.room(raft_id) <= Room::Full
+}
+
+/// Removes a voter that must discard its replica, if at least two others remain and all of them are
+/// current. It acknowledges no entries anyway.
+fn remove_blocked_voter(view: &ShardView<'_>, voters: &BTreeSet<u64>) -> Option<Step> {
+    let mut rest = voters.clone();
+    rest.retain(|raft_id| view.fitness.room(*raft_id) != Room::Blocked);
+    let is_safe = has_majority(voters, &rest) && rest.is_subset(&view.members.caught_up);
+    (rest != *voters && is_safe).then_some(Step::SetVoters(rest))
 }
 
 /// Changes all voters at once if all are ready. If not, it only adds voters, up to an odd number.
@@ -213,37 +235,50 @@ fn wanted(view: &ShardView<'_>, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
     chosen
 }
 
-/// Ranks a node as a voter candidate, best (lowest) first: a voter that is not considered lost,
-/// another reachable node, a voter that is considered lost, any other node.
-fn rank(view: &ShardView<'_>, voters: &BTreeSet<u64>, raft_id: u64) -> u8 {
-    let is_voter = voters.contains(&raft_id);
+/// The rank of a node as a voter, best (lowest) first. Earlier fields take precedence.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// It is presumed lost, is unreachable and no voter, or cannot receive the shard.
+    is_unusable: bool,
+    is_full: bool,
+    /// It is usable, but the layout gives it no blocks.
+    lacks_share: bool,
+    lacks_vote: bool,
+    /// A learner that is receiving the shard is not given up for a node with more room.
+    lacks_replica: bool,
+    room: Room,
+}
+
+fn rank(view: &ShardView<'_>, voters: &BTreeSet<u64>, raft_id: u64) -> Rank {
+    let (is_voter, room) = (voters.contains(&raft_id), view.fitness.room(raft_id));
     let is_reachable = match is_voter {
         true => !view.members.presumed_lost.contains(&raft_id),
         false => reachable_or_unknown(view, raft_id),
     };
-    match (is_voter, is_reachable) {
-        (true, true) => 0,
-        (false, true) => 1,
-        (true, false) => 2,
-        (false, false) => 3,
+    let is_usable = is_reachable && room <= Room::Full;
+    let has_share = |node: &Node| node.raft_id == raft_id && node.has_share;
+    Rank {
+        is_unusable: !is_usable,
+        is_full: is_usable && room == Room::Full,
+        lacks_share: is_usable && !view.nodes.iter().any(has_share),
+        lacks_vote: !is_voter,
+        lacks_replica: !view.members.contains(raft_id),
+        room,
     }
 }
 
-/// Whether a node is reachable. A node outside the Raft group counts as reachable, because only
-/// members are checked.
+/// Whether a node is reachable. A node outside the Raft group receives no heartbeats, so it counts
+/// as reachable unless gossip or a failed attempt shows otherwise.
 fn reachable_or_unknown(view: &ShardView<'_>, raft_id: u64) -> bool {
-    let members = view.members;
-    let is_member = members.learners.contains(&raft_id)
-        || members
-            .voters
-            .iter()
-            .any(|voters| voters.contains(&raft_id));
-    !is_member || members.reachable.contains(&raft_id)
+    match view.members.contains(raft_id) {
+        true => view.members.reachable.contains(&raft_id),
+        false => !view.fitness.unresponsive.contains(&raft_id),
+    }
 }
 
 /// Hands the leadership to the zone that sends a clear majority of the calls. Otherwise it is
 /// assigned round-robin, so that shards with the same voters are spread evenly among them.
-fn transfer(view: &ShardView<'_>, voters: &BTreeSet<u64>) -> Option<Step> {
+pub(crate) fn transfer(view: &ShardView<'_>, voters: &BTreeSet<u64>) -> Option<Step> {
     let members = view.members;
     let rotation = usize::from(view.shard).checked_rem(voters.len())?;
     let round_robin_leader = voters.iter().cycle().skip(rotation).take(voters.len());

@@ -2,13 +2,15 @@
 //! need space themselves. When the disk is full, database merges reclaim the space of deleted rows.
 
 use crate::proposer::Proposer;
-use metadata_raft::Error;
+use metadata_raft::{Error, Group};
 use protocol::metadata::INLINE_BYTES_MAX;
 use rustix::fs::fstatfs;
 use std::cell::Cell;
 use std::os::fd::OwnedFd;
-
-use std::time::{Duration, Instant};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::Instant;
 
 /// The reserve in bytes. A deletion takes about 1 KB in the journal. The background work that
 /// follows takes much more: the database writes its memtables (8 MiB each), and merges tables
@@ -25,9 +27,11 @@ const RESERVE_INODES: u64 = 1_024;
 const INODE_RESERVE_DIVISOR: u64 = 16;
 /// How long the result of a free-space check is cached.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
-/// The cached result also expires after this many writes. At 8 KiB each, in both the log and the
-/// state, they take about 1 MiB.
-const WRITES_MAX: u32 = 64;
+/// The cached result also expires after writes of this size. They take twice as much, because they
+/// are in both the log and the state.
+const UNCHECKED_BYTES_MAX: usize = 512 << 10;
+/// The space that the database needs to write a memtable.
+const FLUSH_BYTES: u64 = 8 << 20;
 
 /// How often to check whether the disk is full and a merge would help.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -44,11 +48,29 @@ const REWRITE_DIVISOR: u64 = 8;
 /// The space that must stay free during a merge, in bytes.
 const MERGE_MARGIN_BYTES: u64 = 16 << 20;
 
+/// How much of the reserve is left.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Level {
+    /// All of it.
+    Normal,
+    /// At least half. The block-store may use the other half.
+    Full,
+    /// At least three eighths.
+    Critical,
+    /// Only the space that the database needs to finish its background work, or less.
+    Exhausted,
+}
+
 /// The file system of one directory.
 pub(crate) struct Space {
     root: OwnedFd,
-    /// The time and the result of the last check, and the number of writes since.
-    last: Cell<Option<(Instant, bool, u32)>>,
+    /// The time and the result of the last check, and the bytes written since.
+    last: Cell<Option<(Instant, Level, usize)>>,
+    /// Notified when a check finds another level.
+    pub(crate) level_changed: Notify,
+    /// Replaces the free space of the file system, whose size is then 1 TiB.
+    #[cfg(test)]
+    pub(crate) simulated_free_bytes: Cell<Option<u64>>,
 }
 
 impl Space {
@@ -56,25 +78,75 @@ impl Space {
         Self {
             root,
             last: Cell::new(None),
+            level_changed: Notify::new(),
+            #[cfg(test)]
+            simulated_free_bytes: Cell::new(None),
         }
     }
 
-    /// Whether only the reserve is left. Called before each write. If the query fails, the file
-    /// system counts as not full, and the write itself reports the error.
+    /// Whether only the reserve is left. Called before each write.
     pub(crate) fn is_full(&self) -> bool {
-        if let Some((checked_at, full, writes)) = self.last.get()
+        self.level_before_write(INLINE_BYTES_MAX) >= Level::Full
+    }
+
+    /// The level before a write of this size. If the query fails, the level is normal, and the write
+    /// itself reports the error.
+    pub(crate) fn level_before_write(&self, bytes: usize) -> Level {
+        if let Some((checked_at, level, written)) = self.last.get()
             && checked_at.elapsed() < REFRESH_INTERVAL
-            && writes < WRITES_MAX
+            && written < UNCHECKED_BYTES_MAX
         {
-            self.last.set(Some((checked_at, full, writes + 1)));
-            return full;
+            self.last.set(Some((checked_at, level, written + bytes)));
+            return level;
         }
-        let full = self.disk_usage().is_some_and(DiskUsage::is_full);
-        self.last.set(Some((Instant::now(), full, 0)));
-        full
+        let level = self.disk_usage().map_or(Level::Normal, DiskUsage::level);
+        let previous = self.last.replace(Some((Instant::now(), level, bytes)));
+        if previous.is_some_and(|(_, previous, _)| previous != level) {
+            self.level_changed.notify_one();
+        }
+        level
+    }
+
+    /// The free space beyond the reserve. 0 if the disk is full.
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        match self.disk_usage() {
+            None => u64::MAX,
+            Some(usage) if usage.is_full() => 0,
+            Some(usage) => usage.free_bytes - usage.reserve_bytes(),
+        }
+    }
+
+    fn free_bytes(&self) -> u64 {
+        self.disk_usage().map_or(0, |usage| usage.free_bytes)
+    }
+
+    /// Whether the database has room to write a memtable.
+    pub(crate) fn can_flush(&self) -> bool {
+        self.free_bytes() >= FLUSH_BYTES
+    }
+
+    /// Releases the space of discarded replicas, if the merge fits. The memtable is nearly empty
+    /// then, so a small merge needs no large margin.
+    pub(crate) async fn merge_after_discard(&self, proposer: &Proposer) -> Result<(), Error> {
+        let needed = live_bytes(proposer)
+            .await?
+            .merge_bytes(proposer.store().state_bytes());
+        if needed.saturating_add(needed.min(MERGE_MARGIN_BYTES)) < self.free_bytes() {
+            proposer.store().merge();
+        }
+        Ok(())
     }
 
     fn disk_usage(&self) -> Option<DiskUsage> {
+        #[cfg(test)]
+        if let Some(free_bytes) = self.simulated_free_bytes.get() {
+            return Some(DiskUsage {
+                bytes: 1 << 40,
+                free_bytes,
+                inodes: 0,
+                free_inodes: 0,
+            });
+        }
         let system = fstatfs(&self.root).ok()?;
         let block = u64::try_from(system.f_bsize).ok()?;
         Some(DiskUsage {
@@ -121,10 +193,7 @@ impl Space {
                 false => &mut before_waste,
             };
             let is_worthwhile = live.all() < now / 10 * 9 && now < *before / 20 * 19;
-            let needed = live.heads.saturating_add(now / REWRITE_DIVISOR);
-            let needed = needed.min(live.all());
-            let free_bytes = self.disk_usage().map_or(0, |usage| usage.free_bytes);
-            let fits = needed.saturating_add(MERGE_MARGIN_BYTES) < free_bytes;
+            let fits = live.merge_bytes(now).saturating_add(MERGE_MARGIN_BYTES) < self.free_bytes();
             if (full || waste) && is_worthwhile && fits {
                 *before = now;
                 proposer.store().merge();
@@ -148,12 +217,38 @@ impl LiveBytes {
     fn all(self) -> u64 {
         self.heads.saturating_add(self.inline)
     }
+
+    /// The space that a merge of a state of this size needs.
+    fn merge_bytes(self, state_bytes: u64) -> u64 {
+        self.heads
+            .saturating_add(state_bytes / REWRITE_DIVISOR)
+            .min(self.all())
+    }
+}
+
+/// Estimates the size of each shard on this node's disk, in bytes.
+pub(crate) async fn shard_bytes(proposer: &Proposer) -> Result<Vec<u64>, Error> {
+    let mut bounds = Vec::new();
+    for group in proposer.groups().chunks(1) {
+        bounds.push(live_bytes_of(group).await?.all());
+    }
+    // The bounds are far too high for large objects, so they are scaled to the database's size.
+    let stored = proposer.store().state_bytes().saturating_add(FLUSH_BYTES);
+    let sum: f64 = bounds.iter().map(|bytes| *bytes as f64).sum();
+    let scale = (stored as f64 / sum).min(1.0);
+    Ok(Vec::from_iter(
+        bounds.iter().map(|bytes| (*bytes as f64 * scale) as u64),
+    ))
+}
+
+async fn live_bytes(proposer: &Proposer) -> Result<LiveBytes, Error> {
+    live_bytes_of(proposer.groups()).await
 }
 
 /// Computes the bounds from each bucket's usage counters.
-async fn live_bytes(proposer: &Proposer) -> Result<LiveBytes, Error> {
+async fn live_bytes_of(groups: &[Rc<Group>]) -> Result<LiveBytes, Error> {
     let mut live = LiveBytes::default();
-    for group in proposer.groups() {
+    for group in groups {
         let counts = group.rows().spawn_read(|rows| {
             let mut counts = Vec::new();
             metadata_state::buckets_in_shard(rows, |row| counts.push(row.usage))?;
@@ -180,11 +275,24 @@ struct DiskUsage {
 }
 
 impl DiskUsage {
-    /// Whether less than the reserve is free, in bytes or in inodes.
+    fn reserve_bytes(self) -> u64 {
+        RESERVE_BYTES.min(self.bytes / RESERVE_DIVISOR)
+    }
+
     fn is_full(self) -> bool {
+        self.level() >= Level::Full
+    }
+
+    /// The level of the bytes or of the inodes, whichever is worse.
+    fn level(self) -> Level {
+        let level = |free: u64, reserve: u64| match free {
+            _ if free >= reserve => Level::Normal,
+            _ if free >= reserve / 2 => Level::Full,
+            _ if free >= reserve * 3 / 8 => Level::Critical,
+            _ => Level::Exhausted,
+        };
         let reserve_inodes = RESERVE_INODES.min(self.inodes / INODE_RESERVE_DIVISOR);
-        self.free_bytes < RESERVE_BYTES.min(self.bytes / RESERVE_DIVISOR)
-            || self.free_inodes < reserve_inodes
+        level(self.free_bytes, self.reserve_bytes()).max(level(self.free_inodes, reserve_inodes))
     }
 }
 

@@ -7,6 +7,7 @@
 //! - `read_leases.rs`: when a node may read a bucket from its own replica
 //! - `zone_reads.rs`: how reads of objects are answered without the leader
 //! - `buckets.rs`: how buckets are created and deleted, and repaired after a crash
+//! - `full_disks.rs`: which writes are refused for lack of space
 //! - `events.rs`: the events for the notifier
 //! - `key_uses.rs`: when each access key was last used
 //! - `keyring.rs`: the master keys for encrypted objects
@@ -21,6 +22,7 @@
 
 pub(crate) mod buckets;
 pub(crate) mod events;
+mod full_disks;
 pub(crate) mod key_uses;
 pub(crate) mod keyring;
 pub(crate) mod last_changes;

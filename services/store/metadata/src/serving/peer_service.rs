@@ -14,8 +14,9 @@ use metadata_raft::{Group, raft_id_of};
 use metadata_state::AnyChange;
 use protocol::bus::{Accept, Origin};
 use protocol::peers::{
-    LEASED_BUCKETS_MAX, Peers, PeersAnswer, PeersCall, REFERENCED_MAX, WITNESS_MAX,
+    LEASED_BUCKETS_MAX, Peers, PeersAnswer, PeersCall, REFERENCED_MAX, RaftMessage, WITNESS_MAX,
 };
+use protocol::stream::FRAME_BYTES_MAX;
 use runtime::Serve;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
@@ -71,10 +72,13 @@ impl PeerService {
 
     /// `None` if the call names a shard that does not exist.
     async fn dispatch(&self, member: &Member, call: PeersCall) -> Option<PeersAnswer> {
-        let proposer = &self.service.proposer;
+        let (proposer, node_space) = (&self.service.proposer, &self.service.node_space);
         let group = |shard: u16| proposer.groups().get(usize::from(shard));
         Some(match call {
             PeersCall::Raft { shard, message } => {
+                if let RaftMessage::Append(append) | RaftMessage::Lead { append, .. } = &message {
+                    node_space.update_pause(group(shard)?, append.len());
+                }
                 let answer = group(shard)?.answer(message).await;
                 answer.map_or_else(refused, PeersAnswer::Raft)
             }
@@ -83,6 +87,7 @@ impl PeerService {
                 transfer,
                 part,
             } => {
+                node_space.update_pause(group(shard)?, FRAME_BYTES_MAX);
                 let answer = group(shard)?.store_snapshot_part(transfer, part).await;
                 answer.unwrap_or_else(refused)
             }
@@ -185,10 +190,12 @@ impl PeerService {
             }
             PeersCall::Forgot { shard } => {
                 let rejoin_point = group(shard)?.handle_loss_report(member.raft_id).await;
-                to_answer(rejoin_point.map_err(Failure::from), |rejoin_point| {
-                    rejoin_point.map_or(PeersAnswer::Done, PeersAnswer::Parted)
-                })
+                removal_answer(rejoin_point)
             }
+            PeersCall::ConfirmRemoval { shard } => {
+                removal_answer(group(shard)?.confirm_removal(member.raft_id).await)
+            }
+            PeersCall::Space(report) => node_space.exchange(member.raft_id, report),
             PeersCall::Recovery(step) => Box::pin(recovery::answer(&self.service, step)).await,
             PeersCall::Clock => PeersAnswer::Clock(proposer.clock().report()),
             PeersCall::Confirm { revision } => self.service.registry_lease.confirm(revision).await,
@@ -211,6 +218,12 @@ impl PeerService {
             outcome => PeersAnswer::Proposed(outcome.map_err(Into::into)),
         }
     }
+}
+
+fn removal_answer(removal: Result<Option<Vec<u8>>, metadata_raft::Error>) -> PeersAnswer {
+    to_answer(removal.map_err(Failure::from), |removal| {
+        removal.map_or(PeersAnswer::Done, PeersAnswer::Parted)
+    })
 }
 
 fn to_answer<T>(done: Result<T, Failure>, answer: impl FnOnce(T) -> PeersAnswer) -> PeersAnswer {

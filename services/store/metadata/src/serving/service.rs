@@ -5,6 +5,7 @@ use crate::cluster::block_layout::BlockLayout;
 use crate::cluster::disk_rollback::RollbackDetector;
 use crate::cluster::duties::Duties;
 use crate::cluster::health::HealthMonitor;
+use crate::cluster::node_space::NodeSpace;
 use crate::cluster::recovery::{self, Exclusions};
 use crate::cluster::roster::Cluster;
 use crate::cluster::service_schedule::ServiceSchedule;
@@ -52,6 +53,7 @@ pub(crate) struct Service {
     pub(crate) cluster: Cluster,
     pub(crate) block_layout: BlockLayout,
     pub(crate) space: Rc<Space>,
+    pub(crate) node_space: NodeSpace,
     pub(crate) registry_lease: Rc<RegistryLease>,
     pub(crate) read_leases: ReadLeases,
     pub(crate) neighbours: Neighbours,
@@ -206,15 +208,10 @@ impl Service {
             return self.read(scope, shard, &operation, revision).await;
         }
         self.guard_volumes(scope, &operation)?;
-        if self.space.is_full()
+        if let Some(error) = self.space_error(&operation)
             && (adds_data(&operation) || self.creates_marker(&operation).await?)
         {
-            let group = self.group(&operation);
-            if group.is_some_and(|group| self.health.can_hand_over(group)) {
-                let why = "the leader's disk is full and another node is taking over; try again";
-                return Err(unavailable(why).into());
-            }
-            return Err(MetadataError::Full.into());
+            return Err(error.into());
         }
         // A restore or an import brings data back under its name; `status` reports a conflict.
         if scope != scope::BACKUP

@@ -121,7 +121,9 @@ fn handover_requires_another_voter_that_can_lead() {
         let can_hand_over = || {
             let node = world.node("n1");
             let service = &node.parts.service;
-            service.health.can_hand_over(service.proposer.registry())
+            service
+                .health
+                .can_hand_over(service.proposer.registry(), &service.full_nodes())
         };
         world.join("n1", "zone-1", 1).await;
         assert!(!can_hand_over(), "no other node");

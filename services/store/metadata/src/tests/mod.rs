@@ -23,6 +23,7 @@ mod read_leases;
 mod recovery;
 mod rights;
 mod sweeps;
+mod voters;
 
 use crate::serving::peer_service::{Member, PeerService};
 use crate::{Error, NodeContext, Parts};
@@ -68,6 +69,8 @@ pub(crate) struct Net {
     nodes: RefCell<BTreeMap<String, Rc<RunningNode>>>,
     /// The number of calls between nodes.
     calls: Cell<u64>,
+    /// The total size of the calls to each node.
+    bytes_to: RefCell<BTreeMap<String, usize>>,
     /// The number of clients' calls among them.
     forwarded_calls: Cell<u64>,
     /// The number of requests and revocations of read leases among them.
@@ -111,6 +114,7 @@ impl PeerTransport for Port {
             let bytes = wire::encode::<Peers>(call).map_err(|_| CallError::TooLong)?;
             assert!(bytes.len() <= MESSAGE_BYTES_MAX, "{} bytes", bytes.len());
             net.calls.set(net.calls.get() + 1);
+            *net.bytes_to.borrow_mut().entry(node.into()).or_default() += bytes.len();
             match call {
                 PeersCall::RevokeReadLease { .. } if net.drops_revocations.get() => {
                     return Ok(PeersAnswer::Done);
@@ -227,6 +231,7 @@ impl World {
                     cut: RefCell::default(),
                     nodes: RefCell::default(),
                     calls: Cell::new(0),
+                    bytes_to: RefCell::default(),
                     forwarded_calls: Cell::new(0),
                     lease_calls: Cell::new(0),
                     drops_revocations: Cell::new(false),

@@ -255,3 +255,43 @@ fn buckets_match_after_shards_continue_from_different_times() {
         assert_eq!(world.bucket("n1", "next").await.0, unregistered.0 + 1);
     });
 }
+
+#[test]
+fn shard_starts_empty_if_only_discarded_replicas_survive() {
+    World::run(7, 2, async |world| {
+        world.create_cluster(5).await;
+        let mut bucket = world.bucket("n1", "home").await;
+        if world.shard_of(bucket) == 0 {
+            bucket = world.bucket("n1", "other").await;
+        }
+        world.store("n1", bucket, 1).await;
+        let (_, voters) = world.voters(1).unwrap();
+        let survivors = &voters[..2];
+        let set_free = |name: &str, bytes| {
+            world
+                .node(name)
+                .parts
+                .service
+                .space
+                .simulated_free_bytes
+                .set(bytes);
+        };
+        for name in survivors {
+            set_free(name, Some(200 << 20));
+            let is_discarded = || world.node(name).parts.store.groups()[1].is_discarded();
+            world.wait_until("it has discarded", is_discarded).await;
+        }
+        for name in world.names() {
+            match survivors.contains(&name) {
+                true => set_free(&name, None),
+                false => world.kill(&name),
+            }
+        }
+        sleep(Duration::from_secs(10)).await;
+        world.restore_quorums(&survivors[0]).await.unwrap();
+        world.finish_recovery().await;
+        assert!(world.load(&survivors[0], bucket).await.is_err());
+        world.store(&survivors[0], bucket, 2).await;
+        assert_eq!(world.load(&survivors[1], bucket).await, Ok(2));
+    });
+}

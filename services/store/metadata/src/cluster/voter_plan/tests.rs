@@ -41,6 +41,7 @@ impl World {
             zone: "zone-0".into(),
             has_capacity: true,
             may_vote: true,
+            has_share: true,
         };
         Self {
             rng,
@@ -80,6 +81,7 @@ impl World {
             nodes: &self.nodes,
             copies: self.copies,
             members: &self.members(),
+            fitness: &Fitness::default(),
             avoided_leaders: &self.avoided_leaders,
             demand: &self.demand,
             is_demand_known: true,
@@ -183,6 +185,7 @@ impl World {
                     zone: format!("zone-{zone}"),
                     has_capacity,
                     may_vote: has_capacity && self.rng.roll(6) > 0,
+                    has_share: true,
                 });
                 self.up.insert(self.next_raft_id);
                 self.next_raft_id += 1;
@@ -315,6 +318,7 @@ fn node(raft_id: u64, zone: &str) -> Node {
         zone: zone.into(),
         has_capacity: true,
         may_vote: true,
+        has_share: true,
     }
 }
 
@@ -333,12 +337,17 @@ fn members(voters: &[u64], learners: &[u64], reachable: &[u64]) -> Members {
 }
 
 fn step(shard: u16, nodes: &[Node], members: &Members) -> Option<Step> {
+    step_with(shard, nodes, members, &Fitness::default())
+}
+
+fn step_with(shard: u16, nodes: &[Node], members: &Members, fitness: &Fitness) -> Option<Step> {
     next(&ShardView {
         shard,
         leader: 1,
         nodes,
         copies: None,
         members,
+        fitness,
         avoided_leaders: &BTreeSet::new(),
         demand: &BTreeMap::new(),
         is_demand_known: true,
@@ -374,6 +383,44 @@ fn unresponsive_voter_stays_until_it_is_presumed_lost() {
     now.caught_up.insert(4);
     let replaced = Step::SetVoters(set_of(&[1, 2, 4]));
     assert_eq!(step(3, &nodes, &now), Some(replaced));
+}
+
+#[test]
+fn replacement_is_the_candidate_with_most_room() {
+    use Room::*;
+    let nodes = [1, 2, 3, 4, 5].map(|raft_id| node(raft_id, &format!("z{raft_id}")));
+    let check = |rooms: [Room; 3], learners: &[u64], expected: Option<Step>| {
+        let fitness = Fitness {
+            rooms: (3..).zip(rooms).collect(),
+            ..Fitness::default()
+        };
+        let mut now = members(&[1, 2, 3], learners, &[1, 2, 3]);
+        now.reachable.extend(learners);
+        for shard in [3, 6, 9, 12, 15] {
+            assert_eq!(
+                step_with(shard, &nodes, &now, &fitness),
+                expected,
+                "{rooms:?}"
+            );
+        }
+    };
+    check([Full, Enough, Ample], &[], Some(Step::AddLearner(5)));
+    check([Full, Enough, Insufficient], &[], Some(Step::AddLearner(4)));
+    check([Full, Full, Insufficient], &[], None);
+    check([Full, Enough, Ample], &[4], None);
+    check([Enough, Ample, Ample], &[], None);
+}
+
+#[test]
+fn node_without_a_share_votes_only_if_no_other_can() {
+    let mut nodes = [node(1, "a"), node(2, "b"), node(3, "c"), node(4, "d")];
+    nodes[2].has_share = false;
+    let now = members(&[1, 2, 3], &[], &[1, 2, 3]);
+    assert_eq!(step(3, &nodes, &now), Some(Step::AddLearner(4)));
+    let mut now = members(&[1, 2, 4], &[], &[1, 2]);
+    assert_eq!(step(3, &nodes, &now), None);
+    now.presumed_lost = set_of(&[4]);
+    assert_eq!(step(3, &nodes, &now), Some(Step::AddLearner(3)));
 }
 
 #[test]
@@ -452,6 +499,7 @@ fn leadership_step(leader: u64, calls: [u64; 3], is_demand_known: bool) -> Optio
         nodes: &CLUSTER.0,
         copies: Some(3),
         members: &CLUSTER.1,
+        fitness: &Fitness::default(),
         avoided_leaders: &BTreeSet::new(),
         demand: &demand,
         is_demand_known,

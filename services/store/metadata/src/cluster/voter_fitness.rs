@@ -1,0 +1,150 @@
+//! Rates each node as a place for one shard, from its free space and from earlier attempts.
+
+use metadata_raft::Members;
+use protocol::peers::SpaceReport;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Room for this many shards of the same size is ample. The leaders choose independently, so all
+/// of them may choose the same node.
+pub(crate) const AMPLE_FACTOR: u64 = 16;
+/// A shard of up to this size fits into the reserve of a full disk.
+const SMALL_SHARD_BYTES: u64 = 1 << 20;
+/// How long other candidates are preferred to one that did not respond.
+const FAILURE_MEMORY: Duration = Duration::from_secs(2 * 60);
+/// How long a node needs ample room after it has run out of space during a transfer. Multiplied by
+/// the shard's number, so that the shards do not try again at the same time.
+const OVERFLOW_MEMORY: Duration = Duration::from_secs(60 * 60);
+
+/// The room on a node's disk for one shard, best first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Room {
+    /// See [`AMPLE_FACTOR`].
+    #[default]
+    Ample,
+    /// The node has the shard and is not full, or has room for one and a half times the shard. The
+    /// gap between the two prevents flapping.
+    Enough,
+    /// The disk is full, but the node has the shard or the shard is small.
+    Full,
+    /// The shard does not fit, so it is not sent.
+    Insufficient,
+    /// The replica is paused, and can catch up only if it is discarded first.
+    Blocked,
+}
+
+/// The result of a rating.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Fitness {
+    /// The room of each node that has reported its space.
+    pub rooms: BTreeMap<u64, Room>,
+    /// The nodes that are down, or did not respond recently.
+    pub unresponsive: BTreeSet<u64>,
+}
+
+impl Fitness {
+    pub(crate) fn room(&self, node: u64) -> Room {
+        self.rooms.get(&node).copied().unwrap_or_default()
+    }
+}
+
+/// The failed attempts of one shard's leader, with their times.
+#[derive(Default)]
+pub(crate) struct Attempts {
+    failures: BTreeMap<u64, Instant>,
+    overflows: BTreeMap<u64, Instant>,
+}
+
+impl Attempts {
+    /// Records that a node did not respond.
+    pub(crate) fn record_failure(&mut self, node: u64) {
+        self.failures.insert(node, Instant::now());
+    }
+
+    /// Rates the nodes for a shard of `bytes` bytes.
+    pub(crate) fn rate(
+        &mut self,
+        shard: u16,
+        bytes: u64,
+        members: &Members,
+        reports: &BTreeMap<u64, SpaceReport>,
+    ) -> Fitness {
+        for learner in members.learners.difference(&members.reachable) {
+            self.record_failure(*learner);
+        }
+        self.failures.retain(|_, at| at.elapsed() < FAILURE_MEMORY);
+        self.overflows
+            .retain(|_, at| at.elapsed() < OVERFLOW_MEMORY * shard.into());
+        let mut rooms = BTreeMap::new();
+        for (node, report) in reports {
+            let is_receiving = members.learners.contains(node) && !members.caught_up.contains(node);
+            if is_receiving && report.spare_bytes == 0 {
+                self.overflows.insert(*node, Instant::now());
+            }
+            rooms.insert(*node, self.room(shard, bytes, members, *node, report));
+        }
+        let unresponsive = self.failures.keys().copied().collect();
+        Fitness {
+            rooms,
+            unresponsive,
+        }
+    }
+
+    fn room(
+        &self,
+        shard: u16,
+        bytes: u64,
+        members: &Members,
+        node: u64,
+        report: &SpaceReport,
+    ) -> Room {
+        let (needed, is_small) = (bytes.saturating_add(bytes / 2), bytes <= SMALL_SHARD_BYTES);
+        if let Some((_, stored)) = report.paused.iter().find(|(paused, _)| *paused == shard) {
+            // The deletions are behind entries for which the node has no room.
+            let has_shrunk = *stored > needed.max(SMALL_SHARD_BYTES);
+            // All nodes keep the registry, so its learners are not new.
+            let is_incomplete = shard != 0 && !is_small && members.learners.contains(&node);
+            if (has_shrunk || is_incomplete) && !members.caught_up.contains(&node) {
+                return Room::Blocked;
+            }
+        }
+        let is_member = members.contains(node);
+        match report.spare_bytes {
+            0 if is_member || is_small => Room::Full,
+            spare if spare >= bytes.saturating_mul(AMPLE_FACTOR) => Room::Ample,
+            _ if is_member || is_small => Room::Enough,
+            spare if spare >= needed && !self.overflows.contains_key(&node) => Room::Enough,
+            _ => Room::Insufficient,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn transfer_that_did_not_fit_is_not_repeated() {
+        let mut attempts = Attempts::default();
+        let mut room = |spare_mib: u64, learner: Option<u64>| {
+            let members = Members {
+                learners: learner.into_iter().collect(),
+                ..Members::default()
+            };
+            let report = SpaceReport {
+                spare_bytes: spare_mib << 20,
+                ..SpaceReport::default()
+            };
+            attempts
+                .rate(1, 100 << 20, &members, &[(2, report)].into())
+                .room(2)
+        };
+        assert_eq!(room(149, None), Room::Insufficient);
+        assert_eq!(room(150, None), Room::Enough);
+        assert_eq!(room(1, Some(2)), Room::Enough);
+        assert_eq!(room(0, Some(2)), Room::Full);
+        assert_eq!(room(150, None), Room::Insufficient);
+        assert_eq!(room(1_600, None), Room::Ample);
+    }
+}

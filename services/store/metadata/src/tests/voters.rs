@@ -1,0 +1,182 @@
+//! Tests the replacement of voters that are dead or whose disk is full.
+
+use super::*;
+use metadata_raft::Group;
+use tokio::time::sleep;
+
+/// Free space in MiB, with a reserve of 256 MiB.
+const AMPLE: u64 = 100_000;
+const CRITICAL: u64 = 110;
+const EXHAUSTED: u64 = 50;
+
+fn group(world: &World, node: &str, shard: usize) -> Rc<Group> {
+    world.node(node).parts.store.groups()[shard].clone()
+}
+
+fn votes(world: &World, node: &str, shard: usize) -> bool {
+    let voters = world.voters(shard);
+    voters.is_some_and(|(_, voters)| voters.iter().any(|voter| voter == node))
+}
+
+async fn set_free(world: &World, node: &str, mib: u64) {
+    let space = world.node(node).parts.service.space.clone();
+    space.simulated_free_bytes.set(Some(mib << 20));
+    sleep(Duration::from_secs(8)).await;
+}
+
+async fn bucket_in(world: &World, shard: usize) -> BucketId {
+    for number in 0..20 {
+        let bucket = world.bucket("n1", &format!("home{number}")).await;
+        if world.shard_of(bucket) == shard {
+            return bucket;
+        }
+    }
+    panic!("no bucket in shard {shard}");
+}
+
+/// Puts objects of 8,000 incompressible bytes.
+async fn fill(world: &World, bucket: BucketId, keys: std::ops::Range<u64>) {
+    for key in keys {
+        let mut data = vec![0; 8_000];
+        getrandom::fill(&mut data).unwrap();
+        let put = put_content(bucket, &key.to_string(), 8_000, Content::Inline(data));
+        let began = Instant::now();
+        while let Err(error) = world.call("n1", Operation::Change(put.clone())).await {
+            assert!(began.elapsed() < Duration::from_secs(40), "{error}");
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+}
+
+async fn delete(world: &World, bucket: BucketId, key: u64) {
+    let delete = Change::DeleteObject {
+        bucket,
+        key: key.to_string(),
+        version: None,
+        precondition: Precondition::None,
+        bypass: false,
+    };
+    world.call("n1", Operation::Change(delete)).await.unwrap();
+}
+
+/// The number of objects in a node's own replica.
+fn objects(world: &World, node: &str, shard: usize) -> u64 {
+    let mut count = 0;
+    let group = group(world, node, shard);
+    metadata_state::buckets_in_shard(group.rows(), |row| count += row.usage.objects).unwrap();
+    count
+}
+
+#[test]
+fn voters_are_replaced_when_a_whole_home_is_off() {
+    World::run(1, 4, |world| async move {
+        world.create_cluster(3).await;
+        world.join("n4", "zone-3", 1).await;
+        world.join("n5", "zone-4", 1).await;
+        sleep(Duration::from_secs(10)).await;
+        for node in ["n3", "n4"] {
+            world.isolate(node);
+            world.kill(node);
+        }
+        sleep(Duration::from_secs(290)).await;
+        assert!((0..4).all(|shard| votes(&world, "n3", shard)));
+        let is_replaced = || (0..4).all(|shard| votes(&world, "n5", shard));
+        let time = world.wait_until("n5 votes", is_replaced).await;
+        assert!(time < Duration::from_secs(45), "{time:?}");
+    });
+}
+
+#[test]
+fn full_voter_hands_over_discards_its_rows_and_can_return() {
+    for count in [10, 200] {
+        World::run(2, 2, |world| async move {
+            world.create_cluster(3).await;
+            world.join("n4", "zone-4", 1).await;
+            let bucket = bucket_in(&world, 1).await;
+            fill(&world, bucket, 0..count).await;
+            set_free(&world, "n3", CRITICAL).await;
+            let is_empty = || {
+                let group = group(&world, "n3", 1);
+                group.is_discarded() && group.unused_since().is_none()
+            };
+            world.wait_until("n3 has no replica", is_empty).await;
+            assert!(votes(&world, "n4", 0) && votes(&world, "n4", 1));
+            // The merge runs in real time.
+            let began = std::time::Instant::now();
+            while world.node("n3").parts.store.state_bytes() > 50_000 {
+                assert!(began.elapsed() < Duration::from_secs(60), "the rows remain");
+                sleep(Duration::from_millis(100)).await;
+                std::thread::sleep(Duration::from_millis(10));
+            }
+            world.kill("n3");
+            world.start("n3").await;
+            sleep(Duration::from_secs(20)).await;
+            assert_eq!(objects(&world, "n3", 1), 0);
+            assert!(!votes(&world, "n3", 1), "free space alone moves no vote");
+            set_free(&world, "n4", CRITICAL).await;
+            world
+                .wait_until("n3 votes", || votes(&world, "n3", 1))
+                .await;
+            assert_eq!(objects(&world, "n3", 1), count);
+            assert_eq!(group(&world, "n3", 1).current_mark().rejoins, 0);
+        });
+    }
+}
+
+#[test]
+fn paused_follower_costs_no_traffic_and_catches_up() {
+    World::run(3, 2, |world| async move {
+        world.create_cluster(3).await;
+        let bucket = bucket_in(&world, 1).await;
+        set_free(&world, "n3", CRITICAL).await;
+        world.net.bytes_to.take();
+        fill(&world, bucket, 0..100).await;
+        sleep(Duration::from_secs(30)).await;
+        let bytes = world.net.bytes_to.borrow()["n3"];
+        assert!(bytes < 50_000, "{bytes}");
+        assert_eq!(objects(&world, "n3", 1), 0);
+        set_free(&world, "n3", AMPLE).await;
+        assert_eq!(objects(&world, "n3", 1), 100);
+    });
+}
+
+#[test]
+fn paused_follower_starts_again_after_objects_are_deleted() {
+    for shard in [0, 1] {
+        World::run(4, 2, |world| async move {
+            world.create_cluster(3).await;
+            let bucket = bucket_in(&world, shard).await;
+            fill(&world, bucket, 0..130).await;
+            set_free(&world, "n3", EXHAUSTED).await;
+            fill(&world, bucket, 130..200).await;
+            sleep(Duration::from_secs(40)).await;
+            assert!(votes(&world, "n3", shard), "its copy is better than none");
+            for key in 20..200 {
+                delete(&world, bucket, key).await;
+            }
+            let is_discarded = || group(&world, "n3", shard).is_discarded();
+            world.wait_until("n3 has made room", is_discarded).await;
+            set_free(&world, "n3", 300).await;
+            world
+                .wait_until("n3 votes", || votes(&world, "n3", shard))
+                .await;
+            assert_eq!(objects(&world, "n3", shard), 20);
+        });
+    }
+}
+
+#[test]
+fn full_majority_refuses_new_data_but_not_deletions() {
+    World::run(5, 2, |world| async move {
+        world.create_cluster(3).await;
+        let bucket = bucket_in(&world, 1).await;
+        fill(&world, bucket, 0..1).await;
+        set_free(&world, "n2", CRITICAL).await;
+        set_free(&world, "n3", CRITICAL).await;
+        let put = put(bucket, "k", 1, Precondition::None);
+        assert_eq!(world.call("n1", put).await, Err(MetadataError::Full));
+        delete(&world, bucket, 0).await;
+        set_free(&world, "n3", AMPLE).await;
+        fill(&world, bucket, 0..1).await;
+    });
+}
