@@ -227,6 +227,14 @@ pub enum PeersCall {
         /// The shard.
         shard: u16,
     },
+    /// From a node that has lost its Raft state: asks for the receiver's vote, last entry and
+    /// members → [`PeersAnswer::Raft`]. Harmless to repeat. Since release 0.4.
+    InspectReplica {
+        /// The shard.
+        shard: u16,
+        /// If the receiver is a leader or a candidate, it steps down first.
+        steps_down: bool,
+    },
 }
 
 /// The state of a node's metadata disk.

@@ -9,7 +9,7 @@
 //!   restarted. openraft keeps leases only in memory, so this node no longer knows of that lease.
 //! - In the same way, it does not vote while a read lease that it has granted is valid.
 
-use super::types::Vote;
+use super::types::{LogId, Vote};
 use crate::Error;
 use std::cell::Cell;
 use std::time::Duration;
@@ -38,6 +38,8 @@ pub(crate) struct Gate {
     /// Set when this node rejoins the group: the vote of the leader that removed this node's vote.
     /// The node rejects earlier leaders.
     min_vote: Cell<Option<Vote>>,
+    /// Set when this node rejoins with its vote: it rejects candidates whose log ends earlier.
+    min_log: Cell<Option<LogId>>,
     /// When the current rejoin began, or last admitted a message.
     rejoin_active_at: Cell<Instant>,
 }
@@ -49,6 +51,7 @@ impl Gate {
             state: watch::Sender::new(state),
             votes_from: Cell::new(Instant::now() + lease),
             min_vote: Cell::new(None),
+            min_log: Cell::new(None),
             rejoin_active_at: Cell::new(Instant::now()),
         }
     }
@@ -62,8 +65,10 @@ impl Gate {
         self.state.send_replace(state) != state
     }
 
-    /// From now on, admits only messages from this leader and later ones.
-    pub(crate) fn rejoin(&self, leader: Vote) {
+    /// From now on, admits only messages from this leader and later ones, and only candidates whose
+    /// log reaches `min_log`.
+    pub(crate) fn rejoin(&self, leader: Vote, min_log: Option<LogId>) {
+        self.min_log.set(min_log);
         self.min_vote.set(Some(leader));
         self.rejoin_active_at.set(Instant::now());
         self.set(PromiseState::Intact);
@@ -83,6 +88,7 @@ impl Gate {
     /// Clears the minimum vote, once this node's own vote has reached it.
     pub(crate) fn clear_min_vote(&self) {
         self.min_vote.set(None);
+        self.min_log.set(None);
     }
 
     /// Waits up to [`ADMIT_TIMEOUT`] to learn whether this node may respond to a leader or a
@@ -123,6 +129,14 @@ impl Gate {
         self.admit(vote).await?;
         match Instant::now() < self.votes_from.get() {
             true => refuse("a lease that this node has supported or granted may still be valid"),
+            false => Ok(()),
+        }
+    }
+
+    /// Fails if a candidate with this last entry may lack an entry that this node has lost.
+    pub(crate) fn check_log(&self, last: Option<LogId>) -> Result<(), Error> {
+        match last < self.min_log.get() {
+            true => refuse("another voter has a longer log"),
             false => Ok(()),
         }
     }

@@ -32,6 +32,7 @@ mod peer_links;
 mod promises;
 mod queue;
 mod read_leases;
+mod readmission;
 mod recovery;
 mod repair;
 mod rules;

@@ -27,7 +27,7 @@ const LOSS_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const READMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The point from which a node rejoins a group after a committed membership change has removed it.
-/// [`Group::two_voter_rejoin_point`] describes the one case without a removal.
+/// [`Group::two_voter_rejoin_point`] and `readmission.rs` describe the cases without a removal.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 struct RejoinPoint {
     /// The vote of the leader. Requests from earlier leaders date from a time when the node still
@@ -176,7 +176,7 @@ impl Group {
             encoding::decode(rejoin_point, "response from another node")?;
         self.count_rejoin(known_mark)?;
         self.rejoin_point.set(Some(rejoin_point.last));
-        self.gate.rejoin(rejoin_point.leader);
+        self.gate.rejoin(rejoin_point.leader, None);
         Ok(())
     }
 
@@ -258,7 +258,7 @@ impl Group {
     /// node, or a former voter. Within the term, it relies on the entries that `node` has lost, and
     /// may wait forever for `node` to complete a leadership transfer. This node is elected next, as
     /// the only one that may stand. Returns this node's new vote.
-    async fn end_term_for(&self, node: u64) -> Result<Vote, Error> {
+    pub(super) async fn end_term_for(&self, node: u64) -> Result<Vote, Error> {
         // openraft steps down only by granting another node's request for a vote. Nobody receives
         // the response.
         let vote = Vote::new(self.term().saturating_add(1), node);

@@ -45,11 +45,13 @@ impl Group {
                     }
                     false => self.gate.admit_candidate(&request.vote).await?,
                 }
+                self.gate.check_log(request.last_log_id)?;
                 encode(&self.raft.vote(request).await.map_err(raft_error)?)
             }
             RaftMessage::PreVote(bytes) => {
                 let request: VoteRequest<Types> = encoding::decode(&bytes, MESSAGE)?;
                 self.gate.admit_candidate(&request.vote).await?;
+                self.gate.check_log(request.last_log_id)?;
                 encode(&self.raft.pre_vote(request).await.map_err(raft_error)?)
             }
             RaftMessage::Transfer(bytes) => {

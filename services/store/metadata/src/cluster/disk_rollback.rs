@@ -31,8 +31,8 @@
 //!    node, so nothing relies on its promises any more.
 //! 3. The node rejoins as a learner, and is promoted to voter like any new member.
 //!
-//! If the other nodes have no majority without this node, step 2 is impossible, and
-//! [`RollbackDetector::problem`] reports it.
+//! If the other nodes have no majority without this node, step 2 is impossible. One of two voters
+//! then rejoins with its vote. In other cases, [`RollbackDetector::problem`] reports it.
 
 use crate::garbage::sweep::Sweep;
 use crate::proposer::Proposer;
@@ -233,16 +233,21 @@ impl RollbackDetector {
             .iter()
             .filter(|(raft_id, _)| peer_links.release_of(**raft_id) > release::FIRST);
         let asked = asked.map(|(_, name)| peer_links.call(name, &call, CALL_TIMEOUT));
-        let mut answers = join_all(asked).await.into_iter();
-        let rejoin_point = answers.find_map(|answer| match answer {
-            Ok(PeersAnswer::Parted(rejoin_point)) => Some(rejoin_point),
+        let answers = Vec::from_iter(join_all(asked).await.into_iter().flatten());
+        let rejoin_point = answers.iter().find_map(|answer| match answer {
+            PeersAnswer::Parted(rejoin_point) => Some(rejoin_point),
             _ => None,
         });
-        let Some(rejoin_point) = rejoin_point else {
-            return;
+        let known_mark = self.known_mark(shard);
+        let has_begun = match rejoin_point {
+            Some(rejoin_point) => group.begin_rejoin(rejoin_point, known_mark).map(|()| true),
+            // A leader is removing this node.
+            None if answers.iter().any(|one| matches!(one, PeersAnswer::Done)) => return,
+            None => group.try_readmission(others, known_mark).await,
         };
-        match group.begin_rejoin(&rejoin_point, self.known_mark(shard)) {
-            Ok(()) => runtime::info!("shard {shard}: rejoining as a new member"),
+        match has_begun {
+            Ok(false) => {}
+            Ok(true) => runtime::info!("shard {shard}: rejoining as a new member"),
             Err(error) => self.proposer.store().abort(error),
         }
     }

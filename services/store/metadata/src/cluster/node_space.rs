@@ -144,7 +144,7 @@ impl NodeSpace {
         let Ok(PeersAnswer::Space(report)) = answer else {
             return None;
         };
-        // A report that the node has sent by itself may be newer.
+        // A report that the node has sent in a call may be newer.
         if !self.reports().contains_key(&node) {
             self.record(node, report);
         }

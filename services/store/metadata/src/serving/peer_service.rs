@@ -195,6 +195,10 @@ impl PeerService {
             PeersCall::ConfirmRemoval { shard } => {
                 removal_answer(group(shard)?.confirm_removal(member.raft_id).await)
             }
+            PeersCall::InspectReplica { shard, steps_down } => {
+                let state = Box::pin(group(shard)?.inspect(member.raft_id, steps_down)).await;
+                state.map_or_else(refused, PeersAnswer::Raft)
+            }
             PeersCall::Space(report) => node_space.exchange(member.raft_id, report),
             PeersCall::Recovery(step) => Box::pin(recovery::answer(&self.service, step)).await,
             PeersCall::Clock => PeersAnswer::Clock(proposer.clock().report()),

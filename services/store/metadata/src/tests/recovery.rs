@@ -176,13 +176,10 @@ fn interrupted_change_of_voters_is_reported_and_recovered() {
                 (&old, Some(&old))
             );
 
-            world.delete_database(&lost);
-            world.start(&lost).await;
             sleep(Duration::from_secs(20)).await;
             let health = group.health();
             assert_eq!((health.voters, health.current), (old, None));
 
-            world.kill(&lost);
             world.restore_quorums(&leader).await.unwrap();
             world.finish_recovery().await;
             assert_eq!(world.load(&leader, bucket).await, Ok(1));

@@ -180,3 +180,35 @@ fn full_majority_refuses_new_data_but_not_deletions() {
         fill(&world, bucket, 0..1).await;
     });
 }
+
+/// The victim fails at each stage of a change from two voters to three, and from three to two.
+#[test]
+fn one_of_two_voters_loses_its_log_while_the_voters_change() {
+    for seed in 0..8 {
+        let (grows, victim, stage) = (seed % 2 == 0, ["n1", "n2"][seed / 2 % 2], seed as u64 / 4);
+        println!("grows: {grows}, victim: {victim}, stage: {stage}");
+        World::run(seed as u64, 1, |world| async move {
+            world.create_cluster(if grows { 2 } else { 3 }).await;
+            let bucket = bucket_in(&world, 0).await;
+            fill(&world, bucket, 0..3).await;
+            world.use_wan_delays();
+            match grows {
+                true => world.join("n3", "zone-3", 1).await,
+                false => world.edit("n3", |node| node.capacity_bytes = 0),
+            }
+            let is_joint = || group(&world, "n1", 0).voter_sets().len() > 1;
+            world.wait_until("the change begins", is_joint).await;
+            sleep(Duration::from_millis(70 * stage)).await;
+            world.kill(victim);
+            world.delete_database(victim);
+            world.start(victim).await;
+            let has_rejoined = || {
+                group(&world, victim, 0).loss_reason().is_none()
+                    && world.voters_are(if grows { 3 } else { 2 })
+            };
+            world.wait_until("it has rejoined", has_rejoined).await;
+            assert_eq!(objects(&world, victim, 0), 3);
+            fill(&world, bucket, 3..4).await;
+        });
+    }
+}
