@@ -10,6 +10,8 @@ pub type Answer = Result<Report, CommandError>;
 pub enum Report {
     /// The columns to show in text output, and all rows. JSON output has every field of a row.
     Table(&'static [&'static str], Vec<Value>),
+    /// A table that grows with the store.
+    LongTable(LongTable),
     /// Named output fields.
     Facts(Value),
     /// Lines of text.
@@ -65,6 +67,9 @@ impl Report {
     pub fn into_json(self) -> Value {
         match self {
             Self::Table(_, rows) => rows.into(),
+            Self::LongTable(table) => {
+                serde_json::from_str(&table.into_json_text()).unwrap_or_default()
+            }
             Self::Facts(facts) | Self::Done(_, facts) | Self::Page(_, facts) => facts,
             Self::Lines(lines) => lines.into(),
         }
@@ -73,8 +78,14 @@ impl Report {
     /// The text of the report.
     pub fn render(self, json: bool) -> String {
         match (self, json) {
+            (Self::LongTable(table), true) => table.into_json_text(),
+            (Self::LongTable(table), false) => table.cells.render(),
             (report, true) => format!("{}\n", report.into_json()),
-            (Self::Table(columns, rows), false) => table(columns, &rows),
+            (Self::Table(columns, rows), false) => {
+                let mut cells = Cells::new(columns);
+                rows.iter().for_each(|row| cells.push(row));
+                cells.render()
+            }
             (Self::Facts(facts), false) => facts.as_object().map(describe).unwrap_or_default(),
             (Self::Lines(lines), false) => lines
                 .iter()
@@ -98,28 +109,82 @@ fn one_line(text: &str) -> String {
     printable(text).replace('\n', " ")
 }
 
-/// Left-aligned columns, two spaces apart, no tabs.
-fn table(columns: &[&str], rows: &[Value]) -> String {
-    let cells = |row: &Value| {
-        let cell = |name: &&str| cell_of(name, row.get(name).unwrap_or(&Value::Null));
-        columns.iter().map(cell).collect()
-    };
-    let cells: Vec<Vec<String>> = rows.iter().map(cells).collect();
-    let heads = Vec::from_iter(columns.iter().map(|name| heading(name).to_uppercase()));
-    let mut widths: Vec<usize> = heads.iter().map(|head| head.chars().count()).collect();
-    for row in &cells {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.chars().count());
+/// A table that keeps its rows as text, which needs a fifth of the memory of JSON values.
+pub struct LongTable {
+    cells: Cells,
+    /// The JSON array, without its closing bracket.
+    json: String,
+}
+
+impl LongTable {
+    /// An empty table, with the columns to show in text output.
+    pub fn new(columns: &'static [&'static str]) -> Self {
+        Self {
+            cells: Cells::new(columns),
+            json: "[".into(),
         }
     }
-    let mut text = String::new();
-    for row in std::iter::once(&heads).chain(&cells) {
-        let cells = row.iter().zip(&widths);
-        let line = Vec::from_iter(cells.map(|(cell, width)| format!("{cell:width$}")));
-        text.push_str(line.join("  ").trim_end());
-        text.push('\n');
+
+    /// Adds a row.
+    pub fn push(&mut self, row: &Value) {
+        self.cells.push(row);
+        if self.json != "[" {
+            self.json.push(',');
+        }
+        self.json += &row.to_string();
     }
-    text
+
+    fn into_json_text(self) -> String {
+        self.json + "]\n"
+    }
+}
+
+/// The cells of a table, headings included.
+struct Cells {
+    columns: &'static [&'static str],
+    widths: Vec<usize>,
+    /// A line for each row, with a tab after each cell. Cells have no control characters.
+    text: String,
+}
+
+impl Cells {
+    fn new(columns: &'static [&'static str]) -> Self {
+        let mut cells = Self {
+            columns,
+            widths: vec![0; columns.len()],
+            text: String::new(),
+        };
+        cells.push_line(|name| heading(name).to_uppercase());
+        cells
+    }
+
+    fn push(&mut self, row: &Value) {
+        self.push_line(|name| cell_of(name, row.get(name).unwrap_or(&Value::Null)));
+    }
+
+    fn push_line(&mut self, cell_in: impl Fn(&str) -> String) {
+        for (name, width) in self.columns.iter().zip(&mut self.widths) {
+            let cell = cell_in(name);
+            *width = (*width).max(cell.chars().count());
+            self.text.extend([cell.as_str(), "\t"]);
+        }
+        self.text.push('\n');
+    }
+
+    /// Left-aligned columns, two spaces apart, no tabs.
+    fn render(&self) -> String {
+        let (mut text, mut line) = (String::new(), String::new());
+        for row in self.text.lines() {
+            line.clear();
+            for (cell, width) in row.split('\t').zip(&self.widths) {
+                let padding = width.saturating_sub(cell.chars().count()) + 2;
+                line.push_str(cell);
+                line.extend(std::iter::repeat_n(' ', padding));
+            }
+            text.extend([line.trim_end(), "\n"]);
+        }
+        text
+    }
 }
 
 /// One field per line; lists of objects are left out, because they are long and have their own
@@ -265,6 +330,24 @@ mod tests {
         ];
         let text = Report::Table(&["name", "pid"], rows).render(false);
         assert_eq!(text, "NAME         PID\nbus          7\ns3-frontend  -\n");
+    }
+
+    #[test]
+    fn long_table_has_the_output_of_a_table() {
+        let all = [json!({"name": "a\tb\n", "bytes": 7}), json!({"name": "é"})];
+        let columns = &["name", "bytes"];
+        for rows in [&all[..0], &all[..1], &all[..]] {
+            let long = || {
+                let mut table = LongTable::new(columns);
+                rows.iter().for_each(|row| table.push(row));
+                Report::LongTable(table)
+            };
+            for json in [false, true] {
+                let expected = Report::Table(columns, rows.to_vec()).render(json);
+                assert_eq!(long().render(json), expected);
+            }
+            assert_eq!(long().into_json(), json!(rows));
+        }
     }
 
     #[test]

@@ -12,6 +12,8 @@ const REQUESTS_MAX: usize = 16;
 /// The maximum number of response chunks (64 KiB each) that wait for a slow reader; then the
 /// `console` service waits.
 const CHUNKS_MAX: usize = 2;
+/// The longest response. Its chunks are passed on one by one, so it needs no memory here.
+const RESPONSE_BYTES_MAX: usize = 1 << 30;
 
 /// Sends commands from any task. One local task does the I/O, because the bus client stays on its
 /// thread.
@@ -38,7 +40,13 @@ impl Console {
                 tokio::task::spawn_local(async move {
                     let _permit = permit;
                     let forward = async |chunk| drop(answer.send(chunk).await);
-                    let request = runtime::ask_console(&bus, Operator::NAME, command, forward);
+                    let request = runtime::ask_console(
+                        &bus,
+                        Operator::NAME,
+                        command,
+                        RESPONSE_BYTES_MAX,
+                        forward,
+                    );
                     // The request ends when its client no longer waits for the response.
                     tokio::select! {
                         ended = request => if let Err(why) = ended {

@@ -20,6 +20,8 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest response of the `console` service, which is kept in memory.
+const RESPONSE_BYTES_MAX: usize = 8 << 20;
 /// The maximum number of concurrent commands. It is low, so that the `console` service has capacity
 /// left for ssh.
 static RUNNING: Semaphore = Semaphore::const_new(6);
@@ -111,7 +113,7 @@ impl Client<'_> {
                 status = chunk.status;
                 text += &chunk.text;
             };
-            runtime::ask_console(&bus, SIGNED, command, add).await?;
+            runtime::ask_console(&bus, SIGNED, command, RESPONSE_BYTES_MAX, add).await?;
             if status == 0 { Ok(text) } else { Err(text) }
         });
         running.await.map_err(|error| error.to_string())?

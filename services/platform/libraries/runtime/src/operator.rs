@@ -4,25 +4,24 @@ use crate::Bus;
 use protocol::inspect::{Operator, OperatorCommand, Outcome};
 use protocol::wire::{self, Numbered};
 
-/// The longest response, in bytes; a longer one is truncated.
-const RESPONSE_BYTES_MAX: usize = 8 * 1024 * 1024;
-
 /// Runs one command on its own connection, so that a slow command does not block others. `granted`
-/// names the conversation or scope; `take` is called with each chunk of the response.
+/// names the conversation or scope; `take` is called with each chunk of the response, which is
+/// truncated at `bytes_max`.
 pub async fn ask_console(
     bus: &Bus,
     granted: &str,
     command: OperatorCommand,
+    bytes_max: usize,
     mut take: impl AsyncFnMut(Outcome),
 ) -> Result<(), String> {
     let incomplete = "the `console` service exited before its response was complete; try again";
-    let too_long = || format!("the response was truncated at {RESPONSE_BYTES_MAX} bytes");
+    let too_long = || format!("the response was truncated at {bytes_max} bytes");
     let channel = bus.open("console", granted).await.map_err(describe)?;
     let (id, body) = (0, command);
     let bytes = wire::encode::<Operator>(&Numbered { id, body });
     let bytes = bytes.map_err(|error| error.to_string())?;
     channel.send(&bytes, &[]).await.map_err(describe)?;
-    let mut bytes_left = RESPONSE_BYTES_MAX;
+    let mut bytes_left = bytes_max;
     loop {
         let packet = channel
             .receive()

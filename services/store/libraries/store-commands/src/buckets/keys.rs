@@ -16,7 +16,7 @@ use serde_json::json;
 /// The maximum number of bucket keys per bucket.
 const KEYS_MAX: usize = 100;
 /// The cluster-wide key count at which `bucket key add` fails, because commands read all keys.
-const ALL_KEYS_MAX: usize = 5_000;
+const ALL_KEYS_MAX: usize = 100_000;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
