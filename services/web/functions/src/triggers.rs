@@ -32,6 +32,8 @@ const PER_BUCKET_MAX: usize = 4;
 /// Once this many deliveries to a function have failed, its remaining events wait until the next
 /// minute.
 const FAILURES_MAX: usize = 100;
+/// The number of buckets that are searched for jobs at a time.
+const SEARCHES_MAX: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Trigger {
@@ -95,10 +97,21 @@ impl Triggers {
             return Ok(false);
         }
         if is_new_minute {
-            let grants = self.grants.clone();
+            self.queue_due_jobs(minute);
+        }
+        let moved = self.move_events().await;
+        self.start_jobs();
+        moved
+    }
+
+    /// Looks for jobs in the background. Each bucket may need round trips to another home.
+    fn queue_due_jobs(&self, minute: u64) {
+        for first in 0..SEARCHES_MAX.min(self.grants.len()) {
+            let share = self.grants.values().skip(first).step_by(SEARCHES_MAX);
+            let grants = Vec::from_iter(share.map(|(grant, _)| grant.clone()));
             let (service, due) = (self.service.clone(), self.due.clone());
             spawn_local(async move {
-                for (grant, _) in grants.into_values() {
+                for grant in grants {
                     match find_jobs(&service, &grant, minute).await {
                         Ok(jobs) => due.borrow_mut().extend(jobs),
                         Err(why) => runtime::warn!("cannot list jobs of {}: {why}", grant.bucket),
@@ -106,9 +119,6 @@ impl Triggers {
                 }
             });
         }
-        let moved = self.move_events().await;
-        self.start_jobs();
-        moved
     }
 
     async fn read_grants(&mut self) -> Result<()> {
