@@ -8,6 +8,7 @@
 //!
 //! [`request`] declares the calls, [`reply`] their replies, and [`scope`] who may make them.
 
+mod bucket_state;
 mod changes;
 mod clock;
 mod encryption;
@@ -29,6 +30,7 @@ mod users;
 mod vault;
 mod versions;
 
+pub use bucket_state::{BucketState, JournalPosition, SNAPSHOT_KEYS_MAX, Totals};
 pub use changes::Change;
 pub use clock::{CLOCK_TOLERANCE_MS, ClockGap, ClockReport};
 pub use encryption::{

@@ -298,6 +298,13 @@ requests!(
         /// same as `PutKmsKey`.
         #[reply(Vec<KmsKey>)]
         RestoreKmsKey(KmsKey),
+        /// Makes a bucket keep a journal of its changed keys, and returns the journal's end. Until
+        /// all members run release 0.4, it has no effect and returns `None`. Harmless to repeat.
+        #[reply(Option<super::JournalPosition>)]
+        StartJournal {
+            /// The bucket.
+            bucket: BucketId,
+        },
     }
 );
 
@@ -332,6 +339,7 @@ impl Change {
             | Self::TakeSnapshot { bucket, .. }
             | Self::DropSnapshot { bucket, .. }
             | Self::Import { bucket, .. }
+            | Self::StartJournal { bucket }
             | Self::RestoreVersion { bucket, .. } => Some(*bucket),
         }
     }

@@ -334,6 +334,19 @@ replies!(
             /// `NAME` or `NAME#ID`.
             name: String,
         },
+        /// The states of the requested buckets.
+        BucketStates(Vec<Option<super::BucketState>>),
+        /// The usage of all buckets together.
+        Totals(Option<super::Totals>),
+        /// The end of a bucket's journal.
+        JournalEnd(Option<super::JournalPosition>),
+        /// A page of a bucket's journal.
+        ChangedKeys {
+            /// One key for each change, the oldest first.
+            keys: Vec<String>,
+            /// The position at which to continue, if more entries follow.
+            next: Option<super::JournalPosition>,
+        },
     }
 );
 

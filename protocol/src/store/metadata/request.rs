@@ -83,7 +83,8 @@ requests!(
             name: String,
         },
         /// The buckets on which `access_key` has any right (all buckets for a root key or `None`),
-        /// ordered by name, starting after `after`. Read.
+        /// ordered by name, starting after `after`. Their usage is left empty, except for nodes
+        /// before release 0.4: see [`GetBucketStates`]. Read.
         #[reply(reply::Buckets)]
         ListBuckets {
             /// The access key.
@@ -523,5 +524,40 @@ requests!(
         /// How many reads this node has answered under a read lease. Never forwarded. Read.
         #[reply(reply::LeasedReads)]
         CountLeasedReads,
+        /// The state of each of these buckets, in order; `None` for a deleted one. Read.
+        #[reply(Vec<Option<super::BucketState>>)]
+        GetBucketStates {
+            /// At most [`PAGE_MAX`](super::PAGE_MAX), of any shards.
+            buckets: Vec<BucketId>,
+            /// Whether to look for their snapshots and journals, too.
+            for_backup: bool,
+        },
+        /// The usage of all buckets together; `None` until all members run release 0.4. Read.
+        #[reply(Option<super::Totals>)]
+        GetTotals {
+            /// Counts only the buckets of this shard.
+            shard: Option<u16>,
+        },
+        /// The keys that have changed since a position in a bucket's journal. `PreconditionFailed`
+        /// if the journal does not have this position. Read. Since release 0.4.
+        #[reply(reply::ChangedKeys)]
+        ReadJournal {
+            /// The bucket.
+            bucket: BucketId,
+            /// An earlier end of the journal, or the `next` of the previous page.
+            since: super::JournalPosition,
+        },
+        /// Like [`SnapshotVersions`], for some keys. Read. Since release 0.4.
+        #[reply(reply::StoredVersions)]
+        SnapshotKeys {
+            /// The bucket.
+            bucket: BucketId,
+            /// The number of the snapshot.
+            snapshot: u64,
+            /// In order; at most [`SNAPSHOT_KEYS_MAX`](super::SNAPSHOT_KEYS_MAX).
+            keys: Vec<String>,
+            /// The `next` of the previous page.
+            after: Option<AfterVersion>,
+        },
     }
 );

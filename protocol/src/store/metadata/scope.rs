@@ -92,7 +92,8 @@ impl Operation {
             Self::DeleteBucket { .. } => &[OBJECTS, BUCKETS],
             Self::KmsKeys => &[OBJECTS, KEYS, BACKUP],
             Self::Duties => &[OBJECTS],
-            Self::GetUsage { .. } => &[BUCKETS, BACKUP],
+            Self::GetUsage { .. } | Self::GetBucketStates { .. } => &[BUCKETS, BACKUP],
+            Self::GetTotals { .. } => &[BUCKETS],
             Self::Snapshots { .. } => &[BUCKETS, BACKUP, VOLUME],
             Self::RevertBucket { .. } | Self::GetUploadUsage { .. } => &[BUCKETS],
             Self::GetLastChange { .. } | Self::GetFootprint { .. } => &[BUCKETS],
@@ -102,7 +103,9 @@ impl Operation {
             Self::VaultEntry { name } if name.starts_with(VAULT_PREFIX) => &[KEYS, BACKUP],
             Self::VaultEntry { .. } | Self::ListVault { .. } => &[VAULT, BACKUP],
             Self::SnapshotVersions { .. } => &[BACKUP, VOLUME],
-            Self::SnapshotParts { .. } => &[BACKUP],
+            Self::SnapshotParts { .. } | Self::SnapshotKeys { .. } | Self::ReadJournal { .. } => {
+                &[BACKUP]
+            }
             // The reply includes the key's secret, which the caller needs to verify signatures.
             Self::Authorize { .. } => &[OBJECTS, KEYS, BACKUP],
             Self::GetVersioning { .. }
@@ -126,7 +129,7 @@ impl Operation {
             Self::Change(change) => change.scopes(),
             Self::ReadUsers(read) => read.scopes(),
             Self::ChangeUsers(change) => change.scopes(),
-            Self::Roster => &[CLUSTER, NODE],
+            Self::Roster => &[CLUSTER, NODE, BACKUP],
             Self::PlacementOf { .. } => &[NODE],
             Self::Layout
             | Self::EditLayout(_)
@@ -193,7 +196,10 @@ impl Change {
             Self::PutVaultEntry(_) => &[VAULT, BACKUP],
             Self::DeleteVaultEntry { .. } => &[VAULT],
             Self::RemoveAlias { .. } => &[BUCKETS],
-            Self::RestoreVersion { .. } | Self::RestoreKmsKey(_) | Self::NoteBackup => &[BACKUP],
+            Self::RestoreVersion { .. }
+            | Self::RestoreKmsKey(_)
+            | Self::NoteBackup
+            | Self::StartJournal { .. } => &[BACKUP],
             Self::CreateUpload { .. } | Self::PutPart { .. } | Self::AbortUpload { .. } => {
                 &[OBJECTS, BACKUP, IMPORT]
             }

@@ -21,8 +21,8 @@ use protocol::inspect::{
 };
 use protocol::membership::{Member, MemberState, Membership, MembershipAnswer, MembershipCall};
 use protocol::metadata::{
-    AccessKey, Answer, ArrangementReport, Bucket, BucketId, BucketUsage, Call, Change,
-    LayoutReport, Metadata, MetadataError, NodeShare, Operation, Reply, Rights, Shard,
+    AccessKey, Answer, ArrangementReport, Bucket, BucketId, BucketState, BucketUsage, Call, Change,
+    LayoutReport, Metadata, MetadataError, NodeShare, Operation, Reply, Rights, Shard, Versioning,
 };
 use protocol::roles::Role;
 use protocol::schedule::ScheduleReport;
@@ -428,6 +428,13 @@ impl MockNode {
             Operation::ListKeys { after, .. } => Ok(self.list_keys(after.as_ref())),
             Operation::ListBuckets { after, .. } => Ok(self.list_buckets(after.as_ref())),
             Operation::Authorize { bucket, .. } => Ok(self.authorize(bucket.as_deref())),
+            Operation::GetBucketStates { buckets, .. } => {
+                Ok(Reply::BucketStates(vec![
+                    Some(bucket_state());
+                    buckets.len()
+                ]))
+            }
+            Operation::GetTotals { .. } => Ok(Reply::Totals(None)),
             Operation::GetUsage { .. } => Ok(Reply::Usage(BucketUsage::default())),
             Operation::GetBucketSetting { .. } => Ok(Reply::Setting(None)),
             Operation::Shards => Ok(Reply::Shards(vec![Shard {
@@ -610,17 +617,27 @@ impl MockNode {
                 versioned: false,
                 aliases: Vec::new(),
             };
-            let usage = BucketUsage {
-                objects: 2,
-                bytes: 1_024,
-                ..BucketUsage::default()
-            };
-            (bucket, usage)
+            (bucket, BucketUsage::default())
         };
         Reply::Buckets {
             buckets: names.into_iter().take(PAGE).map(bucket).collect(),
             more,
         }
+    }
+}
+
+fn bucket_state() -> BucketState {
+    BucketState {
+        usage: BucketUsage {
+            objects: 2,
+            bytes: 1_024,
+            ..BucketUsage::default()
+        },
+        versioning: Versioning::Off,
+        lock: None,
+        may_notify: false,
+        may_have_snapshots: false,
+        journal: None,
     }
 }
 
@@ -650,12 +667,16 @@ fn serve_calls<C: Conversation>(
     let channel = AsyncChannel::new(ours).unwrap();
     tokio::task::spawn_local(async move {
         while let Ok(Some(packet)) = channel.receive().await {
-            let Numbered { id, body } =
-                wire::decode::<C, Numbered<C::Call>>(&packet.bytes).unwrap();
-            let Some(body) = with(body) else { return };
-            let bytes = wire::encode::<C>(&Numbered { id, body }).unwrap();
-            if channel.send(&bytes, &[]).await.is_err() {
-                return;
+            let mut batch: &[u8] = &packet.bytes;
+            while !batch.is_empty() {
+                let (Numbered { id, body }, rest) =
+                    wire::take::<C, Numbered<C::Call>>(batch).unwrap();
+                batch = rest;
+                let Some(body) = with(body) else { return };
+                let bytes = wire::encode::<C>(&Numbered { id, body }).unwrap();
+                if channel.send(&bytes, &[]).await.is_err() {
+                    return;
+                }
             }
         }
     });

@@ -308,7 +308,7 @@ impl Parts {
         self.spawn(async |service| service.proposer.clock().run(&service.proposer).await);
         self.spawn(async |service| service.lifecycle.run().await);
         self.spawn(async |service| service.key_uses.run(&service.proposer).await);
-        self.spawn(async |service| service.buckets.run_repairs().await);
+        self.spawn(async |service| service.buckets.run_repairs(&service).await);
         self.spawn(async move |service| service.sweep.run(requests).await);
         self.spawn(async |service| service.registry_lease.run().await);
         self.spawn(async |service| service.read_leases.run().await);

@@ -136,11 +136,13 @@ fn acknowledged_changes_survive_a_restart() {
         panic!("no list")
     };
     assert!(!more && listed.len() == 12);
-    assert!(
-        listed
-            .iter()
-            .all(|(_, usage)| usage.objects == 1 && usage.bytes == 4)
-    );
+    let states = protocol::metadata::request::GetBucketStates {
+        buckets: listed.iter().map(|(bucket, _)| bucket.id).collect(),
+        for_backup: false,
+    };
+    let states = client.get(states).unwrap().into_iter().flatten();
+    let usage = states.map(|state| (state.usage.objects, state.usage.bytes));
+    assert_eq!(Vec::from_iter(usage), [(1, 4); 12]);
     for bucket in buckets {
         let Reply::Object(object) = client.call(get(bucket, "k")).unwrap() else {
             panic!()

@@ -14,7 +14,7 @@ use protocol::metadata::{
     Content, DUTY_BYTES_MAX, EVENTS_PAGE_MAX, Encryption, EventKind, HEADERS_BYTES_MAX,
     INLINE_BYTES_MAX, INVITATION_MS_MAX, INVITATION_MS_MIN, KEY_BYTES_MAX, KEY_USES_PAGE_MAX,
     KMS_CONTEXT_BYTES_MAX, KeySource, MetadataError, NOTE_BYTES_MAX, NOTIFICATION_RULES_MAX,
-    NewObject, Notification, Operation, PAGE_MAX, PARTS_MAX, Part, Precondition,
+    NewObject, Notification, Operation, PAGE_MAX, PARTS_MAX, Part, Precondition, SNAPSHOT_KEYS_MAX,
     TAG_NAME_BYTES_MAX, TAG_VALUE_BYTES_MAX, TAGS_MAX, TOKEN_BYTES_MAX, USER_BUCKETS_MAX,
     VAULT_NAME_BYTES_MAX, VAULT_SECRET_BYTES_MAX, VAULT_VALUE_BYTES_MAX, VaultEntry, VaultSecret,
     Versioning, is_snapshot_name, is_webhook_name,
@@ -64,6 +64,13 @@ pub fn check(operation: &Operation) -> Result<(), MetadataError> {
             // Each bucket may have a second one for its functions.
             bound(buckets.len() <= 2 * USER_BUCKETS_MAX, "number of buckets")
         }
+        Operation::GetBucketStates { buckets, .. } => {
+            bound(buckets.len() <= PAGE_MAX as usize, "number of buckets")
+        }
+        Operation::SnapshotKeys { keys, .. } => {
+            bound(keys.len() <= SNAPSHOT_KEYS_MAX, "number of keys")?;
+            keys.iter().try_for_each(|key| object_key(key))
+        }
         Operation::Recover { lost, .. } => bound(lost.len() <= NODES_MAX, "number of nodes"),
         Operation::Invite { for_ms } => bound(
             (INVITATION_MS_MIN..=INVITATION_MS_MAX).contains(for_ms),
@@ -111,7 +118,7 @@ fn check_change(change: &Change) -> Result<(), MetadataError> {
             step: ImportStep::Remove { key, .. },
             ..
         } => object_key(key),
-        Change::Import { .. } => Ok(()),
+        Change::Import { .. } | Change::StartJournal { .. } => Ok(()),
         Change::PutKmsKey(key) | Change::RestoreKmsKey(key) => bound(
             [&key.id, &key.name]
                 .iter()

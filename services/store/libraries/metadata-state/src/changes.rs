@@ -2,6 +2,7 @@
 //! So a refused command changes no row, except that [`Changes::abandon`] records garbage.
 
 use super::footprints;
+use super::journal;
 use super::rows;
 use super::snapshots;
 use super::store::Rows;
@@ -88,12 +89,13 @@ impl<'a, R: Rows> Changes<'a, R> {
         writes.map(|(key, value)| (key.as_slice(), value.as_deref()))
     }
 
-    /// Adds the rows that follow from the command's writes: those that snapshots preserve, and the
-    /// overhead of buckets. Only the first call has an effect.
+    /// Adds the rows that follow from the command's writes: those that snapshots preserve, the
+    /// overhead of buckets, and their journals. Only the first call has an effect.
     pub(super) fn add_derived_rows(&mut self) -> Result<(), Error> {
         if !std::mem::replace(&mut self.has_derived_rows, true) {
             snapshots::preserve(self)?;
             footprints::track(self)?;
+            journal::record(self)?;
         }
         Ok(())
     }

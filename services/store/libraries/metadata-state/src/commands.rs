@@ -3,9 +3,9 @@
 use super::changes::Changes;
 use super::{
     AnyChange, Command, Error, Outcome, Rows, Store, aliases, backup_times, footprints, importing,
-    kms, layout, lifecycle, locks, notifications, objects, quotas, registry, renaming, restoring,
-    roster, schedule, settings, snapshots, sweeping, upload_quota, uploads, user_quota, users,
-    vault,
+    journal, kms, layout, lifecycle, locks, notifications, objects, quotas, registry, renaming,
+    restoring, roster, schedule, settings, snapshots, sweeping, upload_quota, uploads, user_quota,
+    users, vault,
 };
 use protocol::block::{BlockRef, Epoch};
 use protocol::metadata::{Change, Content, MetadataError};
@@ -318,6 +318,7 @@ fn dispatch<R: Rows>(changes: &mut Changes<'_, R>, change: &Change) -> Result<Ou
         } => snapshots::take(changes, *bucket, name, *until_ms),
         Change::DropSnapshot { bucket, snapshot } => snapshots::remove(changes, *bucket, *snapshot),
         Change::RestoreVersion { bucket, version } => restoring::restore(changes, *bucket, version),
+        Change::StartJournal { bucket } => journal::start(changes, *bucket),
         Change::Import { bucket, step } => importing::step(changes, *bucket, step),
     }
 }

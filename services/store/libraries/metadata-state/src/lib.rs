@@ -14,6 +14,7 @@
 mod aliases;
 mod backup_times;
 mod bounds;
+mod bucket_states;
 mod changes;
 mod commands;
 mod damage;
@@ -21,6 +22,7 @@ mod error;
 mod expiry;
 mod footprints;
 mod importing;
+mod journal;
 mod kms;
 mod last_change;
 mod layout;
@@ -72,8 +74,8 @@ pub use notifications::next_events;
 pub use policy_listing::policies;
 pub use reads::{is_scanning_read, read};
 pub use registry::{
-    BucketInShard, bucket_name, buckets_in_shard, find_bucket, is_versioned, missing_keys,
-    next_bucket, registered, revision, usage,
+    BucketInShard, bucket_name, buckets_after, buckets_in_shard, find_bucket, is_versioned,
+    missing_keys, next_bucket, registered, revision, usage,
 };
 pub use roster::{ClusterChange, is_invited, roster};
 pub use rows::format_of_row;
@@ -261,7 +263,7 @@ impl AnyChange {
     /// The minimum data directory format whose log can contain this change.
     pub fn format(&self) -> u32 {
         match self {
-            Self::Client(Change::RestoreKmsKey(_))
+            Self::Client(Change::RestoreKmsKey(_) | Change::StartJournal { .. })
             | Self::Cluster(ClusterChange::AdmitAndPrune { .. })
             | Self::Users {
                 change: UserChange::RestoreGroup { .. },

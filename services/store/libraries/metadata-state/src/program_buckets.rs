@@ -1,9 +1,8 @@
 //! Relates a bucket `NAME` to `functions-NAME`, which holds its programs.
 
 use crate::registry::bucket_row;
-use crate::rows::users as user_rows;
 use crate::settings::bucket_with_kinds;
-use crate::{Error, Rows, changes, find_bucket, owned_buckets};
+use crate::{Error, Rows, find_bucket};
 use protocol::functions::{BUCKET_PREFIX, PROGRAMS_QUOTA, bucket_for, is_bucket_for};
 use protocol::metadata::{Bucket, BucketId};
 
@@ -36,15 +35,4 @@ pub fn charged_bucket<R: Rows>(
         }
     }
     Ok(Some(bucket))
-}
-
-/// All buckets with programs of the user who owns `bucket`.
-pub fn of_owner<R: Rows>(registry: &R, bucket: BucketId) -> Result<Vec<BucketId>, Error> {
-    let mut all = Vec::new();
-    if let Some(owner) = changes::get::<R, String>(registry, &user_rows::owner(bucket), "owner")? {
-        for (name, _) in owned_buckets(registry, &owner)? {
-            all.extend(pair(registry, &name)?.map(|(_, programs)| programs.id));
-        }
-    }
-    Ok(all)
 }

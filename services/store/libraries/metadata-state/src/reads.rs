@@ -2,9 +2,9 @@
 
 use super::snapshots::{self, SnapshotView};
 use super::{
-    Error, Outcome, Rows, backup_times, importing, kms, listing, locks, notifications, objects,
-    registry, restoring, roster, settings, upload_listing, upload_quota, uploads, usage, users,
-    vault, version_listing,
+    Error, Outcome, Rows, backup_times, bucket_states, importing, journal, kms, listing, locks,
+    notifications, objects, registry, restoring, roster, settings, upload_listing, upload_quota,
+    uploads, usage, users, vault, version_listing,
 };
 use protocol::metadata::{Operation, Reply, UserRead};
 
@@ -39,6 +39,8 @@ pub fn is_scanning_read(operation: &Operation) -> bool {
             | Operation::GetLastChange { .. }
             | Operation::SnapshotVersions { .. }
             | Operation::SnapshotParts { .. }
+            | Operation::SnapshotKeys { .. }
+            | Operation::ReadJournal { .. }
     )
 }
 
@@ -169,6 +171,30 @@ pub fn read<R: Rows>(rows: &R, operation: &Operation) -> Result<Option<Outcome>,
             Ok(view) => restoring::parts(&view, *bucket, upload, numbers)?,
             Err(error) => Err(error),
         },
+        Operation::SnapshotKeys {
+            bucket,
+            snapshot,
+            keys,
+            after,
+        } => match SnapshotView::at(rows, *bucket, *snapshot)? {
+            Ok(view) => Ok(restoring::versions_of_keys(
+                &view,
+                *bucket,
+                keys,
+                after.as_ref(),
+            )?),
+            Err(error) => Err(error),
+        },
+        Operation::ReadJournal { bucket, since } => journal::read(rows, *bucket, *since)?,
+        Operation::GetBucketStates {
+            buckets,
+            for_backup,
+        } => Ok(Reply::BucketStates(bucket_states::states(
+            rows,
+            buckets,
+            *for_backup,
+        )?)),
+        Operation::GetTotals { .. } => Ok(Reply::Totals(Some(bucket_states::totals(rows)?))),
         _ => return Ok(None),
     }))
 }

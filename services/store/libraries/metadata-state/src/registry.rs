@@ -379,6 +379,7 @@ pub(super) fn forget_bucket<R: Rows>(
         }
         super::upload_quota::discard_count(changes, id)?;
         super::footprints::discard(changes, id)?;
+        super::journal::discard(changes, id)?;
         changes.delete(rows::bucket(id));
     }
     Ok(Ok(Reply::Done))
@@ -412,18 +413,30 @@ pub fn buckets_in_shard<R: Rows>(
     rows: &R,
     mut visit: impl FnMut(BucketInShard),
 ) -> Result<(), Error> {
-    let from = rows::buckets();
-    scan_prefix(rows, &from, |key, value| {
+    buckets_after(rows, None, |bucket| {
+        visit(bucket);
+        ControlFlow::Continue(())
+    })
+}
+
+/// Like [`buckets_in_shard`], in the order of their IDs, from `after` until `visit` breaks.
+pub fn buckets_after<R: Rows>(
+    rows: &R,
+    after: Option<BucketId>,
+    mut visit: impl FnMut(BucketInShard) -> ControlFlow<()>,
+) -> Result<(), Error> {
+    let from = after.map_or_else(rows::buckets, |id| rows::successor(rows::bucket(id)));
+    let to = rows::prefix_end(rows::buckets());
+    changes::scan_range(rows, &from, &to, |key, value| {
         let row: BucketRow = rows::decode(value, "bucket in its shard")?;
         let id = rows::bucket_of(key)?;
-        visit(BucketInShard {
+        Ok(visit(BucketInShard {
             id,
             name: row.name,
             open: row.open,
             usage: row.usage,
             versioned: row.versioning != Versioning::Off,
-        });
-        Ok(ControlFlow::Continue(()))
+        }))
     })
 }
 

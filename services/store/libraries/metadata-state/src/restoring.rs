@@ -37,17 +37,46 @@ pub(super) fn versions<R: Rows>(
         Ok(reply) => reply.split_storage_classes().0,
         Err(error) => return Ok(Err(error)),
     };
-    let Reply::Versions { entries, mut next } = listed else {
+    let Reply::Versions { entries, next } = listed else {
         return Err(Error::Damaged("listing"));
     };
+    let listed = entries.into_iter().filter_map(|entry| match entry {
+        VersionEntry::Object { key, version, .. } | VersionEntry::Marker { key, version, .. } => {
+            Some((key, version))
+        }
+        VersionEntry::Prefix(_) => None,
+    });
+    fill_page(rows, bucket, listed.collect(), next).map(Ok)
+}
+
+/// A page of the whole versions of these keys.
+pub(super) fn versions_of_keys<R: Rows>(
+    rows: &R,
+    bucket: BucketId,
+    keys: &[String],
+    after: Option<&AfterVersion>,
+) -> Result<Reply, Error> {
+    let (mut listed, limit) = (Vec::new(), PAGE_ENTRIES_MAX as usize);
+    for key in keys {
+        let room = limit - listed.len();
+        let found = version_listing::versions_of_key(rows, (bucket, key), after, room)?;
+        listed.extend(found.into_iter().map(|version| (key.clone(), version)));
+    }
+    let last = listed.last().filter(|_| listed.len() == limit);
+    let next = last.map(|(key, version)| AfterVersion::Version(key.clone(), *version));
+    fill_page(rows, bucket, listed, next)
+}
+
+/// Reads as many of the listed versions as fit into a message. `next` is the position after all.
+fn fill_page<R: Rows>(
+    rows: &R,
+    bucket: BucketId,
+    listed: Vec<(String, VersionId)>,
+    mut next: Option<AfterVersion>,
+) -> Result<Reply, Error> {
     let mut versions: Vec<StoredVersion> = Vec::new();
     let mut room = PAGE_BYTES_MAX;
-    for entry in entries {
-        let (VersionEntry::Object { key, version, .. } | VersionEntry::Marker { key, version, .. }) =
-            entry
-        else {
-            continue;
-        };
+    for (key, version) in listed {
         let stored = stored_version(rows, bucket, key, version)?;
         let bytes = rows::encode(&stored)?.len();
         if bytes > room
@@ -59,7 +88,7 @@ pub(super) fn versions<R: Rows>(
         room = room.saturating_sub(bytes);
         versions.push(stored);
     }
-    Ok(Ok(Reply::StoredVersions { versions, next }))
+    Ok(Reply::StoredVersions { versions, next })
 }
 
 fn stored_version<R: Rows>(

@@ -51,6 +51,8 @@
 //! | `t` | bucket, object key, version | empty: a client has removed this version during an import |
 //! | `s` | bucket | `Vec<SnapshotRow>`: its snapshots, the oldest first |
 //! | `h` | bucket, snapshot, letter, rest of a key | a row as it was at the snapshot; empty if there was none |
+//! | `J` | bucket | the range of its [journal](super::journal), once a backup has started one |
+//! | `j` | bucket, number | an entry of the journal: a key that has changed |
 //! | `r` | block | the number of objects, parts and preserved rows that reference it |
 //! | `g` | time, block | empty: the block had no references at this time |
 //! | `k` | block-store | its barrier: the earliest epoch of this store that a witness may contain |
@@ -416,6 +418,14 @@ pub(crate) fn overhead(id: BucketId) -> Vec<u8> {
     key(b'z', Some(id), &[])
 }
 
+pub(crate) fn journal(id: BucketId) -> Vec<u8> {
+    key(b'J', Some(id), &[])
+}
+
+pub(crate) fn journal_entry(id: BucketId, number: u64) -> Vec<u8> {
+    key(b'j', Some(id), &[&number.to_be_bytes()])
+}
+
 /// The key prefix of all `b` rows of a shard.
 pub(crate) fn buckets() -> Vec<u8> {
     key(b'b', None, &[])
@@ -473,7 +483,21 @@ pub(crate) fn removed_version(bucket: BucketId, object_key: &str, version: Versi
     row
 }
 
-/// The object's key, from the key of a `v` row.
+/// Whether a row has the head or the content of a version.
+pub(crate) fn is_version(row: &[u8]) -> bool {
+    matches!(row.first(), Some(b'o' | b'v' | b'c'))
+}
+
+/// The object's key, from the key of a row for which [`is_version`] is true.
+pub(crate) fn key_of_version(row: &[u8]) -> Result<String, Error> {
+    if row.first() != Some(&b'o') {
+        return key_of_older(row);
+    }
+    let name = row.get(OBJECT_KEY_OFFSET..).unwrap_or_default();
+    String::from_utf8(name.to_vec()).map_err(|_| Error::Damaged("object key"))
+}
+
+/// The object's key, from the key of a `v` or `c` row.
 pub(crate) fn key_of_older(key: &[u8]) -> Result<String, Error> {
     match unescaped(key)? {
         (name, order) if order.len() == 8 => Ok(name),
@@ -509,7 +533,7 @@ fn unescaped(key: &[u8]) -> Result<(String, &[u8]), Error> {
 pub fn format_of_row(key: &[u8]) -> u32 {
     match key.first() {
         Some(b'y' | b'z' | b'i' | b'Z') => crate::FORMAT_0_3,
-        Some(b'F') => crate::FORMAT_0_4,
+        Some(b'F' | b'J') => crate::FORMAT_0_4,
         Some(b'S') => setting_of(key).map_or(crate::FORMAT, crate::format_of_setting),
         _ => crate::FORMAT,
     }

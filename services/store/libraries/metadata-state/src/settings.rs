@@ -143,14 +143,14 @@ pub(super) fn remove_all<R: Rows>(
 /// All buckets with a lifecycle, ordered by name.
 pub fn lifecycles<R: Rows>(rows: &R) -> Result<Vec<(Bucket, Lifecycle)>, Error> {
     let mut found = Vec::new();
-    let mut buckets = Vec::new();
-    super::registry::registered(rows, |bucket| buckets.push(bucket))?;
-    for bucket in buckets {
+    scan_prefix(rows, &rows::bucket_name(""), |_, value| {
+        let bucket: Bucket = rows::decode(value, "bucket")?;
         if let Some(document) = rows.get(&rows::setting(bucket.id, SettingKind::Lifecycle))? {
             let lifecycle = Lifecycle::from_bytes(document.as_ref());
             found.push((bucket, lifecycle.ok_or(Error::Damaged("lifecycle"))?));
         }
-    }
+        Ok(ControlFlow::Continue(()))
+    })?;
     Ok(found)
 }
 

@@ -312,10 +312,7 @@ impl<'a, R: Rows> SnapshotView<'a, R> {
                 }
             })?;
         }
-        let keys = keys.into_iter().take(limit).map(|row| {
-            let name = row.get(rows::OBJECT_KEY_OFFSET..).unwrap_or_default();
-            String::from_utf8(name.to_vec()).map_err(|_| Error::Damaged("object key"))
-        });
+        let keys = keys.iter().take(limit).map(|row| rows::key_of_version(row));
         keys.collect()
     }
 

@@ -73,7 +73,7 @@ pub fn owned_buckets<R: Rows>(rows: &R, user: &str) -> Result<Vec<(String, Bucke
 pub fn quota_of_owner<R: Rows>(
     rows: &R,
     bucket: BucketId,
-) -> Result<Option<(u64, Vec<BucketId>)>, Error> {
+) -> Result<Option<(u64, Vec<(String, BucketId)>)>, Error> {
     let owner: Option<String> = changes::get(rows, &user_rows::owner(bucket), "owner")?;
     let Some(owner) = owner else {
         return Ok(None);
@@ -81,8 +81,7 @@ pub fn quota_of_owner<R: Rows>(
     let Some(quota_bytes) = user_row(rows, &owner)?.ok().and_then(|row| row.quota_bytes) else {
         return Ok(None);
     };
-    let owned = owned_buckets(rows, &owner)?.into_iter().map(|(_, id)| id);
-    Ok(Some((quota_bytes, owned.collect())))
+    Ok(Some((quota_bytes, owned_buckets(rows, &owner)?)))
 }
 
 pub(super) fn read<R: Rows>(rows: &R, read: &UserRead) -> Result<Outcome, Error> {

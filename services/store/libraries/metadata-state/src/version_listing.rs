@@ -71,6 +71,11 @@ impl ListedVersion {
         })
     }
 
+    /// Whether an earlier page has this version, given the key and order of its last one.
+    fn is_listed_by(&self, last: Option<&(String, u64)>) -> bool {
+        last.is_some_and(|(key, order)| self.key == *key && self.version.order >= *order)
+    }
+
     fn entry(self, latest: bool) -> VersionEntry {
         let Self {
             key, modified_ms, ..
@@ -245,6 +250,28 @@ fn null_version_order<R: Rows>(
     Ok(older.map(|older| older.version().order))
 }
 
+/// The first `limit` versions of one key that follow `after`, the newest first.
+pub(super) fn versions_of_key<R: Rows>(
+    rows: &R,
+    (bucket, key): (BucketId, &str),
+    after: Option<&AfterVersion>,
+    limit: usize,
+) -> Result<Vec<VersionId>, Error> {
+    let mut cursor = MergedCursor::new(rows, bucket, key);
+    cursor.current.to = rows::successor(rows::object(bucket, key));
+    cursor.older.to = rows::prefix_end(rows::older_of(bucket, key));
+    let last_listed = cursor.seek_after(rows, after)?;
+    let mut found = Vec::new();
+    while found.len() < limit
+        && let Some((listed, _)) = cursor.next()?
+    {
+        if !listed.is_listed_by(last_listed.as_ref()) {
+            found.push(listed.version.id());
+        }
+    }
+    Ok(found)
+}
+
 pub(super) fn versions<R: Rows>(
     rows: &R,
     bucket: BucketId,
@@ -270,9 +297,7 @@ pub(super) fn versions<R: Rows>(
     // The last key whose newest version is already listed, on this page or the previous one.
     let mut last_key: Option<String> = last_listed.as_ref().map(|(key, _)| key.clone());
     while let Some((listed, is_current)) = cursor.next()? {
-        let is_already_listed =
-            |(key, order): &(String, u64)| listed.key == *key && listed.version.order >= *order;
-        if last_listed.as_ref().is_some_and(is_already_listed) {
+        if listed.is_listed_by(last_listed.as_ref()) {
             continue;
         }
         if let Some(common) = common_prefix(&listed.key, filter.prefix, filter.delimiter) {

@@ -4,6 +4,7 @@ pub(crate) mod details;
 pub(crate) mod functions;
 pub(crate) mod import;
 pub(crate) mod keys;
+pub(crate) mod listing;
 pub(crate) mod public;
 pub(crate) mod publication;
 pub(crate) mod settings;
@@ -14,13 +15,12 @@ use crate::{access_keys, caller, random};
 use clap::{Args, Subcommand, ValueEnum};
 use command_syntax::{Audience, admin, admin_unaudited, inspect};
 use console::Console;
-use console::report::{Answer, CommandError, Report, done, format_bytes, insert};
+use console::report::{Answer, CommandError, LongTable, Report, done, format_bytes, insert};
 use protocol::block::HashKey;
 use protocol::bucket_settings::{SettingKind, SettingKinds};
-use protocol::metadata::reply::Buckets;
 use protocol::metadata::{
-    Bucket, BucketId, BucketUsage, Metadata, MetadataError, Object, PAGE_MAX, Quota, Request,
-    Rights, request, scope, user_id,
+    Bucket, BucketId, BucketUsage, Metadata, MetadataError, Object, Quota, Request, Rights,
+    request, scope, user_id,
 };
 use protocol::text::count;
 use serde_json::{Value, json};
@@ -447,12 +447,6 @@ async fn info(console: &Console, name: &str) -> Answer {
 }
 
 async fn list(console: &Console) -> Answer {
-    let mut rows = Vec::new();
-    let user = caller::confined_user().as_deref().map(user_id);
-    each_of(console, user, |bucket, usage| {
-        rows.push(to_json(bucket, usage))
-    })
-    .await?;
     let columns = &[
         "name",
         "aliases",
@@ -462,35 +456,11 @@ async fn list(console: &Console) -> Answer {
         "max_bytes",
         "owner",
     ];
-    Ok(Report::Table(columns, rows))
-}
-
-/// Visits all buckets, with one page in memory at a time.
-pub(crate) async fn each(
-    console: &Console,
-    visit: impl FnMut(&Bucket, &BucketUsage),
-) -> Result<(), CommandError> {
-    each_of(console, None, visit).await
-}
-
-/// Like [`each`], but with an access key only the buckets on which it has a right.
-async fn each_of(
-    console: &Console,
-    access_key: Option<String>,
-    mut visit: impl FnMut(&Bucket, &BucketUsage),
-) -> Result<(), CommandError> {
-    let mut after = None;
-    loop {
-        let page = request::ListBuckets {
-            access_key: access_key.clone(),
-            after,
-            limit: PAGE_MAX,
-        };
-        let Buckets { buckets, more } = console.read(page).await?;
-        buckets.iter().for_each(|(one, usage)| visit(one, usage));
-        after = buckets.last().map(|(bucket, _)| bucket.name.clone());
-        if !more || after.is_none() {
-            return Ok(());
-        }
-    }
+    let mut table = LongTable::new(columns);
+    let user = caller::confined_user().as_deref().map(user_id);
+    listing::each(console, user.as_deref(), |bucket, usage| {
+        table.push(&to_json(bucket, usage))
+    })
+    .await?;
+    Ok(Report::LongTable(table))
 }

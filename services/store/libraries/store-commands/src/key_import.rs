@@ -67,7 +67,7 @@ pub(crate) async fn run(console: &Console, options: &Options, input: Option<&str
         keys: all_keys(console).await?,
         buckets_in_use: Vec::new(),
     };
-    buckets::each(console, |bucket, usage| {
+    buckets::listing::each(console, None, |bucket, usage| {
         if usage.objects > 0 || !bucket.owner.is_empty() {
             import.buckets_in_use.push(bucket.name.clone());
         }

@@ -66,14 +66,8 @@ pub(crate) async fn overview(console: &Console) -> Answer {
 
 /// The totals of all buckets; `None` if reading them takes too long.
 async fn stored(console: &Console) -> Option<Value> {
-    let (mut count, mut objects, mut bytes) = (0_u64, 0, 0);
-    let sum = buckets::each(console, |_, usage| {
-        count += 1;
-        objects = usage.objects.saturating_add(objects);
-        bytes = usage.bytes.saturating_add(bytes);
-    });
-    optional_with_timeout(QUERY_TIMEOUT, sum).await?;
-    Some(json!({"buckets": count, "objects": objects, "bytes": bytes}))
+    let totals = optional_with_timeout(QUERY_TIMEOUT, buckets::listing::totals(console)).await?;
+    Some(json!({"buckets": totals.buckets, "objects": totals.objects, "bytes": totals.bytes}))
 }
 
 /// The rows of `status`, or what membership knows if there are none.

@@ -290,20 +290,16 @@ pub(crate) async fn status(console: &Console) -> Answer {
     Ok(node.report_after(parts, Some(cluster)))
 }
 
-/// Human-readable `status`, with the total size of all objects after the summary. The total costs
-/// one read per bucket, and is left out if that takes too long.
+/// Human-readable `status`, with the total size of all objects after the summary. The total is left
+/// out if a shard does not respond in time.
 pub(crate) async fn with_usage(console: &Console) -> Answer {
-    let (mut objects, mut bytes) = (0, 0);
-    let sum = buckets::each(console, |_, usage| {
-        objects = usage.objects.saturating_add(objects);
-        bytes = usage.bytes.saturating_add(bytes);
-    });
+    let sum = buckets::listing::totals(console);
     let (mut report, sum) =
         tokio::join!(status(console), optional_with_timeout(QUERY_TIMEOUT, sum));
-    if let (Ok(Report::Page(parts, _)), Some(())) = (&mut report, sum)
+    if let (Ok(Report::Page(parts, _)), Some(sum)) = (&mut report, sum)
         && let Some(Report::Lines(verdict)) = parts.first_mut()
     {
-        let (objects, size) = (count(objects, "object"), format_bytes(bytes));
+        let (objects, size) = (count(sum.objects, "object"), format_bytes(sum.bytes));
         verdict.extend([
             String::new(),
             format!("Stored: {objects}, {size} (without replicas)."),

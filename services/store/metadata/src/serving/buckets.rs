@@ -23,24 +23,31 @@ mod recovery;
 
 use crate::error::unavailable;
 use crate::proposer::{Failure, Leader, Proposer, search_deadline, unexpected};
-
+use crate::serving::service::Service;
 use metadata_raft::{Group, Shard};
 use metadata_state::{AnyChange, Outcome};
 use protocol::block::HashKey;
 use protocol::metadata::{Bucket, BucketId, MetadataError, Reply, Versioning, user_of_id};
 use protocol::peers::{PeersAnswer, PeersCall, SHARD_BUCKETS_MAX, ShardBucket};
+use std::cell::Cell;
 use std::collections::HashMap;
+use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 /// How often to look for interrupted changes that another node may have begun.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(60);
+/// Without interruptions, repairs list one bucket in this time on average.
+const PAUSE_PER_BUCKET: Duration = Duration::from_secs(5);
 
 /// Creates and deletes buckets, one at a time.
 pub(crate) struct Buckets {
     proposer: Rc<Proposer>,
     lock: Mutex<()>,
+    /// When a step last failed, or another node last led shard 0.
+    interrupted_at: Cell<Instant>,
 }
 
 impl Buckets {
@@ -48,6 +55,7 @@ impl Buckets {
         Self {
             proposer,
             lock: Mutex::new(()),
+            interrupted_at: Cell::new(Instant::now()),
         }
     }
 
@@ -113,16 +121,27 @@ impl Buckets {
         Ok(id)
     }
 
-    /// See [`protocol::metadata::Operation::DeleteBucket`].
-    pub(crate) async fn delete(&self, name: String) -> Outcome {
+    /// Deletes the bucket with this name or alias, but not its functions.
+    pub(super) async fn delete(&self, name: &str) -> Outcome {
         let _guard = self.lock.lock().await;
-        let bucket = self.find(&name).await?;
-        let (id, name) = (bucket.id, bucket.name); // the bucket's name, even if the caller used an alias
-        let group = self.proposer.shard(id);
-        self.commit(group, AnyChange::CloseBucket { id }).await?;
+        let bucket = self.find(name).await?;
+        self.close(bucket.id).await?;
+        self.finish_deletion(bucket.id, bucket.name).await
+    }
+
+    /// The first step of a deletion, and the only one that can be refused.
+    pub(super) async fn close(&self, id: BucketId) -> Outcome {
+        self.commit(self.proposer.shard(id), AnyChange::CloseBucket { id })
+            .await
+    }
+
+    /// The steps after [`Self::close`]. Harmless to repeat, because the ID of a registered bucket
+    /// is never reused.
+    pub(super) async fn finish_deletion(&self, id: BucketId, name: String) -> Outcome {
         self.register(AnyChange::UnregisterBucket { id, name })
             .await?;
-        self.commit(group, AnyChange::ForgetBucket { id }).await
+        self.commit(self.proposer.shard(id), AnyChange::ForgetBucket { id })
+            .await
     }
 
     /// See [`protocol::metadata::Operation::PutVersioning`]. It changes the bucket's shard first,
@@ -144,7 +163,7 @@ impl Buckets {
         self.register(AnyChange::MarkVersioned { id, name }).await
     }
 
-    async fn find(&self, name: &str) -> Result<Bucket, MetadataError> {
+    pub(super) async fn find(&self, name: &str) -> Result<Bucket, MetadataError> {
         let registry = self.proposer.read(self.proposer.registry()).await?;
         let found = metadata_state::find_bucket(registry, name).map_err(unavailable)?;
         found.ok_or(MetadataError::NoSuchBucket)
@@ -152,37 +171,70 @@ impl Buckets {
 
     /// Commits a change to a shard, whichever node leads it.
     async fn commit(&self, group: &Rc<Group>, change: AnyChange) -> Outcome {
-        self.proposer.propose(group, change).await
+        self.watch(self.proposer.propose(group, change).await)
     }
 
     /// Commits a change to shard 0, which this node must lead.
     async fn register(&self, change: AnyChange) -> Outcome {
         let registry = self.proposer.registry();
-        Ok(self.proposer.propose_locally(registry, change).await?)
+        let outcome = self.proposer.propose_locally(registry, change).await;
+        self.watch(outcome.map_err(MetadataError::from))
+    }
+
+    /// Schedules a repair if this outcome may have left a change unfinished.
+    pub(super) fn watch(&self, outcome: Outcome) -> Outcome {
+        if let Err(MetadataError::Unavailable(_) | MetadataError::Refused(_)) = outcome {
+            self.interrupted_at.set(Instant::now());
+        }
+        outcome
     }
 
     /// Finishes interrupted changes until the service ends: whenever this node becomes the leader
-    /// of shard 0, and again every [`REPAIR_INTERVAL`] if a repair has failed or a former leader
-    /// may have left unfinished work.
-    pub(crate) async fn run_repairs(&self) {
+    /// of shard 0, and then at the times of [`repair_pause`].
+    pub(crate) async fn run_repairs(&self, service: &Service) {
         let registry = self.proposer.registry();
+        let (mut term, mut due, mut repaired_at) = (None, Instant::now(), Instant::now());
         loop {
-            if registry.is_leader() {
-                if let Err(error) = self.repair().await {
-                    runtime::warn!("cannot check for interrupted bucket deletions: {error}");
-                } else if self.proposer.is_alone() {
-                    self.proposer.store().wait_for_other_members().await;
-                    continue;
+            let now = Instant::now();
+            if term.replace(registry.term()) != Some(registry.term()) || !registry.is_leader() {
+                self.interrupted_at.set(now);
+            }
+            let interrupted_at = self.interrupted_at.get();
+            if registry.is_leader() && (now >= due || interrupted_at >= repaired_at) {
+                match self.repair_with_functions(service).await {
+                    Err(error) => {
+                        runtime::warn!("cannot check for interrupted bucket deletions: {error}")
+                    }
+                    Ok(_) if self.proposer.is_alone() => {
+                        self.proposer.store().wait_for_other_members().await;
+                        continue;
+                    }
+                    Ok(buckets) => {
+                        repaired_at = now;
+                        due = now + repair_pause(now - interrupted_at, buckets);
+                    }
                 }
             }
             let _ = tokio::time::timeout(REPAIR_INTERVAL, registry.wait_for_leader_change()).await;
         }
     }
 
+    /// Returns the number of buckets. Deleting functions can take long, so it holds no lock.
+    async fn repair_with_functions(&self, service: &Service) -> Result<usize, MetadataError> {
+        let (buckets, closed) = self.repair().await?;
+        for (id, name) in closed {
+            service.delete_closed_bucket(id, name.clone()).await?;
+            runtime::info!("bucket {name:?}: completed an interrupted deletion");
+        }
+        Ok(buckets)
+    }
+
     /// Finishes interrupted changes, as the leader of shard 0. No bucket can be registered between
     /// the read of the names and the reads of the other shards: this function holds the lock, and
     /// if another node has become the leader, the first change fails.
-    async fn repair(&self) -> Result<(), MetadataError> {
+    ///
+    /// Returns the number of names, and the closed buckets that still have one.
+    async fn repair(&self) -> Result<(usize, Vec<(BucketId, String)>), MetadataError> {
         let _guard = self.lock.lock().await;
         let registry = self.proposer.read(self.proposer.registry()).await?;
         let named = registry.spawn_read(|rows| {
@@ -193,6 +245,7 @@ impl Buckets {
             Ok(named)
         });
         let named = named.await.map_err(unavailable)?;
+        let mut closed = Vec::new();
         for group in self.proposer.groups() {
             let (mut interrupted, mut unmarked) = (Vec::new(), Vec::new());
             for entry in self.list_buckets(group).await? {
@@ -202,7 +255,8 @@ impl Buckets {
                             unmarked.push((entry.bucket, entry.name));
                         }
                     }
-                    _ => interrupted.push((entry.bucket, entry.name)),
+                    Some(_) => closed.push((entry.bucket, entry.name)),
+                    None => interrupted.push((entry.bucket, entry.name)),
                 }
             }
             for (id, name) in interrupted {
@@ -217,7 +271,7 @@ impl Buckets {
                 self.register(AnyChange::MarkVersioned { id, name }).await?;
             }
         }
-        Ok(())
+        Ok((named.len(), closed))
     }
 
     /// The buckets whose objects are in a shard, whichever node leads it.
@@ -273,6 +327,12 @@ impl Buckets {
     }
 }
 
+/// The time until the next repair. A late step of a former leader becomes less likely with the time
+/// since the last interruption, and each repair lists all buckets. So the pause doubles each time.
+fn repair_pause(since_interruption: Duration, buckets: usize) -> Duration {
+    since_interruption.min(PAUSE_PER_BUCKET * u32::try_from(buckets).unwrap_or(u32::MAX))
+}
+
 /// A page of the buckets whose objects are in a shard that this node leads, and whether more
 /// follow.
 pub(crate) async fn list_buckets_after(
@@ -283,17 +343,18 @@ pub(crate) async fn list_buckets_after(
     let rows = proposer.read(group).await?;
     let page = rows.spawn_read(move |rows| {
         let (mut buckets, mut more) = (Vec::new(), false);
-        metadata_state::buckets_in_shard(rows, |row| {
-            if row.id.0 > after && buckets.len() < SHARD_BUCKETS_MAX {
-                buckets.push(ShardBucket {
-                    bucket: row.id,
-                    name: row.name,
-                    open: row.open,
-                    versioned: row.versioned,
-                });
-            } else {
-                more |= row.id.0 > after;
+        metadata_state::buckets_after(rows, Some(BucketId(after)), |row| {
+            more = buckets.len() == SHARD_BUCKETS_MAX;
+            if more {
+                return ControlFlow::Break(());
             }
+            buckets.push(ShardBucket {
+                bucket: row.id,
+                name: row.name,
+                open: row.open,
+                versioned: row.versioned,
+            });
+            ControlFlow::Continue(())
         })?;
         Ok((buckets, more))
     });

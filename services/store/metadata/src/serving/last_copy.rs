@@ -14,8 +14,13 @@ impl Service {
             return self.answer_with(Err(MetadataError::Stale));
         }
         match (read_target(&operation), &operation) {
-            // A listing includes the usage, which only the leaders of the buckets' shards have.
-            (_, Operation::ListBuckets { .. }) => self.answer_with(Err(unavailable(NO_QUORUM))),
+            // These need the usage, which only the leaders of the buckets' shards have.
+            (
+                _,
+                Operation::ListBuckets { .. }
+                | Operation::GetBucketStates { .. }
+                | Operation::GetTotals { .. },
+            ) => self.answer_with(Err(unavailable(NO_QUORUM))),
             (Some(ReadTarget::Registry), _) => {
                 let result = self.read_last_copy(operation).await;
                 self.answer_with(result.map_err(MetadataError::from))

@@ -8,6 +8,7 @@
 //! - `zone_reads.rs`: how reads of objects are answered without the leader
 //! - `buckets.rs`: how buckets are created and deleted, and repaired after a crash
 //! - `full_disks.rs`: which writes are refused for lack of space
+//! - `bucket_states.rs`: the usage of many buckets at once
 //! - `events.rs`: the events for the notifier
 //! - `key_uses.rs`: when each access key was last used
 //! - `keyring.rs`: the master keys for encrypted objects
@@ -20,6 +21,7 @@
 //! - `user_quota.rs`: one quota for all buckets of a user
 //! - `volumes.rs`, `volume_guard.rs`: what a volume service, and what others, may do with its bucket
 
+mod bucket_states;
 pub(crate) mod buckets;
 pub(crate) mod events;
 mod full_disks;

@@ -1,12 +1,12 @@
-//! Deletes the functions of a bucket that is about to be deleted: their key, and `functions-NAME`.
+//! Deletes a bucket together with its functions: their key, and `functions-NAME`.
 //!
-//! The bucket itself goes last, so an interrupted deletion can be repeated, and the next owner of
-//! the name finds nothing.
+//! The bucket is closed first, so a refused deletion keeps the functions. Its name goes last, so
+//! the repair finds an interrupted deletion, and the next owner of the name finds nothing.
 
-use crate::proposer::Failure;
+use crate::error::unavailable;
 use crate::serving::service::Service;
 use futures_util::future::join_all;
-use metadata_state::{find_bucket, program_buckets};
+use metadata_state::{Outcome, find_bucket, program_buckets};
 use protocol::bucket_settings::SettingKind;
 use protocol::functions::PROGRAMS_QUOTA;
 use protocol::metadata::request::{
@@ -15,84 +15,94 @@ use protocol::metadata::request::{
 };
 use protocol::metadata::{Bucket, BucketId, MetadataError, Precondition, Upload, VersionEntry};
 use protocol::release;
-use serde::Deserialize;
+use stored_functions::Grant;
 
 /// The number of objects that are deleted concurrently.
 const BATCH: u32 = 64;
 /// Enough for the default quota. The limit ends a race with a client that keeps writing.
 const BATCHES_MAX: u32 = 2_000;
 
-/// The part of a `stored_functions::Grant` that identifies its key.
-#[derive(Deserialize)]
-struct Grant {
-    bucket: String,
-    access_key: String,
+/// The functions of a bucket.
+struct Functions {
+    programs: Bucket,
+    /// `None` after `function deny`.
+    grant: Option<Grant>,
 }
 
 impl Service {
-    /// Deletes the functions of the bucket with this name or alias, unless it cannot be deleted.
-    pub(super) async fn delete_functions(&self, name: &str) -> Result<(), Failure> {
-        let registry = self.proposer.registry().rows();
-        let name = find_bucket(registry, name)?.map_or(name.into(), |bucket| bucket.name);
-        let pair = program_buckets::pair(registry, &name)?;
-        let Some((source, programs)) = pair.filter(|_| self.proposer.all_support(release::V0_4))
+    /// See [`protocol::metadata::Operation::DeleteBucket`].
+    pub(super) async fn delete_bucket(&self, name: &str) -> Outcome {
+        let source = self.buckets.find(name).await?;
+        let Some(Functions { programs, .. }) = self.functions_of(source.id, &source.name).await?
         else {
-            return Ok(());
+            return self.buckets.delete(name).await;
         };
-        let grant = self.grant_of(&source).await?;
-        let usage = self
-            .request(GetUsage {
-                bucket: programs.id,
-            })
-            .await?;
-        if grant.is_none() && usage.quota != PROGRAMS_QUOTA {
-            return Ok(());
+        let (bucket, name) = (programs.id, programs.name);
+        if !self.request(Snapshots { bucket }).await?.is_empty() {
+            return Err(MetadataError::WrongBucketState(format!(
+                "The bucket {name} has snapshots. Its operator can remove them: trousseau snapshot delete"
+            )));
         }
-        self.check_deletable(&source, &programs).await?;
+        self.buckets.close(source.id).await?;
+        let outcome = self.delete_closed_bucket(source.id, source.name).await;
+        self.buckets.watch(outcome)
+    }
+
+    /// Deletes the functions of a closed bucket, and then the bucket. Harmless to repeat.
+    pub(super) async fn delete_closed_bucket(&self, id: BucketId, name: String) -> Outcome {
+        if let Some(functions) = self.functions_of(id, &name).await? {
+            match self.delete_functions(functions).await {
+                Ok(_) | Err(MetadataError::NoSuchBucket) => {}
+                Err(error @ MetadataError::Unavailable(_)) => return Err(error),
+                // A closed bucket cannot reopen. Programs without their bucket accept no data.
+                Err(error) => {
+                    runtime::warn!("bucket {name:?}: cannot delete its programs: {error}")
+                }
+            }
+        }
+        self.buckets.finish_deletion(id, name).await
+    }
+
+    /// The bucket with the programs of the bucket `name`. Releases before 0.4 do not relate them.
+    pub(super) fn programs_of(&self, name: &str) -> Result<Option<Bucket>, MetadataError> {
+        let pair = program_buckets::pair(self.proposer.registry().rows(), name);
+        let programs = pair.map_err(unavailable)?.map(|(_, programs)| programs);
+        Ok(programs.filter(|_| self.proposer.all_support(release::V0_4)))
+    }
+
+    async fn functions_of(
+        &self,
+        bucket: BucketId,
+        name: &str,
+    ) -> Result<Option<Functions>, MetadataError> {
+        // Another call may have finished the deletion, and the name may have a new owner.
+        let current = find_bucket(self.proposer.registry().rows(), name).map_err(unavailable)?;
+        let is_current = current.is_some_and(|current| current.id == bucket);
+        let Some(programs) = self.programs_of(name)?.filter(|_| is_current) else {
+            return Ok(None);
+        };
+        let kind = SettingKind::Functions;
+        let document = self.request(GetBucketSetting { bucket, kind }).await?;
+        let grant = document.and_then(|text| serde_json::from_slice::<Grant>(&text).ok());
+        let grant = grant.filter(|grant| grant.bucket == name);
+        let bucket = programs.id;
+        let has_programs =
+            grant.is_some() || self.request(GetUsage { bucket }).await?.quota == PROGRAMS_QUOTA;
+        Ok(has_programs.then_some(Functions { programs, grant }))
+    }
+
+    async fn delete_functions(&self, Functions { programs, grant }: Functions) -> Outcome {
         if let Some(Grant { access_key, .. }) = grant {
             match self.request(DeleteKey { access_key }).await {
                 Ok(()) | Err(MetadataError::NoSuchAccessKey) => {}
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(error),
             }
         }
         self.delete_contents(programs.id).await?;
-        self.buckets.delete(programs.name).await?;
-        Ok(())
-    }
-
-    async fn grant_of(&self, source: &Bucket) -> Result<Option<Grant>, MetadataError> {
-        let (bucket, kind) = (source.id, SettingKind::Functions);
-        let document = self.request(GetBucketSetting { bucket, kind }).await?;
-        let grant = document.and_then(|text| serde_json::from_slice::<Grant>(&text).ok());
-        Ok(grant.filter(|grant| grant.bucket == source.name))
-    }
-
-    async fn check_deletable(
-        &self,
-        source: &Bucket,
-        programs: &Bucket,
-    ) -> Result<(), MetadataError> {
-        if self.first_contents(source.id).await?.is_some() {
-            return Err(MetadataError::BucketNotEmpty);
-        }
-        let (bucket, kind) = (source.id, SettingKind::ReadThrough);
-        if self
-            .request(GetBucketSetting { bucket, kind })
-            .await?
-            .is_some()
-        {
-            return Err(MetadataError::WrongBucketState(
-                "The bucket is being imported.".into(),
-            ));
-        }
-        for Bucket { id, name, .. } in [source, programs] {
-            if !self.request(Snapshots { bucket: *id }).await?.is_empty() {
-                return Err(MetadataError::WrongBucketState(format!(
-                    "The bucket {name} has snapshots. Its operator can remove them: trousseau snapshot delete"
-                )));
-            }
-        }
-        Ok(())
+        self.buckets.close(programs.id).await?;
+        self.buckets
+            .finish_deletion(programs.id, programs.name)
+            .await
     }
 
     /// The first versions and unfinished uploads of a bucket; `None` if it is empty.

@@ -13,11 +13,10 @@ use metadata_raft::first_release;
 use protocol::block::Epoch;
 use protocol::bucket_settings::{Lifecycle, SettingKind};
 use protocol::metadata::identity::FIRST_USER_PREFIX;
-use protocol::metadata::request::GetUsage;
-use protocol::metadata::scope::{BACKUP, CLUSTER, KEYS, NODE, OBJECTS};
+use protocol::metadata::scope::{BACKUP, BUCKETS, CLUSTER, KEYS, NODE};
 use protocol::metadata::{
-    Answer, AttributeChange, BucketId, BucketUsage, Call, Change, Encryption, KeySource, KmsKey,
-    MetadataError, Operation, Reply, Request, UserChange, UserRead,
+    Answer, AttributeChange, Call, Change, Encryption, KeySource, KmsKey, MetadataError, Operation,
+    Reply, UserChange, UserRead,
 };
 use protocol::peers::{PeersAnswer, PeersCall};
 use protocol::release;
@@ -50,6 +49,10 @@ impl Service {
                 return Ok(self.answer_with(Ok(Reply::AclName { name: user.clone() })));
             }
             _ => {}
+        }
+        if is_read_of_release_0_4(&call.operation) && !self.proposer.all_support(release::V0_4) {
+            let outcome = Box::pin(self.answer_before_release_0_4(&call.operation)).await;
+            return Ok(self.answer_with(outcome));
         }
         if let Some(substitute) = substitute_for_release_0_3(&call.operation)
             && !self.proposer.all_support(release::V0_4)
@@ -85,7 +88,10 @@ impl Service {
             return Ok(self.list_upload_entries(scope, call).await);
         }
         let Some(group) = self.group(&call.operation) else {
-            self.registry_lease.wait_for_revision(call.revision).await;
+            // These only gather other calls, and a gateway would wait for a lease in vain.
+            if !is_read_of_release_0_4(&call.operation) {
+                self.registry_lease.wait_for_revision(call.revision).await;
+            }
             let result = self.execute(scope, call, BlockGuard::LocalFence).await;
             return Ok(self.answer_with(Ok(result?)));
         };
@@ -109,6 +115,22 @@ impl Service {
         }
         let why = "garbage collection interrupted the write repeatedly; try again";
         Err(unavailable(why))
+    }
+
+    /// The answer to a read of release 0.4 while a member may not support it.
+    async fn answer_before_release_0_4(
+        &self,
+        operation: &Operation,
+    ) -> Result<Reply, MetadataError> {
+        match operation {
+            Operation::GetBucketStates { buckets, .. } => {
+                Ok(Reply::BucketStates(self.read_states_singly(buckets).await?))
+            }
+            Operation::GetTotals { .. } => Ok(Reply::Totals(None)),
+            _ => Err(unavailable(
+                "nodes before release 0.4 do not support this request: upgrade them first",
+            )),
+        }
     }
 
     /// The answer to a call of release 0.3 while a member may not support it. `None` lets the call
@@ -182,7 +204,9 @@ impl Service {
     ) -> Answer {
         let until = search_deadline();
         let read = read_target(&call.operation);
-        let is_read = read.is_some() || matches!(call.operation, Operation::GetFootprint { .. });
+        let is_read = read.is_some()
+            || matches!(call.operation, Operation::GetFootprint { .. })
+            || is_read_of_release_0_4(&call.operation);
         loop {
             let is_local_read = matches!(read, Some(ReadTarget::Registry))
                 && self.registry_lease.covers(&call.operation);
@@ -283,12 +307,19 @@ impl Service {
             group.record_demand(sender);
         }
         self.registry_lease.wait_for_revision(call.revision).await;
-        let done = self.execute(scope, call, guard).await.map(|reply| {
+        let mut done = self.execute(scope, call, guard).await.map(|reply| {
             match self.proposer.peer_links().release_of(sender) {
                 release::FIRST => reply.split_storage_classes().0,
                 _ => reply,
             }
         });
+        if scope == BUCKETS
+            && self.proposer.peer_links().release_of(sender) < release::V0_4
+            && let Ok(reply) = &mut done
+            && let Err(error) = Box::pin(self.add_usage(reply)).await
+        {
+            return fail(error);
+        }
         match done {
             Err(Failure::NotLeader(leader)) => PeersAnswer::NotLeader { leader },
             done => PeersAnswer::Asked(self.answer_with(done.map_err(MetadataError::from))),
@@ -340,41 +371,15 @@ impl Service {
                 | Operation::Duties,
             ) => registry,
             (None, Operation::RevertBucket { bucket, .. }) => self.proposer.shard(*bucket),
-            (None, Operation::GetFootprint { buckets }) => self.common_shard(buckets)?,
+            (None, Operation::GetTotals { shard }) => {
+                self.proposer.groups().get(usize::from((*shard)?))?
+            }
+            (
+                None,
+                Operation::GetFootprint { buckets } | Operation::GetBucketStates { buckets, .. },
+            ) => self.common_shard(buckets)?,
             _ => return None,
         })
-    }
-
-    /// The usage of a bucket, for a bucket listing. Frontends do not show it, so they do not wait
-    /// for another node.
-    pub(crate) async fn usage(
-        &self,
-        scope: &str,
-        bucket: BucketId,
-    ) -> Result<BucketUsage, MetadataError> {
-        let group = self.proposer.shard(bucket);
-        let ask = PeersCall::Ask {
-            client: scope.into(),
-            call: GetUsage { bucket }.into(),
-        };
-        let until = search_deadline();
-        loop {
-            if !group.is_leader() && scope == OBJECTS {
-                return Ok(BucketUsage::default());
-            }
-            match self.proposer.ask_leader(group, &ask, true, until).await? {
-                Leader::Here => match self.proposer.read(group).await {
-                    Err(Failure::NotLeader(leader)) => {
-                        self.proposer.back_off(group, leader, until).await?
-                    }
-                    rows => return Ok(metadata_state::usage(rows?, bucket).unwrap_or_default()),
-                },
-                Leader::Answer(PeersAnswer::Asked(answer)) => {
-                    return Ok(answer.result.and_then(GetUsage::unpack).unwrap_or_default());
-                }
-                Leader::Answer(other) => return Err(unexpected(&other)),
-            }
-        }
     }
 }
 
@@ -384,7 +389,9 @@ fn is_poll(operation: &Operation) -> bool {
     match operation {
         Operation::ListVault { prefix, .. } => prefix.starts_with(VAULT_PREFIX),
         Operation::VaultEntry { name } => name.starts_with(VAULT_PREFIX),
-        Operation::Applications | Operation::MoveApplication { .. } => true,
+        Operation::Applications
+        | Operation::MoveApplication { .. }
+        | Operation::GetTotals { .. } => true,
         _ => matches!(operation, Operation::Roster | Operation::PlacementOf { .. }),
     }
 }
@@ -438,6 +445,16 @@ fn needs_release_0_2(operation: &Operation) -> bool {
         }
         _ => false,
     }
+}
+
+fn is_read_of_release_0_4(operation: &Operation) -> bool {
+    matches!(
+        operation,
+        Operation::GetBucketStates { .. }
+            | Operation::GetTotals { .. }
+            | Operation::ReadJournal { .. }
+            | Operation::SnapshotKeys { .. }
+    )
 }
 
 /// The closest operation that release 0.3 supports, for one that it does not.

@@ -164,6 +164,12 @@ impl Service {
             let outcome = Box::pin(self.key_uses.answer(&self.proposer, &call.operation)).await;
             return self.answer_with(outcome);
         }
+        // Also beside nodes that have no replica yet.
+        if let Operation::Change(Change::StartJournal { .. }) = call.operation
+            && !self.proposer.all_support(release::V0_4)
+        {
+            return self.answer_with(Ok(Reply::JournalEnd(None)));
+        }
         if !self.is_alone() {
             if let Some(answer) = self.read_in_zone(scope, &call).await {
                 return answer;
@@ -205,7 +211,7 @@ impl Service {
         self.admit(revision)?;
         metadata_state::check(&operation)?;
         if let Some(shard) = read_target(&operation) {
-            return self.read(scope, shard, &operation, revision).await;
+            return self.read(shard, &operation, revision).await;
         }
         self.guard_volumes(scope, &operation)?;
         if let Some(error) = self.space_error(&operation)
@@ -277,6 +283,9 @@ impl Service {
             Operation::GetFootprint { buckets } => {
                 Reply::Footprint(self.footprint(&buckets).await?)
             }
+            Operation::GetBucketStates { .. } | Operation::GetTotals { .. } => {
+                self.read_buckets(operation).await?
+            }
             Operation::RunLifecycle => self.lifecycle.pass().await?,
             Operation::NextEvents { webhook } => {
                 events::next_from_cluster(&self.proposer, &self.hung_nodes, &webhook).await?
@@ -339,8 +348,7 @@ impl Service {
                 self.propagate_change(outcome).await?
             }
             Operation::DeleteBucket { name } => {
-                self.delete_functions(&name).await?;
-                let outcome = self.buckets.delete(name).await;
+                let outcome = self.delete_bucket(&name).await;
                 self.propagate_change(outcome).await?
             }
             _ => return Err(refused("no such operation").into()),
@@ -364,7 +372,6 @@ impl Service {
 
     async fn read(
         &self,
-        scope: &str,
         shard: ReadTarget,
         operation: &Operation,
         revision: u64,
@@ -373,14 +380,12 @@ impl Service {
             ReadTarget::Registry => self.registry_lease.registry().await?,
             ReadTarget::Bucket(bucket) => self.proposer.read(self.proposer.shard(bucket)).await?,
         };
-        self.read_rows(scope, shard, rows, operation, revision)
-            .await
+        self.read_rows(shard, rows, operation, revision).await
     }
 
     /// Reads rows that are known to be current.
     pub(super) async fn read_rows(
         &self,
-        scope: &str,
         shard: ReadTarget,
         rows: &Shard,
         operation: &Operation,
@@ -423,11 +428,6 @@ impl Service {
             ReadTarget::Registry => {
                 metadata_state::hide_expired_keys(&mut reply, || self.proposer.now_ms())?;
                 self.keyring.reveal(&mut reply)?;
-            }
-        }
-        if let Reply::Buckets { buckets, .. } = &mut reply {
-            for (bucket, usage) in buckets {
-                *usage = Box::pin(self.usage(scope, bucket.id)).await?;
             }
         }
         Ok(reply)
@@ -575,6 +575,8 @@ pub(crate) fn read_target(operation: &Operation) -> Option<ReadTarget> {
         | Operation::ListParts { bucket, .. }
         | Operation::Snapshots { bucket }
         | Operation::SnapshotVersions { bucket, .. }
+        | Operation::SnapshotKeys { bucket, .. }
+        | Operation::ReadJournal { bucket, .. }
         | Operation::SnapshotParts { bucket, .. } => Some(ReadTarget::Bucket(*bucket)),
         _ => None,
     }

@@ -4,7 +4,7 @@
 //! shards are measured just before each write. So the quota can be exceeded only by writes that
 //! run concurrently in different shards.
 
-use crate::proposer::{Failure, shard_of};
+use crate::proposer::Failure;
 use crate::serving::service::Service;
 use futures_util::future::join_all;
 use metadata_raft::Group;
@@ -12,7 +12,6 @@ use metadata_state::{Allowance, AnyChange, program_buckets};
 use protocol::metadata::request::GetFootprint;
 use protocol::metadata::{BucketId, Call, Change, Footprint, MetadataError, Request, scope};
 use protocol::release;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 impl Service {
@@ -64,14 +63,15 @@ impl Service {
     /// The quota of the user who owns this bucket, and all buckets that count against it.
     fn quota_of_owner(&self, bucket: BucketId) -> Result<Option<(u64, Vec<BucketId>)>, Failure> {
         let registry = self.proposer.registry().rows();
-        let mut quota = metadata_state::quota_of_owner(registry, bucket)?;
-        if let Some((_, counted)) = &mut quota {
-            let programs = program_buckets::of_owner(registry, bucket)?;
-            if !programs.is_empty() && self.proposer.all_support(release::V0_4) {
-                counted.extend(programs);
-            }
+        let Some((quota_bytes, owned)) = metadata_state::quota_of_owner(registry, bucket)? else {
+            return Ok(None);
+        };
+        let mut counted = Vec::new();
+        for (name, id) in owned {
+            counted.push(id);
+            counted.extend(self.programs_of(&name)?.map(|programs| programs.id));
         }
-        Ok(quota)
+        Ok(Some((quota_bytes, counted)))
     }
 
     /// The allowance of a bucket whose owner has this quota and these buckets.
@@ -117,16 +117,14 @@ impl Service {
 
     /// Asks the leaders of the buckets' shards for their footprint.
     async fn ask_shards(&self, buckets: &[BucketId]) -> Result<Footprint, MetadataError> {
-        let mut by_shard: BTreeMap<usize, Vec<BucketId>> = BTreeMap::new();
-        for bucket in buckets {
-            let shard = shard_of(*bucket, self.proposer.groups().len());
-            by_shard.entry(shard).or_default().push(*bucket);
-        }
-        let calls = by_shard.into_values().filter_map(|buckets| {
-            let group = self.common_shard(&buckets)?;
-            let call = Call::from(GetFootprint { buckets });
-            Some(async move { self.call_leader(scope::BUCKETS, group, &call, None).await })
-        });
+        let calls = self
+            .split_by_shard(buckets)
+            .into_iter()
+            .filter_map(|buckets| {
+                let group = self.common_shard(&buckets)?;
+                let call = Call::from(GetFootprint { buckets });
+                Some(async move { self.call_leader(scope::BUCKETS, group, &call, None).await })
+            });
         let mut total = Footprint::default();
         for answer in join_all(calls).await {
             total = total.plus(GetFootprint::unpack(answer.result?)?);

@@ -43,14 +43,14 @@ impl Service {
             return Box::pin(self.ask_neighbour(scope, bucket, call)).await;
         }
         match self.read_leases.record_read(group, bucket) {
-            LeaseState::Held => self.read_replica(scope, bucket, call).await,
+            LeaseState::Held => self.read_replica(bucket, call).await,
             LeaseState::Missing | LeaseState::Withheld => None,
         }
     }
 
     /// Reads the local replica. The lease on the bucket must have been valid at some time since the
     /// call arrived. `None` if this node cannot answer, for example because a row is damaged.
-    async fn read_replica(&self, scope: &str, bucket: BucketId, call: &Call) -> Option<Answer> {
+    async fn read_replica(&self, bucket: BucketId, call: &Call) -> Option<Answer> {
         if !self.registry_lease.is_held() || metadata_state::check(&call.operation).is_err() {
             return None;
         }
@@ -59,7 +59,7 @@ impl Service {
             self.proposer.shard(bucket).rows(),
             ReadTarget::Bucket(bucket),
         );
-        let read = self.read_rows(scope, target, rows, &call.operation, call.revision);
+        let read = self.read_rows(target, rows, &call.operation, call.revision);
         match read.await.map_err(MetadataError::from) {
             Err(MetadataError::Unavailable(_) | MetadataError::Refused(_)) => None,
             outcome => {
@@ -126,7 +126,7 @@ impl Service {
     ) -> PeersAnswer {
         let scope = first_release::scope_of(client, &call.operation);
         let bucket = scope.and_then(|scope| leasable_bucket(scope, &call.operation));
-        let Some((scope, bucket)) = scope.zip(bucket) else {
+        let Some(bucket) = bucket else {
             return PeersAnswer::Refused("only the leader answers this call".into());
         };
         let group = self.proposer.shard(bucket);
@@ -136,7 +136,7 @@ impl Service {
         }
         let state = self.read_leases.record_read(group, bucket);
         if state == LeaseState::Held
-            && let Some(answer) = self.read_replica(scope, bucket, &call).await
+            && let Some(answer) = self.read_replica(bucket, &call).await
         {
             return PeersAnswer::Asked(answer);
         }

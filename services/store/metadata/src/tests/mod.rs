@@ -18,6 +18,7 @@ mod faults;
 mod guarantees;
 mod leaders;
 mod linearizability;
+mod many_buckets;
 mod quotas;
 mod read_leases;
 mod recovery;

@@ -13,6 +13,7 @@ mod damaged_objects;
 mod event_model;
 mod garbage;
 mod importing;
+mod journal;
 mod layout;
 mod lifecycle;
 pub(crate) mod model;

@@ -157,7 +157,11 @@ impl Harness {
             change: change.into(),
         };
         let before = event_model::versions(&self.store);
+        let contents = journal::Contents::of(&self.store);
         let outcome = apply(&mut self.store, &command).unwrap();
+        if let Some(contents) = contents {
+            contents.check_changes(&self.store);
+        }
         assert_eq!(apply(&mut self.replica, &command).unwrap(), outcome);
         if let Ok(reply) = &outcome {
             let after = event_model::versions(&self.store);
@@ -724,6 +728,8 @@ proptest! {
             if number == 5 {
                 // From here on, the invariants include the stored overhead.
                 harness.run(AnyChange::MeterBucket { bucket: BUCKET }).unwrap();
+                // And each command must list the keys that it changes.
+                harness.run(Change::StartJournal { bucket: BUCKET }).unwrap();
             }
             if number % 8 == 0 {
                 harness.check();

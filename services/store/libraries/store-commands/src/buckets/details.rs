@@ -1,13 +1,12 @@
 //! `bucket list --details`: one page of buckets, with everything that the web console's list shows.
 
-use super::{public, to_json};
+use super::{listing, public, to_json};
 use crate::access_keys::authorize;
 use command_syntax::number;
 use console::Console;
 use console::report::{Answer, CommandError, Report, insert};
 use futures_util::future::try_join_all;
 use protocol::bucket_settings::SettingKind;
-use protocol::metadata::reply::Buckets;
 use protocol::metadata::{Bucket, BucketUsage, PAGE_MAX, request};
 use protocol::reserved_names::ReservedNames;
 use s3_wire::hosts::is_public;
@@ -16,7 +15,7 @@ use serde_json::{Value, json};
 const LIMIT_DEFAULT: u32 = 100;
 const LIMIT_MAX: u32 = 500;
 /// The number of buckets that are read at a time.
-const CONCURRENT_MAX: usize = 8;
+const CONCURRENT_MAX: usize = 32;
 const COLUMNS: &[&str] = &[
     "name",
     "objects",
@@ -45,6 +44,7 @@ pub(crate) struct Options {
 
 pub(super) async fn list(console: &Console, options: Options) -> Answer {
     let (page, next) = page(console, options).await?;
+    let page = listing::with_usage(console, page).await?;
     let reserved = crate::reserved_names::read(console)
         .await
         .unwrap_or_default();
@@ -65,7 +65,7 @@ pub(super) async fn list(console: &Console, options: Options) -> Answer {
 async fn page(
     console: &Console,
     options: Options,
-) -> Result<(Vec<(Bucket, BucketUsage)>, Option<String>), CommandError> {
+) -> Result<(Vec<Bucket>, Option<String>), CommandError> {
     let limit = options.limit.unwrap_or(LIMIT_DEFAULT);
     let search = options.search.unwrap_or_default().to_ascii_lowercase();
     let access_key = crate::caller::confined_user()
@@ -73,26 +73,21 @@ async fn page(
         .map(super::user_id);
     let (mut found, mut after) = (Vec::new(), options.after);
     loop {
-        let request = request::ListBuckets {
-            access_key: access_key.clone(),
-            after,
-            limit: if search.is_empty() {
-                limit + 1
-            } else {
-                PAGE_MAX
-            },
+        let size = if search.is_empty() {
+            limit + 1
+        } else {
+            PAGE_MAX
         };
-        let Buckets { buckets, more } = console.read(request).await?;
-        after = buckets.last().map(|(bucket, _)| bucket.name.clone());
-        let is_match =
-            |(bucket, _): &(Bucket, BucketUsage)| names(bucket).any(|name| name.contains(&search));
+        let buckets;
+        (buckets, after) = listing::page(console, access_key.as_deref(), after, size).await?;
+        let is_match = |bucket: &Bucket| names(bucket).any(|name| name.contains(&search));
         found.extend(buckets.into_iter().filter(is_match));
         if found.len() > limit as usize {
             found.truncate(limit as usize);
-            let next = found.last().map(|(bucket, _)| bucket.name.clone());
+            let next = found.last().map(|bucket| bucket.name.clone());
             return Ok((found, next));
         }
-        if !more || after.is_none() {
+        if after.is_none() {
             return Ok((found, None));
         }
     }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 /// The number of users whose usage is read at the same time.
-const CONCURRENCY: usize = 16;
+const CONCURRENCY: usize = 50;
 /// How long to wait for the usage of a user. A shard without a leader must not prevent a login.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
