@@ -75,6 +75,14 @@ pub(crate) fn absent_buckets(
     Ok(absent)
 }
 
+/// The result of [`expired`].
+#[derive(Default)]
+pub(crate) struct Expired {
+    pub(crate) names: Vec<String>,
+    /// The time of the newest other backup of the series.
+    pub(crate) previous_ms: u64,
+}
+
 /// The backups that `--keep` removes once `new` is written: all in the same series, except the
 /// `keep` newest and the newest complete one.
 pub(crate) fn expired(
@@ -82,13 +90,14 @@ pub(crate) fn expired(
     new_name: &str,
     new: &Backup,
     keep: usize,
-) -> Result<Vec<String>> {
-    let (mut expired, mut kept, mut has_complete) = (Vec::new(), 1, new.unsaved() == 0);
+) -> Result<Expired> {
+    let (mut expired, mut kept, mut has_complete) = (Expired::default(), 1, new.unsaved() == 0);
     for name in repository.backups().into_iter().rev() {
         let old = read(repository, &name)?;
         let Some(old) = old.filter(|old| name != new_name && is_same_series(old, new)) else {
             continue;
         };
+        expired.previous_ms = expired.previous_ms.max(old.at_ms);
         let is_complete = old.unsaved() == 0;
         if kept < keep || is_complete && !has_complete {
             kept += 1;
@@ -96,7 +105,7 @@ pub(crate) fn expired(
             has_complete |=
                 is_complete && (old.scope.is_some() || old.buckets.len() == new.buckets.len());
         } else {
-            expired.push(name);
+            expired.names.push(name);
         }
     }
     Ok(expired)
@@ -108,7 +117,7 @@ fn is_same_series(old: &Backup, new: &Backup) -> bool {
         return false;
     };
     if let Some(old) = &old.scope {
-        return old.origin == scope.origin && old.chosen == scope.chosen;
+        return old.is_same_series(scope);
     }
     // Release 0.2 records no scope, so identify the buckets by their random hash keys.
     let hash_keys = |backup: &Backup| -> HashSet<[u8; 32]> {

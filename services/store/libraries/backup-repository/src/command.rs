@@ -140,9 +140,10 @@ fn clean_up(
     repository.replace_damaged()?;
     let expired = match keep {
         Some(keep) => catalog::expired(repository, &result.name, &result.backup, keep)?,
-        None => Vec::new(),
+        None => catalog::Expired::default(),
     };
-    Ok(maintenance::remove(repository, &expired)?.map(|freed| (expired.len(), freed)))
+    let freed = maintenance::expire(repository, &expired, result.backup.at_ms)?;
+    Ok(freed.map(|freed| (expired.names.len(), freed)))
 }
 
 /// Runs `restore` into the node whose data directory is `data`.

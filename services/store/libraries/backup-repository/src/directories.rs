@@ -56,7 +56,9 @@ impl DirectoryBackups {
         self.write(time, note, directories, owners)?;
         let freed = maintenance::remove_with(&mut self.0, expired, |repository, name, needed| {
             let entries = read(repository, name)?.directories.into_iter().flatten();
-            needed.extend(entries.flat_map(|(_, pieces)| pieces));
+            for id in entries.flat_map(|(_, pieces)| pieces) {
+                needed.insert(repository, &id);
+            }
             Ok(())
         })?;
         Ok((self.0.written, freed.map_or(&[], |_| expired)))

@@ -1,10 +1,14 @@
 //! Backup verification and deletion.
 
+use crate::catalog::Expired;
 use crate::records::{Backup, Loss, VersionCopy};
-use crate::repository::Repository;
-use crate::secret::Id;
+use crate::repository::{Needed, Repository};
 use crate::{Failure, Result, catalog, with_context};
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
+
+/// Finding unused data reads all lists of objects. Up to this size, each backup does it.
+const CHEAP_LISTS_BYTES_MAX: u64 = 256 << 20;
+const WEEK_MS: u64 = 7 * 24 * 3_600_000;
 
 /// The result of a check.
 pub(crate) struct CheckResult {
@@ -58,6 +62,25 @@ pub(crate) fn losses(repository: &mut Repository, backup: &Backup) -> Result<Vec
     Ok(lost)
 }
 
+/// Like [`remove`], for the backups that `--keep` removes after the backup at `at_ms`. In a large
+/// repository, their data may stay until a later call.
+pub(crate) fn expire(
+    repository: &mut Repository,
+    expired: &Expired,
+    at_ms: u64,
+) -> Result<Option<u64>> {
+    let (lists, written) = (repository.redundant_bytes(), repository.written);
+    match expired.names.is_empty() || is_pruning_due(lists, written, expired.previous_ms, at_ms) {
+        true => remove(repository, &expired.names),
+        false => repository.prune(&expired.names, None),
+    }
+}
+
+/// Whether reading the lists is cheap, also compared with the backup, or a new week has begun.
+pub(crate) fn is_pruning_due(list_bytes: u64, written: u64, previous_ms: u64, at_ms: u64) -> bool {
+    list_bytes <= CHEAP_LISTS_BYTES_MAX.max(written) || previous_ms / WEEK_MS != at_ms / WEEK_MS
+}
+
 /// Removes backups and the data that only they reference. Returns the number of bytes freed; `None`
 /// if nothing was removed because another command is reading the repository.
 pub(crate) fn remove(repository: &mut Repository, names: &[String]) -> Result<Option<u64>> {
@@ -69,11 +92,12 @@ pub(crate) fn remove(repository: &mut Repository, names: &[String]) -> Result<Op
         };
         let backup = catalog::read(repository, name)?.ok_or_else(unreadable)?;
         for chunk in backup.buckets.iter().flat_map(|bucket| &bucket.chunks) {
-            if needed.insert(*chunk) {
+            if needed.insert(repository, chunk) {
                 let versions =
                     VersionCopy::read_chunk(repository, chunk)?.ok_or_else(unreadable)?;
-                let blocks = versions.iter().flat_map(VersionCopy::blocks);
-                needed.extend(blocks.map(|block| block.id.0));
+                for block in versions.iter().flat_map(VersionCopy::blocks) {
+                    needed.insert(repository, &block.id.0);
+                }
             }
         }
         Ok(())
@@ -84,12 +108,12 @@ pub(crate) fn remove(repository: &mut Repository, names: &[String]) -> Result<Op
 pub(crate) fn remove_with(
     repository: &mut Repository,
     names: &[String],
-    add_needed: impl Fn(&mut Repository, &str, &mut HashSet<Id>) -> Result<()>,
+    add_needed: impl Fn(&mut Repository, &str, &mut Needed) -> Result<()>,
 ) -> Result<Option<u64>> {
     if names.is_empty() {
         return Ok(Some(0));
     }
-    let mut needed = HashSet::new();
+    let mut needed = Needed::new(repository);
     let mut kept = repository.backups();
     kept.retain(|name| !names.contains(name));
     let read = kept

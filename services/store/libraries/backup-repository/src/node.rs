@@ -2,20 +2,23 @@
 
 use crate::secret::random;
 use crate::{Failure, Result, with_context};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::backup_access::Access;
 use protocol::block::{
     BLOCK_BYTES_MAX, BlockAnswer, BlockCall, BlockError, BlockId, BlockLocation, BlockRef, Blocks,
     HashKey, LIST_MAX, PACKED_BYTES_MAX,
 };
-use protocol::metadata::request::{self, ListBuckets, ListKeys, PutVaultEntry, SnapshotVersions};
+use protocol::metadata::request::{
+    self, Authorize, GetBucketStates, ListBuckets, ListKeys, PutVaultEntry, SnapshotVersions,
+};
 use protocol::metadata::{
-    AccessKey, AfterVersion, Bucket, BucketId, Call, Metadata, MetadataError, PAGE_MAX, Reply,
-    Request, Rights, StoredVersion, VaultEntry, VaultSecret, reply,
+    AccessKey, AfterVersion, Bucket, BucketId, BucketState, Call, Metadata, MetadataError,
+    PAGE_MAX, Reply, Request, Rights, StoredVersion, VaultEntry, VaultSecret, reply,
 };
 use protocol::{Channel, wire};
 use runtime::{AsyncChannel, Client};
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::time::Duration;
@@ -28,6 +31,10 @@ const RETRIES_MAX: u32 = 60;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// After this many consecutive unreadable blocks, reads are retried without a delay.
 const READ_FAILURES_MAX: u64 = 40;
+/// The number of small calls that are in flight at a time.
+pub(crate) const CALLS_MAX: usize = 64;
+/// The listing of keys may have cut off a list of rights that is this long.
+const CUT_RIGHTS_MIN: usize = 500;
 /// The prefix of the vault entries that are specific to this cluster and are not backed up.
 pub(crate) const OWN_ENTRIES: &str = "backup/";
 const ORIGIN: &str = "backup/origin";
@@ -163,10 +170,15 @@ impl Node {
 
     /// All buckets, ordered by name.
     pub async fn buckets(&self) -> Result<Vec<Bucket>> {
+        self.buckets_of(None).await
+    }
+
+    /// With an access key, only the buckets on which it has a right.
+    async fn buckets_of(&self, access_key: Option<&str>) -> Result<Vec<Bucket>> {
         let mut all: Vec<Bucket> = Vec::new();
         loop {
             let page = ListBuckets {
-                access_key: None,
+                access_key: access_key.map(String::from),
                 after: all.last().map(|bucket| bucket.name.clone()),
                 limit: PAGE_MAX,
             };
@@ -176,6 +188,23 @@ impl Node {
                 return Ok(all);
             }
         }
+    }
+
+    /// The states of those of `buckets` that still exist.
+    pub(crate) async fn states(
+        &self,
+        buckets: impl Iterator<Item = &Bucket>,
+    ) -> Result<BTreeMap<BucketId, BucketState>> {
+        let (ids, mut all) = (Vec::from_iter(buckets.map(|one| one.id)), BTreeMap::new());
+        for page in ids.chunks(PAGE_MAX as usize) {
+            let request = GetBucketStates {
+                buckets: page.into(),
+                for_backup: true,
+            };
+            let states = page.iter().zip(self.get(request).await?);
+            all.extend(states.filter_map(|(id, state)| Some((*id, state?))));
+        }
+        Ok(all)
     }
 
     /// A page of the versions in a snapshot, and the cursor for the next page.
@@ -203,11 +232,28 @@ impl Node {
                 limit: PAGE_MAX,
             };
             let reply::Keys { keys, more } = self.get(page).await?;
-            all.extend(keys);
+            for (key, mut rights) in keys {
+                if rights.len() >= CUT_RIGHTS_MIN && !key.root {
+                    rights = self.all_rights(&key.access_key).await?;
+                }
+                all.push((key, rights));
+            }
             if !more {
                 return Ok(all);
             }
         }
+    }
+
+    async fn all_rights(&self, access_key: &str) -> Result<Vec<(String, Rights)>> {
+        let buckets = self.buckets_of(Some(access_key)).await?.into_iter();
+        let rights = buckets.map(async |Bucket { name, .. }| {
+            let lookup = Authorize {
+                access_key: Some(access_key.into()),
+                bucket: Some(name.clone()),
+            };
+            Ok((name, self.get(lookup).await?.rights))
+        });
+        concurrently(rights).await
     }
 
     /// Fetches a vault entry, including its secret.
@@ -393,6 +439,14 @@ impl Node {
         }
         Ok(())
     }
+}
+
+/// Runs calls with [`CALLS_MAX`] of them in flight, because each may go to another home. Returns
+/// their results in order.
+pub(crate) async fn concurrently<T>(
+    calls: impl Iterator<Item = impl Future<Output = Result<T>>>,
+) -> Result<Vec<T>> {
+    stream::iter(calls).buffered(CALLS_MAX).try_collect().await
 }
 
 /// Reads a block of `length` bytes from its file.

@@ -108,13 +108,10 @@ impl Pack {
         format!("{PACKS}/{first:02x}/{}", hex::encode(self.name))
     }
 
-    /// The pieces with their offsets.
-    pub(crate) fn layout(&self) -> impl Iterator<Item = (u64, &Piece)> {
-        self.pieces.iter().scan(0, |end, piece| {
-            let offset = *end;
-            *end += u64::from(piece.bytes);
-            Some((offset, piece))
-        })
+    /// The offset of the piece at this position.
+    pub(crate) fn offset_of(&self, position: usize) -> u64 {
+        let earlier = self.pieces.iter().take(position);
+        earlier.map(|piece| u64::from(piece.bytes)).sum()
     }
 }
 

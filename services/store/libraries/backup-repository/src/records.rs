@@ -85,6 +85,13 @@ pub(crate) struct Scope {
     pub(crate) unsaved: u64,
 }
 
+impl Scope {
+    /// Whether two backups come from the same cluster and the same bucket selection.
+    pub(crate) fn is_same_series(&self, other: &Self) -> bool {
+        self.origin == other.origin && self.chosen == other.chosen
+    }
+}
+
 /// An access key, with its secret.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct KeyCopy {

@@ -8,6 +8,8 @@
 mod pruning;
 mod verifying;
 
+pub(crate) use pruning::Needed;
+
 use crate::files::{BACKUPS, Files, INDEX, PACKS, encode, list_repository_files};
 use crate::index::{Index, Location};
 use crate::locks::{Access, Lock};
@@ -144,6 +146,18 @@ impl Repository {
         self.count_copies(id, &HashSet::new()) > 0
     }
 
+    /// Whether the piece has two such copies.
+    pub(crate) fn has_twice(&self, id: &Id) -> bool {
+        self.count_copies(id, &HashSet::new()) > 1
+    }
+
+    /// The stored size of the pieces that are kept twice, counted once.
+    pub(crate) fn redundant_bytes(&self) -> u64 {
+        let pieces = self.index.packs().iter().flat_map(|pack| &pack.pieces);
+        let doubled = pieces.filter(|piece| piece.is_doubled);
+        doubled.map(|piece| u64::from(piece.bytes)).sum::<u64>() / 2
+    }
+
     fn count_copies(&self, id: &Id, excluded_packs: &HashSet<usize>) -> usize {
         let written = self.index.copies(id);
         let written = written.filter(|copy| !excluded_packs.contains(&copy.pack));
@@ -227,8 +241,17 @@ impl Repository {
 
     /// Reads a piece. `None` if no copy is intact; an error if the storage is unreachable.
     pub(crate) fn find(&mut self, id: &Id) -> Result<Option<Vec<u8>>> {
+        self.read_any_copy(id, WINDOW_BYTES)
+    }
+
+    /// Like [`Repository::find`], for a caller that does not need the neighbouring pieces.
+    pub(crate) fn find_single(&mut self, id: &Id) -> Result<Option<Vec<u8>>> {
+        self.read_any_copy(id, 0)
+    }
+
+    fn read_any_copy(&mut self, id: &Id, window_bytes: u64) -> Result<Option<Vec<u8>>> {
         for location in self.index.copies(id).collect::<Vec<_>>() {
-            if let Some(bytes) = self.read_copy(id, location)? {
+            if let Some(bytes) = self.read_copy(id, location, window_bytes)? {
                 return Ok(Some(bytes));
             }
         }
@@ -236,25 +259,37 @@ impl Repository {
     }
 
     /// Reads one copy of a piece, and marks it as lost if it is unreadable.
-    fn read_copy(&mut self, id: &Id, location: Location) -> Result<Option<Vec<u8>>> {
+    fn read_copy(
+        &mut self,
+        id: &Id,
+        location: Location,
+        window_bytes: u64,
+    ) -> Result<Option<Vec<u8>>> {
         let Some(pack) = self.index.packs().get(location.pack) else {
             return Ok(None);
         };
         let (name, file, format) = (pack.name, pack.file(), pack.format);
-        let sealed = self.read_sealed(&file, location)?;
+        let start = pack.offset_of(location.piece);
+        let sealed = self.read_sealed(&file, location, start, window_bytes)?;
         let secret = &self.files.secret;
         let bytes = sealed.and_then(|sealed| secret.open(format, id, &sealed, PIECE_BYTES_MAX));
         if bytes.is_none() {
             self.files.note_damage(&file, "is damaged");
-            self.index.mark_lost(name, location.offset);
+            self.index.mark_lost(name, location.piece);
         }
         Ok(bytes)
     }
 
-    fn read_sealed(&mut self, file: &str, location: Location) -> Result<Option<Vec<u8>>> {
+    fn read_sealed(
+        &mut self,
+        file: &str,
+        location: Location,
+        start: u64,
+        window_bytes: u64,
+    ) -> Result<Option<Vec<u8>>> {
         let (pack, length) = (location.pack, u64::from(location.bytes));
         let extract = |window: &Window| {
-            let start = location.offset.checked_sub(window.offset)? as usize;
+            let start = start.checked_sub(window.offset)? as usize;
             let bytes = window.bytes.get(start..start + length as usize)?;
             (window.pack == pack).then(|| bytes.to_vec())
         };
@@ -265,18 +300,15 @@ impl Repository {
         // whole window. On S3, objects fail as a whole, and each attempt takes minutes.
         let is_local = matches!(self.files.storage, Storage::Directory(_));
         if is_local && self.files.is_damaged(file) {
-            return self.files.read_part(file, location.offset, length);
+            return self.files.read_part(file, start, length);
         }
-        let (offset, size) = match length < WINDOW_BYTES / 4 {
-            true => (
-                location.offset / WINDOW_BYTES * WINDOW_BYTES,
-                WINDOW_BYTES + length,
-            ),
-            false => (location.offset, length),
+        let (offset, size) = match length < window_bytes / 4 {
+            true => (start / window_bytes * window_bytes, window_bytes + length),
+            false => (start, length),
         };
         let Some(bytes) = self.files.read_part(file, offset, size)? else {
             if is_local {
-                return self.files.read_part(file, location.offset, length);
+                return self.files.read_part(file, start, length);
             }
             self.index.mark_pack_lost(pack);
             return Ok(None);

@@ -27,6 +27,12 @@ impl Deploys {
         Self { state, missing }
     }
 
+    /// The keys of the manifests that have not been noted as saved.
+    pub(crate) fn missing_keys(&self) -> Vec<String> {
+        let names = self.missing.iter();
+        names.map(|name| format!("{PREFIX}{name}")).collect()
+    }
+
     pub(crate) fn note_saved(&mut self, key: &str) {
         if let Some(name) = key.strip_prefix(PREFIX) {
             self.missing.remove(name);

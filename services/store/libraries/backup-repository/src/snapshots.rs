@@ -1,12 +1,13 @@
 //! The snapshots of a running backup. The command removes them when it exits and on a signal; after
 //! a crash, the next backup cleans them up.
 
-use crate::node::Node;
+use crate::node::{CALLS_MAX, Node, concurrently};
 use crate::{Result, process, with_context};
+use futures_util::future::join_all;
 use nix::sys::signal::{SigSet, Signal, raise};
 use protocol::Channel;
 use protocol::metadata::request::{self, DropSnapshot, TakeSnapshot};
-use protocol::metadata::{Bucket, BucketId, MetadataError, Snapshot};
+use protocol::metadata::{BucketId, MetadataError, Snapshot};
 use protocol::volumes::BACKUP_SNAPSHOT;
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -69,19 +70,34 @@ pub(crate) struct Snapshots {
 }
 
 impl Snapshots {
-    /// Takes a snapshot. `None` if the bucket has since been deleted.
-    pub(crate) async fn take(&self, node: &Node, bucket: BucketId) -> Result<Option<Snapshot>> {
-        let mut taken = self.taken.lock().await;
+    /// Takes a snapshot of each bucket. `None` if the bucket has since been deleted.
+    pub(crate) async fn take(
+        &self,
+        node: &Node,
+        buckets: &[BucketId],
+    ) -> Result<Vec<Option<Snapshot>>> {
+        let mut all = Vec::new();
+        for buckets in buckets.chunks(CALLS_MAX) {
+            let mut taken = self.taken.lock().await;
+            let results = join_all(buckets.iter().map(|id| self.take_one(node, *id))).await;
+            for (bucket, result) in buckets.iter().zip(&results) {
+                if let Ok(Some(snapshot)) = result {
+                    taken.push((*bucket, snapshot.number));
+                }
+            }
+            all.extend(results.into_iter().collect::<Result<Vec<_>>>()?);
+        }
+        Ok(all)
+    }
+
+    async fn take_one(&self, node: &Node, bucket: BucketId) -> Result<Option<Snapshot>> {
         let take = TakeSnapshot {
             bucket,
             name: format!("{}{}", self.prefix, process::tag()),
             until_ms: Some(runtime::unix_ms() + SNAPSHOT_TTL_MS),
         };
         match node.try_get(take).await? {
-            Ok(snapshot) => {
-                taken.push((bucket, snapshot.number));
-                Ok(Some(snapshot))
-            }
+            Ok(snapshot) => Ok(Some(snapshot)),
             Err(MetadataError::NoSuchBucket) => Ok(None),
             Err(error) => Err(with_context("snapshot")(error)),
         }
@@ -92,27 +108,31 @@ impl Snapshots {
     }
 
     /// Removes the snapshots of earlier backups to this target, and of processes that have exited.
-    pub(crate) async fn drop_abandoned(&self, node: &Node, buckets: &[Bucket]) -> Result<()> {
+    pub(crate) async fn drop_abandoned(
+        &self,
+        node: &Node,
+        buckets: impl Iterator<Item = BucketId>,
+    ) -> Result<()> {
         let is_abandoned = |Snapshot { name, .. }: &&Snapshot| {
             name.starts_with(&self.prefix)
                 || name.starts_with(BACKUP_SNAPSHOT) && process::has_ended(name)
         };
-        let mut abandoned = Vec::new();
-        for Bucket { id, .. } in buckets {
-            if let Ok(all) = node.try_get(request::Snapshots { bucket: *id }).await? {
-                abandoned.extend(all.iter().filter(is_abandoned).map(|one| (*id, one.number)));
-            }
-        }
+        let reads = buckets.map(async |bucket| {
+            let all = node.try_get(request::Snapshots { bucket }).await?;
+            let found = all.iter().flatten().filter(is_abandoned);
+            Ok(Vec::from_iter(found.map(|one| (bucket, one.number))))
+        });
+        let mut abandoned = concurrently(reads).await?.concat();
         drop_each(node, &mut abandoned).await;
         Ok(())
     }
 }
 
 async fn drop_each(node: &Node, snapshots: &mut Vec<(BucketId, u64)>) {
-    for (bucket, snapshot) in snapshots.drain(..) {
-        // If this fails, the next backup removes it.
-        let _ = node.try_get(DropSnapshot { bucket, snapshot }).await;
-    }
+    let drops = snapshots.drain(..);
+    let drops = drops.map(|(bucket, snapshot)| node.try_get(DropSnapshot { bucket, snapshot }));
+    // If this fails, the next backup removes them.
+    let _ = concurrently(drops).await;
 }
 
 /// SIGINT, SIGTERM and SIGHUP, except those that the process ignores, as under nohup(1).

@@ -6,12 +6,12 @@
 )]
 
 use crate::files::{encode, id_of_name};
+use crate::maintenance::is_pruning_due;
 use crate::packs::name_of;
-use crate::repository::Repository;
+use crate::repository::{Needed, Repository};
 use crate::secret::{Format, Header, Id};
 use crate::storage::Storage;
 use proptest::prelude::*;
-use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -269,8 +269,9 @@ fn pruning_keeps_live_pieces_and_unrelated_files() {
     }
     // Keep all of the first pack, a few pieces of the second, and only the list from the third.
     let needed = [&blocks[..36], &lists].concat();
-    let ids: HashSet<Id> = needed.iter().map(|(id, _)| *id).collect();
     let mut repository = writer(home);
+    let mut ids = Needed::new(&repository);
+    assert!(needed.iter().all(|(id, _)| ids.insert(&repository, id)));
     assert_eq!(repository.backups(), ["1"]);
     assert!(repository.prune(&[], Some(&ids)).unwrap().unwrap() > 40_000_000);
     for mut repository in [repository, reader(home)] {
@@ -304,11 +305,37 @@ fn nothing_is_removed_while_a_reader_runs() {
     let blocks = pieces(0..3, 100);
     back_up(home.path(), "1", &blocks, &[]);
     let (mut reading, mut writing) = (reader(home.path()), writer(home.path()));
-    let mut prune = || writing.prune(&["1".into()], Some(&HashSet::new())).unwrap();
+    let nothing = Needed::new(&writing);
+    let mut prune = || writing.prune(&["1".into()], Some(&nothing)).unwrap();
     assert_eq!(prune(), None);
     assert!(lost_pieces(&mut reading, &blocks).is_empty());
     drop(reading);
     assert!(prune().unwrap() > 300);
+}
+
+#[test]
+fn pieces_whose_ids_begin_alike_stay_distinct() {
+    let home = tempfile::tempdir().unwrap();
+    let mut blocks = pieces(0..4, 100);
+    blocks.iter_mut().for_each(|(id, _)| id[..8].fill(7));
+    back_up(home.path(), "1", &blocks[..2], &blocks[2..3]);
+    assert_eq!(
+        lost_pieces(&mut reader(home.path()), &blocks),
+        [blocks[3].0]
+    );
+}
+
+#[test]
+fn large_repository_is_pruned_once_a_week() {
+    const DAY_MS: u64 = 24 * 3_600_000;
+    for (lists, written, expected) in [
+        (1 << 20, 0, 28),
+        (1 << 32, 1 << 20, 4),
+        (1 << 32, 1 << 33, 28),
+    ] {
+        let is_due = |day: &u64| is_pruning_due(lists, written, day * DAY_MS, (day + 1) * DAY_MS);
+        assert_eq!((0..28).filter(is_due).count(), expected);
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use crate::Result;
 use crate::files::{decode, encode};
-use crate::node::{Node, OWN_ENTRIES};
+use crate::node::{Node, OWN_ENTRIES, concurrently};
 use protocol::metadata::request::{ExportUser, ListGroups, ListShares, ListUsers};
 use protocol::metadata::{
     Bucket, Grantee, Group, MetadataError, PAGE_MAX, Rights, User, UserBackup, VaultEntry,
@@ -65,8 +65,10 @@ pub(crate) async fn copy(
     vault: &mut Vec<VaultEntry>,
 ) -> Result<UserCopies> {
     let mut copies = UserCopies::default();
-    for User { name, .. } in list(node).await? {
-        match node.try_get(ExportUser { user: name }).await? {
+    let users = list(node).await?.into_iter();
+    for user in concurrently(users.map(|user| node.try_get(ExportUser { user: user.name }))).await?
+    {
+        match user {
             Err(MetadataError::NoSuchUser) => {}
             user => copies
                 .users
@@ -85,9 +87,10 @@ pub(crate) async fn copy(
     if copies.users.is_empty() && copies.groups.is_empty() {
         return Ok(copies);
     }
-    for Bucket { name, .. } in buckets {
-        let bucket = name.clone();
-        let shares = match node.try_get(ListShares { bucket }).await? {
+    let names = buckets.iter().map(|bucket| bucket.name.clone());
+    let reads = names.map(|bucket| node.try_get(ListShares { bucket }));
+    for (Bucket { name, .. }, shares) in buckets.iter().zip(concurrently(reads).await?) {
+        let shares = match shares {
             Err(MetadataError::NoSuchBucket) => continue,
             shares => shares.map_err(crate::with_context("shares"))?,
         };

@@ -78,7 +78,7 @@ pub(crate) async fn committed_snapshot(
     vault: &mut Vec<VaultEntry>,
 ) -> Result<Option<Snapshot>> {
     let snapshot = loop {
-        let Some(snapshot) = snapshots.take(node, bucket).await? else {
+        let Some(snapshot) = snapshots.take(node, &[bucket]).await?.pop().flatten() else {
             return Ok(None);
         };
         let record = node.vault_entry(&format!("{RECORD_PREFIX}{name}")).await?;

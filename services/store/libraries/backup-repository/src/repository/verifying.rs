@@ -1,6 +1,6 @@
 //! Finds damage in packs, and leaves markers for the next backup.
 
-use super::Repository;
+use super::{Repository, WINDOW_BYTES};
 use crate::Result;
 use crate::files::{DAMAGED, list_repository_files};
 use crate::packs::{Pack, name_of};
@@ -75,7 +75,7 @@ impl Repository {
                 .copies(&piece.id)
                 .find(|copy| copy.pack == position);
             if let Some(copy) = copy {
-                self.read_copy(&piece.id, copy)?;
+                self.read_copy(&piece.id, copy, WINDOW_BYTES)?;
             }
         }
         Ok(pack.bytes)
