@@ -5,6 +5,7 @@ import json
 import os
 import re
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from io import BytesIO
 
@@ -142,6 +143,25 @@ def test_single_node_names_the_objects_of_a_dead_disk(disks):
         wait_for_state(home, first, "active")
         assert_readable(home, lost | kept)
         assert not named()
+
+
+def test_hung_disk_is_named_and_returns_by_itself(disks):
+    disk = disks[0]
+    with Home.start() as home, ThreadPoolExecutor() as pool:
+        home.run_json("disk", "add", disk.path)
+        before = fill(home, "before", 2)
+        wait_until(lambda: listed(home, disk)["blocks"] == 2, TIMEOUT, "the disk's blocks are counted")
+        store = home.pid("block-store")
+        with disk.frozen():
+            waiting = pool.submit(fill, home, "waiting", 1)
+            home.put("small", bytes_of(30_000))
+            wait_for_state(home, disk, "failed")
+            assert f"Disk {disk.path} has failed (it does not respond)" in home.trousseau("status").stdout
+            during = waiting.result() | fill(home, "during", 2) | {"small": bytes_of(30_000)}
+            assert_readable(home, during)
+            assert home.pid("block-store") == store
+        wait_for_state(home, disk, "active")
+        assert_readable(home, before | during)
 
 
 @pytest.mark.parametrize("trigger", ["reads", long("audit")])

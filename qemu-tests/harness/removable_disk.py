@@ -1,9 +1,10 @@
-"""An extra disk for a node, which can die, and be unmounted and mounted while the node runs."""
+"""An extra disk for a node, which can die, hang, and be unmounted and mounted while the node runs."""
 
 import fcntl
 import os
 import struct
 import subprocess
+from contextlib import contextmanager
 
 from small_disk import Disk
 
@@ -35,6 +36,15 @@ class RemovableDisk(Disk):
             fcntl.ioctl(directory, EXT4_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
         finally:
             os.close(directory)
+
+    @contextmanager
+    def frozen(self):
+        """Within the block, every change of the file system hangs."""
+        subprocess.run(["fsfreeze", "--freeze", self.path], check=True)
+        try:
+            yield
+        finally:
+            subprocess.run(["fsfreeze", "--unfreeze", self.path], check=True)
 
     def blocks(self):
         """The names of its blocks, in the form of `Home.blocks`."""

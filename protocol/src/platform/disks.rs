@@ -9,6 +9,9 @@ pub const DISKS_MAX: usize = 24;
 /// The prefix of a disk's grant name. The path of its [`DiskId::directory`] follows.
 pub const GRANT_PREFIX: &str = "disk:";
 
+/// The failure of a disk that hangs.
+pub const HANG_REASON: &str = "it does not respond";
+
 /// The random identity of a disk, written as 8 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DiskId(pub u32);

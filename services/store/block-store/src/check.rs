@@ -13,6 +13,9 @@ use tokio::sync::Semaphore;
 /// on a slow CPU.
 pub(crate) const CHUNK_BYTES: usize = 128 * 1024;
 
+/// The maximum number of concurrent first-read checks on one disk. Each uses one buffer.
+pub(crate) const CHECKS_MAX: usize = 2;
+
 /// The result of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -45,6 +48,7 @@ impl Throttle for Unthrottled {
 }
 
 /// Limits how many checks run at a time, and reuses their buffers.
+#[derive(Debug)]
 pub(crate) struct Checks {
     permits: Semaphore,
     buffers: RefCell<Vec<Vec<u8>>>,

@@ -21,12 +21,13 @@
 mod block_files;
 mod catalog;
 mod directory;
+mod disk_thread;
 mod extra_disk;
 mod names;
 
 pub(crate) use block_files::{DATA_DIRECTORY, DiskNumber, disk_of, number_on};
 pub(crate) use directory::{Directory, is_shortage};
-pub(crate) use extra_disk::ExtraDisk;
+pub(crate) use extra_disk::{ExtraDisk, access::HUNG};
 
 use crate::occupancy::{Occupancy, SpaceUser};
 use names::*;
@@ -34,9 +35,10 @@ use protocol::block::BlockId;
 use protocol::text::os_error;
 use rustix::fs::{FileType, OFlags, RenameFlags, Stat};
 use rustix::io::Errno;
-use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
+use std::rc::Rc;
 
 /// The two kinds of packs. Each has its own directory and numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,8 +77,10 @@ pub(crate) struct DataDir {
     pub(crate) disks: Vec<ExtraDisk>,
     /// Whether the node has extra disks, present or missing.
     pub(crate) has_disks: bool,
-    /// The numbers of the files in `writing/`.
-    temporaries: RefCell<BTreeSet<u64>>,
+    /// The numbers of the files in `writing/`, and the sizes of the complete ones.
+    temporaries: RefCell<BTreeMap<u64, u32>>,
+    /// The number of such files that are being created.
+    creations: Rc<Cell<usize>>,
     /// `None` if only the disk size limits the space for blocks.
     pub(crate) occupancy: Option<RefCell<Occupancy>>,
 }
@@ -91,6 +95,7 @@ impl DataDir {
             disks: Vec::new(),
             has_disks: false,
             temporaries: RefCell::default(),
+            creations: Rc::default(),
         };
         data_dir
             .root

@@ -1,7 +1,7 @@
 //! Chooses the disk for a large block, and adds up the space of all disks.
 //!
 //! Extra disks get blocks in proportion to their free space, so they become full together. The
-//! data directory gets a large block only if none of them has room.
+//! data directory gets a large block only if all of them are full or stalled.
 
 use crate::data_dir::{DATA_DIRECTORY, DiskNumber, ExtraDisk};
 use crate::shared::{DiskSpace, Shared};
@@ -27,13 +27,17 @@ impl Shared {
 
     /// Like [`Shared::choose_disk`], for a block that moves and so needs no further capacity.
     pub(crate) fn choose_target(&self, bytes: u64) -> Result<DiskNumber, BlockError> {
-        let disks = self.data_dir.numbered_disks();
-        let weights = Vec::from_iter(disks.map(|(number, disk)| (number, usable_bytes(disk))));
         self.choices.set(self.choices.get().wrapping_add(1));
-        match pick(&weights, self.choices.get()) {
+        let pick_extra = |is_stalled| {
+            let disks = self.data_dir.numbered_disks();
+            let disks = disks.filter(|(_, disk)| disk.is_stalled() == is_stalled);
+            let weights = Vec::from_iter(disks.map(|(number, disk)| (number, usable_bytes(disk))));
+            pick(&weights, self.choices.get())
+        };
+        match pick_extra(false) {
             Some(disk) => Ok(disk),
             None if self.own_usable_bytes(&self.uncapped_space()?) >= bytes => Ok(DATA_DIRECTORY),
-            None => Err(BlockError::Full),
+            None => pick_extra(true).ok_or(BlockError::Full),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Large blocks, one file each. A client writes the file through a write-only descriptor, and
 //! readers get read-only ones.
 
+mod block_file;
 mod lease_support;
 pub(crate) mod mover;
 pub(crate) mod publish;
@@ -9,10 +10,11 @@ mod read;
 pub(crate) mod recount;
 pub(crate) mod transient;
 
-use crate::check::Checks;
+use crate::check::{CHECKS_MAX, Checks};
 use crate::contents::Contents;
 use crate::data_dir::{DATA_DIRECTORY, DiskNumber, disk_of, is_file, number_on};
 use crate::disk::{Disk, DiskFile, SyncMode};
+use crate::files::block_file::BlockFile;
 use crate::files::lease_support::LeaseSupport;
 use crate::files::publish::PublishQueue;
 use crate::files::transient::TransientSpace;
@@ -33,11 +35,9 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// The maximum number of concurrent file syncs. Each occupies an io_uring worker thread, which
-/// counts against the service's process limit.
+/// The maximum number of concurrent syncs in the data directory. Each occupies an io_uring worker
+/// thread, which counts against the service's process limit.
 pub(crate) const SYNCS_MAX: usize = 6;
-/// The maximum number of concurrent first-read checks. Each uses one buffer.
-const CHECKS_MAX: usize = 2;
 /// The number of parts of one block that are submitted to the disk together.
 const WRITES_MAX: usize = 32;
 /// The last pause of a commit that waits for the file's writers. All pauses add up to twice this.
@@ -95,24 +95,35 @@ impl<D: Disk> Files<D> {
         }
     }
 
+    /// Creates a temporary file on `disk`, which counts as `bytes` against the capacity.
+    async fn create_empty(
+        &self,
+        disk: DiskNumber,
+        bytes: u64,
+    ) -> Result<(u64, OwnedFd), BlockError> {
+        let (data_dir, number) = (&self.shared.data_dir, self.next_number(disk));
+        // Counted first, so that concurrent writers do not get the same capacity.
+        data_dir.set_usage(SpaceUser::Temporary(number), bytes);
+        match data_dir.create_temporary(number).await {
+            Ok(file) => Ok((number, file)),
+            Err(errno) => {
+                data_dir.set_usage(SpaceUser::Temporary(number), 0);
+                Err(self.shared.on_disk_error(disk, "creating a file")(errno))
+            }
+        }
+    }
+
     async fn create_on(&self, disk: DiskNumber, bytes: u64) -> Result<(u64, OwnedFd), BlockError> {
-        let number = self.next_number(disk);
-        let file = self
-            .shared
-            .data_dir
-            .create_temporary(number)
-            .map_err(self.shared.on_disk_error(disk, "creating a file"))?;
-        self.shared
-            .data_dir
-            .set_usage(SpaceUser::Temporary(number), bytes);
+        let (number, file) = self.create_empty(disk, bytes).await?;
         let reservation = async {
             // The ring needs a separate descriptor, because `adopt` takes ownership of it. The
             // file's size stays 0, so that its length shows what the client has really written.
             let ring_file = self
                 .shared
                 .data_dir
-                .open_temporary(number, OFlags::WRONLY)?;
-            let ring_file = self.disk.adopt(ring_file);
+                .open_temporary(number, OFlags::WRONLY)
+                .await?;
+            let ring_file = self.adopt(disk, ring_file);
             match ring_file
                 .fallocate(FallocateFlags::KEEP_SIZE, 0, bytes)
                 .await
@@ -215,6 +226,7 @@ impl<D: Disk> Files<D> {
         let reader = shared
             .data_dir
             .open_temporary(number, OFlags::RDONLY)
+            .await
             .map_err(shared.on_disk_error(disk, "opening a written file"))?;
         match self.await_no_writer(&reader).await {
             Ok(true) => {}
@@ -233,16 +245,30 @@ impl<D: Disk> Files<D> {
         let writer = shared
             .data_dir
             .open_temporary(number, OFlags::WRONLY)
+            .await
             .map_err(shared.on_disk_error(disk, "opening a written file"))?;
-        let file = self.disk.adopt(writer);
+        let file = self.adopt(disk, writer);
         let (written, _) = file
             .write_at(footer.encode(id), u64::from(footer.length))
             .await;
         written.map_err(shared.on_disk_error(disk, "writing a footer"))?;
-        let _permit = self.syncs.acquire().await;
-        let synced = file.sync(SyncMode::Data).await;
-        synced.map_err(shared.on_sync_error(disk, "fdatasync of a block"))?;
+        self.finish_file(number, &file, footer.length).await?;
         Ok(number)
+    }
+
+    /// Syncs a temporary file that has a block of `length` bytes and its footer.
+    async fn finish_file(
+        &self,
+        number: u64,
+        file: &BlockFile<D>,
+        length: u32,
+    ) -> Result<(), BlockError> {
+        let shared = &self.shared;
+        shared
+            .data_dir
+            .set_temporary_size(number, length + FOOTER_BYTES as u32);
+        let synced = self.sync(file, SyncMode::Data).await;
+        synced.map_err(shared.on_sync_error(file.disk, "fdatasync of a block"))
     }
 
     /// Stores a verified block received from another node. It is on disk when this returns.
@@ -271,35 +297,30 @@ impl<D: Disk> Files<D> {
         key: HashKey,
         contents: Contents,
     ) -> Result<u64, BlockError> {
-        let disk = match self
-            .shared
-            .choose_disk((contents.length() + FOOTER_BYTES) as u64)
-        {
-            // The caller has checked the space, and may use a little of the reserve.
-            Err(BlockError::Full) => DATA_DIRECTORY,
-            chosen => chosen?,
-        };
-        self.write_block_on(disk, id, key, contents).await
+        let bytes = (contents.length() + FOOTER_BYTES) as u64;
+        loop {
+            let disk = match self.shared.choose_disk(bytes) {
+                // The caller has checked the space, and may use a little of the reserve.
+                Err(BlockError::Full) => DATA_DIRECTORY,
+                chosen => chosen?,
+            };
+            match self.create_empty(disk, bytes).await {
+                Err(BlockError::Disk(_)) if disk != DATA_DIRECTORY => {}
+                created => return self.fill_file(created?, id, key, contents).await,
+            }
+        }
     }
 
-    async fn write_block_on(
+    async fn fill_file(
         &self,
-        disk: DiskNumber,
+        (number, file): (u64, OwnedFd),
         id: &BlockId,
         key: HashKey,
         contents: Contents,
     ) -> Result<u64, BlockError> {
         let length = u32::try_from(contents.length()).unwrap_or(u32::MAX);
-        let number = self.next_number(disk);
-        let shared = &self.shared;
-        let file = shared.data_dir.create_temporary(number);
-        let file = self
-            .disk
-            .adopt(file.map_err(shared.on_disk_error(disk, "creating a file"))?);
-        let file_bytes = u64::from(length) + FOOTER_BYTES as u64;
-        shared
-            .data_dir
-            .set_usage(SpaceUser::Temporary(number), file_bytes);
+        let (shared, disk) = (&self.shared, disk_of(number));
+        let file = self.adopt(disk, file);
         let written = async {
             let footer = Footer { length, key }.encode(id);
             let (file, mut end) = (&file, 0);
@@ -314,9 +335,7 @@ impl<D: Disk> Files<D> {
             written
                 .await
                 .map_err(shared.on_disk_error(disk, "writing a block"))?;
-            let _permit = self.syncs.acquire().await;
-            let synced = file.sync(SyncMode::Data).await;
-            synced.map_err(shared.on_sync_error(disk, "fdatasync of a block"))
+            self.finish_file(number, file, length).await
         };
         match written.await {
             Ok(()) => Ok(number),

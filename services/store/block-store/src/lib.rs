@@ -19,6 +19,7 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+mod charge;
 mod check;
 mod contents;
 mod data_dir;
@@ -94,6 +95,12 @@ pub enum Error {
     /// The disk failed at run time. Blocks that were not acknowledged may be lost.
     #[error("disk failure: {0}")]
     Disk(String),
+    /// The thread of an extra disk cannot be started.
+    #[error("cannot start the thread of an extra disk: {}", os_error(.0))]
+    Thread(Errno),
+    /// An extra disk that had hung works again.
+    #[error("disk {0} responds again; restarting to use it")]
+    DiskRecovered(DiskId),
 }
 
 /// The service's part of the node configuration.
@@ -169,14 +176,20 @@ pub async fn serve<D: Disk + Clone>(
     let conversations = Conversations::of::<Blocks, _>(store.clone())
         .and::<protocol::copies::Copies, _>(store.copy_service());
     let stopped = async {
-        runtime::supervise(&supervisor, || true).await?;
+        let result = tokio::select! {
+            stopped = runtime::supervise(&supervisor, || true) => {
+                stopped.map_err(Error::Given)?;
+                Ok(())
+            }
+            disk = store.wait_for_recovered_disk() => Err(Error::DiskRecovered(disk)),
+        };
         let _ = tokio::time::timeout(UPLOADS_TIMEOUT, store.finish_uploads()).await;
-        Ok(())
+        result
     };
     tokio::select! {
         // The door stays open while uploads finish: when it closes, the bus cuts all connections.
         Err(error) = runtime::answer_door(door, conversations) => Err(Error::Given(error)),
-        stopped = stopped => stopped.map_err(Error::Given),
+        stopped = stopped => stopped,
         reason = store.wait_for_failure() => {
             tokio::time::sleep(Duration::from_millis(DRAIN_DELAY_MS)).await;
             Err(Error::Disk(reason))

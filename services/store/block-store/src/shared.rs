@@ -1,7 +1,7 @@
 //! State that files and packs share: the directory, free space, pins, results of checks, and disk
 //! failures.
 
-use crate::data_dir::{DataDir, DiskNumber, is_shortage};
+use crate::data_dir::{DataDir, DiskNumber, HUNG, is_shortage};
 use crate::epochs::Epochs;
 use crate::integrity::{CheckCache, DamagedBlocks};
 use crate::occupancy::Occupancy;
@@ -310,6 +310,8 @@ impl Shared {
             Errno::MFILE | Errno::NFILE | Errno::NOMEM => {
                 self.io_error("opening a block's file", errno)
             }
+            // The blocks of a hung disk are absent, not damaged.
+            HUNG => BlockError::NoSuchBlock,
             _ => {
                 if let LocalId::ById(id) = local_id {
                     self.data_dir.test_disks_of(&id);

@@ -18,12 +18,14 @@ use crate::pins::{LocalId, SessionId};
 use crate::replication::{CopyService, FetchOutcome, Lane, Replication};
 use crate::shared::Shared;
 use crate::{DiskSettings, Error};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use protocol::applications::VOLUME_SERVICE;
 use protocol::block::{
     BlockAnswer, BlockCall, BlockError, BlockId, BlockLocation, BlockRef, Blocks, HashKey,
     PACKED_BYTES_MAX, Usage, WRITERS_MAX,
 };
 use protocol::bus::Accept;
+use protocol::disks::DiskId;
 use runtime::Serve;
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
@@ -88,7 +90,8 @@ impl<D: Disk + Clone> Store<D> {
         let mut data_dir = DataDir::open(root).map_err(Error::Directory)?;
         data_dir.has_disks = !extra.is_empty();
         let open = |(settings, root): (_, Option<_>)| Some(ExtraDisk::open(&settings, root?));
-        data_dir.disks = extra.into_iter().filter_map(open).collect();
+        let disks: Result<_, _> = extra.into_iter().filter_map(open).collect();
+        data_dir.disks = disks.map_err(Error::Thread)?;
         data_dir.occupancy = capacity.map(|bytes| RefCell::new(Occupancy::new(bytes.get())));
         let epochs = Epochs::begin(&data_dir).map_err(Error::Directory)?;
         let shared = Rc::new(Shared::new(data_dir, epochs));
@@ -97,7 +100,7 @@ impl<D: Disk + Clone> Store<D> {
         let indexed_packs = Packs::open_indexed(disk.clone(), shared.clone());
         let indexed_packs = indexed_packs.await.map_err(Error::Packs)?;
         let files = Rc::new(Files::new(disk, shared.clone(), indexed_packs));
-        files.probe_leases().map_err(Error::Directory)?;
+        files.probe_leases().await.map_err(Error::Directory)?;
         // Blocks that were damaged before this start, and are not repaired yet.
         for id in shared
             .data_dir
@@ -160,6 +163,22 @@ impl<D: Disk> Store<D> {
     /// Waits until the disk has failed. Then the process must exit.
     pub async fn wait_for_failure(&self) -> String {
         self.shared.wait_for_failure().await
+    }
+
+    /// Waits until an extra disk that has hung works again. Only a restart brings its blocks back.
+    pub(crate) async fn wait_for_recovered_disk(&self) -> DiskId {
+        let disks = self.shared.data_dir.disks.iter();
+        let mut recoveries = FuturesUnordered::from_iter(disks.map(async |disk| {
+            disk.wait_for_recovery(&self.files.disk)
+                .await
+                .then_some(disk.id)
+        }));
+        while let Some(recovered) = recoveries.next().await {
+            if let Some(disk) = recovered {
+                return disk;
+            }
+        }
+        std::future::pending().await
     }
 
     async fn create(&self, session: &Session, length: u32) -> CallResult {
@@ -309,7 +328,7 @@ impl<D: Disk> Store<D> {
                     Ok(FetchOutcome::Stored) => self.open_local(&file).await,
                     Ok(FetchOutcome::Transient(transient)) => {
                         let length = block.length;
-                        let file = transient.open(length)?;
+                        let file = transient.open(length).await?;
                         return Ok((BlockAnswer::File { length }, vec![file]));
                     }
                     // No other node has the block, so report the error from this disk.
@@ -408,11 +427,17 @@ impl<D: Disk> Store<D> {
                 self.condemn_next(session.id, after, limit).await?
             }
             BlockCall::Condemn { blocks } => self.condemn(session.id, blocks).await?,
-            BlockCall::Delete { blocks } => self.delete(session.id, blocks).await?,
+            BlockCall::Delete { blocks } => {
+                let deleted = self.delete(session.id, blocks).await?;
+                self.shared.data_dir.finish_removals().await;
+                deleted
+            }
             BlockCall::CondemnStrays => self.condemn_strays(session.id)?,
             BlockCall::DropStrays { blocks } => {
                 check_list(&blocks)?;
-                BlockAnswer::Deleted(self.replication.drop_strays(session.id, blocks).await)
+                let dropped = self.replication.drop_strays(session.id, blocks).await;
+                self.shared.data_dir.finish_removals().await;
+                BlockAnswer::Deleted(dropped)
             }
             BlockCall::Usage => BlockAnswer::Usage(self.usage()?),
             BlockCall::Inventory => BlockAnswer::Inventory(self.replication.inventory()),

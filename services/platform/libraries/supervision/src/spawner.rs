@@ -20,6 +20,9 @@ const LOG_PIPE_BYTES: usize = 64 * 1024;
 /// Each extra disk raises a service's memory limit by this much, for the list of its blocks.
 const DISK_MEMORY_MB: u32 = 384;
 
+/// Each extra disk raises the process limit by its own thread and the ring's threads that it can hold.
+const DISK_THREADS: u32 = 5;
+
 /// Added to a script's memory limit where RLIMIT_DATA has to enforce it. Unlike a cgroup, that also
 /// counts what an interpreter maps and never touches: 8 MiB for each thread, and room for JIT code.
 const SCRIPT_RESERVED_MB: u64 = 256;
@@ -98,6 +101,7 @@ impl Spawner {
         let _ = fcntl_setpipe_size(&log, LOG_PIPE_BYTES);
         let mut limits = manifest.limits;
         limits.memory_mb += options.disks().iter().map(|_| DISK_MEMORY_MB).sum::<u32>();
+        limits.processes += options.disks().iter().map(|_| DISK_THREADS).sum::<u32>();
         let cgroup = self.cgroups.prepare(&manifest.name, &limits);
         let child = self.confine(options, &cgroup, process_end.into_socket(), stderr.as_fd())?;
         let has_disks = !options.disks().is_empty();

@@ -4,8 +4,10 @@
 //! It has several files while it moves, and after a missing disk has returned.
 
 use super::names::*;
-use super::{DataDir, Directory, ExtraDisk, is_file};
+use super::{DataDir, Directory, ExtraDisk, HUNG, is_file};
+use crate::charge::Charge;
 use crate::occupancy::SpaceUser;
+use futures_util::future::join_all;
 use protocol::block::BlockId;
 use rustix::fs::{OFlags, Stat};
 use rustix::io::Errno;
@@ -39,29 +41,61 @@ impl DataDir {
         self.disks.get(usize::from(disk.checked_sub(1)?))
     }
 
-    /// The store's directory on `disk`.
+    /// The store's directory on `disk`, for calls that do not access the disk.
     pub(crate) fn directory(&self, disk: DiskNumber) -> &Directory {
         self.extra(disk).map_or(&self.root, |disk| &disk.root)
     }
 
+    /// Opens something on `disk`, without blocking if that is an extra disk.
+    async fn open_on(
+        &self,
+        disk: DiskNumber,
+        open: impl FnOnce(&Directory) -> Result<OwnedFd, Errno> + Send + 'static,
+    ) -> Result<OwnedFd, Errno> {
+        match self.extra(disk) {
+            Some(disk) => Box::pin(disk.call(open)).await,
+            None => open(&self.root),
+        }
+    }
+
+    /// Waits until the files of removed blocks have left the extra disks.
+    pub(crate) async fn finish_removals(&self) {
+        join_all(self.disks.iter().map(ExtraDisk::finish_jobs)).await;
+    }
+
     /// Creates a file that is not a block yet, open for writing only.
-    pub(crate) fn create_temporary(&self, number: u64) -> Result<OwnedFd, Errno> {
-        let file = self.open_temporary(number, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
-        self.temporaries.borrow_mut().insert(number);
+    pub(crate) async fn create_temporary(&self, number: u64) -> Result<OwnedFd, Errno> {
+        let _creation = Charge::new(&self.creations, 1);
+        let file = self
+            .open_temporary(number, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)
+            .await?;
+        self.set_temporary_size(number, 0);
         Ok(file)
     }
 
+    /// Records the size of a temporary file, which is part of a block's name on an extra disk.
+    pub(crate) fn set_temporary_size(&self, number: u64, bytes: u32) {
+        self.temporaries.borrow_mut().insert(number, bytes);
+    }
+
     /// Reopens a temporary file, for reading or for writing.
-    pub(crate) fn open_temporary(&self, number: u64, access: OFlags) -> Result<OwnedFd, Errno> {
-        self.directory(disk_of(number))
-            .open_file(&temporary_name(number), access)
+    pub(crate) async fn open_temporary(
+        &self,
+        number: u64,
+        access: OFlags,
+    ) -> Result<OwnedFd, Errno> {
+        let open = move |root: &Directory| root.open_file(&temporary_name(number), access);
+        self.open_on(disk_of(number), open).await
     }
 
     /// Removes a file that will not become a block.
-    pub(crate) fn remove_temporary(&self, number: u64) -> Result<bool, Errno> {
+    pub(crate) fn remove_temporary(&self, number: u64) -> Result<(), Errno> {
         self.end_temporary(number);
-        self.directory(disk_of(number))
-            .remove(&temporary_name(number))
+        let Some(disk) = self.extra(disk_of(number)) else {
+            return self.root.remove(&temporary_name(number)).map(drop);
+        };
+        disk.remove_file(temporary_name(number));
+        Ok(())
     }
 
     fn end_temporary(&self, number: u64) {
@@ -71,7 +105,7 @@ impl DataDir {
 
     /// Whether any file is being written.
     pub(crate) fn has_temporaries(&self) -> bool {
-        !self.temporaries.borrow().is_empty()
+        self.creations.get() > 0 || !self.temporaries.borrow().is_empty()
     }
 
     /// Renames the temporary file into place. Fails with `EEXIST` if the block is present already.
@@ -87,7 +121,10 @@ impl DataDir {
     /// Renames the temporary file into place on its disk, even if another disk has the block.
     pub(crate) fn publish_copy(&self, number: u64, id: &BlockId) -> Result<(), Errno> {
         match self.extra(disk_of(number)) {
-            Some(disk) => disk.publish(number, id),
+            Some(disk) => {
+                let bytes = self.temporaries.borrow().get(&number).copied();
+                disk.publish(number, id, bytes.ok_or(Errno::NOENT)?)
+            }
             None => self
                 .root
                 .rename_new(&temporary_name(number), &block_name(id)),
@@ -113,13 +150,14 @@ impl DataDir {
     }
 
     /// The directory of `partition` on `disk`, for fsync.
-    pub(crate) fn open_block_directory(
+    pub(crate) async fn open_block_directory(
         &self,
         disk: DiskNumber,
         partition: u8,
     ) -> Result<OwnedFd, Errno> {
-        self.directory(disk)
-            .open_directory(&partition_directory(partition.into()))
+        let name = partition_directory(partition.into());
+        self.open_on(disk, move |root| root.open_directory(&name))
+            .await
     }
 
     /// The first extra disk on which the block is present, and the size of its file.
@@ -167,7 +205,7 @@ impl DataDir {
     }
 
     /// Opens a block's file, read-only. Failed disks are the last resort.
-    pub(crate) fn open_block(&self, id: &BlockId) -> Result<OwnedFd, Errno> {
+    pub(crate) async fn open_block(&self, id: &BlockId) -> Result<(DiskNumber, OwnedFd), Errno> {
         let with_state = |has_failed| {
             let disks = self.numbered_disks();
             disks.filter_map(move |(number, disk)| {
@@ -177,15 +215,23 @@ impl DataDir {
         let order = with_state(false)
             .chain([DATA_DIRECTORY])
             .chain(with_state(true));
-        let mut attempts = order.map(|disk| self.open_block_on(disk, id));
-        let found = attempts.find(|opened| !matches!(opened, Err(Errno::NOENT)));
-        found.unwrap_or(Err(Errno::NOENT))
+        for disk in order {
+            match self.open_block_on(disk, id).await {
+                Err(Errno::NOENT | HUNG) => {}
+                opened => return opened.map(|file| (disk, file)),
+            }
+        }
+        Err(Errno::NOENT)
     }
 
     /// Opens the block's file on `disk`, read-only.
-    pub(crate) fn open_block_on(&self, disk: DiskNumber, id: &BlockId) -> Result<OwnedFd, Errno> {
+    pub(crate) async fn open_block_on(
+        &self,
+        disk: DiskNumber,
+        id: &BlockId,
+    ) -> Result<OwnedFd, Errno> {
         match self.extra(disk) {
-            Some(disk) => disk.open_block(id),
+            Some(disk) => Box::pin(disk.open_block(id)).await,
             None => self.root.open_file(&block_name(id), OFlags::RDONLY),
         }
     }
@@ -244,10 +290,7 @@ impl DataDir {
             }?;
         }
         for disk in &self.disks {
-            let found = disk
-                .file_name(id)?
-                .and_then(|name| disk.root.stat(&name).ok()?);
-            if found.is_some_and(is_file) {
+            if disk.stat_block(id).is_some_and(is_file) {
                 disk.quarantine_block(id)?;
                 // An empty file in its place, so that the next start knows of the damage.
                 if self.root.can_quarantine()? {

@@ -7,25 +7,35 @@
 //!
 //! After a write error the disk has *failed* until the store restarts. Nothing is written to it,
 //! and its blocks no longer count as present, so the other nodes send them again. Readers and a
-//! drain still try its files.
+//! drain still try its files, unless it [hangs](access).
+
+pub(super) mod access;
 
 use super::catalog::Catalog;
 use super::directory::{Directory, is_shortage};
+use super::disk_thread::DiskThread;
 use super::names::*;
 use crate::DiskSettings;
+use crate::check::{CHECKS_MAX, Checks};
 use crate::shared::DiskSpace;
 use protocol::block::BlockId;
 use protocol::disks::DiskId;
 use protocol::text::os_error;
-use rustix::fs::{OFlags, StatVfsMountFlags};
+use rustix::fs::{OFlags, RenameFlags, Stat, StatVfsMountFlags};
 use rustix::io::Errno;
 use std::cell::{Cell, OnceCell, Ref, RefCell};
 use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::{Notify, Semaphore};
 
 /// A disk with this many blocks counts as full. Its catalog then takes 306 MiB, which is within the
 /// memory that the supervisor adds for each disk.
 const BLOCKS_MAX: u64 = 8 << 20;
+/// The maximum number of concurrent writes and syncs. A hung disk holds a thread of the ring for
+/// each, and the ring has four per core.
+const WRITES_MAX: usize = 3;
 /// The file in `writing/` that tests whether the disk accepts writes.
 const PROBE: &str = "probe";
 
@@ -34,7 +44,15 @@ const PROBE: &str = "probe";
 pub(crate) struct ExtraDisk {
     pub(crate) id: DiskId,
     pub(crate) is_draining: bool,
-    pub(super) root: Directory,
+    pub(super) root: Arc<Directory>,
+    thread: DiskThread,
+    /// The first error of a job that no task waits for.
+    thread_error: Arc<OnceLock<(&'static str, Errno)>>,
+    writes: Semaphore,
+    pub(crate) checks: Checks,
+    stalled_operations: Rc<Cell<usize>>,
+    is_hung: Cell<bool>,
+    hang_signal: Notify,
     catalog: RefCell<Catalog>,
     /// A directory could not be listed, so the catalog lacks blocks.
     has_unlisted: Cell<bool>,
@@ -50,12 +68,20 @@ pub(crate) struct ExtraDisk {
 }
 
 impl ExtraDisk {
-    /// Prepares the directory. An error fails the disk, but not the store.
-    pub(crate) fn open(settings: &DiskSettings, root: OwnedFd) -> Self {
+    /// Prepares the directory. An error there fails the disk, but not the store.
+    pub(crate) fn open(settings: &DiskSettings, root: OwnedFd) -> Result<Self, Errno> {
+        let root = Arc::new(Directory(root));
         let disk = Self {
             id: settings.id,
             is_draining: settings.is_draining,
-            root: Directory(root),
+            thread: DiskThread::start(root.clone())?,
+            root,
+            thread_error: Arc::default(),
+            writes: Semaphore::new(WRITES_MAX),
+            checks: Checks::new(CHECKS_MAX),
+            stalled_operations: Rc::default(),
+            is_hung: Cell::new(false),
+            hang_signal: Notify::new(),
             catalog: RefCell::default(),
             has_unlisted: Cell::new(false),
             failure: OnceCell::new(),
@@ -64,11 +90,11 @@ impl ExtraDisk {
             scrubbed_ms: Cell::new(0),
             scrub_position: Cell::new(0),
         };
-        match disk.root.prepare(&[]) {
-            Ok(()) => disk.test_write(),
-            Err(errno) => drop(disk.fail("preparing its directory", errno)),
+        if let Err(errno) = disk.call_blocking(|root| root.prepare(&[]).and_then(|()| probe(root)))
+        {
+            disk.fail("preparing its directory", errno);
         }
-        disk
+        Ok(disk)
     }
 
     /// The error that has failed the disk.
@@ -87,8 +113,11 @@ impl ExtraDisk {
 
     /// Stops using the disk. Returns the reason, which is that of the first failure.
     pub(crate) fn fail(&self, operation: &str, errno: Errno) -> String {
+        self.fail_with(format!("{operation}: {}", os_error(&errno)))
+    }
+
+    fn fail_with(&self, reason: String) -> String {
         let reason = self.failure.get_or_init(|| {
-            let reason = format!("{operation}: {}", os_error(&errno));
             runtime::error!(
                 "disk {} has failed: {reason}; see `trousseau disk list`",
                 self.id
@@ -101,21 +130,15 @@ impl ExtraDisk {
 
     /// Fails the disk if it cannot create a file. This tells a dead disk from a bad sector.
     pub(super) fn test_write(&self) {
-        if self.has_failed() {
-            return;
-        }
-        let name = format!("{WRITING}/{PROBE}");
-        let created = self.root.open_file(&name, OFlags::WRONLY | OFlags::CREATE);
-        if let Err(errno) = created.and_then(|_| self.root.remove(&name))
-            && !is_shortage(errno)
-        {
-            self.fail("creating a file", errno);
+        if !self.has_failed() {
+            self.submit("creating a file", probe);
         }
     }
 
     /// The space of its file system, which the kernel knows without the disk. Fails a disk that has
     /// become read-only.
     pub(crate) fn space(&self) -> Option<DiskSpace> {
+        self.collect_error();
         let stat = rustix::fs::fstatfs(&self.root);
         let stat = stat.inspect_err(|errno| drop(self.fail("fstatfs", *errno)));
         let stat = stat.ok()?;
@@ -139,12 +162,14 @@ impl ExtraDisk {
     /// The catalog, with `partition` loaded. An error means a lack of descriptors or memory.
     fn catalog(&self, partition: u8) -> Result<Ref<'_, Catalog>, Errno> {
         if !self.catalog.borrow().is_loaded(partition) {
-            let mut entries = Vec::new();
-            let listed = self
-                .root
-                .list(&partition_directory(partition.into()), |name| {
+            let listed = self.call_blocking(move |root| {
+                let mut entries = Vec::new();
+                let listed = root.list(&partition_directory(partition.into()), |name| {
                     entries.extend(parse_sized_block_name(partition, name));
                 });
+                Ok((entries, listed))
+            });
+            let (entries, listed) = listed.unwrap_or_else(|errno| (Vec::new(), Err(errno)));
             match listed {
                 Ok(()) => {}
                 Err(errno) if is_shortage(errno) => return Err(errno),
@@ -174,16 +199,23 @@ impl ExtraDisk {
     }
 
     /// The name of a block's file; `None` if the block is not on this disk.
-    pub(super) fn file_name(&self, id: &BlockId) -> Result<Option<String>, Errno> {
+    fn file_name(&self, id: &BlockId) -> Result<Option<String>, Errno> {
         Ok(self
             .file_bytes(id)?
             .map(|bytes| sized_block_name(id, bytes)))
     }
 
     /// Opens a block's file, read-only.
-    pub(super) fn open_block(&self, id: &BlockId) -> Result<OwnedFd, Errno> {
+    pub(super) async fn open_block(&self, id: &BlockId) -> Result<OwnedFd, Errno> {
         let name = self.file_name(id)?.ok_or(Errno::NOENT)?;
-        self.root.open_if_exists(&name, OFlags::RDONLY)?.ok_or_else(|| {
+        let open =
+            |name: String| move |root: &Directory| root.open_if_exists(&name, OFlags::RDONLY);
+        if let Some(file) = self.call(open(name)).await? {
+            return Ok(file);
+        }
+        // The block may have been stored again in the meantime.
+        let name = self.file_name(id)?.ok_or(Errno::NOENT)?;
+        self.call_blocking(open(name))?.ok_or_else(|| {
             runtime::error!(
                 "block {id:?} disappeared from disk {}; check whether another program deletes files there",
                 self.id
@@ -194,48 +226,56 @@ impl ExtraDisk {
         })
     }
 
-    /// Renames a temporary file into place.
-    pub(super) fn publish(&self, number: u64, id: &BlockId) -> Result<(), Errno> {
+    /// Renames a temporary file of `bytes` bytes into place. The sync of its directory reports an
+    /// error of the rename.
+    pub(super) fn publish(&self, number: u64, id: &BlockId, bytes: u32) -> Result<(), Errno> {
         if self.has_failed() {
             return Err(Errno::IO);
         }
         if self.file_bytes(id)?.is_some() {
             return Err(Errno::EXIST);
         }
-        let from = temporary_name(number);
-        let stat = self.root.stat(&from)?.ok_or(Errno::NOENT)?;
-        let bytes = u32::try_from(stat.st_size).map_err(|_| Errno::FBIG)?;
+        let (from, to) = (temporary_name(number), sized_block_name(id, bytes));
         // Replaces a file that the catalog does not list.
-        let (to, flags) = (
-            sized_block_name(id, bytes),
-            rustix::fs::RenameFlags::empty(),
-        );
-        rustix::fs::renameat_with(&self.root, from, &self.root, to, flags)?;
+        self.submit("renaming a block's file", |root| {
+            rustix::fs::renameat_with(root, from, root, to, RenameFlags::empty())
+        });
         self.catalog.borrow_mut().insert(id, bytes);
         Ok(())
     }
 
     /// Removes a block. On a failed disk, it only leaves the catalog.
     pub(super) fn remove_block(&self, id: &BlockId) -> Result<(), Errno> {
-        if let Some(name) = self.file_name(id)?.filter(|_| !self.has_failed())
-            && let Err(errno) = self.root.remove(&name)
-        {
-            if is_shortage(errno) {
-                return Err(errno);
-            }
-            self.fail("removing a block", errno);
+        if let Some(name) = self.file_name(id)?.filter(|_| !self.has_failed()) {
+            self.remove_file(name);
         }
         self.forget(id);
         Ok(())
     }
 
+    /// After a shortage the file remains, and the next start finds it.
+    pub(super) fn remove_file(&self, name: String) {
+        self.submit("removing a file", move |root| {
+            ignore_shortage(root.remove(&name))
+        });
+    }
+
+    /// The metadata of a block's file, if it can be read.
+    pub(super) fn stat_block(&self, id: &BlockId) -> Option<Stat> {
+        let name = self.file_name(id).ok()??;
+        self.call_blocking(move |root| root.stat(&name)).ok()?
+    }
+
     /// Moves a damaged block to `damaged/` if possible, and otherwise removes it.
     pub(super) fn quarantine_block(&self, id: &BlockId) -> Result<(), Errno> {
         self.has_damage.set(true);
-        if let Some(name) = self.file_name(id)?.filter(|_| !self.has_failed())
-            && self.root.can_quarantine() == Ok(true)
-        {
-            let _ = self.root.quarantine(&name, &format!("{id:?}"));
+        if let Some(name) = self.file_name(id)?.filter(|_| !self.has_failed()) {
+            let quarantined = format!("{id:?}");
+            self.thread.submit(move |root| {
+                if root.can_quarantine() == Ok(true) {
+                    let _ = root.quarantine(&name, &quarantined);
+                }
+            });
         }
         self.remove_block(id)
     }
@@ -245,7 +285,22 @@ impl ExtraDisk {
     }
 
     /// Opens the file with the progress of the scrub.
-    pub(crate) fn open_scrub_progress(&self, access: OFlags) -> Result<OwnedFd, Errno> {
-        self.root.open_file(SCRUB_TIME, access)
+    pub(crate) async fn open_scrub_progress(&self, access: OFlags) -> Result<OwnedFd, Errno> {
+        self.call(move |root| root.open_file(SCRUB_TIME, access))
+            .await
+    }
+}
+
+/// Creates and removes a file.
+fn probe(root: &Directory) -> Result<(), Errno> {
+    let name = format!("{WRITING}/{PROBE}");
+    let created = root.open_file(&name, OFlags::WRONLY | OFlags::CREATE);
+    ignore_shortage(created.and_then(|_| root.remove(&name)))
+}
+
+fn ignore_shortage<T>(result: Result<T, Errno>) -> Result<(), Errno> {
+    match result {
+        Err(errno) if !is_shortage(errno) => Err(errno),
+        _ => Ok(()),
     }
 }

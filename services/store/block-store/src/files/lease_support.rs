@@ -82,15 +82,15 @@ fn file_system(data_dir: &DataDir, disk: DiskNumber) -> String {
 
 impl<D: Disk> Files<D> {
     /// Requests one lease at startup, so that the warning is logged before the first upload.
-    pub(crate) fn probe_leases(&self) -> Result<(), Errno> {
+    pub(crate) async fn probe_leases(&self) -> Result<(), Errno> {
         let (data_dir, number) = (&self.shared.data_dir, self.next_number(DATA_DIRECTORY));
-        drop(data_dir.create_temporary(number)?);
-        let file = data_dir.open_temporary(number, OFlags::RDONLY)?;
+        drop(data_dir.create_temporary(number).await?);
+        let file = data_dir.open_temporary(number, OFlags::RDONLY).await?;
         if let Err(errno) = self.disk.has_no_writer(file.as_fd()) {
             self.lease_support
                 .warn_once(data_dir, DATA_DIRECTORY, errno);
         }
-        data_dir.remove_temporary(number).map(drop)
+        data_dir.remove_temporary(number)
     }
 
     /// Checks the file that a client has written, and copies it. Returns the file number of the
@@ -106,7 +106,7 @@ impl<D: Disk> Files<D> {
     ) -> Result<u64, BlockError> {
         let _permit = self.lease_support.copy_permits.acquire().await;
         let length = footer.length as usize;
-        let file = self.disk.adopt(written);
+        let file = self.adopt(disk_of(number), written);
         // One byte more than expected, to detect a longer file.
         let (read, bytes) = file.read_at(Vec::new(), 0, length + 1).await;
         read.map_err(

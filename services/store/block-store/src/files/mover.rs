@@ -58,6 +58,9 @@ impl<D: Disk> Files<D> {
             let Ok(ids) = data_dir.blocks_on(source, partition) else {
                 return false;
             };
+            if ids.is_empty() {
+                continue;
+            }
             let moves = iter(ids).map(async |id| (id, self.move_block(source, &id, checks).await));
             let mut results = moves.buffer_unordered(MOVES_MAX);
             let mut is_full = false;
@@ -72,6 +75,7 @@ impl<D: Disk> Files<D> {
                     Err(_) => has_other_errors = true,
                 }
             }
+            data_dir.finish_removals().await;
             if is_full {
                 return false;
             }
@@ -173,12 +177,14 @@ impl<D: Disk> Files<D> {
                 .map_err(shared.on_error("opening a block's file"))?
                 .ok_or(BlockError::NoSuchBlock)
         };
-        let target = shared.choose_target(file_bytes()?)?;
+        let size = file_bytes()?;
+        let target = shared.choose_target(size)?;
         if target == source {
             return Err(BlockError::Full);
         }
-        let (key, bytes) = self.read_file(id, self.find_on(source, id)?).await?;
-        let number = self.write_block_on(target, id, key, bytes.into()).await?;
+        let (key, bytes) = self.read_file(id, self.find_on(source, id).await?).await?;
+        let file = self.create_empty(target, size).await?;
+        let number = self.fill_file(file, id, key, bytes.into()).await?;
         // A sweep may have removed the block meanwhile. No other task runs until the rename.
         let published = file_bytes().and_then(|_| {
             let is_rescue = data_dir.block_file_bytes(id) == Ok(None);

@@ -1,15 +1,15 @@
 //! Renames written files into place (group commit): commits that arrive while one group is synced
-//! form the next group.
+//! form the next group. Each disk has its own groups, so that a slow disk delays no other.
 
 use crate::check::Unthrottled;
 use crate::data_dir::{DATA_DIRECTORY, DiskNumber, ExtraDisk, disk_of};
-use crate::disk::{Disk, DiskFile, SyncMode};
+use crate::disk::{Disk, SyncMode};
 use crate::files::Files;
 use crate::shared::cancelled;
 use futures_util::future::join_all;
 use protocol::block::{BlockError, BlockId};
 use rustix::io::Errno;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use tokio::sync::oneshot;
@@ -20,10 +20,10 @@ const GROUP_FILES_MAX: usize = 256;
 /// Files that are waiting to be renamed into place. Bounded by the number of calls in progress.
 #[derive(Default)]
 pub(crate) struct PublishQueue {
-    requests: RefCell<VecDeque<PublishRequest>>,
-    is_running: Cell<bool>,
-    /// Blocks whose files have been renamed, but whose directories are not synced yet.
-    unsynced: RefCell<BTreeSet<BlockId>>,
+    /// A disk has an entry while its task runs.
+    requests: RefCell<BTreeMap<DiskNumber, VecDeque<PublishRequest>>>,
+    /// The blocks of the current groups, whose directories are not synced yet, with their queues.
+    unsynced: RefCell<BTreeMap<BlockId, DiskNumber>>,
     /// Like `unsynced`, for the blocks that the mover has copied from a failed disk.
     pub(super) rescued: RefCell<BTreeSet<BlockId>>,
 }
@@ -31,7 +31,32 @@ pub(crate) struct PublishQueue {
 impl PublishQueue {
     /// Whether a power cut could still undo the rename of this block's file.
     pub(crate) fn is_unsynced(&self, id: &BlockId) -> bool {
-        self.unsynced.borrow().contains(id) || self.rescued.borrow().contains(id)
+        self.unsynced.borrow().contains_key(id) || self.rescued.borrow().contains(id)
+    }
+
+    /// Queues a request. Returns its queue if that needs a task. Concurrent requests for one block
+    /// share a queue, so that only one of them replaces a damaged file.
+    fn push(&self, request: PublishRequest) -> Option<DiskNumber> {
+        let (mut queues, own) = (self.requests.borrow_mut(), disk_of(request.writer));
+        let mut others = queues.iter().filter(|(disk, _)| **disk != own);
+        let waiting = others.find(|(_, queue)| queue.iter().any(|other| other.id == request.id));
+        let running = self.unsynced.borrow().get(&request.id).copied();
+        let disk = running.or(waiting.map(|(disk, _)| *disk)).unwrap_or(own);
+        let is_new = !queues.contains_key(&disk);
+        queues.entry(disk).or_default().push_back(request);
+        is_new.then_some(disk)
+    }
+
+    /// Begins the next group of a queue. After `None`, its task must exit.
+    fn next_group(&self, disk: DiskNumber) -> Option<Vec<PublishRequest>> {
+        let mut queues = self.requests.borrow_mut();
+        let mut queue = queues.remove(&disk).filter(|queue| !queue.is_empty())?;
+        let group = Vec::from_iter(queue.drain(..queue.len().min(GROUP_FILES_MAX)));
+        queues.insert(disk, queue);
+        self.unsynced
+            .borrow_mut()
+            .extend(group.iter().map(|request| (request.id, disk)));
+        Some(group)
     }
 }
 
@@ -53,10 +78,11 @@ impl<D: Disk> Files<D> {
         id: BlockId,
     ) -> Result<(), BlockError> {
         let (reply, response) = oneshot::channel();
-        let requests = PublishRequest { writer, id, reply };
-        self.publish_queue.requests.borrow_mut().push_back(requests);
-        if !self.publish_queue.is_running.replace(true) {
-            tokio::task::spawn_local(publish_groups(self.clone()));
+        if let Some(queue) = self
+            .publish_queue
+            .push(PublishRequest { writer, id, reply })
+        {
+            tokio::task::spawn_local(publish_groups(self.clone(), queue));
         }
         response.await.map_err(cancelled)?
     }
@@ -122,12 +148,11 @@ impl<D: Disk> Files<D> {
         disk: DiskNumber,
         partition: u8,
     ) -> Result<(), BlockError> {
-        let _permit = self.syncs.acquire().await;
         let shared = &self.shared;
-        let directory = shared.data_dir.open_block_directory(disk, partition);
+        let directory = shared.data_dir.open_block_directory(disk, partition).await;
         let directory =
             directory.map_err(shared.on_disk_error(disk, "opening a directory of blocks"))?;
-        let synced = self.disk.adopt(directory).sync(SyncMode::All).await;
+        let synced = self.sync(&self.adopt(disk, directory), SyncMode::All).await;
         synced.map_err(shared.on_sync_error(disk, "fsync of a directory"))?;
         // After another operation has failed, a successful sync proves nothing.
         let failure = shared.data_dir.extra(disk).and_then(ExtraDisk::failure);
@@ -147,20 +172,10 @@ impl<D: Disk> Files<D> {
     }
 }
 
-async fn publish_groups<D: Disk>(files: Rc<Files<D>>) {
-    loop {
-        let group: Vec<PublishRequest> = {
-            let mut requests = files.publish_queue.requests.borrow_mut();
-            let group_size = requests.len().min(GROUP_FILES_MAX);
-            requests.drain(..group_size).collect()
-        };
-        if group.is_empty() {
-            files.publish_queue.is_running.set(false);
-            return;
-        }
+async fn publish_groups<D: Disk>(files: Rc<Files<D>>, queue: DiskNumber) {
+    while let Some(group) = files.publish_queue.next_group(queue) {
         let mut renamed = Vec::with_capacity(group.len());
         for PublishRequest { writer, id, reply } in group {
-            files.publish_queue.unsynced.borrow_mut().insert(id);
             match files.rename(writer, &id).await {
                 Ok(disk) => renamed.push((disk, id, reply)),
                 // The caller may have disconnected.
@@ -171,7 +186,8 @@ async fn publish_groups<D: Disk>(files: Rc<Files<D>>) {
         // yet.
         let directories = renamed.iter().map(|(disk, id, _)| (*disk, id.partition()));
         let errors = files.sync_directories(directories.collect()).await;
-        files.publish_queue.unsynced.borrow_mut().clear();
+        let unsynced = &files.publish_queue.unsynced;
+        unsynced.borrow_mut().retain(|_, disk| *disk != queue);
         for (disk, _, reply) in renamed {
             let _ = reply.send(errors.get(&disk).cloned().map_or(Ok(()), Err));
         }

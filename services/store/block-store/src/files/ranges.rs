@@ -3,11 +3,11 @@
 use crate::check::Unthrottled;
 use crate::disk::{Disk, DiskFile};
 use crate::files::Files;
+use crate::files::block_file::BlockFile;
+use crate::files::read::OpenFile;
 use crate::footer::{FOOTER_BYTES, Footer};
 use crate::integrity::FileStamp;
 use protocol::block::{BlockError, BlockId, HashKey};
-use rustix::fs::Stat;
-use std::os::fd::OwnedFd;
 
 /// An open block. The receiver verifies the bytes that it gets.
 pub(crate) struct BlockRanges<D: Disk> {
@@ -18,7 +18,7 @@ pub(crate) struct BlockRanges<D: Disk> {
 
 enum Source<D: Disk> {
     /// The file, and its stamp when it was opened.
-    File(D::File, FileStamp),
+    File(BlockFile<D>, FileStamp),
     Memory(Vec<u8>),
 }
 
@@ -26,11 +26,11 @@ impl<D: Disk> Files<D> {
     /// Opens a block, and verifies it unless it has been verified since its last change.
     pub(crate) async fn open_ranges(&self, id: &BlockId) -> Result<BlockRanges<D>, BlockError> {
         if self.packs.locate(id)?.is_none() {
-            let (file, stat) = self.find(id)?;
-            if !self.is_checked(id, &stat) {
+            let found = self.find(id).await?;
+            if !self.is_checked(id, &found.stat) {
                 self.check(id, &Unthrottled).await?;
             }
-            return self.ranges_of(id, (file, stat)).await;
+            return self.ranges_of(id, found).await;
         }
         self.read_block(id).await.map(BlockRanges::from)
     }
@@ -38,7 +38,7 @@ impl<D: Disk> Files<D> {
     /// Opens a block without verifying it, for a node that verifies all of it and reports the result.
     pub(crate) async fn open_unverified(&self, id: &BlockId) -> Result<BlockRanges<D>, BlockError> {
         match self.packs.locate(id)? {
-            None => self.ranges_of(id, self.find(id)?).await,
+            None => self.ranges_of(id, self.find(id).await?).await,
             Some(_) => self.read_block(id).await.map(BlockRanges::from),
         }
     }
@@ -53,10 +53,10 @@ impl<D: Disk> Files<D> {
     async fn ranges_of(
         &self,
         id: &BlockId,
-        (file, stat): (OwnedFd, Stat),
+        OpenFile { disk, file, stat }: OpenFile,
     ) -> Result<BlockRanges<D>, BlockError> {
         if let Ok(length) = u32::try_from(stat.st_size - FOOTER_BYTES as i64) {
-            let file = self.disk.adopt(file);
+            let file = self.adopt(disk, file);
             let (_, footer) = file.read_at(Vec::new(), length.into(), FOOTER_BYTES).await;
             let footer = Footer::decode(&footer, id).filter(|footer| footer.length == length);
             if let Some(Footer { length, key }) = footer {

@@ -18,6 +18,13 @@ use std::os::fd::{AsFd, OwnedFd};
 /// The maximum number of attempts to open a file that keeps changing while it is checked.
 const OPEN_ATTEMPTS_MAX: usize = 3;
 
+/// The file of a block, and its metadata when it was opened.
+pub(super) struct OpenFile {
+    pub(super) disk: DiskNumber,
+    pub(super) file: OwnedFd,
+    pub(super) stat: Stat,
+}
+
 impl<D: Disk> Files<D> {
     /// Reads a whole block and its hash key, and checks it against its id. A damaged block is
     /// quarantined.
@@ -25,16 +32,16 @@ impl<D: Disk> Files<D> {
         if self.packs.locate(id)?.is_some() {
             return self.packs.read_by_id(id).await;
         }
-        self.read_file(id, self.find(id)?).await
+        self.read_file(id, self.find(id).await?).await
     }
 
     /// Like [`Files::read_block`], for one open file of the block.
     pub(super) async fn read_file(
         &self,
         id: &BlockId,
-        (file, stat): (OwnedFd, Stat),
+        OpenFile { disk, file, stat }: OpenFile,
     ) -> Result<(HashKey, Vec<u8>), BlockError> {
-        let file = self.disk.adopt(file);
+        let file = self.adopt(disk, file);
         let bytes_max = BLOCK_BYTES_MAX as usize + FOOTER_BYTES;
         let size = usize::try_from(stat.st_size).map_or(bytes_max, |size| size.min(bytes_max));
         let (read, mut bytes) = file.read_at(Vec::new(), 0, size).await;
@@ -66,7 +73,7 @@ impl<D: Disk> Files<D> {
     /// Opens the block read-only. The file was verified against its id and has not changed since.
     pub(crate) async fn open(&self, block: &BlockRef) -> Result<(u32, OwnedFd), BlockError> {
         for _ in 0..OPEN_ATTEMPTS_MAX {
-            let (file, stat) = self.find(&block.id)?;
+            let OpenFile { file, stat, .. } = self.find(&block.id).await?;
             let is_checked = || self.is_checked(&block.id, &stat);
             if !is_checked() {
                 // The check opens the file separately, so that the reader has its own offset and
@@ -88,28 +95,31 @@ impl<D: Disk> Files<D> {
     }
 
     /// Opens the file of a block, and returns it with its current metadata.
-    pub(super) fn find(&self, id: &BlockId) -> Result<(OwnedFd, Stat), BlockError> {
-        self.inspect(id, self.shared.data_dir.open_block(id))
+    pub(super) async fn find(&self, id: &BlockId) -> Result<OpenFile, BlockError> {
+        self.inspect(id, self.shared.data_dir.open_block(id).await)
     }
 
     /// Like [`Files::find`], for the file on `disk`.
-    pub(super) fn find_on(
+    pub(super) async fn find_on(
         &self,
         disk: DiskNumber,
         id: &BlockId,
-    ) -> Result<(OwnedFd, Stat), BlockError> {
-        self.inspect(id, self.shared.data_dir.open_block_on(disk, id))
+    ) -> Result<OpenFile, BlockError> {
+        let opened = self.shared.data_dir.open_block_on(disk, id).await;
+        self.inspect(id, opened.map(|file| (disk, file)))
     }
 
     fn inspect(
         &self,
         id: &BlockId,
-        found: Result<OwnedFd, Errno>,
-    ) -> Result<(OwnedFd, Stat), BlockError> {
+        found: Result<(DiskNumber, OwnedFd), Errno>,
+    ) -> Result<OpenFile, BlockError> {
         let local_id = LocalId::ById(*id);
-        let found = found.and_then(|file| rustix::fs::fstat(&file).map(|stat| (file, stat)));
+        let found = found.and_then(|(disk, file)| {
+            rustix::fs::fstat(&file).map(|stat| OpenFile { disk, file, stat })
+        });
         match found {
-            Ok((file, stat)) if !is_file(&stat) => {
+            Ok(OpenFile { file, stat, .. }) if !is_file(&stat) => {
                 let damaged = self.shared.report_damage(local_id, "not a regular file");
                 self.quarantine(id, file);
                 Err(damaged)
@@ -143,10 +153,11 @@ impl<D: Disk> Files<D> {
         id: &BlockId,
         throttle: &impl Throttle,
     ) -> Result<u32, BlockError> {
-        let (file, stat) = self.find(id)?;
-        let file = self.disk.adopt(file);
+        let OpenFile { disk, file, stat } = self.find(id).await?;
+        let file = self.adopt(disk, file);
         let can_skip = || self.is_checked(id, &stat);
-        match self.checks.check_file(id, &file, throttle, can_skip).await {
+        let checks = file.extra_disk().map_or(&self.checks, |disk| &disk.checks);
+        match checks.check_file(id, &file, throttle, can_skip).await {
             None => Ok(u32::try_from(stat.st_size - FOOTER_BYTES as i64).unwrap_or(0)),
             verdict => self.apply_verdict(id, &file, verdict),
         }
@@ -173,7 +184,7 @@ impl<D: Disk> Files<D> {
         checks: &Checks,
         throttle: &impl Throttle,
     ) -> Result<u32, BlockError> {
-        let file = self.disk.adopt(self.find_on(disk, id)?.0);
+        let file = self.adopt(disk, self.find_on(disk, id).await?.file);
         // Best effort: if the kernel ignores the hint, the cached pages are checked instead.
         let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
         let verdict = checks.check_file(id, &file, throttle, || false).await;
@@ -196,7 +207,7 @@ impl<D: Disk> Files<D> {
     fn apply_verdict(
         &self,
         id: &BlockId,
-        file: &D::File,
+        file: impl AsFd,
         verdict: Option<Verdict>,
     ) -> Result<u32, BlockError> {
         match verdict {

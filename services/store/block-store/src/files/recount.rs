@@ -42,7 +42,8 @@ pub(crate) async fn recount<D: Disk>(files: Rc<Files<D>>) {
             let Some(partition) = next else { break };
             let directory = shared
                 .data_dir
-                .open_block_directory(DATA_DIRECTORY, partition);
+                .open_block_directory(DATA_DIRECTORY, partition)
+                .await;
             let stat = directory.and_then(rustix::fs::fstat);
             let stamp = stat.as_ref().ok().map(FileStamp::from);
             if stamp.is_some() && stamps.get(&partition) == Some(&stamp) {

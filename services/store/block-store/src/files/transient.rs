@@ -77,12 +77,12 @@ pub(crate) struct TransientBlock {
 impl TransientBlock {
     /// Reopens the file read-only, so that each reader has its own offset and read-ahead. Fails if
     /// `length` does not match.
-    pub(crate) fn open(&self, length: u32) -> Result<OwnedFd, BlockError> {
+    pub(crate) async fn open(&self, length: u32) -> Result<OwnedFd, BlockError> {
         if length != self.length {
             return Err(length_mismatch(self.length, length));
         }
         let data_dir = &self.shared.data_dir;
-        let opened = data_dir.open_temporary(self.number, OFlags::RDONLY);
+        let opened = data_dir.open_temporary(self.number, OFlags::RDONLY).await;
         opened.map_err(self.shared.on_error("opening a transient block"))
     }
 }
@@ -143,7 +143,7 @@ impl<D: Disk> Files<D> {
             return Err(length_mismatch(length, reservation.bytes));
         }
         let number = self.next_number(DATA_DIRECTORY);
-        let file = self.shared.data_dir.create_temporary(number);
+        let file = self.shared.data_dir.create_temporary(number).await;
         let file = file.map_err(self.shared.on_error("creating a file"))?;
         let transient = TransientBlock {
             shared: self.shared.clone(),

@@ -6,9 +6,10 @@
 
 use super::Lane;
 use super::commit::Commit;
-use super::lanes::{Budget, Charge, PerLane};
+use super::lanes::{Budget, PerLane};
 use super::meter::{Meter, Sample};
 use super::transfers::{SEND_TIMEOUT, Transfer, unless_stalled};
+use crate::charge::Charge;
 use crate::disk::Disk;
 use crate::peers::PeerError;
 use futures_util::future::join_all;

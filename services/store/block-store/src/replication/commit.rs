@@ -1,9 +1,9 @@
 //! Sends the block of a client's commit to its replicas, and waits for a quorum.
 
-use super::lanes::Charge;
 use super::stragglers::{GracePeriod, is_worth_waiting_for};
 use super::transfers::{TransferQueue, unless_stalled};
 use super::{Holders, Lane, ReplicaSet, Replication};
+use crate::charge::Charge;
 use crate::disk::Disk;
 use crate::peers::PeerError;
 use crate::pins::LocalId;

@@ -74,22 +74,6 @@ impl<const BLOCKS: usize> Budget<BLOCKS> {
     }
 }
 
-/// Adds an amount to a counter until it is dropped.
-pub(super) struct Charge(Rc<Cell<usize>>, usize);
-
-impl Charge {
-    pub(super) fn new(counter: &Rc<Cell<usize>>, amount: usize) -> Self {
-        counter.set(counter.get() + amount);
-        Self(counter.clone(), amount)
-    }
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        self.0.set(self.0.get() - self.1);
-    }
-}
-
 /// One lane to one node.
 #[derive(Default)]
 pub(super) struct LaneState {

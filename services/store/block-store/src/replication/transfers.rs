@@ -3,9 +3,10 @@
 
 use super::Replication;
 use super::in_flight::InFlight;
-use super::lanes::{Budget, Charge, Lane, LaneState, PerLane};
+use super::lanes::{Budget, Lane, LaneState, PerLane};
 use super::meter::{Meter, Sample};
 use super::window::{BaseDelay, Policy, Window};
+use crate::charge::Charge;
 use crate::disk::Disk;
 use crate::peers::PeerError;
 use protocol::block::{BlockError, BlockId, BlockRef, Epoch};

@@ -32,11 +32,11 @@ impl Throttle for FixedRate {
 impl<D: Disk> Store<D> {
     /// Loads the progress of each disk. Without a valid file, a scrub is due.
     pub(super) async fn load_disk_scrubs(&self) {
-        for disk in &self.shared.data_dir.disks {
-            let Ok(file) = disk.open_scrub_progress(OFlags::RDONLY) else {
+        for (number, disk) in self.shared.data_dir.numbered_disks() {
+            let Ok(file) = disk.open_scrub_progress(OFlags::RDONLY).await else {
                 continue;
             };
-            let file = self.files.disk.adopt(file);
+            let file = self.files.adopt(number, file);
             let (_, bytes) = file.read_at(Vec::new(), 0, PROGRESS_BYTES).await;
             if let Some((time, [position])) = bytes.split_first_chunk() {
                 disk.scrubbed_ms.set(u64::from_le_bytes(*time));
@@ -83,17 +83,20 @@ impl<D: Disk> Store<D> {
                 disk.scrubbed_ms.set(runtime::unix_ms());
                 disk.has_damage.set(false);
             }
-            self.save_progress(disk).await;
+            self.save_progress(number, disk).await;
         }
         Ok(())
     }
 
     /// Not synced, and errors are ignored: they only make a scrub repeat.
-    async fn save_progress(&self, disk: &ExtraDisk) {
+    async fn save_progress(&self, number: DiskNumber, disk: &ExtraDisk) {
         let mut bytes = disk.scrubbed_ms.get().to_le_bytes().to_vec();
         bytes.push(disk.scrub_position.get());
-        if let Ok(file) = disk.open_scrub_progress(OFlags::WRONLY | OFlags::CREATE) {
-            let _ = self.files.disk.adopt(file).write_at(bytes, 0).await;
+        if let Ok(file) = disk
+            .open_scrub_progress(OFlags::WRONLY | OFlags::CREATE)
+            .await
+        {
+            let _ = self.files.adopt(number, file).write_at(bytes, 0).await;
         }
     }
 }

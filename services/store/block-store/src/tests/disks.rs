@@ -3,7 +3,7 @@
 use super::*;
 use crate::DiskSettings;
 use protocol::block::DiskUsage;
-use protocol::disks::DiskId;
+use protocol::disks::{DiskId, HANG_REASON};
 use tempfile::TempDir;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -331,9 +331,10 @@ fn storing_a_block_again_keeps_its_intact_file() {
         let blocks = machine.fill(&[Active, Missing], 1).await;
         machine.fill(&[Missing, Active], 1).await;
         // The new file is written to the first disk.
-        let (_node, client) = machine.start(&[Active, Draining]).await;
+        let (node, client) = machine.start(&[Active, Draining]).await;
         machine.make_unreadable(0);
         put_many(&client, 1).await;
+        node.store.shared.data_dir.finish_removals().await;
         assert_eq!(machine.files(), [0, 0, 1]);
         assert_readable(&client, &blocks).await;
         let usage = usage(&client).await;
@@ -391,5 +392,91 @@ fn rescued_block_is_unsynced_until_its_directory_is_synced() {
         machine.io.release();
         assert!(mover.await.unwrap());
         assert!(!queue.is_unsynced(&blocks[0].id));
+    });
+}
+
+/// Lets time pass while only hung operations are in progress.
+async fn skip_seconds(seconds: u64) {
+    tokio::time::pause();
+    tokio::time::sleep(std::time::Duration::from_secs(seconds)).await;
+    tokio::time::resume();
+}
+
+#[test]
+fn hung_disk_delays_only_its_own_requests_and_recovers() {
+    run(async {
+        let machine = Machine::new();
+        let on_first = machine.fill(&[Active], 1).await;
+        let (node, client) = machine.start(&[Active, Active]).await;
+        let (thaw, frozen) = std::sync::mpsc::channel();
+        node.store.shared.data_dir.disks[0].submit("hanging", move |_| frozen.recv().unwrap());
+        let others = async {
+            skip_seconds(6).await;
+            for seed in 1..5 {
+                let block = put_file(&client, &content(seed)).await.unwrap();
+                assert_readable(&client, &[block]).await;
+            }
+            assert_eq!(machine.files(), [0, 1, 4]);
+            skip_seconds(60).await;
+        };
+        let (read, ()) = tokio::join!(node.store.files.read_block(&on_first[0].id), others);
+        assert_eq!(read, Err(BlockError::NoSuchBlock));
+        let disks = report(&client).await;
+        let failures = [1, 2].map(|disk| disks[disk].failure.as_deref());
+        assert_eq!(failures, [Some(HANG_REASON), None]);
+        assert_eq!(node.store.files.appears_intact(&on_first[0].id), Ok(false));
+        assert_eq!(usage(&client).await.damaged, 0);
+        thaw.send(Ok(())).unwrap();
+        assert_eq!(node.store.wait_for_recovered_disk().await, DiskId(1));
+    });
+}
+
+#[test]
+fn hung_syncs_are_not_acknowledged_and_block_no_other_disk() {
+    run(async {
+        let machine = Machine::new();
+        let (node, client) = machine.start(&[Active]).await;
+        let state = &machine.io.0;
+        state.hold_syncs.set(true);
+        let writes = (0..8).map(async |seed| put_file(&client, &content(seed)).await);
+        let other = async {
+            while state.waiting_syncs.get() < 3 {
+                tokio::task::yield_now().await;
+            }
+            node.store.shared.data_dir.finish_removals().await;
+            skip_seconds(6).await;
+            // The syncs that are waiting are not woken.
+            state.hold_syncs.set(false);
+            put_file(&client, &content(9)).await.unwrap();
+            assert_eq!(state.waiting_syncs.get(), 3);
+            skip_seconds(30).await;
+        };
+        let (results, ()) = tokio::join!(futures_util::future::join_all(writes), other);
+        // Writes that had no file yet have gone to the data directory.
+        let stored = Vec::from_iter(results.into_iter().flatten());
+        assert!(stored.len() <= 5);
+        assert_eq!(machine.files(), [1 + stored.len(), 0, 0]);
+        assert_eq!(
+            report(&client).await[1].failure.as_deref(),
+            Some(HANG_REASON)
+        );
+    });
+}
+
+#[test]
+fn failed_rename_is_not_acknowledged() {
+    run(async {
+        let machine = Machine::new();
+        let (node, client) = machine.start(&[Active]).await;
+        let (files, bytes) = (&node.store.files, content(0));
+        let (id, key) = (id_of(&bytes), protocol::block::HashKey([0; 32]));
+        let number = files.write_block(&id, key, bytes.into()).await.unwrap();
+        std::fs::remove_file(only_file(machine.disks[0].path(), "writing")).unwrap();
+        assert!(matches!(
+            files.publish(number, id).await,
+            Err(BlockError::Disk(_))
+        ));
+        assert_eq!(files.appears_intact(&id), Ok(false));
+        assert!(report(&client).await[1].failure.is_some());
     });
 }

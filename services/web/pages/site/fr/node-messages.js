@@ -109,6 +109,9 @@ export const FINDINGS = {
   "The block-store has not opened disk {}": "Le block-store n’a pas ouvert le disque {}",
   "If this lasts, see `trousseau logs`, and run `trousseau restart block-store`":
     "Si cela dure, consultez `trousseau logs` et lancez `trousseau restart block-store`",
+  "it does not respond": "il ne répond pas",
+  "The node uses it again when it responds": "Le nœud le réutilise dès qu’il répond",
+  "If it is dead, unplug it, and run `trousseau disk remove {}`": "S’il est hors d’usage, débranchez-le, puis lancez `trousseau disk remove {}`",
   "If it is dead, run `trousseau disk remove {}`": "S’il est hors d’usage, lancez `trousseau disk remove {}`",
   "Disk {} is missing: {}": "Le disque {} est absent : {*}",
   "Mount it (on an appliance: connect it), and the node uses it again":

@@ -101,6 +101,10 @@ impl Disk {
         self.entry.problem.as_deref().or(failure).or(unopened)
     }
 
+    fn is_hung(&self) -> bool {
+        self.problem() == Some(protocol::disks::HANG_REASON)
+    }
+
     pub(crate) fn blocks(&self) -> Option<u64> {
         Some(self.usage.as_ref()?.blocks?.0)
     }
@@ -127,6 +131,8 @@ impl Disk {
         let kind = match self.state() {
             State::Active | State::Unknown => Kind::new("disk-unopened").fixed_by(&restart),
             State::Missing => Kind::new("disk-missing"),
+            // The old process cannot exit while it waits for the disk.
+            State::Failed if self.is_hung() => Kind::new("disk-failed"),
             State::Failed => Kind::new("disk-failed").fixed_by(&restart),
             State::Draining if has_room => Kind::new("disk-draining"),
             State::Draining => {
@@ -177,9 +183,14 @@ impl Disk {
                         "Disk {path} has failed ({problem}). New blocks go to the other disks."
                     ),
                 },
-                format!(
-                    "Check its cable and the kernel's log. After a repair, run `trousseau restart block-store`. If it is dead, run `trousseau disk remove {id}`."
-                ),
+                match self.is_hung() {
+                    true => format!(
+                        "Check its cable and the kernel's log. The node uses it again when it responds. If it is dead, unplug it, and run `trousseau disk remove {id}`."
+                    ),
+                    false => format!(
+                        "Check its cable and the kernel's log. After a repair, run `trousseau restart block-store`. If it is dead, run `trousseau disk remove {id}`."
+                    ),
+                },
             ),
             State::Draining if !has_room => (
                 Level::Degraded,
