@@ -8,6 +8,7 @@ import pytest
 
 from home import wait_until
 from homes import Homes
+from other_stores import garage_cluster
 from samples import MIB, bytes_of
 from variants import long
 
@@ -40,6 +41,36 @@ def test_default_upload_does_not_starve_small_writes(mebibytes):
         assert homes.traffic()["sent"][0] < 2.2 * len(body) + 70_000 * len(times) + MIB
         homes.uplink(0, 0)
         assert homes[2].get("film") == body
+
+
+def measure_upload(homes, client, store, count, size):
+    """Uploads objects over lines of 20 Mbit/s, 30 ms apart. Prints their share of the uplink, and
+    returns the bytes that have left the home per byte."""
+    rate, bodies = 20 * MBIT, {f"file{number}": io.BytesIO(bytes_of(size, number)) for number in range(count)}
+    for number in range(3):
+        homes.uplink(number, rate)
+    homes.fault_everywhere(delay=0.015)
+    before, start = homes.traffic()["sent"][0], time.monotonic()
+    with ThreadPoolExecutor(10) as pool:
+        list(pool.map(lambda key: client.upload_fileobj(bodies[key], "home", key), bodies))
+    share = count * size * 8 / (time.monotonic() - start) / rate
+    sent = (homes.traffic()["sent"][0] - before) / (count * size)
+    print(f"{store}, {count} x {size // MIB} MiB: {share:.0%} of the uplink, {sent:.2f} bytes sent per byte")
+    return sent
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("count, size", [(1, 64 * MIB), (48, MIB)])
+def test_one_copy_leaves_the_home_unlike_with_garage(count, size):
+    """`-s` shows the shares of the uplink."""
+    with Homes.of(3) as homes:
+        homes[0].put("first", b"makes the bucket")
+        before = homes.traffic()["sent"][0]
+        sent = measure_upload(homes, homes[0].client(), "Trousseau", count, size)
+        homes.wait_until_replicas_match()
+        assert homes.traffic()["sent"][0] - before < 1.2 * count * size
+    with Homes() as homes, garage_cluster(homes, "home") as garage:
+        assert measure_upload(homes, garage.s3, "Garage", count, size) > sent
 
 
 @pytest.mark.long

@@ -1,4 +1,4 @@
-"""A real Garage and a real MinIO on loopback: the stores that users migrate from."""
+"""A real Garage and a real MinIO: the stores that users migrate from."""
 
 import json
 import os
@@ -6,21 +6,22 @@ import shutil
 import socket
 import subprocess
 import tempfile
-from contextlib import suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from conda import conda_program
 from home import CONDA, s3_client, wait_until
 from ports import free_port
+from wires import clients_address, mesh_address
 
 
 class OtherStore:
     """A server with new data, which runs within a `with` block. `s3` is a client with all rights,
     and `environment` holds its key in `AWS_*` variables."""
 
-    def __init__(self, port, access_key, secret_key, region):
+    def __init__(self, port, access_key, secret_key, region, host="127.0.0.1"):
         self.directory = Path(tempfile.mkdtemp(prefix="trousseau-other-"))
-        self.port, self.url = port, f"http://127.0.0.1:{port}"
+        self.host, self.port, self.url = host, port, f"http://{host}:{port}"
         self.access_key, self.secret_key = access_key, secret_key
         self.s3 = s3_client(self.url, access_key, secret_key, region)
         self.environment = {
@@ -45,7 +46,7 @@ class OtherStore:
     def launch(self, *args):
         def listens():
             assert self.server.poll() is None, log.read_text()
-            with suppress(OSError), socket.create_connection(("127.0.0.1", self.port)):
+            with suppress(OSError), socket.create_connection((self.host, self.port)):
                 return True
 
         log = self.directory / "log"
@@ -68,25 +69,30 @@ class OtherStore:
 class Garage(OtherStore):
     """A Garage that serves web sites on `web_port`, as BUCKET.web.test or by bucket name."""
 
-    def __init__(self):
-        super().__init__(free_port(1, 2), "GK" + "1" * 24, "2" * 64, "garage")
+    def __init__(self, host="127.0.0.1", rpc_host="127.0.0.1", copies=1):
+        super().__init__(free_port(1, 2), "GK" + "1" * 24, "2" * 64, "garage", host)
         self.web_port = self.port + 2
         config = self.directory / "garage.toml"
         config.write_text(f"""\
 metadata_dir = "{self.directory}/metadata"
 data_dir = "{self.directory}/data"
-replication_factor = 1
-rpc_bind_addr = "127.0.0.1:{self.port + 1}"
-rpc_public_addr = "127.0.0.1:{self.port + 1}"
+replication_factor = {copies}
+rpc_bind_addr = "{rpc_host}:{self.port + 1}"
+rpc_public_addr = "{rpc_host}:{self.port + 1}"
 rpc_secret = "{"ab" * 32}"
-s3_api = {{s3_region = "garage", api_bind_addr = "127.0.0.1:{self.port}"}}
+s3_api = {{s3_region = "garage", api_bind_addr = "{host}:{self.port}"}}
 s3_web = {{bind_addr = "127.0.0.1:{self.web_port}", root_domain = ".web.test"}}
 """)
         self.tool_environment |= {"GARAGE_CONFIG_FILE": str(config), "RUST_LOG": "error"}
 
     def start(self):
         self.launch(conda_program("garage"), "server")
-        self.cli("layout", "assign", "-z", "a", "-c", "1G", self.cli("node", "id", "-q")[:16])
+        self.configure([self.cli("node", "id", "-q")])
+
+    def configure(self, nodes):
+        """Gives each node its own zone, and creates the key."""
+        for zone, node in enumerate(nodes):
+            self.cli("layout", "assign", "-z", f"z{zone}", "-c", "1G", node[:16])
         self.cli("layout", "apply", "--version", "1")
         self.cli("key", "import", "--yes", "-n", "admin", self.access_key, self.secret_key)
 
@@ -101,6 +107,25 @@ s3_web = {{bind_addr = "127.0.0.1:{self.web_port}", root_domain = ".web.test"}}
         """Creates a bucket that `s3` owns."""
         self.cli("bucket", "create", name)
         self.cli("bucket", "allow", "--read", "--write", "--owner", name, "--key", self.access_key)
+
+
+@contextmanager
+def garage_cluster(homes, bucket):
+    """Runs a Garage in each network of `homes`, with a copy on each. Yields the first."""
+    with ExitStack() as stack:
+        stores, nodes = [], []
+        for number in range(len(homes.networks)):
+            store = stack.push(Garage(clients_address(number), mesh_address(number), len(homes.networks)))
+            with homes.network_of(number):
+                store.launch(conda_program("garage"), "server")
+                for node in nodes:
+                    store.cli("node", "connect", node)
+                nodes.append(store.cli("node", "id", "-q").strip())
+            stores.append(store)
+        with homes.network_of(0):
+            stores[0].configure(nodes)
+            stores[0].create_bucket(bucket)
+        yield stores[0]
 
 
 class Minio(OtherStore):
