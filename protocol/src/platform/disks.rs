@@ -12,6 +12,13 @@ pub const GRANT_PREFIX: &str = "disk:";
 /// The failure of a disk that hangs.
 pub const HANG_REASON: &str = "it does not respond";
 
+/// The memory that the block-store may use for each of its `disks`, mostly for the list of its
+/// blocks. The disks share half of the host's memory, and each gets at least 384 MiB.
+pub fn memory_bytes_per_disk(disks: usize) -> u64 {
+    let host = rustix::system::sysinfo();
+    (host.totalram * u64::from(host.mem_unit) / 2 / disks.max(1) as u64).max(384 << 20)
+}
+
 /// The random identity of a disk, written as 8 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DiskId(pub u32);

@@ -127,6 +127,7 @@ pub(super) fn block_store(facts: &Facts<'_>) -> block_store::Settings {
     let disk = |disk: &init::disks::Disk| block_store::DiskSettings {
         id: disk.entry.id,
         is_draining: disk.entry.is_draining,
+        memory_bytes: protocol::disks::memory_bytes_per_disk(facts.disks.len()),
         device: disk.device.filter(|_| disk.entry.problem.is_none()),
     };
     block_store::Settings {

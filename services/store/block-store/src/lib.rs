@@ -121,6 +121,8 @@ pub struct DiskSettings {
     pub id: DiskId,
     /// Whether its blocks move to the other disks.
     pub is_draining: bool,
+    /// The memory for the list of its blocks, which limits their number.
+    pub memory_bytes: u64,
     /// Its device number; `None` if it is missing. Like any setting, a change restarts the store.
     pub device: Option<u64>,
 }

@@ -17,9 +17,6 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 /// Room for a burst of log lines while the supervisor is busy; a smaller pipe works as well.
 const LOG_PIPE_BYTES: usize = 64 * 1024;
 
-/// Each extra disk raises a service's memory limit by this much, for the list of its blocks.
-const DISK_MEMORY_MB: u32 = 384;
-
 /// Each extra disk raises the process limit by its own thread and the ring's threads that it can hold.
 const DISK_THREADS: u32 = 5;
 
@@ -100,12 +97,14 @@ impl Spawner {
         rustix::io::ioctl_fionbio(&log, true).map_err(describe)?;
         let _ = fcntl_setpipe_size(&log, LOG_PIPE_BYTES);
         let mut limits = manifest.limits;
-        limits.memory_mb += options.disks().iter().map(|_| DISK_MEMORY_MB).sum::<u32>();
-        limits.processes += options.disks().iter().map(|_| DISK_THREADS).sum::<u32>();
+        let disk_count = options.disks().len();
+        for _ in 0..disk_count {
+            limits.memory_mb += (protocol::disks::memory_bytes_per_disk(disk_count) >> 20) as u32;
+            limits.processes += DISK_THREADS;
+        }
         let cgroup = self.cgroups.prepare(&manifest.name, &limits);
         let child = self.confine(options, &cgroup, process_end.into_socket(), stderr.as_fd())?;
-        let has_disks = !options.disks().is_empty();
-        Ok(Running::new(child, start, log, cgroup, has_disks))
+        Ok(Running::new(child, start, log, cgroup, disk_count > 0))
     }
 
     /// Spawns the process in its sandbox, with a given cgroup, start channel and log.

@@ -30,9 +30,8 @@ use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Notify, Semaphore};
 
-/// A disk with this many blocks counts as full. Its catalog then takes 306 MiB, which is within the
-/// memory that the supervisor adds for each disk.
-const BLOCKS_MAX: u64 = 8 << 20;
+/// The memory per block: its entry in the catalog, room for growth, and the lists of one partition.
+const MEMORY_BYTES_PER_BLOCK: u64 = 48;
 /// The maximum number of concurrent writes and syncs. A hung disk holds a thread of the ring for
 /// each, and the ring has four per core.
 const WRITES_MAX: usize = 3;
@@ -54,6 +53,8 @@ pub(crate) struct ExtraDisk {
     is_hung: Cell<bool>,
     hang_signal: Notify,
     catalog: RefCell<Catalog>,
+    /// With this many blocks the disk counts as full.
+    blocks_max: u64,
     /// A directory could not be listed, so the catalog lacks blocks.
     has_unlisted: Cell<bool>,
     failure: OnceCell<String>,
@@ -83,6 +84,7 @@ impl ExtraDisk {
             is_hung: Cell::new(false),
             hang_signal: Notify::new(),
             catalog: RefCell::default(),
+            blocks_max: settings.memory_bytes / MEMORY_BYTES_PER_BLOCK,
             has_unlisted: Cell::new(false),
             failure: OnceCell::new(),
             stale: RefCell::default(),
@@ -146,7 +148,7 @@ impl ExtraDisk {
             self.fail("checking its file system", Errno::ROFS);
         }
         let mut space = DiskSpace::from(stat);
-        if self.catalog.borrow().blocks >= BLOCKS_MAX {
+        if self.catalog.borrow().blocks >= self.blocks_max {
             space.free_bytes = 0;
         }
         Some(space)

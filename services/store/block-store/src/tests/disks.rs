@@ -19,6 +19,7 @@ struct Machine {
     data: TempDir,
     disks: [TempDir; 2],
     io: TestDisk,
+    memory_bytes: u64,
 }
 
 impl Machine {
@@ -27,6 +28,7 @@ impl Machine {
             data: tempfile::tempdir().unwrap(),
             disks: std::array::from_fn(|_| tempfile::tempdir().unwrap()),
             io: TestDisk::default(),
+            memory_bytes: 1 << 20,
         }
     }
 
@@ -37,6 +39,7 @@ impl Machine {
                 id: DiskId(id),
                 is_draining: *role == Draining,
                 device: None,
+                memory_bytes: self.memory_bytes,
             };
             (settings, (*role != Missing).then(|| open(disk)))
         });
@@ -265,6 +268,20 @@ fn failed_disk_gets_no_writes_but_is_still_read() {
         put_many(&client, 1).await;
         assert_eq!(machine.files(), [1, 2, 0]);
     });
+}
+
+#[test]
+fn memory_limits_the_blocks_of_a_disk() {
+    for (memory_bytes, expected) in [(100, [4, 2, 0]), (250, [1, 5, 0])] {
+        run(async {
+            let machine = Machine {
+                memory_bytes,
+                ..Machine::new()
+            };
+            machine.fill(&[Active], 6).await;
+            assert_eq!(machine.files(), expected);
+        });
+    }
 }
 
 #[test]
