@@ -16,14 +16,14 @@ MBIT = 1_000_000
 TIMEOUT = 180
 
 
-@pytest.mark.parametrize("mebibytes", [4, long(160)])
-def test_default_upload_does_not_starve_small_writes(mebibytes):
+@pytest.mark.parametrize("mebibytes, mbit", [(4, 5), long(160, 10)])
+def test_default_upload_does_not_starve_small_writes(mebibytes, mbit):
     """The long variant has ten parts in flight, whose responses take longer than the client's read
     timeout."""
     with Homes.of(3) as homes, ThreadPoolExecutor() as pool:
         writer = homes[0]
         writer.put("first", b"makes the bucket")
-        homes.uplink(0, 10 * MBIT)
+        homes.uplink(0, mbit * MBIT)
         body = bytes_of(mebibytes * MIB)
         client = writer.client(connect_timeout=60, read_timeout=60)
         upload = pool.submit(client.upload_fileobj, io.BytesIO(body), "home", "film")

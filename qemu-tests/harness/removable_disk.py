@@ -1,4 +1,4 @@
-"""An extra disk for a node, which can die, hang, and be unmounted and mounted while the node runs."""
+"""An extra disk that can die, hang, and be unmounted and mounted while its node runs."""
 
 import fcntl
 import os

@@ -211,6 +211,36 @@ fn forwarded_copy_counts_only_when_its_target_has_synced_it() {
 }
 
 #[test]
+fn cut_of_any_link_leaves_a_majority_and_a_true_backlog() {
+    let links = (0..4).flat_map(|from| (from + 1..4).map(move |to| (from, to)));
+    for ((from, to), delay_ms) in links.flat_map(|link| [(link, 100), (link, 350)]) {
+        run(async {
+            let cluster = homes(4, &[&[1, 2, 3]], None).await;
+            let (client, bytes) = (cluster.client(0), test_bytes(1, 1_009).repeat(700));
+            let cut = async {
+                tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+                cluster.cut(from, to);
+            };
+            let write = async {
+                let block = put_file(&client, &bytes).await.unwrap();
+                // The gateway has the block, too.
+                let missing = 4 - cluster.holders(&block).len() as u64;
+                assert!(missing <= 1 && cluster.reported_missing() >= missing);
+                block
+            };
+            let (block, ()) = tokio::join!(write, cut);
+            drop(client);
+            tokio::time::sleep(Duration::from_secs(20)).await;
+            cluster.heal();
+            cluster.replication(0).measure_peers().await;
+            cluster.replication(0).copy_pending().await;
+            assert_eq!(cluster.holders(&block), [0, 1, 2, 3]);
+            assert_eq!(cluster.reported_missing(), 0);
+        });
+    }
+}
+
+#[test]
 fn forwards_are_checked_limited_and_expire() {
     run(async {
         let cluster = homes(3, THREE, None).await;
