@@ -1,22 +1,12 @@
 //! The index of the log entries, shared by the writer thread and the reading thread.
 
 use crate::Error;
+use crate::entries::{Entries, EntryLocation};
 use crate::files::File;
 use crate::record::{self, Kind};
 use crate::segment_name;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-/// Where an entry's record is stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct EntryLocation {
-    pub(crate) segment: u64,
-    pub(crate) at: u64,
-    pub(crate) length: usize,
-}
-
-/// The entries of one shard by log index.
-pub(crate) type Entries = BTreeMap<u64, EntryLocation>;
 
 pub(crate) struct Index<F> {
     pub(crate) entries: BTreeMap<u16, Entries>,
@@ -40,7 +30,7 @@ impl<F: File> Index<F> {
     ) -> Result<Vec<u8>, Error> {
         let damaged = || Error::Corrupt(segment_name(location.segment));
         let file = self.files.get(&location.segment).ok_or_else(damaged)?;
-        let mut bytes = file.read(location.at, location.length)?;
+        let mut bytes = file.read(location.at.into(), location.length())?;
         let found = record::decode(&bytes).ok_or_else(damaged)?;
         let (found_index, entry) = record::split_index(found.payload).ok_or_else(damaged)?;
         let header = found.header;
@@ -81,13 +71,13 @@ impl<F: File> Reader<F> {
         let index = lock(&self.shared);
         let (mut found, mut bytes) = (Vec::new(), 0);
         let entries = index.entries.get(&shard).into_iter();
-        let entries = entries.flat_map(|entries| entries.range(from..to.max(from)));
-        for (number, location) in entries {
-            bytes += location.length;
+        let entries = entries.flat_map(|entries| entries.iter_from(from));
+        for (number, location) in entries.take_while(|(number, _)| *number < to) {
+            bytes += location.length();
             if bytes > bytes_max && !found.is_empty() {
                 return Ok((found, false));
             }
-            found.push(index.read(shard, *number, location)?);
+            found.push(index.read(shard, number, &location)?);
         }
         Ok((found, true))
     }
@@ -98,11 +88,24 @@ impl<F: File> Reader<F> {
         Ok(found.pop())
     }
 
+    /// The index up to which a shard must be purged so that its entries take at most `bytes_max`
+    /// bytes, and are all in the newest `segments_max` segments. `None` if that is so already.
+    pub fn excess(&self, shard: u16, bytes_max: u64, segments_max: u64) -> Option<u64> {
+        let index = lock(&self.shared);
+        let (newest, _) = index.files.last_key_value()?;
+        let mut bytes = 0;
+        let excess = index.entries.get(&shard)?.iter().rfind(|(_, location)| {
+            bytes += location.length() as u64;
+            bytes > bytes_max || newest.saturating_sub(location.segment) >= segments_max
+        });
+        excess.map(|(number, _)| number)
+    }
+
     /// How many entries of a shard the log holds.
     pub fn count(&self, shard: u16) -> usize {
         lock(&self.shared)
             .entries
             .get(&shard)
-            .map_or(0, BTreeMap::len)
+            .map_or(0, |entries| entries.iter().count())
     }
 }

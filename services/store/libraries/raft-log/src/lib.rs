@@ -20,6 +20,7 @@
 //! is most of this crate.
 #![forbid(unsafe_code)]
 
+mod entries;
 mod files;
 mod index;
 mod log;

@@ -1,7 +1,8 @@
 //! The writer: collects records, writes and syncs them together, and switches and reuses segments.
 
+use crate::entries::{Entries, EntryLocation};
 use crate::files::{Directory, File};
-use crate::index::{EntryLocation, Index, Reader, Shared, lock};
+use crate::index::{Index, Reader, Shared, lock};
 use crate::record::{self, Checkpoint, Header, Kind, Purged, ShardState};
 use crate::recovery::{self, RecoveredLog};
 use crate::sync_marks::{self, SyncMarks};
@@ -162,7 +163,8 @@ impl<D: Directory> Log<D> {
         let mut recovered = recovery::read(directory, &marks)?;
         let index = build_index(directory, &mut recovered)?;
         let indexes = index.entries.iter();
-        let indexes = indexes.map(|(shard, entries)| (*shard, entries.keys().copied().collect()));
+        let indexes = indexes
+            .map(|(shard, entries)| (*shard, entries.iter().map(|(index, _)| index).collect()));
         Ok(DamagedLog {
             damage: recovered.damage,
             ends_known: recovered.ends_known,
@@ -195,11 +197,7 @@ impl<D: Directory> Log<D> {
     /// [`commit`](Self::commit).
     pub fn add_entry(&mut self, shard: u16, index: u64, entry: &[u8]) -> Result<(), Error> {
         let (at, length) = self.add(shard, Kind::Entry, &[&index.to_le_bytes(), entry])?;
-        let location = EntryLocation {
-            segment: self.segment,
-            at,
-            length,
-        };
+        let location = EntryLocation::new(self.segment, at, length).ok_or(Error::TooLong)?;
         self.changes.push(Change::Add(shard, index, location));
         let state = self.shards.entry(shard).or_default();
         state.next = state.next.max(index + 1);
@@ -268,7 +266,7 @@ impl<D: Directory> Log<D> {
                     entries.insert(number, location);
                 }
                 Change::Truncate(shard, from) => {
-                    index.entries.entry(shard).or_default().split_off(&from);
+                    index.entries.entry(shard).or_default().remove_from(from);
                 }
             }
         }
@@ -315,7 +313,7 @@ impl<D: Directory> Log<D> {
         }
         let mut index = lock(&self.shared);
         let entries = index.entries.entry(shard).or_default();
-        *entries = entries.split_off(&(purged.index + 1));
+        entries.remove_before(purged.first_retained());
         state.next = state.next.max(purged.index + 1);
         state.purged = Some(purged);
     }
@@ -330,8 +328,8 @@ impl<D: Directory> Log<D> {
         let index = lock(&self.shared);
         let live = index.entries.values();
         let oldest = live
-            .flat_map(|entries| entries.values())
-            .map(|location| location.segment)
+            .flat_map(Entries::iter)
+            .map(|(_, location)| location.segment)
             .min();
         oldest.unwrap_or(self.segment).min(self.segment)
     }
@@ -346,8 +344,8 @@ impl<D: Directory> Log<D> {
             let index = lock(&self.shared);
             for (shard, entries) in &index.entries {
                 for (number, location) in entries.iter().filter(|(_, at)| at.segment == oldest) {
-                    bytes += location.length as u64;
-                    live.push((*shard, *number, *location));
+                    bytes += location.length() as u64;
+                    live.push((*shard, number, location));
                 }
             }
         }
@@ -446,8 +444,8 @@ fn build_index<D: Directory>(
     recovered: &mut RecoveredLog,
 ) -> io::Result<Index<D::File>> {
     let entries = std::mem::take(&mut recovered.entries);
-    let locations = entries.values().flat_map(|entries| entries.values());
-    let mut segments: BTreeSet<u64> = locations.map(|location| location.segment).collect();
+    let locations = entries.values().flat_map(Entries::iter);
+    let mut segments: BTreeSet<u64> = locations.map(|(_, location)| location.segment).collect();
     segments.extend(recovered.end.map(|(segment, _)| segment));
     let mut files = BTreeMap::new();
     for segment in segments {

@@ -6,8 +6,8 @@
 //! that is proven valid, so that it can report to the operator what is missing, and shards without
 //! records in the gap lose nothing.
 
+use crate::entries::{Entries, EntryLocation};
 use crate::files::{Directory, File};
-use crate::index::{Entries, EntryLocation};
 use crate::record::{self, ALIGNMENT, Checkpoint, Kind, Purged, Record, ShardState};
 use crate::sync_marks::{SyncMark, SyncMarks};
 use crate::{Damage, Error, segment_name, segment_number};
@@ -210,11 +210,8 @@ impl RecoveredLog {
                 let index = index.ok_or_else(|| Error::Corrupt(segment_name(segment)))?;
                 let state = state.or_default();
                 state.next = state.next.max(index.saturating_add(1));
-                let location = EntryLocation {
-                    segment,
-                    at: at as u64,
-                    length: found.length,
-                };
+                let location = EntryLocation::new(segment, at as u64, found.length);
+                let location = location.ok_or_else(|| Error::Corrupt(segment_name(segment)))?;
                 let entries = self.entries.entry(header.shard).or_default();
                 entries.insert(index, location);
             }
@@ -227,7 +224,7 @@ impl RecoveredLog {
                 self.entries
                     .entry(header.shard)
                     .or_default()
-                    .split_off(&from);
+                    .remove_from(from);
             }
             Kind::Snapshot => {
                 let purged = postcard::from_bytes::<Purged>(found.payload);
@@ -251,10 +248,10 @@ impl RecoveredLog {
         for (shard, state) in &self.shards {
             let first = state.purged.as_ref().map_or(0, Purged::first_retained);
             let entries = self.entries.entry(*shard).or_default();
-            *entries = entries.split_off(&first);
-            entries.split_off(&state.next);
+            entries.remove_before(first);
+            entries.remove_from(state.next);
             let expected = state.next.saturating_sub(first);
-            if entries.len() as u64 != expected && self.damage.is_empty() {
+            if entries.iter().count() as u64 != expected && self.damage.is_empty() {
                 self.damage.push(Damage {
                     segment: self.oldest,
                     at: 0,

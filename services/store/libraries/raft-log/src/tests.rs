@@ -203,6 +203,23 @@ fn is_damaged(disk: &Disk) -> bool {
 }
 
 #[test]
+fn excess_counts_bytes_and_shared_segments() {
+    let mut log = create(&Disk::default());
+    log.add_entry(1, 0, b"idle").unwrap();
+    for index in 0..40 {
+        // The record takes 1,000 bytes.
+        log.add_entry(0, index, &[7; 952]).unwrap();
+    }
+    log.commit().unwrap();
+    let reader = log.reader();
+    assert_eq!(log.segment(), 3);
+    assert_eq!(reader.excess(0, 40_000, 3), None);
+    assert_eq!(reader.excess(0, 10_000, 3), Some(29));
+    assert_eq!(reader.excess(1, 10_000, 3), None);
+    assert_eq!(reader.excess(1, 10_000, 2), Some(0));
+}
+
+#[test]
 fn a_missing_segment_is_damage() {
     let disk = Disk::default();
     long_log(&disk);
