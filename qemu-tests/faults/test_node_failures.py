@@ -18,9 +18,9 @@ from samples import MIB, bytes_of, keys_of, refused
 from small_disk import small_disk
 
 RECOVERY_TIMEOUT = 120
-LOG_ENTRIES_RETAINED = 2_048
-"""The number of log entries that a shard keeps for offline nodes
-(services/store/libraries/metadata-raft/src/group.rs)."""
+LOG_BYTES_RETAINED = 3 * MIB
+"""How much of its log a small shard keeps for offline nodes, at most
+(services/store/libraries/metadata-raft/src/retention.rs)."""
 
 
 @pytest.mark.parametrize("name", PROCESSES)
@@ -51,11 +51,11 @@ def test_node_catches_up_after_a_long_outage(cluster, report):
 
     def write(number):
         home = cluster[number % 2]
-        home.put(f"kept/{number:05}", b"%d" % number)
+        home.put(f"kept/{number:05}", bytes_of(8_000, number))
         if number % 100 == 0:
             home.put(f"large/{number:05}", bytes_of(100_000, number))
 
-    count = LOG_ENTRIES_RETAINED * 3 // 2
+    count = LOG_BYTES_RETAINED * 2 // 8_000
     start = time.monotonic()
     with ThreadPoolExecutor(8) as threads:
         list(threads.map(write, range(count)))
@@ -75,7 +75,7 @@ def test_node_catches_up_after_a_long_outage(cluster, report):
         ]
         assert listed == [*(f"kept/{number:05}" for number in range(count)), "kept/before"]
         assert keys_of(restarted.s3.list_objects_v2(Bucket="home", Prefix="gone/")) == []
-        assert restarted.get("kept/01234") == b"1234"
+        assert restarted.get("kept/00123") == bytes_of(8_000, 123)
         for number in range(0, count, 100):
             assert restarted.get(f"large/{number:05}") == bytes_of(100_000, number)
         cluster.restart(other).wait_until_serving()

@@ -94,6 +94,27 @@ pub struct LogProgress {
     pub stored: Vec<(u64, u64)>,
 }
 
+/// How far one replica of a shard is behind its leader, according to its own node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaProgress {
+    /// The number of the node.
+    pub node: u64,
+    /// The shard.
+    pub shard: u16,
+    /// The index of the last applied entry.
+    pub applied: u64,
+    /// The number of committed entries after that one. 0 if no leader has been in contact recently.
+    pub behind: u64,
+    /// While it receives a snapshot: the bytes received so far.
+    pub received_bytes: Option<u64>,
+    /// The time until it has caught up, at the recent rate.
+    pub seconds_left: Option<u64>,
+    /// The sets of voters whose majorities the shard needs: several during a change.
+    pub voters: Vec<Vec<u64>>,
+    /// Whether it has lost votes or log entries, so that it cannot be part of a majority.
+    pub has_lost_state: bool,
+}
+
 /// The backlog of the cluster, from the reports of all reachable nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backlog {

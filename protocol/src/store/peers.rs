@@ -55,8 +55,8 @@ pub enum PeersCall {
         message: RaftMessage,
     },
     /// A part of a snapshot of a shard → [`PeersAnswer::Done`], or [`PeersAnswer::Raft`] for the
-    /// last part. If either side dies half-way, the receiver drops the parts that it has, and the
-    /// next snapshot starts from the beginning.
+    /// last part and for [`SnapshotPart::Sync`]. The receiver's state changes only with the last
+    /// part.
     Snapshot {
         /// The shard.
         shard: u16,
@@ -235,6 +235,9 @@ pub enum PeersCall {
         /// If the receiver is a leader or a candidate, it steps down first.
         steps_down: bool,
     },
+    /// How far the receiver's replicas are behind → [`PeersAnswer::ReplicaProgress`]. A read. Since
+    /// release 0.4.
+    ReplicaProgress,
 }
 
 /// The state of a node's metadata disk.
@@ -285,7 +288,7 @@ pub enum SnapshotPart {
     },
     /// The last part. The receiver replaces its state with the snapshot.
     Install {
-        /// The number of [`SnapshotPart::Rows`] parts.
+        /// The number of parts between the first and this one.
         parts: u32,
         /// The sender's vote, in postcard.
         #[serde(with = "crate::bytes")]
@@ -294,6 +297,9 @@ pub enum SnapshotPart {
         #[serde(with = "crate::bytes")]
         meta: Vec<u8>,
     },
+    /// A message of a resumable transfer of the rows that differ, encoded by metadata. Replaces
+    /// [`Self::Begin`] and [`Self::Rows`] since release 0.4.
+    Sync(#[serde(with = "crate::bytes")] Vec<u8>),
 }
 
 /// Some rows of a snapshot.
@@ -395,4 +401,6 @@ pub enum PeersAnswer {
     },
     /// The response to [`PeersCall::Space`]: the receiver's own report.
     Space(SpaceReport),
+    /// The response to [`PeersCall::ReplicaProgress`].
+    ReplicaProgress(Vec<crate::backlog::ReplicaProgress>),
 }

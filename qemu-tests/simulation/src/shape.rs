@@ -30,7 +30,7 @@ pub struct Shape {
     /// The size of a segment of the Raft log. Small, so that segments are reused.
     pub segment_bytes: u64,
     /// If this is small, a follower that was offline needs a snapshot.
-    pub entries_kept_for_followers: u64,
+    pub log_bytes_per_shard: Option<u64>,
     /// The number of buckets.
     pub buckets: usize,
     /// The number of keys in each bucket.
@@ -73,7 +73,7 @@ impl Shape {
             latency_ms: pick(&[1, 5, 20, 60]),
             sync_ms_max: pick(&[1, 4, 30]),
             segment_bytes: pick(&[64 << 10, 128 << 10]),
-            entries_kept_for_followers: pick(&[8, 2_048]),
+            log_bytes_per_shard: pick(&[Some(512), None]),
             buckets: 1 + index(2),
             keys: 2 + index(4),
             clients: 2 + index(4),

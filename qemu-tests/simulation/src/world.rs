@@ -114,7 +114,7 @@ impl World {
         metadata_raft::simulation::activate(metadata_raft::simulation::Simulation {
             wait_for_disk: || Box::pin(disk::Disk::current().wait_for_sync()),
             segment_bytes: shape.segment_bytes,
-            entries_kept_for_followers: shape.entries_kept_for_followers,
+            log_bytes_per_shard: shape.log_bytes_per_shard,
         });
         WORLD.set(Some(Box::leak(Box::new(Self {
             seed,

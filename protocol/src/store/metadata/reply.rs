@@ -347,6 +347,8 @@ replies!(
             /// The position at which to continue, if more entries follow.
             next: Option<super::JournalPosition>,
         },
+        /// How far replicas are behind.
+        ReplicaProgress(Vec<crate::backlog::ReplicaProgress>),
     }
 );
 

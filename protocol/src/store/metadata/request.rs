@@ -559,5 +559,12 @@ requests!(
             /// The `next` of the previous page.
             after: Option<AfterVersion>,
         },
+        /// How far the replicas of this node and of some others are behind. Needs no quorum. Never
+        /// forwarded. Read.
+        #[reply(Vec<crate::backlog::ReplicaProgress>)]
+        GetReplicaProgress {
+            /// The numbers of the other nodes. Those that do not respond are left out.
+            others: Vec<u64>,
+        },
     }
 );

@@ -138,6 +138,7 @@ impl Operation {
             | Self::SetStanding { .. }
             | Self::Health
             | Self::Safety
+            | Self::GetReplicaProgress { .. }
             | Self::BackupTimes
             | Self::Shards
             | Self::CountLeasedReads

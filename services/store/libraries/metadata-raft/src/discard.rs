@@ -16,7 +16,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::time::Instant;
 
-/// The two generations after the current one may contain parts of a snapshot.
+/// Differs from the offset of every [`Layer`](super::overlay::Layer).
 const EMPTY_GENERATION_OFFSET: u16 = 3;
 
 impl Group {
@@ -28,7 +28,8 @@ impl Group {
     /// When a leader last contacted this replica. `None` if there is nothing to discard, or if the
     /// replica may not be discarded now.
     pub fn unused_since(&self) -> Option<Instant> {
-        let has_parts = self.incoming_snapshot.try_lock().ok()?.is_some();
+        drop(self.incoming_snapshot.try_lock().ok()?);
+        let has_parts = self.staged_at.get().is_some();
         let raft_state = self.shard.raft_state();
         let has_data = match self.is_discarded() {
             true => raft_state.purged < raft_state.applied,
@@ -81,6 +82,7 @@ impl Group {
             .discard_generation(generation.wrapping_add(EMPTY_GENERATION_OFFSET))?;
         self.drop_tables().await?;
         snapshot::remove_other_generations(&self.shard).await?;
+        self.staged_at.set(None);
         if let Some(applied) = applied {
             self.purge_through(applied.index).await?;
         }

@@ -12,6 +12,7 @@ use super::frozen::Permits;
 use super::gaps::{self, Gaps, UnwrittenRows};
 use super::merger::Merger;
 use super::queue::{Queue, Record, Urgency, Write};
+use super::retention::Activity;
 use super::superblock::Superblock;
 use super::tables::Tables;
 use super::types::LogId;
@@ -30,6 +31,9 @@ use tokio::sync::{Notify, mpsc, oneshot};
 /// The batching delay for rows that can be replayed from the log, so that a write wakes the writer
 /// thread once instead of twice.
 const LAZY_WRITE_DELAY: Duration = Duration::from_millis(50);
+
+/// The size of a row in a memtable without its key and value, in bytes.
+const MEMTABLE_ROW_BYTES: u64 = 96;
 
 /// The merge throughput of a small node, in bytes per second.
 const MERGE_BYTES_PER_SECOND: u64 = 32 << 20;
@@ -74,6 +78,7 @@ pub(crate) struct Disk {
     pub(super) gaps: RefCell<Gaps>,
     /// The permits for reads and commands on other threads.
     pub(super) permits: Permits,
+    pub(super) activity: Activity,
     #[cfg(any(test, feature = "testing"))]
     abandoned: Cell<bool>,
 }
@@ -151,6 +156,7 @@ impl Disk {
             timer_set: Cell::new(false),
             gaps: RefCell::default(),
             permits: Permits::default(),
+            activity: Activity::default(),
             #[cfg(any(test, feature = "testing"))]
             abandoned: Cell::new(false),
         });
@@ -228,6 +234,10 @@ impl Disk {
         let mut pending = self.pending.borrow_mut();
         let mut gaps = self.gaps.borrow_mut();
         for write in &writes {
+            let bytes = write.key.len() + write.value.as_ref().map_or(0, |value| value.len());
+            self.activity
+                .row_bytes
+                .update(|sum| sum + MEMTABLE_ROW_BYTES + bytes as u64);
             gaps.record_write(&write.key, write.value.is_some(), number);
             pending
                 .rows
@@ -265,13 +275,6 @@ impl Disk {
         #[cfg(any(test, feature = "testing"))]
         let _pause = pause_time();
         self.merger.flush().await.map_err(|_| writer_stopped())
-    }
-
-    /// Returns a snapshot that includes all earlier writes. Waits until the writer thread has
-    /// caught up.
-    pub(crate) async fn snapshot(self: &Rc<Self>) -> Result<fjall::Snapshot, Error> {
-        self.write_and_wait(Vec::new()).await?;
-        self.snapshot_now()
     }
 
     /// Returns a snapshot of the rows that are already in the tables.

@@ -8,6 +8,7 @@
 
 use super::disk::Disk;
 use super::gaps::{self, EmptyRange, Ranges, UnwrittenRows};
+use super::overlay::Overlay;
 use super::queue::Write;
 use super::rules;
 use super::shard::Shard;
@@ -53,6 +54,8 @@ pub struct FrozenRows {
     unwritten: UnwrittenRows,
     gaps: Arc<Ranges>,
     empty_ranges: RefCell<Vec<EmptyRange>>,
+    /// See [`Shard::patched_rows`].
+    patched: Option<Overlay>,
 }
 
 impl FrozenRows {
@@ -65,6 +68,9 @@ impl Rows for FrozenRows {
     type Value = Slice;
 
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, metadata_state::Error> {
+        if let Some(rows) = &self.patched {
+            return rows.get(key);
+        }
         let key = self.full_key(key);
         if let Some((_, value)) = self.unwritten.get(&*key) {
             return Ok(value.clone());
@@ -78,6 +84,9 @@ impl Rows for FrozenRows {
         to: &[u8],
         visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), metadata_state::Error> {
+        if let Some(rows) = &self.patched {
+            return rows.scan(from, to, visit);
+        }
         let stored = |from: &[u8], to: &[u8]| {
             let rows = self.snapshot.range::<&[u8], _>(&self.state, from..to);
             rows.map(fjall::Guard::into_inner)
@@ -135,7 +144,8 @@ impl Shard {
         read: impl FnOnce(&FrozenRows) -> Result<T, metadata_state::Error> + Send + 'static,
     ) -> Result<T, Error> {
         let permit = acquire(permits).await?;
-        let (frozen, job) = self.disk.freeze(self.state_prefix()).await?;
+        let (mut frozen, job) = self.disk.freeze(self.state_prefix()).await?;
+        frozen.patched = self.patched_rows()?;
         let guard = ReadGuard::begin(&self.disk);
         let task = run_blocking(permit, move || {
             let result = read(&frozen);
@@ -208,6 +218,7 @@ impl Disk {
             unwritten: unwritten.unwrap_or_default(),
             gaps: self.gaps.borrow().ranges(),
             empty_ranges: RefCell::default(),
+            patched: None,
         };
         Ok((frozen, self.last_job()))
     }

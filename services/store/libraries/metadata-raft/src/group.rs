@@ -6,13 +6,16 @@ use super::gate::{Gate, PromiseState};
 use super::log::Log;
 use super::marks::Mark;
 use super::network::Network;
+use super::progress::Progress;
 use super::read_leases::Grants;
-use super::serving::IncomingSnapshot;
+use super::retention::batch_entries;
 use super::shard::Shard;
-use super::snapshot::{self, Staged, View};
+use super::snapshot::{self, View};
+use super::staged::Staged;
 use super::state_machine::StateMachine;
 use super::store::{LocalNode, OtherMembers};
 use super::superblock::Superblock;
+use super::transfer::receiver::IncomingSnapshot;
 use super::types::{LogId, Peer, Proposal, Types};
 use crate::Error;
 use crate::peer_links::PeerLinks;
@@ -26,16 +29,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
-use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-/// The number of applied entries that stay in the log of a group without other members. Older ones
-/// are purged in batches of the same size.
-pub(super) const LOG_ENTRIES_KEPT: u64 = 64;
-/// The number of applied entries that stay in the log of a group with other members, so that a
-/// follower that lags by fewer entries needs no snapshot. Small in tests, so that they use
-/// snapshots.
-const LOG_ENTRIES_KEPT_FOR_FOLLOWERS: u64 = if cfg!(test) { 8 } else { 2_048 };
 /// How long a lone voter may take to become the leader at startup.
 const LONE_ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval of the leader's heartbeats, in milliseconds.
@@ -90,12 +85,14 @@ pub struct Group {
     /// When this node last received an append that was not from an outdated leader.
     pub(super) last_accepted: Cell<Option<Instant>>,
     pub(super) incoming_snapshot: Mutex<Option<IncomingSnapshot>>,
+    /// The applied index at the last part of a snapshot or at the start; `None` if no rows are staged.
+    pub(super) staged_at: Cell<Option<u64>>,
+    pub(super) progress: Progress,
     /// The read leases that this node has granted.
     pub(super) grants: Grants,
     /// The number of calls since the last [`Group::take_demand`], by the node that received them
     /// from clients.
     demand: RefCell<BTreeMap<u64, u64>>,
-    trim_task: AbortHandle,
 }
 
 impl Group {
@@ -111,12 +108,9 @@ impl Group {
         others: Rc<OtherMembers>,
     ) -> Result<Rc<Self>, Error> {
         let shard = Rc::new(Shard::open(disk, number)?);
-        // Removes the rows of a snapshot that was not received completely.
-        snapshot::remove_other_generations(&shard).await?;
+        let has_staged_rows = snapshot::recover(&shard).await?;
         let (log, state_machine) = (
-            Log {
-                shard: shard.clone(),
-            },
+            Log::new(&shard),
             StateMachine {
                 shard: shard.clone(),
             },
@@ -129,6 +123,7 @@ impl Group {
             node,
             superblock: superblock.clone(),
             stored: shard.stored.clone(),
+            replica: Rc::downgrade(&shard),
             batch: shard.batch.clone(),
             paused: shard.paused.clone(),
             transfer_term: transfer_term.clone(),
@@ -170,9 +165,9 @@ impl Group {
         shard.alone.set(alone && !is_shard_lost);
         let alone = shard.alone.clone();
         let gate = Gate::new(promise_state, Duration::from_millis(LEADER_LEASE_MS));
-        let trim_task = trim(shard.clone(), raft.clone(), alone.clone());
-        let trim_task = tokio::task::spawn_local(trim_task).abort_handle();
         Ok(Rc::new(Self {
+            staged_at: Cell::new(has_staged_rows.then(|| shard.applied_index())),
+            progress: Progress::default(),
             shard,
             raft,
             node,
@@ -191,7 +186,6 @@ impl Group {
             incoming_snapshot: Mutex::new(None),
             grants: Grants::default(),
             demand: RefCell::default(),
-            trim_task,
         }))
     }
 
@@ -314,7 +308,6 @@ impl Group {
     }
 
     pub(super) async fn close(&self) {
-        self.trim_task.abort();
         // An error means that the group has already stopped.
         let _ = self.raft.shutdown().await;
         self.shard.release_batch();
@@ -354,23 +347,6 @@ async fn become_leader(raft: &Raft<Types, StateMachine>) -> Result<(), Error> {
     );
     ready.await.map_err(raft_error)?;
     Ok(())
-}
-
-/// Keeps the log of a lone member short. openraft's own limit is meant for groups with followers
-/// that lag.
-async fn trim(shard: Rc<Shard>, raft: Raft<Types, StateMachine>, alone: Rc<Cell<bool>>) {
-    loop {
-        shard.purge_due().await;
-        let applied = shard
-            .raft_state()
-            .applied
-            .map_or(0, |applied| applied.index);
-        let upto = applied.saturating_sub(LOG_ENTRIES_KEPT);
-        if alone.get() && raft.trigger().purge_log(upto).await.is_err() {
-            // The group has stopped.
-            return;
-        }
-    }
 }
 
 impl Consensus for Group {
@@ -445,25 +421,16 @@ impl Consensus for Group {
 /// one to two seconds of random election timeout, and two round trips. A lone voter needs none of
 /// this.
 fn config(number: u16) -> Result<Config, Error> {
-    let kept_for_followers = crate::simulation::active()
-        .map_or(LOG_ENTRIES_KEPT_FOR_FOLLOWERS, |simulation| {
-            simulation.entries_kept_for_followers
-        });
     let config = Config {
         cluster_name: format!("metadata-{number}"),
         heartbeat_interval: HEARTBEAT_INTERVAL_MS,
         election_timeout_min: LEADER_LEASE_MS / 2,
         // openraft also uses this as the duration of the leader's lease.
         election_timeout_max: LEADER_LEASE_MS,
-        install_snapshot_timeout: 5 * 60 * 1_000,
         max_payload_entries: 256,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(if cfg!(test) {
-            16
-        } else {
-            LOG_ENTRIES_KEPT
-        }),
-        max_in_snapshot_log_to_keep: kept_for_followers,
-        purge_batch_size: LOG_ENTRIES_KEPT.min(kept_for_followers),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(batch_entries()),
+        // Only `retention.rs` purges the log.
+        max_in_snapshot_log_to_keep: u64::MAX,
         enable_pre_vote: Some(true),
         // Enabled after the check that this node still has all its promises (`promises.rs`).
         enable_elect: false,

@@ -28,23 +28,29 @@ mod members;
 mod merger;
 mod migration;
 mod network;
+mod overlay;
 mod peer_links;
+mod progress;
 mod promises;
 mod queue;
 mod read_leases;
 mod readmission;
 mod recovery;
 mod repair;
+mod retention;
 mod rules;
 mod serving;
 mod shard;
 pub mod simulation;
 mod snapshot;
+mod staged;
 mod state_machine;
 mod store;
 mod superblock;
 mod tables;
+mod transfer;
 mod types;
+mod window;
 mod writer;
 
 #[cfg(test)]
@@ -62,7 +68,8 @@ pub use peer_links::{BusTransport, Connect, PeerLinkError, PeerLinks, PeerTransp
 pub use read_leases::LeasePause;
 pub use rules::read;
 pub use shard::Shard;
-pub use snapshot::{CHUNK_BYTES_MAX, Snapshot, Staged, View};
+pub use snapshot::{CHUNK_BYTES_MAX, Snapshot, View};
+pub use staged::Staged;
 pub use store::{LocalNode, Store, raft_id_of};
 pub use types::Peer;
 

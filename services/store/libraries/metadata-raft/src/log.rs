@@ -11,11 +11,27 @@ use std::rc::Rc;
 
 /// The maximum size of the entries that are read at once for a follower, in bytes.
 const READ_BYTES_MAX: usize = 1 << 20;
+/// The same for a follower that is behind, whose line may be slow.
+const CATCH_UP_BYTES_MAX: usize = 64 << 10;
+/// The same for a read that does not continue the previous one. openraft finds the end of a
+/// follower's log by bisection, and sends entries with each probe.
+const PROBE_BYTES_MAX: usize = 4 << 10;
 
 /// The log of one shard.
 #[derive(Clone)]
 pub(crate) struct Log {
-    pub(crate) shard: Rc<Shard>,
+    shard: Rc<Shard>,
+    /// The index after the previous read. Each follower has its own reader.
+    next_read: Option<u64>,
+}
+
+impl Log {
+    pub(crate) fn new(shard: &Rc<Shard>) -> Self {
+        Self {
+            shard: shard.clone(),
+            next_read: None,
+        }
+    }
 }
 
 impl RaftLogReader<Types> for Log {
@@ -47,9 +63,17 @@ impl RaftLogReader<Types> for Log {
         from: u64,
         to: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        self.shard
-            .entries(from, to, READ_BYTES_MAX)
-            .map_err(io::Error::other)
+        let bytes_max = match self.next_read == Some(from) {
+            _ if from > self.shard.applied_index() => READ_BYTES_MAX,
+            true => CATCH_UP_BYTES_MAX,
+            false => PROBE_BYTES_MAX,
+        };
+        let entries = self
+            .shard
+            .entries(from, to, bytes_max)
+            .map_err(io::Error::other)?;
+        self.next_read = Some(from + entries.len() as u64);
+        Ok(entries)
     }
 }
 

@@ -2,16 +2,18 @@
 //! share the connections in [`PeerLinks`].
 //!
 //! Entries are sent without waiting for earlier responses, up to a limit, so a slow node
-//! causes no backlog here. A snapshot is sent in parts, with one part in memory at a time. It is
-//! cancelled as soon as openraft no longer needs it.
+//! causes no backlog here. A snapshot is cancelled as soon as openraft no longer needs it.
 
 use super::batch::Batch;
 use super::encoding;
 use super::full_disk::PausedNodes;
 use super::marks::Mark;
+use super::shard::Shard;
 use super::snapshot::{RaftSnapshot, Snapshot};
 use super::superblock::Superblock;
-use super::types::{LogId, Peer, SnapshotMeta, Types, Vote};
+use super::transfer::sender::{Attempt, Interruption, Transfer};
+use super::types::{LogId, Peer, Types, Vote};
+use super::window::Window;
 use crate::peer_links::{PeerLinkError, PeerLinks};
 use futures_util::stream::{Stream, StreamExt, unfold};
 use openraft::base::{BoxFuture, BoxStream};
@@ -25,12 +27,12 @@ use openraft::raft::{
     StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftTypeConfig, StorageError};
-use protocol::peers::{Chunk, PeersAnswer, PeersCall, RaftMessage, SnapshotPart};
+use protocol::peers::{PeersAnswer, PeersCall, RaftMessage};
 use protocol::release;
 use serde::{Serialize, de::DeserializeOwned};
 use std::cell::Cell;
 use std::future::Future;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -38,11 +40,9 @@ use tokio::sync::Semaphore;
 /// The minimum timeout of an append with entries. The receiver syncs its disk before it responds,
 /// and a slow receiver must not be sent the same entries again and again.
 const APPEND_TIMEOUT_MIN: Duration = Duration::from_secs(2);
-/// The timeout for one snapshot part.
-const SNAPSHOT_PART_TIMEOUT: Duration = Duration::from_secs(30);
-/// The maximum size of a snapshot part, in bytes. A part has several chunks, so that a distant node
-/// does not need a round trip for every 64 KiB.
-const PART_BYTES_MAX: usize = 1 << 20;
+/// The timeout grows by the time that an append takes at this rate, up to the maximum.
+const SLOW_LINE_BYTES_PER_MS: u64 = 16;
+const APPEND_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 /// The delay before the next attempt to reach an unreachable node. It doubles with each attempt.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 /// The maximum reconnect delay.
@@ -50,8 +50,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// The maximum number of in-flight appends from one group to one node.
 const IN_FLIGHT_MAX: usize = 16;
-/// The maximum total size of in-flight appends, in KiB. A larger append is sent alone.
-const IN_FLIGHT_KIB_MAX: u32 = 1_024;
+/// In-flight appends take shares of the [`Window`]. An append that exceeds it is sent alone.
+const WINDOW_SHARES: u32 = 1_024;
 
 /// The return type of [`RaftNetworkV2::stream_append`]: responses in the order of the requests.
 type ResponseFuture<'s> = BoxFuture<'s, Result<ResponseStream<'s>, RPCError<Types>>>;
@@ -66,6 +66,7 @@ pub(crate) struct Network {
     pub(crate) superblock: Rc<Superblock>,
     /// The last durable entry on this node.
     pub(crate) stored: Rc<Cell<Option<LogId>>>,
+    pub(crate) replica: Weak<Shard>,
     pub(crate) batch: Rc<Batch>,
     pub(crate) paused: Rc<PausedNodes>,
     /// See [`Group::transfer_term`](super::Group::transfer_term).
@@ -77,6 +78,9 @@ pub(crate) struct Connection {
     network: Network,
     target: u64,
     name: String,
+    window: Window,
+    /// The snapshot that is being sent.
+    transfer: Option<Transfer>,
 }
 
 /// An encoded append request.
@@ -101,6 +105,8 @@ impl RaftNetworkFactory<Types> for Network {
             network: self.clone(),
             target,
             name: peer.name.clone(),
+            window: Window::default(),
+            transfer: None,
         }
     }
 }
@@ -140,20 +146,39 @@ impl Connection {
         }
     }
 
+    fn check_room(&self) -> Result<(), RPCError<Types>> {
+        let has_room = self.network.paused.check(self.target);
+        has_room.map_err(|error| unreachable(&error.to_string()))
+    }
+
+    /// Keeps a follower that is far behind from filling this node's disk, or its own memory.
+    fn prepare_entries(
+        &self,
+        request: &mut AppendEntriesRequest<Types>,
+    ) -> Result<(), RPCError<Types>> {
+        let Some((first, shard)) = request.entries.first().zip(self.network.replica.upgrade())
+        else {
+            return Ok(());
+        };
+        self.check_room()?;
+        // openraft postpones a purge for as long as a follower reads the entries. After this error it
+        // purges them, and sends a snapshot.
+        if Some(first.index()) <= shard.purge_target.get() {
+            return Err(unreachable("the follower is too far behind"));
+        }
+        // A new leader announces no commit before its own first one, which may need this follower.
+        // The follower would keep all entries in memory until then.
+        request.leader_commit = request.leader_commit.max(shard.raft_state().applied);
+        Ok(())
+    }
+
     /// Encodes a request with as many of its entries as fit into a message.
     fn encode_append(
         &self,
         mut request: AppendEntriesRequest<Types>,
         option: &RPCOption,
     ) -> Result<Append, RPCError<Types>> {
-        if !request.entries.is_empty() {
-            let has_room = self.network.paused.check(self.target);
-            has_room.map_err(|error| unreachable(&error.to_string()))?;
-        }
-        let timeout = match request.entries.is_empty() {
-            true => option.soft_ttl(),
-            false => option.soft_ttl().max(APPEND_TIMEOUT_MIN),
-        };
+        self.prepare_entries(&mut request)?;
         let count = request.entries.len();
         let mut bytes = encode(&request)?;
         while bytes.len() > self.network.peer_links.payload_bytes_max() && request.entries.len() > 1
@@ -161,6 +186,13 @@ impl Connection {
             request.entries.truncate(request.entries.len() / 2);
             bytes = encode(&request)?;
         }
+        let transmission = Duration::from_millis(bytes.len() as u64 / SLOW_LINE_BYTES_PER_MS);
+        let timeout = match request.entries.is_empty() {
+            true => option.soft_ttl(),
+            false => option
+                .soft_ttl()
+                .max(APPEND_TIMEOUT_MAX.min(APPEND_TIMEOUT_MIN + transmission)),
+        };
         let before = request.prev_log_id;
         Ok(Append {
             bytes,
@@ -200,81 +232,36 @@ impl Connection {
         })
     }
 
-    /// Sends a part of a snapshot.
-    async fn send_part(
-        &self,
-        transfer: u64,
-        part: SnapshotPart,
-        timeout: Duration,
-    ) -> Result<PeersAnswer, StreamingError<Types>> {
-        let call = PeersCall::Snapshot {
-            shard: self.network.shard,
-            transfer,
-            part,
-        };
-        match self.call(&call, timeout).await {
-            Ok(response @ (PeersAnswer::Done | PeersAnswer::Raft(_))) => Ok(response),
-            Ok(other) => Err(StreamingError::from(unreachable(&describe_unexpected(
-                &other,
-            )))),
-            Err(error) => Err(StreamingError::from(unreachable(&error.to_string()))),
-        }
-    }
-
     async fn send_snapshot(
-        &self,
+        &mut self,
         vote: Vote,
         snapshot: RaftSnapshot,
-        option: &RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let Snapshot::View(mut view) = snapshot.snapshot else {
+        let Snapshot::View(view) = snapshot.snapshot else {
             let why = "cannot send a snapshot that is still being received";
             return Err(StreamingError::from(unreachable(why)));
         };
-        let transfer = crate::random_number().map_err(|error| storage_error(&error))?;
-        let part_bytes = self
-            .network
-            .peer_links
-            .payload_bytes_max()
-            .min(PART_BYTES_MAX);
-        self.send_part(transfer, SnapshotPart::Begin, SNAPSHOT_PART_TIMEOUT)
-            .await?;
-        let (mut parts, mut next) = (
-            0,
-            view.chunk().await.map_err(|error| storage_error(&error))?,
-        );
-        while let Some(first) = next.take() {
-            let mut bytes = first.len();
-            let mut chunks = vec![Chunk(first)];
-            while let Some(chunk) = view.chunk().await.map_err(|error| storage_error(&error))? {
-                bytes += chunk.len();
-                if bytes > part_bytes {
-                    next = Some(chunk);
-                    break;
-                }
-                chunks.push(Chunk(chunk));
-            }
-            let rows = SnapshotPart::Rows {
-                number: parts,
-                chunks,
-            };
-            self.send_part(transfer, rows, SNAPSHOT_PART_TIMEOUT)
-                .await?;
-            parts += 1;
-        }
-        let install = SnapshotPart::Install {
-            parts,
-            vote: encode(&vote)?,
-            meta: encode::<SnapshotMeta>(&snapshot.meta)?,
+        self.check_room()?;
+        let attempt = Attempt {
+            peer_links: &self.network.peer_links,
+            shard: self.network.shard,
+            target: self.target,
+            name: &self.name,
+            vote,
+            meta: snapshot.meta,
         };
-        let response = self.send_part(transfer, install, option.soft_ttl()).await?;
-        let PeersAnswer::Raft(bytes) = response else {
-            return Err(StreamingError::from(unreachable(
-                "the node did not install the snapshot",
-            )));
-        };
-        encoding::decode(&bytes, "response from another node")
-            .map_err(|error| StreamingError::from(network_error(&error)))
+        let sent = attempt.run(view, &mut self.transfer).await;
+        sent.map_err(|interruption| match interruption {
+            Interruption::Local(error) => storage_error(&error),
+            Interruption::Remote(why) => unreachable(&why).into(),
+            // After a timeout, openraft tries again without a delay.
+            Interruption::NeedsNewView => StreamingError::Timeout(Timeout {
+                action: RPCTypes::InstallSnapshot,
+                id: self.network.node,
+                target: self.target,
+                timeout: Duration::ZERO,
+            }),
+        })
     }
 }
 
@@ -299,16 +286,18 @@ impl RaftNetworkV2<Types> for Connection {
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         let connection = &*self;
-        let budget = Arc::new(Semaphore::new(IN_FLIGHT_KIB_MAX as usize));
+        let budget = Arc::new(Semaphore::new(WINDOW_SHARES as usize));
         let (batch, unanswered) = (connection.network.batch.clone(), Rc::new(Cell::new(0)));
         let requests = batch.pace(requests, unanswered.clone());
         let encoded = requests.then(move |request| {
             let (append, budget) = (connection.encode_append(request, &option), budget.clone());
             async move {
                 let append = append?;
-                let kib = u32::try_from(append.bytes.len() / 1024).unwrap_or(u32::MAX);
+                let shares =
+                    append.bytes.len() * WINDOW_SHARES as usize / connection.window.bytes();
+                let shares = u32::try_from(shares).unwrap_or(u32::MAX);
                 let permit = budget
-                    .acquire_many_owned(kib.clamp(1, IN_FLIGHT_KIB_MAX))
+                    .acquire_many_owned(shares.clamp(1, WINDOW_SHARES))
                     .await;
                 Ok::<_, RPCError<Types>>((append, permit))
             }
@@ -316,10 +305,9 @@ impl RaftNetworkV2<Types> for Connection {
         let sent = encoded.map(move |encoded| async move {
             let (append, _permit) = encoded?;
             let (before, last, is_complete) = (append.before, append.last, append.is_complete);
-            let result = connection
-                .append(append)
-                .await?
-                .into_stream_result(before, last);
+            let bytes = append.bytes.len();
+            let response = connection.window.measure(bytes, connection.append(append));
+            let result = response.await?.into_stream_result(before, last);
             let continues = is_complete && result.is_ok();
             Ok((result, continues))
         });
@@ -377,11 +365,11 @@ impl RaftNetworkV2<Types> for Connection {
         vote: Vote,
         snapshot: RaftSnapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = self.send_snapshot(vote, snapshot, &option) => sent,
+            sent = self.send_snapshot(vote, snapshot) => sent,
         }
     }
 
@@ -423,7 +411,7 @@ fn storage_error(error: &crate::Error) -> StreamingError<Types> {
     StreamingError::StorageError(StorageError::read_snapshot(None, why))
 }
 
-fn describe_unexpected(response: &PeersAnswer) -> String {
+pub(crate) fn describe_unexpected(response: &PeersAnswer) -> String {
     match response {
         PeersAnswer::Refused(why) => why.clone(),
         _ => "unexpected response".into(),
@@ -492,6 +480,7 @@ mod tests {
             node,
             superblock: Rc::new(Superblock::open(&directory.path().join("memory")).unwrap()),
             stored: Rc::default(),
+            replica: Weak::new(),
             batch: Rc::default(),
             paused: Rc::default(),
             transfer_term: Rc::default(),
@@ -501,6 +490,8 @@ mod tests {
             network,
             target,
             name,
+            window: Window::default(),
+            transfer: None,
         };
         let request = |index| AppendEntriesRequest {
             vote: Vote::new_committed(1, 1),

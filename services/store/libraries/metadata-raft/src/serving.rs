@@ -1,24 +1,15 @@
-//! Requests from other nodes to a group: Raft's messages, and snapshots in parts.
+//! Raft's messages from other nodes to a group.
 
 use super::encoding;
 use super::group::{Group, raft_error};
-use super::snapshot::{RaftSnapshot, Snapshot, Staged};
-use super::types::{SnapshotMeta, Types, Vote};
+use super::types::Types;
 use crate::Error;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
 };
-use protocol::peers::{Chunk, PeersAnswer, RaftMessage, SnapshotPart};
+use protocol::peers::RaftMessage;
 use serde::Serialize;
 use tokio::time::Instant;
-
-/// A snapshot that is being received.
-pub(crate) struct IncomingSnapshot {
-    transfer: u64,
-    /// The number of the next part.
-    next: u32,
-    staged: Staged,
-}
 
 impl Group {
     /// Passes a message to openraft and returns the response.
@@ -67,6 +58,9 @@ impl Group {
         self.gate.admit(&request.vote).await?;
         let received = Instant::now();
         self.last_contact.set(received);
+        if let Some(committed) = request.leader_commit {
+            self.record_leader_commit(committed.index);
+        }
         if !request.entries.is_empty() {
             self.shard.paused.check(self.node)?;
         }
@@ -83,70 +77,9 @@ impl Group {
         }
         encode(&answer)
     }
-
-    /// Stores a part of a snapshot. On return it is in the database, which applies backpressure to
-    /// the sender.
-    ///
-    /// # Errors
-    /// Same as [`Group::answer`]; also [`Error::Damaged`] if a part is missing before this one.
-    pub async fn store_snapshot_part(
-        &self,
-        transfer: u64,
-        part: SnapshotPart,
-    ) -> Result<PeersAnswer, Error> {
-        self.shard.paused.check(self.node)?;
-        // Locked until the part is processed, because no other transfer may start during an
-        // installation.
-        let mut incoming_snapshot = self.incoming_snapshot.lock().await;
-        if matches!(part, SnapshotPart::Begin) {
-            *incoming_snapshot = None;
-            let staged = Staged::begin(&self.shard).await?;
-            *incoming_snapshot = Some(IncomingSnapshot {
-                transfer,
-                next: 0,
-                staged,
-            });
-            return Ok(PeersAnswer::Done);
-        }
-        let current = incoming_snapshot
-            .as_mut()
-            .filter(|one| one.transfer == transfer);
-        let current = current.ok_or(Error::Damaged("snapshot: another transfer has started"))?;
-        match part {
-            SnapshotPart::Begin => {}
-            SnapshotPart::Rows { number, .. } if number.checked_add(1) == Some(current.next) => {}
-            SnapshotPart::Rows { number, chunks } if number == current.next => {
-                for Chunk(chunk) in chunks {
-                    current.staged.push(&chunk).await?;
-                }
-                current.next += 1;
-            }
-            SnapshotPart::Install { parts, vote, meta } if parts == current.next => {
-                let vote: Vote = encoding::decode(&vote, MESSAGE)?;
-                let meta: SnapshotMeta = encoding::decode(&meta, MESSAGE)?;
-                self.gate.admit(&vote).await?;
-                let Some(IncomingSnapshot { staged, .. }) = incoming_snapshot.take() else {
-                    return Ok(PeersAnswer::Done);
-                };
-                let snapshot = RaftSnapshot {
-                    meta,
-                    snapshot: Snapshot::Staged(staged),
-                };
-                let installed = self.raft.install_full_snapshot(vote, snapshot).await;
-                if self.is_discarded() {
-                    return Err(raft_error(
-                        "the snapshot is not newer than the discarded rows",
-                    ));
-                }
-                return Ok(PeersAnswer::Raft(encode(&installed.map_err(raft_error)?)?));
-            }
-            _ => return Err(Error::Damaged("snapshot: a part is missing")),
-        }
-        Ok(PeersAnswer::Done)
-    }
 }
 
-const MESSAGE: &str = "message from another node";
+pub(crate) const MESSAGE: &str = "message from another node";
 
 fn encode(answer: &impl Serialize) -> Result<Vec<u8>, Error> {
     postcard::to_allocvec(answer).map_err(|_| Error::Damaged("a response that cannot be encoded"))

@@ -5,19 +5,20 @@
 //! | key | value |
 //! |---|---|
 //! | shard, generation, key in the state | value in the state |
-//! | after all of these: shard, letter | `a` applied, `m` membership, `g` generation of the state; `d` discarded, `p` padding (`discard.rs`) |
+//! | after all of these: shard, letter | `a` applied, `m` membership, `g` generation of the state, `u` unfinished patch; `d` discarded, `p` padding (`discard.rs`) |
 //!
 //! Shard and generation are big-endian numbers of two bytes each. The generation changes only when
-//! a snapshot is installed: the snapshot's rows are written beside the old ones, and then one batch
-//! switches to the new generation.
+//! a snapshot is installed (`staged.rs`).
 
 use super::batch::Batch;
 use super::disk::Disk;
 use super::encoding::{decode, encode, encode_to_vec, read};
 use super::full_disk::PausedNodes;
-use super::group::LOG_ENTRIES_KEPT;
+use super::overlay::Overlay;
 use super::queue::{Record, Urgency, Write};
+use super::retention::batch_entries;
 use super::tables::bookkeeping_key;
+use super::transfer::changed_keys::ChangedKeys;
 use super::types::{Entry, LogId, Proposal, StoredMembership, Vote};
 use crate::Error;
 use fjall::Slice;
@@ -28,7 +29,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use tokio::sync::Notify;
 
 /// One shard: its cached Raft state, and access to its data on the disk. Shared by the shard's log,
@@ -49,9 +50,10 @@ pub struct Shard {
     /// The revision of the registry, as applied. Only shard 0 has one.
     revision: Cell<u64>,
     revision_changed: Notify,
-    /// Notified after every [`LOG_ENTRIES_KEPT`] applied entries, because the log may then be
-    /// purged.
-    purge_due: Notify,
+    /// The index up to which openraft was asked to purge the log.
+    pub(super) purge_target: Cell<Option<u64>>,
+    /// One for each snapshot that is being sent.
+    trackers: RefCell<Vec<Weak<RefCell<ChangedKeys>>>>,
 }
 
 /// Cached Raft state that openraft reads repeatedly.
@@ -64,6 +66,8 @@ pub(crate) struct CachedRaftState {
     pub(crate) purged: Option<LogId>,
     pub(crate) last: Option<LogId>,
     pub(crate) generation: u16,
+    /// Whether the staged changes of a snapshot are part of the state.
+    pub(crate) is_patching: bool,
     /// The number of truncations of the log since startup. An append that began before a truncation
     /// must not change [`Shard::stored`] after it.
     pub(crate) truncations: u64,
@@ -105,6 +109,7 @@ impl Shard {
             last,
             generation: read(state, &bookkeeping_key(number, b'g'), "generation")?
                 .unwrap_or_default(),
+            is_patching: state.contains_key(bookkeeping_key(number, b'u'))?,
             truncations: 0,
             tail: VecDeque::new(),
         };
@@ -119,7 +124,8 @@ impl Shard {
             batch: Rc::default(),
             revision: Cell::new(0),
             revision_changed: Notify::new(),
-            purge_due: Notify::new(),
+            purge_target: Cell::default(),
+            trackers: RefCell::default(),
         };
         shard.refresh_revision()?;
         Ok(shard)
@@ -139,9 +145,24 @@ impl Shard {
         self.revision_changed.notified().await;
     }
 
-    /// Waits until the applied index reaches the next multiple of [`LOG_ENTRIES_KEPT`].
-    pub(crate) async fn purge_due(&self) {
-        self.purge_due.notified().await;
+    /// The index of the last applied entry, or 0.
+    pub(crate) fn applied_index(&self) -> u64 {
+        self.raft_state().applied.map_or(0, |applied| applied.index)
+    }
+
+    /// Records the keys that entries change from now on, until the result is dropped.
+    pub(crate) fn track_changes(&self) -> Rc<RefCell<ChangedKeys>> {
+        let changed = Rc::default();
+        let mut trackers = self.trackers.borrow_mut();
+        trackers.retain(|tracker| tracker.strong_count() > 0);
+        trackers.push(Rc::downgrade(&changed));
+        changed
+    }
+
+    /// The rows that readers must use instead of the current generation while it is being patched.
+    pub(crate) fn patched_rows(&self) -> Result<Option<Overlay>, Error> {
+        let is_patching = self.raft_state().is_patching;
+        is_patching.then(|| Overlay::of(self)).transpose()
     }
 
     fn refresh_revision(&self) -> Result<(), Error> {
@@ -196,6 +217,10 @@ impl Shard {
                 self.disk.raise_format(command.change.format())?;
             }
             let (index, encoded) = (entry.index(), encode_to_vec(&entry)?);
+            self.disk
+                .activity
+                .log_bytes
+                .update(|sum| sum + encoded.len() as u64);
             raft_state.last = Some(entry.log_id());
             raft_state.tail.push_back((entry, encoded.len()));
             records.push(Record::Entry(index, encoded));
@@ -322,6 +347,11 @@ impl Shard {
         log_id: LogId,
         membership: Option<StoredMembership>,
     ) -> Result<(), Error> {
+        for tracker in self.trackers.borrow().iter().filter_map(Weak::upgrade) {
+            for key in writes.iter().filter_map(|write| write.key.get(4..)) {
+                tracker.borrow_mut().insert(key, log_id.index);
+            }
+        }
         writes.push(self.bookkeeping_write(b'a', Some(&log_id))?);
         if let Some(membership) = &membership {
             writes.push(self.bookkeeping_write(b'm', Some(membership))?);
@@ -334,8 +364,8 @@ impl Shard {
         }
         drop(raft_state);
         self.trim();
-        if log_id.index.is_multiple_of(LOG_ENTRIES_KEPT) {
-            self.purge_due.notify_one();
+        if log_id.index.is_multiple_of(batch_entries()) {
+            self.disk.activity.batch_applied.notify_waiters();
         }
         self.refresh_revision()
     }
@@ -348,7 +378,38 @@ impl Shard {
         applied: Option<LogId>,
         membership: &StoredMembership,
     ) -> Result<(), Error> {
+        self.replace_state(generation, false, applied, membership)
+            .await
+    }
+
+    /// Like [`Self::switch_generation`], for the current generation with its staged changes.
+    pub(crate) async fn begin_patch(
+        &self,
+        applied: Option<LogId>,
+        membership: &StoredMembership,
+    ) -> Result<(), Error> {
+        let generation = self.raft_state().generation;
+        self.replace_state(generation, true, applied, membership)
+            .await
+    }
+
+    /// Records that no staged change is left.
+    pub(crate) async fn end_patch(&self) -> Result<(), Error> {
+        let write = self.bookkeeping_write(b'u', None::<&()>)?;
+        self.disk.write_and_wait(vec![write]).await?;
+        self.raft_state.borrow_mut().is_patching = false;
+        Ok(())
+    }
+
+    async fn replace_state(
+        &self,
+        generation: u16,
+        is_patching: bool,
+        applied: Option<LogId>,
+        membership: &StoredMembership,
+    ) -> Result<(), Error> {
         let writes = vec![
+            self.bookkeeping_write(b'u', is_patching.then_some(&()))?,
             self.bookkeeping_write(b'g', Some(&generation))?,
             self.bookkeeping_write(b'a', applied.as_ref())?,
             self.bookkeeping_write(b'm', Some(membership))?,
@@ -359,6 +420,7 @@ impl Shard {
         let mut raft_state = self.raft_state.borrow_mut();
         self.is_discarded.set(false);
         raft_state.generation = generation;
+        raft_state.is_patching = is_patching;
         raft_state.applied = applied;
         raft_state.membership = membership.clone();
         drop(raft_state);
@@ -395,6 +457,9 @@ impl Rows for Shard {
     type Value = Slice;
 
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, metadata_state::Error> {
+        if let Some(rows) = self.patched_rows()? {
+            return rows.get(key);
+        }
         Ok(self.disk.get(&self.state_key(key))?)
     }
 
@@ -404,6 +469,9 @@ impl Rows for Shard {
         to: &[u8],
         visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), metadata_state::Error> {
+        if let Some(rows) = self.patched_rows()? {
+            return rows.scan(from, to, visit);
+        }
         let scanned = self
             .disk
             .scan(&self.state_key(from), &self.state_key(to), |key, value| {

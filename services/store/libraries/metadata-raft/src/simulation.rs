@@ -13,8 +13,8 @@ pub struct Simulation {
     pub wait_for_disk: fn() -> LocalBoxFuture<'static, ()>,
     /// The size of a log segment, in bytes.
     pub segment_bytes: u64,
-    /// The number of applied log entries that are kept for followers.
-    pub entries_kept_for_followers: u64,
+    /// The bytes of each shard's log that are kept for offline followers; `None` for the usual rule.
+    pub log_bytes_per_shard: Option<u64>,
 }
 
 #[cfg(feature = "simulation")]

@@ -1,24 +1,28 @@
-//! Transfer of a shard's whole state to another node. The sender reads it in chunks, and the
-//! receiver stores them beside its old state.
-//!
-//! Each side has only one part of the state in memory at a time (`network.rs`). If the receiver
-//! dies during the transfer, its old state is unchanged. Its next start or the next snapshot
-//! removes the rows that it had received.
+//! Snapshots of a shard's state, and the generations in which it is stored.
 
 use super::encoding;
+use super::overlay::{Layer, Overlay, all_keys, successor};
 use super::queue::Write;
 use super::shard::Shard;
+use super::staged::Staged;
 use super::tables::bookkeeping_key;
 use super::types::{LogId, SnapshotMeta, StoredMembership, Types};
 use crate::Error;
 use fjall::{Readable, Slice};
+use protocol::peers::Chunk as Bytes;
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// The maximum size of a chunk, in bytes. Only a chunk with a single row may be longer.
 pub const CHUNK_BYTES_MAX: usize = 64 * 1024;
 /// The number of rows that are removed at once.
 const REMOVAL_BATCH_ROWS: usize = 1_000;
+/// A view keeps all later memtables in memory, and replaced tables on the disk. So it expires when
+/// this many bytes of rows have been written, or at this age.
+const VIEW_PINNED_BYTES_MAX: u64 = 32 << 20;
+const VIEW_AGE_MAX: Duration = Duration::from_secs(600);
 
 pub(crate) type RaftSnapshot = openraft::alias::SnapshotOf<Types, Snapshot>;
 
@@ -32,42 +36,60 @@ pub enum Snapshot {
 
 /// A point-in-time view of a shard's state.
 pub struct View {
-    snapshot: fjall::Snapshot,
-    shard: Rc<Shard>,
-    prefix: [u8; 4],
-    /// The last key of the previous chunk.
-    after: Option<Slice>,
+    pub(crate) rows: Overlay,
+    pub(crate) shard: Rc<Shard>,
+    /// The key at which the next chunk begins.
+    next: Vec<u8>,
+    created: Instant,
+    row_bytes_before: u64,
 }
 
 /// A batch of state machine keys and values.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Chunk {
-    rows: Vec<(Vec<u8>, Vec<u8>)>,
+pub(crate) struct Chunk {
+    pub(crate) rows: Vec<(Bytes, Bytes)>,
+}
+
+impl Chunk {
+    pub(crate) fn push(&mut self, key: &[u8], value: &[u8]) {
+        self.rows.push((Bytes(key.to_vec()), Bytes(value.to_vec())));
+    }
 }
 
 impl View {
     /// Returns the current state.
     pub(crate) async fn of(shard: &Rc<Shard>) -> Result<Self, Error> {
-        let snapshot = shard.disk.snapshot().await?;
-        let generation = shard.raft_state().generation;
-        let prefix = prefix(shard.number, generation);
+        shard.disk.write_and_wait(Vec::new()).await?;
         Ok(Self {
-            snapshot,
+            rows: Overlay::of(shard)?,
             shard: shard.clone(),
-            prefix,
-            after: None,
+            next: Vec::new(),
+            created: Instant::now(),
+            row_bytes_before: shard.disk.activity.row_bytes.get(),
         })
+    }
+
+    /// Whether the view should be replaced by a new one.
+    pub(crate) fn is_expired(&self) -> bool {
+        let pinned = self.shard.disk.activity.row_bytes.get() - self.row_bytes_before;
+        pinned > VIEW_PINNED_BYTES_MAX || self.created.elapsed() > VIEW_AGE_MAX
     }
 
     /// Returns the last entry that is applied to this state, and the membership at that time. Both
     /// are from the same moment as the rows.
     pub(crate) fn position(&self) -> Result<(Option<LogId>, StoredMembership), Error> {
         let (state, number) = (self.shard.disk.state(), self.shard.number);
-        let applied = self.snapshot.get(state, bookkeeping_key(number, b'a'))?;
+        let applied = self
+            .rows
+            .snapshot
+            .get(state, bookkeeping_key(number, b'a'))?;
         let applied = applied
             .map(|row| encoding::decode(&row, "applied"))
             .transpose()?;
-        let members = self.snapshot.get(state, bookkeeping_key(number, b'm'))?;
+        let members = self
+            .rows
+            .snapshot
+            .get(state, bookkeeping_key(number, b'm'))?;
         let members = members
             .map(|row| encoding::decode(&row, "membership"))
             .transpose()?;
@@ -77,73 +99,26 @@ impl View {
     /// Returns the next chunk, or `None` after the last one. Reads on another thread: a chunk has
     /// hundreds of rows, and there may be many more tombstones between them.
     pub async fn chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
-        let from = match &self.after {
-            Some(after) => successor(after),
-            None => self.prefix.to_vec(),
-        };
-        let (snapshot, to) = (self.snapshot.clone(), prefix_end(self.prefix));
-        let read = self.shard.disk.spawn_read(move |state| {
-            let mut chunk = Chunk::default();
-            let (mut bytes, mut last) = (0, None);
-            for row in snapshot.range(state, from..to) {
-                let (key, value) = row.into_inner()?;
-                bytes += key.len() + value.len();
+        let (rows, range) = (self.rows.clone(), self.next.clone()..all_keys().end);
+        let read = self.shard.disk.spawn_read(move |_| {
+            let (mut chunk, mut bytes) = (Chunk::default(), 0);
+            for row in rows.layer(Layer::Current, &range) {
+                let (key, value) = row?;
+                // The lengths take about four bytes.
+                bytes += 4 + key.len() + value.len();
                 if bytes > CHUNK_BYTES_MAX && !chunk.rows.is_empty() {
                     break;
                 }
-                let state_key = key.get(4..).unwrap_or_default().to_vec();
-                chunk.rows.push((state_key, value.to_vec()));
-                last = Some(key);
+                chunk.push(&key, &value);
             }
-            let bytes = postcard::to_allocvec(&chunk);
-            let bytes = bytes.map_err(|_| Error::Damaged("a chunk that does not encode"))?;
-            Ok(last.map(|last| (bytes, last)))
+            Ok(chunk)
         });
-        let Some((bytes, last)) = read.await? else {
+        let chunk = read.await?;
+        let Some((last, _)) = chunk.rows.last() else {
             return Ok(None);
         };
-        self.after = Some(last);
-        Ok(Some(bytes))
-    }
-}
-
-/// Rows of a snapshot that is being received, in a generation that has no readers yet.
-pub struct Staged {
-    shard: Rc<Shard>,
-    generation: u16,
-}
-
-impl Staged {
-    /// Starts to receive a snapshot. Removes the rows of an earlier attempt.
-    pub(crate) async fn begin(shard: &Rc<Shard>) -> Result<Self, Error> {
-        remove_other_generations(shard).await?;
-        let generation = shard.raft_state().generation.wrapping_add(1);
-        Ok(Self {
-            shard: shard.clone(),
-            generation,
-        })
-    }
-
-    /// Stores the next chunk. On return it is in the database, which applies backpressure to the
-    /// sender.
-    pub async fn push(&mut self, chunk: &[u8]) -> Result<(), Error> {
-        let chunk: Chunk = encoding::decode(chunk, "chunk of a snapshot")?;
-        let formats = chunk
-            .rows
-            .iter()
-            .map(|(key, _)| metadata_state::format_of_row(key));
-        self.shard
-            .disk
-            .raise_format(formats.max().unwrap_or_default())?;
-        let prefix = prefix(self.shard.number, self.generation);
-        let writes = chunk.rows.into_iter().map(|(state_key, value)| {
-            let key = [&prefix, state_key.as_slice()].concat();
-            Write {
-                key: key.into(),
-                value: Some(value.into()),
-            }
-        });
-        self.shard.disk.write_and_wait(writes.collect()).await
+        self.next = successor(&last.0);
+        encoding::encode_to_vec(&chunk).map(Some)
     }
 }
 
@@ -164,23 +139,37 @@ pub(crate) async fn install(
             staged
         }
     };
-    shard
-        .switch_generation(staged.generation, meta.last_log_id, &meta.last_membership)
-        .await?;
-    remove_other_generations(shard).await
+    staged.install(meta).await
+}
+
+/// Completes an installation that was interrupted. Staged changes stay for the next transfer;
+/// returns whether there are any.
+pub(crate) async fn recover(shard: &Rc<Shard>) -> Result<bool, Error> {
+    super::staged::finish_patch(shard).await?;
+    remove_generations_except(shard, &Layer::ALL).await?;
+    let rows = Overlay::of(shard)?;
+    let has_rows = |layer| rows.layer(layer, &all_keys()).next().is_some();
+    Ok(has_rows(Layer::Staged) || has_rows(Layer::Removed))
 }
 
 /// Removes the rows of all generations except the current one.
 pub(crate) async fn remove_other_generations(shard: &Rc<Shard>) -> Result<(), Error> {
-    let current = shard.raft_state().generation;
-    let (first, last) = (prefix(shard.number, 0), prefix(shard.number, u16::MAX));
-    let current_prefix = prefix(shard.number, current);
-    remove_range(shard, first.to_vec(), current_prefix.to_vec()).await?;
-    remove_range(shard, prefix_end(current_prefix), prefix_end(last)).await
+    remove_generations_except(shard, &[Layer::Current]).await
+}
+
+async fn remove_generations_except(shard: &Rc<Shard>, kept: &[Layer]) -> Result<(), Error> {
+    let mut kept = Vec::from_iter(kept.iter().map(|layer| layer.prefix(shard.state_prefix())));
+    kept.sort_unstable();
+    let mut from = prefix(shard.number, 0).to_vec();
+    for prefix in kept {
+        remove_range(shard, from, prefix.to_vec()).await?;
+        from = prefix_end(prefix);
+    }
+    remove_range(shard, from, prefix_end(prefix(shard.number, u16::MAX))).await
 }
 
 async fn remove_range(shard: &Rc<Shard>, mut from: Vec<u8>, to: Vec<u8>) -> Result<(), Error> {
-    loop {
+    while from < to {
         let range = from.clone()..to.clone();
         let read = shard.disk.spawn_read(move |state| {
             let keys = state
@@ -199,11 +188,7 @@ async fn remove_range(shard: &Rc<Shard>, mut from: Vec<u8>, to: Vec<u8>) -> Resu
         let removals = keys.into_iter().map(|key| Write { key, value: None });
         shard.disk.write_and_wait(removals.collect()).await?;
     }
-}
-
-/// Returns the first key after `key`.
-fn successor(key: &Slice) -> Vec<u8> {
-    [key, &[0][..]].concat()
+    Ok(())
 }
 
 fn prefix(shard: u16, generation: u16) -> [u8; 4] {

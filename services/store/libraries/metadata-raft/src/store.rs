@@ -4,7 +4,7 @@ use super::data_dir::{DataDir, NodeConfig};
 use super::disk::Disk;
 use super::group::Group;
 use super::queue::Record;
-use super::{heartbeats, hung_disk};
+use super::{heartbeats, hung_disk, retention, transfer};
 use crate::Error;
 use crate::peer_links::PeerLinks;
 use protocol::cluster::NodeKey;
@@ -111,7 +111,9 @@ impl Drop for Store {
 async fn run_timers(disk: Rc<Disk>, groups: Vec<Rc<Group>>, others: Rc<OtherMembers>) {
     tokio::join!(
         heartbeats::run(&groups, &others),
-        hung_disk::watch(&disk, &groups, &others)
+        hung_disk::watch(&disk, &groups, &others),
+        retention::run(&disk, &groups),
+        transfer::receiver::remove_abandoned(&disk, &groups)
     );
 }
 

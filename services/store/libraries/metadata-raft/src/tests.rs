@@ -34,7 +34,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-fn on_one_thread<F: Future>(test: F) -> F::Output {
+pub(crate) fn on_one_thread<F: Future>(test: F) -> F::Output {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -42,7 +42,7 @@ fn on_one_thread<F: Future>(test: F) -> F::Output {
     tokio::task::LocalSet::new().block_on(&runtime, test)
 }
 
-fn open_disk(directory: &Path) -> Rc<Disk> {
+pub(crate) fn open_disk(directory: &Path) -> Rc<Disk> {
     let data_dir = DataDir::new(directory);
     let superblock = Rc::new(data_dir.superblock().unwrap());
     let config = NodeConfig {
@@ -60,13 +60,7 @@ impl StoreBuilder<Types, Log, StateMachine, TempDir> for Builder {
         let directory = tempfile::tempdir().unwrap();
         let disk = open_disk(directory.path());
         let shard = Rc::new(Shard::open(&disk, 3).unwrap());
-        Ok((
-            directory,
-            Log {
-                shard: shard.clone(),
-            },
-            StateMachine { shard },
-        ))
+        Ok((directory, Log::new(&shard), StateMachine { shard }))
     }
 }
 
@@ -115,7 +109,7 @@ fn open_bucket() -> Command {
 }
 
 /// Returns all rows of a shard's state.
-fn rows(shard: &Shard) -> MemoryStore {
+pub(crate) fn rows(shard: &impl Rows) -> MemoryStore {
     let mut store = MemoryStore::default();
     shard
         .scan(&[], &[255], &mut |key, value| {
@@ -340,8 +334,7 @@ fn installed_snapshot_has_the_same_rows() {
             last_log_id,
             last_membership,
         };
-        let shard: &Shard = to.read().await.unwrap();
-        let receiver = Rc::new(Shard::open(&shard.disk, 1).unwrap());
+        let receiver = to.shard.clone();
         snapshot::install(&receiver, &meta, Snapshot::Staged(staged))
             .await
             .unwrap();
@@ -352,7 +345,7 @@ fn installed_snapshot_has_the_same_rows() {
         expected
             .rows
             .retain(|key, _| !key.windows(name.len()).any(|part| part == name));
-        let mut received = rows(&receiver);
+        let mut received = rows(&*receiver);
         // The usage includes the object that was added after the snapshot.
         for store in [&mut expected, &mut received] {
             store.rows.retain(|key, _| key.first() != Some(&b'b'));
@@ -406,8 +399,7 @@ fn entries_are_readable_before_and_after_they_are_durable() {
         shard.append((0..10).map(blank), || {}).unwrap();
         assert_eq!(indexes(&shard, 2, 5), [2, 3, 4]);
         shard.store_applied(Vec::new(), log_id(6), None).unwrap();
-        let all_written = shard.disk.snapshot().await.unwrap();
-        drop(all_written);
+        shard.disk.write_and_wait(Vec::new()).await.unwrap();
         assert_eq!(shard.raft_state().tail.len(), 3);
         assert_eq!(indexes(&shard, 5, 9), [5, 6, 7, 8]);
         shard.truncate_after(Some(log_id(7)));
@@ -415,7 +407,7 @@ fn entries_are_readable_before_and_after_they_are_durable() {
         shard.append((8..12).map(blank), || {}).unwrap();
         assert_eq!(indexes(&shard, 0, 99), (0..12).collect::<Vec<u64>>());
         shard.purge(log_id(3));
-        drop(shard.disk.snapshot().await.unwrap());
+        shard.disk.write_and_wait(Vec::new()).await.unwrap();
         assert_eq!(indexes(&shard, 0, 99), (4..12).collect::<Vec<u64>>());
         assert_eq!(shard.entries(4, 99, 1).unwrap().len(), 1, "at least one");
         disk.close();
@@ -439,7 +431,7 @@ fn committed_index_beyond_the_log_is_ignored_at_the_start() {
             let entries = (0..5).map(|index| Entry::new_blank(log_id(index)));
             shard.save_committed(Some(log_id(committed))).unwrap();
             shard.append(entries, || {}).unwrap();
-            drop(shard.disk.snapshot().await.unwrap());
+            shard.disk.write_and_wait(Vec::new()).await.unwrap();
             disk.close();
         });
         on_one_thread(async {

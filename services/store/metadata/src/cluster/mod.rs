@@ -16,6 +16,7 @@
 //! - `rolling_restart.rs`: which node restarts next
 //! - `duties.rs`: cluster-wide singleton tasks, such as sending alerts
 //! - `health.rs`: the state of all nodes, as the operator sees it
+//! - `replica_progress.rs`: how far the replicas of the shards are behind
 //! - `damage.rs`: which objects cannot be read
 //! - `disk_rollback.rs`: how a node detects that its disk was replaced by an earlier copy
 //! - `recovery.rs`: how the survivors continue after a majority is permanently lost
@@ -30,6 +31,7 @@ pub(crate) mod health;
 pub(crate) mod joining;
 pub(crate) mod node_space;
 pub(crate) mod recovery;
+pub(crate) mod replica_progress;
 pub(crate) mod rolling_restart;
 pub(crate) mod roster;
 pub(crate) mod service_plan;

@@ -6,6 +6,7 @@
 
 use crate::cluster::damage;
 use crate::cluster::recovery;
+use crate::cluster::replica_progress;
 use crate::garbage::sweep;
 use crate::proposer::Failure;
 use crate::serving::buckets;
@@ -88,8 +89,9 @@ impl PeerService {
                 part,
             } => {
                 node_space.update_pause(group(shard)?, FRAME_BYTES_MAX);
-                let answer = group(shard)?.store_snapshot_part(transfer, part).await;
-                answer.unwrap_or_else(refused)
+                let may_patch = proposer.all_support(protocol::release::V0_4);
+                let answer = group(shard)?.store_snapshot_part(transfer, part, may_patch);
+                answer.await.unwrap_or_else(refused)
             }
             PeersCall::Ask { client, call } => {
                 let (sender, guard) = (member.raft_id, BlockGuard::Unwitnessed);
@@ -170,6 +172,9 @@ impl PeerService {
             }
             PeersCall::Safety { layout } => {
                 PeersAnswer::Safety(Box::new(self.service.health.local_safety(layout).await))
+            }
+            PeersCall::ReplicaProgress => {
+                PeersAnswer::ReplicaProgress(replica_progress::local(proposer))
             }
             PeersCall::FindObjects {
                 shard,

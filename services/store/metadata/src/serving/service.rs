@@ -7,6 +7,7 @@ use crate::cluster::duties::Duties;
 use crate::cluster::health::HealthMonitor;
 use crate::cluster::node_space::NodeSpace;
 use crate::cluster::recovery::{self, Exclusions};
+use crate::cluster::replica_progress;
 use crate::cluster::roster::Cluster;
 use crate::cluster::service_schedule::ServiceSchedule;
 use crate::error::{refused, unavailable};
@@ -159,6 +160,10 @@ impl Service {
                 Operation::Health => Reply::Overview(Box::new(safety.health)),
                 _ => Reply::Safety(Box::new(safety)),
             }));
+        }
+        if let Operation::GetReplicaProgress { others } = &call.operation {
+            let replicas = Box::pin(replica_progress::collect(&self.proposer, others)).await;
+            return self.answer_with(Ok(Reply::ReplicaProgress(replicas)));
         }
         if let Operation::NoteKeyUses { .. } | Operation::GetKeyUses { .. } = call.operation {
             let outcome = Box::pin(self.key_uses.answer(&self.proposer, &call.operation)).await;

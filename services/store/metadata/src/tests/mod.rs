@@ -12,6 +12,7 @@
     reason = "tests: a panic is the failure"
 )]
 
+mod catch_up;
 mod clock;
 mod disk_rollback;
 mod faults;
@@ -59,6 +60,7 @@ pub(crate) struct Net {
     from_ms: Cell<u64>,
     /// The maximum delay of a message, in milliseconds.
     to_ms: Cell<u64>,
+    downlink: catch_up::Downlink,
     /// The rate of calls whose connection fails before or after delivery, per thousand.
     lost: Cell<u64>,
     /// The rate of idempotent calls that are delivered twice, per thousand.
@@ -128,6 +130,7 @@ impl PeerTransport for Port {
                 }
                 _ => {}
             }
+            net.downlink.carry(node, bytes.len()).await;
             net.transmit(&self.from, node).await;
             let target = net.nodes.borrow().get(node).cloned();
             let target = target.ok_or(CallError::NotSent)?;
@@ -226,6 +229,7 @@ impl World {
                     rng: RefCell::new(TestRng(seed)),
                     from_ms: Cell::new(1),
                     to_ms: Cell::new(3),
+                    downlink: Default::default(),
                     lost: Cell::new(0),
                     duplicated: Cell::new(0),
                     ahead_ms: RefCell::default(),
