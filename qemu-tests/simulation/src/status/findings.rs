@@ -51,6 +51,7 @@ fn is_true(seen: &Observation, finding: Finding<'_>) -> bool {
 
         "no-quorum" => voters::have_no_leader(seen, finding),
         "voters-missing" => voters::are_missing(seen, finding),
+        "metadata-behind" => seen.has_answered(node()),
         "voters-changing" => voters::are_changing(seen, finding, has_other_layout),
 
         "one-copy" => actions.copies_min() == 1,

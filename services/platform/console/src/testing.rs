@@ -463,6 +463,7 @@ impl MockNode {
                 entries: Vec::new(),
                 next: None,
             }),
+            Operation::GetReplicaProgress { .. } => Ok(Reply::ReplicaProgress(Vec::new())),
             Operation::Clocks => Ok(Reply::Clocks(Vec::new())),
             Operation::CountLeasedReads => Ok(Reply::LeasedReads { count: 0 }),
             Operation::GetUploadUsage { .. } => Ok(Reply::UploadUsage {

@@ -15,10 +15,26 @@ const SWEEP_GRACE_MS: u64 = 60_000;
 /// `shards`.
 pub(crate) async fn shards(console: &Console) -> Answer {
     let shards = console.read(request::Shards).await?;
+    let others = Vec::new();
+    let replicas = console.read(request::GetReplicaProgress { others }).await?;
     let rows = shards.into_iter().map(|shard| {
-        json!({"shard": shard.number, "leader": shard.leader, "term": shard.term, "applied": shard.applied, "voters": shard.voters})
+        let own = replicas.iter().find(|one| u32::from(one.shard) == shard.number);
+        let own = own.cloned().unwrap_or_default();
+        json!({
+            "shard": shard.number, "leader": shard.leader, "term": shard.term, "applied": shard.applied, "voters": shard.voters,
+            "behind": own.behind, "received_bytes": own.received_bytes, "seconds_left": own.seconds_left,
+        })
     });
-    let columns = &["shard", "leader", "term", "applied", "voters"];
+    let columns = &[
+        "shard",
+        "leader",
+        "term",
+        "applied",
+        "voters",
+        "behind",
+        "received_bytes",
+        "seconds_left",
+    ];
     Ok(Report::Table(columns, rows.collect()))
 }
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 /// The field `cluster` of `status --json`, for a cluster without applications or extra disks.
 pub fn cluster_status(safety: &Safety) -> Value {
-    status::cluster(safety, &[], safety::assess(safety)).1
+    status::cluster(safety, &[], &[], safety::assess(safety)).1
 }
 
 /// The summary and the findings of a standalone node without a configured capacity.

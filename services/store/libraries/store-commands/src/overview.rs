@@ -92,7 +92,7 @@ fn nodes(collected: &Collected) -> Vec<Value> {
         let current = members.iter().filter(|one| one.state != MemberState::Left);
         return current.map(row).collect();
     };
-    let (_, mut rows) = status::rows(safety, members);
+    let (_, mut rows) = status::rows(safety, members, &[]);
     for row in &mut rows {
         let partitions = safety.health.layout.as_ref().map(|layout| {
             let mut holders = layout.placed.holders.iter();

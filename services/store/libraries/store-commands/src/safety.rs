@@ -8,7 +8,7 @@
 use advice::Advice;
 use copies::Copies;
 use lag::Uploads;
-use protocol::backlog::{Amount, Backlog, NodeLag};
+use protocol::backlog::{Amount, Backlog, NodeLag, ReplicaProgress};
 use protocol::block::Usage;
 use protocol::cluster::{ClusterId, GossipKey, NodeEntry, NodeKey, NodeStatus, Roster};
 use protocol::damage::Damage;
@@ -21,6 +21,7 @@ use std::collections::BTreeSet;
 pub(crate) use damage::UNREADABLE_BLOCKS;
 pub(crate) use kind::Kind;
 pub(crate) use nodes::missing_bytes;
+pub(crate) use replicas::MetadataLag;
 
 pub(crate) mod advice;
 mod copies;
@@ -28,6 +29,7 @@ mod damage;
 mod kind;
 mod lag;
 mod nodes;
+mod replicas;
 mod shards;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -201,7 +203,7 @@ pub(crate) fn has_unreachable_partitions(health: &Health) -> bool {
 
 /// Assesses the state of a cluster whose only data is in the store.
 pub(crate) fn assess(safety: &Safety) -> Assessment {
-    assess_with(safety, "data", None, &[])
+    assess_with(safety, "data", None, &[], &[])
 }
 
 /// Assesses the store. `noun` is the summary's word for the store's content. `relay_zone` is a zone
@@ -211,12 +213,14 @@ pub(crate) fn assess_with(
     noun: &str,
     relay_zone: Option<&str>,
     members: &[Member],
+    replicas: &[ReplicaProgress],
 ) -> Assessment {
     let health = &safety.health;
     let mut assessor = Assessor {
         health,
         backlog: &safety.backlog,
         members,
+        replicas,
         findings: Vec::new(),
         settled: true,
     };
@@ -272,6 +276,7 @@ struct Assessor<'a> {
     health: &'a Health,
     backlog: &'a Backlog,
     members: &'a [Member],
+    replicas: &'a [ReplicaProgress],
     findings: Vec<Finding>,
     settled: bool,
 }

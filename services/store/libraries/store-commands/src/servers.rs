@@ -199,6 +199,7 @@ mod tests {
             servers.noun(),
             None,
             &[],
+            &[],
         ))
     }
 

@@ -19,7 +19,7 @@ use console::report::{
 };
 use console::status::NodeStatus as OwnStatus;
 use console::{Console, optional_with_timeout};
-use protocol::backlog::Backlog;
+use protocol::backlog::{Backlog, ReplicaProgress};
 use protocol::cluster::{NodeEntry, NodeKey, NodeStatus};
 use protocol::damage::Damage;
 use protocol::health::{Health, NodeReport, Safety, Sealing};
@@ -97,8 +97,36 @@ impl Membership {
         }
     }
 
+    /// The progress of the replicas on all nodes that respond, unless every shard is healthy.
+    async fn replicas(&self, console: &Console) -> Vec<ReplicaProgress> {
+        let Self::Cluster(safety) = self else {
+            return Vec::new();
+        };
+        let health = &safety.health;
+        let is_healthy = health.shards.iter().all(|one| {
+            one.leader.is_some()
+                && one.current == one.voters
+                && one.voters.len() == usize::from(one.wanted)
+        });
+        if is_healthy {
+            return Vec::new();
+        }
+        let online = health.nodes.iter().filter(|node| node.silent.is_none());
+        let others = online.map(|node| node.number).collect();
+        let query = console.read(request::GetReplicaProgress { others });
+        optional_with_timeout(METADATA_TIMEOUT, query)
+            .await
+            .unwrap_or_default()
+    }
+
     /// Assesses the store. For `noun` and `relay_zone`, see [`safety::assess_with`].
-    fn assess(&self, node: &OwnStatus, noun: &str, relay_zone: Option<&str>) -> Assessment {
+    fn assess(
+        &self,
+        node: &OwnStatus,
+        noun: &str,
+        relay_zone: Option<&str>,
+        replicas: &[ReplicaProgress],
+    ) -> Assessment {
         match self {
             Self::Alone {
                 disk,
@@ -112,7 +140,9 @@ impl Membership {
                 let is_capped = backlog.nodes.iter().any(|node| node.is_capped);
                 safety::assess_single_node(node.name(), *usage, is_capped, damage.clone())
             }
-            Self::Cluster(safety) => safety::assess_with(safety, noun, relay_zone, &node.members),
+            Self::Cluster(safety) => {
+                safety::assess_with(safety, noun, relay_zone, &node.members, replicas)
+            }
             Self::Excluded(exclusion) => Assessment::of(Finding {
                 kind: Kind::new("excluded"),
                 level: Level::Unavailable,
@@ -135,6 +165,7 @@ impl Membership {
 pub(crate) struct Collected {
     pub(crate) node: OwnStatus,
     pub(crate) membership: Membership,
+    replicas: Vec<ReplicaProgress>,
     pub(crate) assessment: Assessment,
     /// The zones whose loss would lose objects. The assessment also counts the data of servers.
     pub(crate) object_losses: safety::Losses,
@@ -170,7 +201,8 @@ pub(crate) async fn collect(console: &Console) -> Result<Collected, CommandError
         node.add("disks", disks.rows().into());
     }
     let relay_zone = paths.only_relay.as_ref().map(|relay| relay.zone.as_str());
-    let store = membership.assess(&node, servers.noun(), relay_zone);
+    let replicas = membership.replicas(console).await;
+    let store = membership.assess(&node, servers.noun(), relay_zone, &replicas);
     let object_losses = store.data.clone();
     let mut assessment = applications.amend(crash_loops.amend(servers.amend(disks.amend(store))));
     assessment
@@ -185,6 +217,7 @@ pub(crate) async fn collect(console: &Console) -> Result<Collected, CommandError
     Ok(Collected {
         node,
         membership,
+        replicas,
         assessment,
         object_losses,
         servers,
@@ -252,6 +285,7 @@ pub(crate) async fn status(console: &Console) -> Answer {
     let Collected {
         mut node,
         membership,
+        replicas,
         assessment,
         ..
     } = collect(console).await?;
@@ -281,7 +315,7 @@ pub(crate) async fn status(console: &Console) -> Answer {
             }
             return Ok(node.report_after(vec![Report::Lines(verdict)], None));
         }
-        Membership::Cluster(safety) => cluster(&safety, &node.members, assessment),
+        Membership::Cluster(safety) => cluster(&safety, &node.members, &replicas, assessment),
         Membership::Unknown(reason) => {
             let line = format!("The state of the cluster is not known: {reason}");
             (vec![Report::Lines(vec![line])], json!({"unknown": reason}))
@@ -348,10 +382,11 @@ Ok(safety) => Ok(*safety?),
 pub(crate) fn cluster(
     safety: &Safety,
     members: &[Member],
+    replicas: &[ReplicaProgress],
     assessment: Assessment,
 ) -> (Vec<Report>, Value) {
     let health = &safety.health;
-    let (table, rows) = rows(safety, members);
+    let (table, rows) = rows(safety, members, replicas);
     let (state, summary) = (assessment.state(), &assessment.summary);
     let head = match assessment.level {
         Level::Unknown if !assessment.is_catching_up => summary.clone(),
@@ -428,14 +463,18 @@ fn names(health: &Health, numbers: &[u64]) -> Vec<String> {
 }
 
 /// The rows of all nodes, sorted by zone and name: for the table, and for JSON.
-pub(crate) fn rows(safety: &Safety, members: &[Member]) -> (Vec<Value>, Vec<Value>) {
+pub(crate) fn rows(
+    safety: &Safety,
+    members: &[Member],
+    replicas: &[ReplicaProgress],
+) -> (Vec<Value>, Vec<Value>) {
     let health = &safety.health;
     let nodes = health.nodes.iter();
     let mut nodes = Vec::from_iter(nodes.filter_map(|node| Some((node, health.entry(&node.key)?))));
     nodes.sort_by_key(|&(_, entry)| (&entry.zone, &entry.name));
     let rows = nodes
         .into_iter()
-        .map(|(node, entry)| row(safety, node, entry, members));
+        .map(|(node, entry)| row(safety, node, entry, members, replicas));
     rows.unzip()
 }
 
@@ -444,6 +483,7 @@ fn row(
     node: &NodeReport,
     entry: &NodeEntry,
     members: &[Member],
+    replicas: &[ReplicaProgress],
 ) -> (Value, Value) {
     let health = &safety.health;
     let member = members.iter().find(|member| member.key == node.key);
@@ -467,7 +507,8 @@ fn row(
         let [used, all] = [used, usage.capacity_bytes].map(format_bytes);
         format!("{used} of {all}")
     });
-    let fields = json!({
+    let lag = safety::MetadataLag::of(replicas, node.number);
+    let mut fields = json!({
         "zone": entry.zone, "node": entry.name, "state": state(node, entry, member), "gateway": entry.capacity_bytes == 0,
         "address": member.map_or(&entry.mesh, |member| &member.mesh), "disk": disk,
         "disk_bytes": usage.map(|usage| usage.capacity_bytes), "used_bytes": used,
@@ -488,6 +529,14 @@ fn row(
         usage.map(|one| one.free_bytes),
     );
     insert(&mut table_row, "last_seen", last_seen);
+    if let Some(lag) = lag {
+        let blocks = node.lacking_blocks.filter(|blocks| *blocks > 0);
+        let mut behind = Vec::from_iter(blocks.map(|blocks| count(blocks, "block")));
+        behind.push(count(lag.changes, "change"));
+        insert(&mut table_row, "behind", behind.join(", "));
+        let progress = json!({"changes": lag.changes, "received_bytes": lag.received_bytes, "seconds_left": lag.seconds_left});
+        insert(&mut fields, "metadata_behind", progress);
+    }
     (table_row, fields)
 }
 

@@ -333,6 +333,12 @@ export const FINDINGS = {
   "Losing zone {} would lose data: all reachable voters of shard {} are there":
     "La perte de la zone {} ferait perdre des données : tous les votants joignables du shard {} s’y trouvent",
   "Keep the nodes in {} running until a node in another zone votes": "Laissez les nœuds de {} en marche jusqu’à ce qu’un nœud d’une autre zone vote",
+  "A majority of their voters answers, so wait until these have elected a leader and caught up":
+    "Une majorité de leurs votants répond : attendez qu’ils aient élu un leader et rattrapé leur retard",
+  "If that takes too long, bring back {}": "Si cela dure trop longtemps, remettez en service {}",
+  "{} has yet to apply {} changes of metadata": "{} doit encore appliquer {} modifications des métadonnées",
+  "It has received {} so far": "Il a reçu {*} jusqu’ici",
+  "The rest takes about {}": "Le reste prendra environ {*}",
   "All of their voters answer, so a new leader is elected within seconds":
     "Tous leurs votants répondent, donc un nouveau leader sera élu en quelques secondes",
   "Run `trousseau status` again": "Relancez `trousseau status`",

@@ -3,7 +3,7 @@
 //! Data that is in only one zone while replication is in progress counts as *normal lag*. `status`
 //! reports it, but it triggers no alert.
 
-use super::{Assessor, Kind, Level, Losses};
+use super::{Assessor, Kind, Level, Losses, MetadataLag};
 use console::report::{format_bytes, format_duration_up};
 use protocol::backlog::ZoneLag;
 use protocol::cluster::{NodeKey, NodeStatus};
@@ -29,8 +29,12 @@ pub(super) struct Uploads {
 impl Assessor<'_> {
     /// How long the node has been stalled, in milliseconds.
     pub(super) fn stalled_ms(&self, key: &NodeKey) -> Option<u64> {
-        let stalled_ms = self.backlog.node(key)?.stalled_ms;
-        (stalled_ms >= STALLED_MS).then_some(stalled_ms)
+        let lag = self.backlog.node(key)?;
+        // A node accepts no log entries while it receives a snapshot.
+        let metadata = MetadataLag::of(self.replicas, self.health.node(key)?.number);
+        let is_receiving = metadata.is_some_and(|one| one.received_bytes.is_some());
+        let is_explained = is_receiving && lag.owed.age_ms < STALLED_MS;
+        (lag.stalled_ms >= STALLED_MS && !is_explained).then_some(lag.stalled_ms)
     }
 
     /// Whether the node is online, has space, and is not stalled.

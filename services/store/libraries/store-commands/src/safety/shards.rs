@@ -14,6 +14,7 @@ impl<'a> Assessor<'a> {
             .all(|one| one.leader.is_some() && one.current == one.voters);
         self.leaderless_shards();
         self.voters_behind();
+        self.replicas_behind();
         self.missing_voters();
         let mut losses = Losses {
             unknown: shards.is_empty() || shards.iter().any(|one| one.leader.is_none()),
@@ -67,6 +68,9 @@ impl<'a> Assessor<'a> {
         let remedy = match missing.is_empty() {
             true => "All of their voters answer, so a new leader is elected within seconds. Run `trousseau status` again."
                 .to_owned(),
+            false if leaderless.iter().all(|one| self.has_majority_online(one.shard)) => format!(
+                "A majority of their voters answers, so wait until these have elected a leader and caught up. If that takes too long, bring back {missing}."
+            ),
             false => format!(
                 "Bring back {missing}: more than half of the voters must reach each other.{}",
                 crate::recovery::advice(self.health)

@@ -7,6 +7,7 @@
 
 mod advice;
 mod backlog;
+mod replicas;
 
 use super::*;
 use protocol::block::Usage;
