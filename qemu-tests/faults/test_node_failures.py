@@ -232,6 +232,27 @@ def test_disk_rolled_back_to_an_old_copy_loses_nothing(report):
             cluster.restart(0).wait_until_serving()
 
 
+def test_full_node_hands_over_its_votes_and_discards_its_shards():
+    with small_disk() as disk, Cluster.of(2) as cluster:
+        full = cluster.add(zone="z2", data=disk / "data")
+        cluster.apply_layout(3)
+        full.put("small", b"in the metadata")
+        with full.without_restarts():
+            size = shutil.disk_usage(disk).free - 42 * MIB  # Leaves just under half of the reserve.
+            subprocess.run(["fallocate", "-l", str(size), disk / "filler"], check=True)
+            wait_until(lambda: "replication is paused" in full.log(), RECOVERY_TIMEOUT, "the node protects its disk")
+            cluster.assign(cluster.add(zone="z3"))
+            assert cluster[0].trousseau("layout", "apply").returncode == 0
+            wait_until(
+                lambda: len(set(re.findall(r"shard (\d): discarded", full.log()))) == SHARDS - 1,
+                RECOVERY_TIMEOUT,
+                "it keeps only the registry",
+            )
+            shards = cluster[0].run_json("status")["cluster"]["shards"]
+            assert all(len(shard["voters"]) == 3 and full.name not in shard["voters"] for shard in shards), shards
+            assert full.get("small") == b"in the metadata"
+
+
 def test_full_disk_of_a_node_does_not_block_the_others(report):
     """The full node also serves reads of blocks that it could not store. One part of its reserve
     buffers these reads, and the rest is for metadata."""

@@ -6,7 +6,7 @@
 use super::Consensus;
 use super::gate::PromiseState;
 use super::group::{Group, PROPOSE_TIMEOUT, raft_error};
-use super::queue::Write;
+use super::queue::{Record, Write};
 use super::tables::{BLOB_BYTES_MIN, bookkeeping_key};
 use super::types::{Types, Vote};
 use super::{encoding, snapshot};
@@ -85,6 +85,9 @@ impl Group {
         self.staged_at.set(None);
         if let Some(applied) = applied {
             self.purge_through(applied.index).await?;
+            // The empty state is in table files, so it replaces the entries as a snapshot does.
+            let records = vec![Record::InstallSnapshot(applied), Record::Shrink];
+            self.shard.disk.log_and_wait(self.number(), records).await?;
         }
         Ok(true)
     }

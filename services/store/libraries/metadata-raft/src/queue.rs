@@ -28,6 +28,8 @@ pub(crate) enum Record {
     Vote(Slice),
     /// A durable snapshot replaces all entries up to and including this one.
     InstallSnapshot(LogId),
+    /// Frees the segments without live entries at once.
+    Shrink,
     /// The note, which belongs to no shard and replaces the previous one.
     Note(Slice),
 }

@@ -172,6 +172,7 @@ impl Writer {
             Record::Truncate(from) => self.log.truncate(shard, from)?,
             Record::Vote(vote) => self.log.vote(shard, &vote)?,
             Record::InstallSnapshot(upto) => self.log.install_snapshot(shard, to_purged(&upto)?)?,
+            Record::Shrink => self.log.shrink()?,
             Record::Note(note) => self.log.note(&note)?,
         }
         Ok(())

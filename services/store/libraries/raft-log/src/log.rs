@@ -306,6 +306,29 @@ impl<D: Directory> Log<D> {
         Ok(self.segments() > SEGMENTS_TARGET)
     }
 
+    /// Deletes the segments that a large purge has emptied. Otherwise they would stay until further
+    /// writes have filled several segments.
+    pub fn shrink(&mut self) -> Result<(), Error> {
+        self.commit()?;
+        for segment in self.oldest..self.segment {
+            if self.oldest_live() == segment {
+                self.rewrite_oldest()?;
+            }
+        }
+        if self.oldest_live() > self.oldest {
+            // Only the checkpoint of a new segment releases old ones.
+            self.switch_segment(0)?;
+        }
+        self.remove_spares(1)
+    }
+
+    fn remove_spares(&mut self, kept: usize) -> Result<(), Error> {
+        while self.spares.len() > kept {
+            self.directory.remove(&self.spares.remove(0))?;
+        }
+        Ok(())
+    }
+
     fn purge(&mut self, shard: u16, purged: Purged) {
         let state = self.shards.entry(shard).or_default();
         if state.purged.as_ref().map(|old| old.index) >= Some(purged.index) {
@@ -431,10 +454,7 @@ impl<D: Directory> Log<D> {
             self.spares.push(segment_name(unused));
         }
         drop(index);
-        while self.spares.len() > SPARES_MAX {
-            self.directory.remove(&self.spares.remove(0))?;
-        }
-        Ok(())
+        self.remove_spares(SPARES_MAX)
     }
 }
 

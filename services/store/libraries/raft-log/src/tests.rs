@@ -288,6 +288,31 @@ fn recovery_ignores_the_cache_after_a_failed_sync() {
 }
 
 #[test]
+fn shrinking_frees_the_segments_of_a_purged_shard() {
+    for count in [100, 500] {
+        let disk = Disk::default();
+        let mut log = create(&disk);
+        for index in 0..count {
+            log.add_entry(0, index, &entry(0, index, 900)).unwrap();
+            if index % 50 == 0 {
+                log.add_entry(2, index / 50, b"stays").unwrap();
+            }
+        }
+        let purged = Purged {
+            index: count - 2,
+            id: Vec::new(),
+        };
+        log.install_snapshot(0, purged).unwrap();
+        log.shrink().unwrap();
+        assert!(disk.files().len() <= 5, "{:?}", disk.files().keys());
+        drop(log);
+        let found = contents(&open(&disk).unwrap());
+        assert_eq!(Vec::from_iter(found[&0].1.keys()), [&(count - 1)]);
+        assert_eq!(found[&2].1.len() as u64, count / 50);
+    }
+}
+
+#[test]
 fn an_idle_shard_does_not_block_segment_reuse() {
     let disk = Disk::default();
     let mut log = create(&disk);

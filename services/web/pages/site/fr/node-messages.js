@@ -350,8 +350,8 @@ export const FINDINGS = {
   "It catches up automatically when it is back": "Il rattrape automatiquement son retard à son retour",
   "After five minutes another node replaces it as a voter, if there is one":
     "Après cinq minutes, un autre nœud le remplace comme votant, s’il y en a un",
-  "Do not stop a node until all voters have been added, which takes seconds":
-    "N’arrêtez aucun nœud avant l’ajout de tous les votants, qui prend quelques secondes",
+  "Do not stop a node until all voters have been added, which takes seconds if the disks have room":
+    "N’arrêtez aucun nœud avant l’ajout de tous les votants, qui prend quelques secondes si les disques ont de la place",
   "{} of {} shards do not have their {} voters yet": "{} shards sur {} n’ont pas encore leurs {} votants",
   "Shard {} has": "Le shard {} n’a",
   "Shards {} have": "Les shards {} n’ont",

@@ -123,7 +123,7 @@ impl<'a> Assessor<'a> {
             true => (
                 Level::Degraded,
                 "few voters",
-                "Do not stop a node until all voters have been added, which takes seconds.",
+                "Do not stop a node until all voters have been added, which takes seconds if the disks have room.",
             ),
             false => (Level::Note, "", ""),
         };
