@@ -201,7 +201,7 @@ impl Buckets {
             }
             let interrupted_at = self.interrupted_at.get();
             if registry.is_leader() && (now >= due || interrupted_at >= repaired_at) {
-                match self.repair_with_functions(service).await {
+                match self.repair(service).await {
                     Err(error) => {
                         runtime::warn!("cannot check for interrupted bucket deletions: {error}")
                     }
@@ -219,22 +219,12 @@ impl Buckets {
         }
     }
 
-    /// Returns the number of buckets. Deleting functions can take long, so it holds no lock.
-    async fn repair_with_functions(&self, service: &Service) -> Result<usize, MetadataError> {
-        let (buckets, closed) = self.repair().await?;
-        for (id, name) in closed {
-            service.delete_closed_bucket(id, name.clone()).await?;
-            runtime::info!("bucket {name:?}: completed an interrupted deletion");
-        }
-        Ok(buckets)
-    }
-
     /// Finishes interrupted changes, as the leader of shard 0. No bucket can be registered between
     /// the read of the names and the reads of the other shards: this function holds the lock, and
     /// if another node has become the leader, the first change fails.
     ///
-    /// Returns the number of names, and the closed buckets that still have one.
-    async fn repair(&self) -> Result<(usize, Vec<(BucketId, String)>), MetadataError> {
+    /// Returns the number of buckets.
+    async fn repair(&self, service: &Service) -> Result<usize, MetadataError> {
         let _guard = self.lock.lock().await;
         let registry = self.proposer.read(self.proposer.registry()).await?;
         let named = registry.spawn_read(|rows| {
@@ -245,7 +235,6 @@ impl Buckets {
             Ok(named)
         });
         let named = named.await.map_err(unavailable)?;
-        let mut closed = Vec::new();
         for group in self.proposer.groups() {
             let (mut interrupted, mut unmarked) = (Vec::new(), Vec::new());
             for entry in self.list_buckets(group).await? {
@@ -255,7 +244,11 @@ impl Buckets {
                             unmarked.push((entry.bucket, entry.name));
                         }
                     }
-                    Some(_) => closed.push((entry.bucket, entry.name)),
+                    Some(_) => {
+                        let (id, name) = (entry.bucket, entry.name);
+                        service.delete_closed_bucket(id, name.clone()).await?;
+                        runtime::info!("bucket {name:?}: completed an interrupted deletion");
+                    }
                     None => interrupted.push((entry.bucket, entry.name)),
                 }
             }
@@ -271,7 +264,7 @@ impl Buckets {
                 self.register(AnyChange::MarkVersioned { id, name }).await?;
             }
         }
-        Ok((named.len(), closed))
+        Ok(named.len())
     }
 
     /// The buckets whose objects are in a shard, whichever node leads it.
