@@ -4,14 +4,14 @@
 //! The supervisor is `init` for the daemons and the orchestrator for the services. The process
 //! finds its end of the channel on descriptor 3. The supervisor first sends one [`StartupGrants`]
 //! with all descriptors. The process then sends [`ProcessMessage::Ready`] once, and
-//! [`ProcessMessage::Alive`] at least every [`HEARTBEAT_MS`]. Either side may die at any moment:
+//! [`ProcessMessage::Alive`] every one to three seconds. Either side may die at any moment:
 //! the other side sees a hang-up. A process exits when its supervisor has died.
 
 use crate::trace::Row;
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 
-/// The longest interval between two heartbeats of a process, in milliseconds.
+/// The usual interval between two heartbeats of a process, in milliseconds.
 pub const HEARTBEAT_MS: u64 = 1_000;
 /// A supervisor kills and restarts a process that has sent nothing for this long, in milliseconds.
 pub const HANG_TIMEOUT_MS: u64 = 15_000;

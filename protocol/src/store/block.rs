@@ -21,9 +21,8 @@ pub const PACKED_BYTES_MAX: usize = 64 * 1024;
 pub const WRITERS_MAX: usize = 256;
 /// The maximum number of blocks in one list of a call or an answer.
 pub const LIST_MAX: usize = 1_024;
-/// The longest wait of [`BlockCall::NextInquiry`], in milliseconds. It also delays the shutdown of
-/// the store.
-pub const INQUIRY_TIMEOUT_MS: u64 = 500;
+/// The longest wait of [`BlockCall::NextInquiry`], in milliseconds.
+pub const INQUIRY_TIMEOUT_MS: u64 = 10_000;
 
 /// The message for a node whose store reports an earlier [`Epoch`] than before, with the remedy.
 /// Nodes of the first release compare the whole text, so it never changes. Later releases show only

@@ -20,7 +20,7 @@ use protocol::schedule::Schedule;
 use protocol::start::{HEARTBEAT_MS, SupervisorMessage};
 use runtime::{PollServer, Supervisor};
 use std::os::fd::{AsFd, OwnedFd};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use supervision::{Isolation, Sandbox, StartOptions};
 
 /// The state of the loop.
@@ -58,7 +58,7 @@ impl ServiceLoop<'_> {
             let now = Instant::now();
             if heartbeat <= now {
                 supervisor.alive()?;
-                heartbeat = now + Duration::from_millis(HEARTBEAT_MS);
+                heartbeat = Instant::now() + runtime::until_tick(HEARTBEAT_MS);
             }
             self.start_due(now)?;
             self.wait(supervisor, heartbeat, stopping)?;

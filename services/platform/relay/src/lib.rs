@@ -28,7 +28,7 @@ use rustix::event::{PollFd, PollFlags};
 use rustix::io::Errno;
 use rustix::net::RecvFlags;
 use std::os::fd::{AsFd, OwnedFd};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// The service's manifest, as TOML.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
@@ -113,7 +113,7 @@ impl Server {
         loop {
             if heartbeat <= Instant::now() {
                 supervisor.alive()?;
-                heartbeat = Instant::now() + Duration::from_millis(HEARTBEAT_MS);
+                heartbeat = Instant::now() + runtime::until_tick(HEARTBEAT_MS);
             }
             let ready = self.wait(supervisor, heartbeat)?;
             while let Some((order, _)) = supervisor.order(&mut buffer)? {

@@ -218,7 +218,7 @@ impl Supervisor {
         self.send(&ProcessMessage::Ready { about }, SendFlags::empty())
     }
 
-    /// Sends a heartbeat. The service must call this at least every
+    /// Sends a heartbeat. The service must call this every one to three
     /// [`protocol::start::HEARTBEAT_MS`]. A full queue is not an error, because a supervisor that
     /// is too busy to read it has other means to see that the process is alive.
     pub fn alive(&self) -> Result<(), Error> {

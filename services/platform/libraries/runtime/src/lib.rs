@@ -33,7 +33,7 @@ mod wait;
 pub use abuse::AbuseReports;
 pub use channel::AsyncChannel;
 pub use client::{Bus, CallError, Client, Link};
-pub use clock::{since_boot_ms, unix_ms};
+pub use clock::{since_boot_ms, unix_ms, until_tick};
 pub use given::{Error, Given, Supervisor};
 pub use operator::ask_console;
 pub use poll_server::PollServer;

@@ -17,9 +17,9 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Waker};
-use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::LocalSet;
+use tokio::time::{Instant, sleep_until};
 
 /// The maximum number of concurrent calls per connection. Further calls
 /// wait in the socket.
@@ -244,7 +244,7 @@ async fn serve_connection<C: Conversation, S: Serve<C>>(
     connection.service.disconnected(&connection.session);
 }
 
-/// Sends a heartbeat every second as long as `is_healthy()` is true, until the supervisor sends
+/// Sends a heartbeat every 3 s as long as `is_healthy()` is true, until the supervisor sends
 /// `Stop`. For services without a door. [`serve`] calls it itself.
 pub async fn supervise(
     supervisor: &Supervisor,
@@ -273,14 +273,15 @@ pub async fn supervise_with_handler(
     is_healthy: impl Fn() -> bool,
     handle: impl Fn(SupervisorMessage, Vec<OwnedFd>) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let mut heartbeat = tokio::time::interval(Duration::from_millis(HEARTBEAT_MS));
+    let mut heartbeat = Instant::now();
     let supervisor_channel =
         crate::sys::watch_shared(supervisor.channel.clone()).map_err(Error::Loop)?;
     loop {
         let mut ready = tokio::select! {
             biased;
             ready = supervisor_channel.readable() => ready.map_err(Error::Loop)?,
-            _ = heartbeat.tick() => {
+            () = sleep_until(heartbeat) => {
+                heartbeat = next_heartbeat();
                 crate::heap::release();
                 if is_healthy() {
                     supervisor.alive()?;
@@ -293,7 +294,15 @@ pub async fn supervise_with_handler(
             Some((message, descriptors)) => handle(message, descriptors)?,
             None => ready.clear_ready(),
         }
+        // A trace may have begun.
+        heartbeat = heartbeat.min(next_heartbeat());
     }
+}
+
+/// Heartbeats are the only work of most idle services, so they are rare unless they carry a trace.
+fn next_heartbeat() -> Instant {
+    let intervals = if trace::is_enabled() { 1 } else { 3 };
+    Instant::now() + crate::until_tick(intervals * HEARTBEAT_MS)
 }
 
 /// The server's end of a connection, shared by its calls.

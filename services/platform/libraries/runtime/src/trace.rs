@@ -27,7 +27,7 @@ pub struct CallInProgress(Option<(Instant, Row)>);
 /// Records the start of a call: whether this process is client or server, and the call's kind,
 /// which is the first word of its `Debug` form.
 pub fn begin(side: Side, conversation: &str, kind: &dyn fmt::Debug) -> CallInProgress {
-    if !ENABLED.load(Ordering::Relaxed) {
+    if !is_enabled() {
         return CallInProgress(None);
     }
     let row = Row {
@@ -58,6 +58,11 @@ impl CallInProgress {
     }
 }
 
+/// Whether a trace is running.
+pub(crate) fn is_enabled() -> bool {
+    ENABLED.load(Ordering::Relaxed)
+}
+
 /// Starts a trace, for at most [`TRACE_MS_MAX`].
 pub(crate) fn start(for_ms: u64) {
     let now = Instant::now();
@@ -71,7 +76,7 @@ pub(crate) fn start(for_ms: u64) {
 
 /// The counts since the last report; `None` if there is no trace.
 pub(crate) fn take() -> Option<ProcessMessage> {
-    if !ENABLED.load(Ordering::Relaxed) {
+    if !is_enabled() {
         return None;
     }
     let mut counts = counts();

@@ -196,6 +196,10 @@ impl Running {
         events: &mut Vec<Event>,
         trace: &mut Option<Tracing>,
     ) -> Option<Reason> {
+        if !self.has_events() {
+            self.check_deadlines(now);
+            return None;
+        }
         self.answer_trapped_calls(now, buffer, events, trace);
         self.read_messages(now, buffer, events, trace);
         self.request_flush();
@@ -207,6 +211,13 @@ impl Running {
         self.read_log(events);
         self.lines.flush(|line| events.push(Event::Line(line)));
         Some(self.exit_reason.take().unwrap_or(reason))
+    }
+
+    /// Whether any descriptor needs attention. True after an error.
+    fn has_events(&self) -> bool {
+        let watch = |descriptor| PollFd::from_borrowed_fd(descriptor, PollFlags::IN);
+        let mut set: Vec<_> = self.descriptors().map(watch).collect();
+        poll(&mut set, Some(&Timespec::default())) != Ok(0)
     }
 
     /// Answers the system calls that the seccomp filter passes to the supervisor. The first one

@@ -82,6 +82,8 @@ impl Inquiries {
     pub(crate) async fn next(&self, client: SessionId) -> Option<Inquiry> {
         if self.client.replace(Some(client)) != Some(client) {
             self.unanswered_since.set(None);
+            // Ends the call of the previous client, which would take an inquiry with it.
+            self.queue_signal.notify_waiters();
         }
         // Requeue the inquiries that metadata fetched before it restarted.
         let fetched = self.fetched.take().into_iter();
@@ -91,16 +93,17 @@ impl Inquiries {
         self.queue.borrow_mut().extend(lost);
         let poll_timeout = Duration::from_millis(INQUIRY_TIMEOUT_MS);
         let next = async {
-            loop {
+            while self.client.get() == Some(client) {
                 if let Some(inquiry) = self.queue.borrow_mut().pop_front() {
                     let fetched = (client, inquiry.clone());
                     self.fetched.borrow_mut().push(fetched);
-                    return inquiry;
+                    return Some(inquiry);
                 }
                 self.queue_signal.notified().await;
             }
+            None
         };
-        timeout(poll_timeout, next).await.ok()
+        timeout(poll_timeout, next).await.ok().flatten()
     }
 
     /// See [`protocol::block::BlockCall::AnswerInquiry`].

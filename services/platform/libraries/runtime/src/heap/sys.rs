@@ -37,7 +37,7 @@ thread_local! {
 }
 
 /// Makes this thread cache up to `kib` KiB of freed blocks. Intended for threads that serve
-/// requests, that call [`release`] once a second, and that live as long as their process.
+/// requests, that call [`release`] regularly, and that live as long as their process.
 pub fn keep_freed(kib: usize) {
     CACHE.with(|cache| cache.bytes_max.set(kib * 1024));
 }
