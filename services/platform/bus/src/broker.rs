@@ -1,7 +1,7 @@
 //! The main loop of the bus: handles the requests of services, and cuts the connections of services
 //! that have exited.
 
-use crate::connections::Connections;
+use crate::connections::{Connections, hung_up};
 use crate::doors::Doors;
 use crate::host_names::HostNames;
 use crate::remote_nodes::{RELAY, RemoteNodes};
@@ -118,7 +118,7 @@ impl Broker {
                     self.connect_membership();
                 }
                 self.request_roster();
-                heartbeat = Instant::now() + Duration::from_millis(HEARTBEAT_MS);
+                heartbeat = Instant::now() + runtime::until_tick(HEARTBEAT_MS);
             }
             self.wait(supervisor, heartbeat)?;
             // Init sends policy updates to the bus before anyone else. Reading init's messages
@@ -271,6 +271,10 @@ impl Broker {
     /// Cuts the connections of processes that have exited. Their peers see a hang-up at once, and
     /// connect again.
     fn remove_exited(&mut self) {
+        let doors = self.doors.descriptors();
+        if !hung_up(doors.chain(self.connections.descriptors())) {
+            return;
+        }
         for server in self.doors.take_closed() {
             self.connections.cut(&server);
             if server == RELAY {

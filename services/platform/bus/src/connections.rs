@@ -167,7 +167,7 @@ impl Connections {
     /// Forgets the connections whose client has hung up, and failed outbound connections.
     pub(crate) fn remove_closed(&mut self) {
         for one in &mut self.all {
-            one.duplicates.retain(|end| !hung_up(end.as_fd()));
+            one.duplicates.retain(|end| !hung_up([end.as_fd()]));
         }
         self.all.retain(|one| !one.duplicates.is_empty());
     }
@@ -186,11 +186,12 @@ impl Connections {
     }
 }
 
-/// Whether the peer has closed the connection, or the connection has failed.
-pub(crate) fn hung_up(end: BorrowedFd<'_>) -> bool {
+/// Whether any of the connections was closed by its peer, or has failed.
+pub(crate) fn hung_up<'a>(ends: impl IntoIterator<Item = BorrowedFd<'a>>) -> bool {
     // poll(2) reports only hang-ups and errors if no event is requested.
-    let mut set = [PollFd::from_borrowed_fd(end, PollFlags::empty())];
-    poll(&mut set, Some(&Timespec::default())) == Ok(1)
+    let watch = |end| PollFd::from_borrowed_fd(end, PollFlags::empty());
+    let mut set: Vec<_> = ends.into_iter().map(watch).collect();
+    poll(&mut set, Some(&Timespec::default())).is_ok_and(|count| count > 0)
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ impl Doors {
 
     /// Removes the doors of servers that have exited, and returns their names.
     pub(crate) fn take_closed(&mut self) -> Vec<String> {
-        let ended = self.all.extract_if(.., |_, door| hung_up(door.as_fd()));
+        let ended = self.all.extract_if(.., |_, door| hung_up([door.as_fd()]));
         ended.map(|(server, _)| server).collect()
     }
 

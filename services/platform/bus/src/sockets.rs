@@ -32,8 +32,9 @@ const BACKLOG: i32 = 1_024;
 /// The time within which a peer node must acknowledge data, in milliseconds. After that the
 /// connection fails (tcp(7), TCP_USER_TIMEOUT).
 const ACK_TIMEOUT_MS: u32 = 20_000;
-/// The interval of keepalive probes on an idle connection.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval of keepalive probes on an idle connection, and of their retries.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(12);
+const KEEPALIVE_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The timeout for a loopback connection. Connecting takes longer only if something is broken.
 pub(crate) const LOOPBACK_TIMEOUT: Timespec = Timespec {
     tv_sec: 5,
@@ -277,7 +278,7 @@ fn tune_mesh_socket(socket: BorrowedFd<'_>) -> Result<(), Errno> {
     sockopt::set_tcp_user_timeout(socket, ACK_TIMEOUT_MS)?;
     sockopt::set_socket_keepalive(socket, true)?;
     sockopt::set_tcp_keepidle(socket, KEEPALIVE_INTERVAL)?;
-    sockopt::set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL)
+    sockopt::set_tcp_keepintvl(socket, KEEPALIVE_RETRY_INTERVAL)
 }
 
 /// A TCP connection over the loopback interface, to test the kernel with.

@@ -20,7 +20,11 @@ use std::time::{Duration, Instant};
 /// The minimum interval between updates of a changed view, and the longer interval that applies if
 /// only round-trip times have changed.
 const VIEW_INTERVAL_MIN: Duration = Duration::from_secs(1);
-const VIEW_INTERVAL_MAX: Duration = Duration::from_secs(60);
+const VIEW_INTERVAL_MAX: Duration = Duration::from_secs(600);
+/// The interval at which this node's addresses and the topology are checked.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+/// Pings are due this much earlier, so that they do not miss the heartbeat that wakes the bus.
+const HEARTBEAT_JITTER: Duration = Duration::from_millis(100);
 /// How long a zone must be the only relay before that is reported. A link failure looks the same
 /// until it has timed out on all nodes.
 const ONLY_RELAY_DELAY: Duration = Duration::from_secs(15);
@@ -38,6 +42,7 @@ pub(crate) struct Links {
     sent_view: Option<(View, Instant)>,
     only_relay: Option<(OnlyRelay, Instant)>,
     next_ping: Instant,
+    next_refresh: Instant,
     /// Whether the topology must be recomputed.
     is_outdated: bool,
 }
@@ -56,6 +61,7 @@ impl Links {
             sent_view: None,
             only_relay: None,
             next_ping: Instant::now(),
+            next_refresh: Instant::now(),
             is_outdated: true,
         }
     }
@@ -193,10 +199,12 @@ impl Links {
     /// Returns whether the paths may have changed.
     pub(super) fn refresh(&mut self, roster: Option<&Roster>, now: Instant) -> bool {
         if self.next_ping <= now {
-            self.next_ping = now + PING_INTERVAL;
+            self.next_ping = now + PING_INTERVAL - HEARTBEAT_JITTER;
+            self.peers.values_mut().for_each(|peer| peer.ping(now));
+        }
+        if self.next_refresh <= now {
+            self.next_refresh = now + REFRESH_INTERVAL;
             self.find_own_addresses();
-            let links = self.peers.values_mut().flat_map(Peer::links_mut);
-            links.for_each(|link| link.ping(now));
             let found = roster.and_then(|roster| self.topology.only_relay(roster));
             let since = self.only_relay.take().map_or(now, |(_, since)| since);
             self.only_relay = found.map(|found| (found, since));

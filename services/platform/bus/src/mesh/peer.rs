@@ -118,6 +118,18 @@ impl Peer {
         self.retry_soon();
     }
 
+    /// Pings the outgoing links. The member pings the others, so they need a ping from here only if
+    /// nothing else measures the round trip.
+    pub(super) fn ping(&mut self, now: Instant) {
+        let incoming = self
+            .incoming
+            .last_mut()
+            .filter(|_| self.outgoing.is_empty());
+        for link in self.outgoing.iter_mut().chain(incoming) {
+            link.ping(now);
+        }
+    }
+
     /// Reads all links, and closes those that have failed. Also returns whether any has failed.
     pub(super) fn receive(&mut self, now: Instant) -> (Vec<LinkMessage>, bool) {
         let (mut messages, before) = (Vec::new(), self.links().count());
