@@ -128,8 +128,7 @@ impl DatagramCipher {
     }
 }
 
-/// The nonces of recent datagrams. Each datagram is sent both by UDP and over a link, so it often
-/// arrives twice.
+/// The nonces of recent datagrams. Many are sent both by UDP and over a link, and arrive twice.
 #[derive(Default)]
 pub(crate) struct Duplicates(VecDeque<[u8; NONCE_BYTES]>);
 

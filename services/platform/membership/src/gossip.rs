@@ -31,6 +31,9 @@ const SUSPECT_TIMEOUT: Duration = Duration::from_secs(10);
 const ANNOUNCE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The longest interval between two announcements.
 const ANNOUNCE_INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// The interval at which foca asks responsive members for all that they know. It need not discover
+/// members that way, because the roster lists them.
+const FULL_SYNC_INTERVAL: Duration = Duration::from_secs(600);
 
 /// This node's view of the cluster.
 pub(crate) struct Gossip {
@@ -60,6 +63,9 @@ fn config() -> Config {
     config.probe_period = PROBE_INTERVAL;
     config.probe_rtt = PROBE_RTT;
     config.suspect_to_down_after = SUSPECT_TIMEOUT;
+    if let Some(announce) = &mut config.periodic_announce {
+        announce.frequency = FULL_SYNC_INTERVAL;
+    }
     if let Ok(size) = MESSAGE_BYTES_MAX.try_into() {
         config.max_packet_size = size;
     }
@@ -214,7 +220,12 @@ impl Gossip {
     /// The time of the next call to [`Gossip::tick`].
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let announce = self.announce.map(|(at, _)| at);
-        [self.timers.next(), announce].into_iter().flatten().min()
+        let has_updates = self.foca.updates_backlog() > 0;
+        let has_work = |timer: &_| has_updates || !matches!(timer, Timer::PeriodicGossip(_));
+        [self.timers.next(has_work), announce]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// The next outgoing message, with its recipient and the recipient's address.

@@ -16,6 +16,7 @@ mod identity;
 mod joining;
 mod known_paths;
 mod local_node;
+mod probes;
 mod state_file;
 #[cfg(test)]
 mod tests;
@@ -34,6 +35,7 @@ use identity::NodeId;
 use joining::Joining;
 use known_paths::KnownPaths;
 use local_node::LocalNode;
+use probes::{Outgoing, Probes, Transport};
 use protocol::channel::ReceiveBuffer;
 use protocol::cluster::{NodeKey, NodeStatus, Roster, address_of};
 use protocol::encryption::Challenge;
@@ -51,7 +53,7 @@ use state_file::{SavedState, StateFile};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use unlocking::Unlocking;
 
 /// The service's manifest, as TOML.
@@ -153,6 +155,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let mut node = Node {
         server: Some(server),
         gossip: Gossip::new(id, seed, now),
+        probes: Probes::default(),
         unlocking: Unlocking::new(key, secret, random, challenges, now),
         datagram_cipher,
         local_node,
@@ -202,6 +205,7 @@ struct Node {
     /// `None` after the bus has died, until `init` attaches the new bus's door.
     server: Option<PollServer<Membership>>,
     gossip: Gossip,
+    probes: Probes,
     unlocking: Unlocking,
     datagram_cipher: DatagramCipher,
     local_node: LocalNode,
@@ -251,7 +255,7 @@ impl Node {
         loop {
             if heartbeat <= Instant::now() {
                 supervisor.alive()?;
-                heartbeat = Instant::now() + Duration::from_millis(HEARTBEAT_MS);
+                heartbeat = Instant::now() + runtime::until_tick(HEARTBEAT_MS);
             }
             self.wait(supervisor, heartbeat)?;
             while let Some((order, mut descriptors)) = supervisor.order(&mut buffer)? {
@@ -286,7 +290,7 @@ impl Node {
             .map(|one| PollFd::from_borrowed_fd(one, PollFlags::IN))
             .chain(self.joining.iter().filter_map(Joining::poll_fd));
         let joining = self.joining.as_ref().and_then(Joining::deadline);
-        let until = [self.gossip.deadline(), joining];
+        let until = [self.gossip.deadline(), self.probes.deadline(), joining];
         let until = until.into_iter().flatten().fold(heartbeat, Instant::min);
         runtime::wait_for(all, until).map_err(Error::Poll)
     }
@@ -367,7 +371,7 @@ impl Node {
                 MembershipAnswer::Stored
             }
             MembershipCall::Datagram(datagram) => {
-                self.handle_datagram(&datagram);
+                self.handle_datagram(&datagram, Transport::Bus);
                 MembershipAnswer::Stored
             }
             MembershipCall::Addresses => {
@@ -528,13 +532,14 @@ impl Node {
             let Ok((filled, _, _)) = recvfrom(socket, &mut datagram, RecvFlags::DONTWAIT) else {
                 return;
             };
-            self.handle_datagram(datagram.get(..filled).unwrap_or_default());
+            self.handle_datagram(datagram.get(..filled).unwrap_or_default(), Transport::Udp);
         }
     }
 
-    fn handle_datagram(&mut self, datagram: &[u8]) {
+    fn handle_datagram(&mut self, datagram: &[u8], transport: Transport) {
         if let Some((sender, message)) = self.datagram_cipher.open(datagram)
-            && (!self.duplicates.is_new(datagram) || self.handle_message(sender, &message))
+            && (!self.duplicates.is_new(datagram)
+                || self.handle_message(sender, &message, transport))
         {
             return;
         }
@@ -545,7 +550,7 @@ impl Node {
     }
 
     /// Returns whether the message is valid.
-    fn handle_message(&mut self, sender: NodeKey, message: &[u8]) -> bool {
+    fn handle_message(&mut self, sender: NodeKey, message: &[u8], transport: Transport) -> bool {
         match (
             unlocking::Message::decode(message),
             &self.saved.content().roster,
@@ -555,37 +560,52 @@ impl Node {
                     .receive(sender, message, roster, Instant::now());
                 true
             }
-            _ => self.gossip.receive(sender, message),
+            _ => {
+                let known = self.gossip.state_of(&sender).map(|(id, ..)| id);
+                let identities = (known, self.gossip.own());
+                let full = self.probes.receive(sender, identities, message, transport);
+                // An unknown short form is normal after a restart, and the full one follows.
+                full.is_none_or(|full| self.gossip.receive(sender, &full))
+            }
         }
     }
 
-    /// The next outgoing message, with its recipient and the recipient's address.
-    fn take_message(&mut self) -> Option<(NodeKey, Option<SocketAddr>, Vec<u8>)> {
+    fn take_message(&mut self) -> Option<Outgoing> {
+        let on_both = |(to, address, message)| Outgoing {
+            to,
+            address,
+            message,
+            transport: Transport::Both,
+        };
         while let Some((to, message)) = self.unlocking.outgoing.pop() {
             if let Some((id, foca::State::Alive | foca::State::Suspect, _)) =
                 self.gossip.state_of(&to)
                 && !self.gossip.runs_old_release(&to)
             {
-                return Some((to, id.gossip, message.encode()));
+                return Some(on_both((to, id.gossip, message.encode())));
             }
         }
-        self.gossip.take_message()
+        match self.gossip.take_message() {
+            Some(message) => Some(self.probes.send(on_both(message), Instant::now())),
+            None => self.probes.take_retry(Instant::now()),
+        }
     }
 
-    /// Sends pending messages, each by UDP and on the bus's path, because either may be blocked. If
-    /// a socket is full, a datagram is lost, which gossip tolerates.
+    /// Sends pending messages. If a socket is full, a datagram is lost, which gossip tolerates.
     fn send(&mut self) -> Result<(), Error> {
-        while let Some((to, address, message)) = self.take_message() {
-            let sealed = self.datagram_cipher.seal(&to, &message);
+        while let Some(outgoing) = self.take_message() {
+            let (to, transport) = (outgoing.to, outgoing.transport);
+            let sealed = self.datagram_cipher.seal(&to, &outgoing.message);
             let Some(datagram) = sealed.map_err(Error::Random)? else {
                 continue;
             };
+            let address = outgoing.address.filter(|_| transport != Transport::Bus);
             let address = address.filter(|address| self.paths.may_be_at(&to, *address));
             if let (Some((socket, bound)), Some(address)) = (&self.socket, address) {
                 let address = destination_for(bound, address);
                 let _ = sendto(socket, &datagram, SendFlags::DONTWAIT, &address);
             }
-            if self.paths.reaches(&to) {
+            if (transport == Transport::Both || address.is_none()) && self.paths.reaches(&to) {
                 self.for_bus
                     .push(MembershipAnswer::Datagram { to, datagram });
             }

@@ -24,6 +24,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 /// The node with this number. All bytes of its key and of its secret have this value.
 pub(crate) fn entry(number: u8) -> NodeEntry {

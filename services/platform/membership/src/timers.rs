@@ -22,9 +22,10 @@ impl<T> Timers<T> {
         self.queue.insert((at, self.sequence), timer);
     }
 
-    /// The time of the next timer.
-    pub(crate) fn next(&self) -> Option<Instant> {
-        self.queue.keys().next().map(|(at, _)| *at)
+    /// The time of the next timer that `has_work`.
+    pub(crate) fn next(&self, has_work: impl Fn(&T) -> bool) -> Option<Instant> {
+        let next = self.queue.iter().find(|(_, timer)| has_work(timer));
+        next.map(|((at, _), _)| *at)
     }
 
     /// The next timer, if it has expired at `now`.

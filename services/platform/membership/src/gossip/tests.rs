@@ -244,11 +244,14 @@ fn non_member_sends_nothing() {
 fn forgotten_suspicion_is_resolved() {
     // In this test, the suspected member does not know of the suspicion, and the member that would
     // have declared it dead has started a new generation.
-    let mut cluster = Simulation::of(5, 6_241_019_523_180_653_936);
-    cluster.loss_percent = 12;
-    cluster.run_for(300);
+    let mut cluster = Simulation::of(5, 12);
+    cluster.run_for(30);
+    let suspicion = Update::new(cluster.nodes[4].0.own().clone(), 0, State::Suspect);
+    let Gossip { foca, runtime, .. } = &mut cluster.nodes[0].0;
+    foca.apply_many([suspicion].into_iter(), false, runtime)
+        .unwrap();
+    cluster.run_for(15);
     assert_eq!(cluster.state(4, 0), Some(State::Suspect));
-    cluster.loss_percent = 0;
     cluster.run_for(180);
     assert!(cluster.all_see_all_alive());
 }
