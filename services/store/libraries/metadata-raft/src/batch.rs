@@ -23,13 +23,16 @@ const HOLD_TIMEOUT: Duration = Duration::from_millis(2);
 /// A batch of this many entries waits for no more.
 const ENTRIES_MAX: usize = 64;
 /// How long a new commit index waits for entries with which it can be sent.
-const COMMIT_DELAY: Duration = Duration::from_millis(2);
+const COMMIT_DELAY: Duration = Duration::from_millis(50);
+/// The same for shard 0. A change of the registry waits until the followers have applied it.
+const REGISTRY_COMMIT_DELAY: Duration = Duration::from_millis(2);
 
 type Request = AppendEntriesRequest<Types>;
 
 /// The entries that the leader of one shard holds back.
 #[derive(Default)]
 pub(crate) struct Batch {
+    is_registry: bool,
     /// The number of proposals in progress, and its maximum since the last release.
     writers: Cell<usize>,
     writers_peak: Cell<usize>,
@@ -51,6 +54,13 @@ impl Drop for WriterGuard<'_> {
 }
 
 impl Batch {
+    pub(crate) fn of_shard(number: u16) -> Self {
+        Self {
+            is_registry: number == 0,
+            ..Self::default()
+        }
+    }
+
     /// Counts a proposal.
     pub(crate) fn add_writer(&self) -> WriterGuard<'_> {
         let writers = self.writers.get() + 1;
@@ -98,6 +108,10 @@ impl Batch {
     ) -> impl Stream<Item = Request> {
         let mut requests = requests.fuse();
         let mut last_sent = None;
+        let commit_delay = match self.is_registry {
+            true => REGISTRY_COMMIT_DELAY,
+            false => COMMIT_DELAY,
+        };
         let mut announcement: Option<(Request, Pin<Box<Sleep>>)> = None;
         stream::poll_fn(move |context| {
             let is_idle = self.held.get() == 0 && unanswered.get() == 0;
@@ -112,7 +126,7 @@ impl Batch {
                     }
                     (Poll::Ready(Some(request)), Some((older, _))) => *older = request,
                     (Poll::Ready(Some(request)), None) => {
-                        announcement = Some((request, Box::pin(sleep(COMMIT_DELAY))));
+                        announcement = Some((request, Box::pin(sleep(commit_delay))));
                     }
                     (Poll::Ready(None), _) => break None,
                     (Poll::Pending, Some((_, delay))) => {

@@ -121,7 +121,7 @@ impl Shard {
             alone: Rc::default(),
             is_discarded: Cell::new(state.contains_key(bookkeeping_key(number, b'd'))?),
             paused: Rc::default(),
-            batch: Rc::default(),
+            batch: Rc::new(Batch::of_shard(number)),
             revision: Cell::new(0),
             revision_changed: Notify::new(),
             purge_target: Cell::default(),
