@@ -116,8 +116,8 @@ pub enum ZoneRule {
 pub struct Report {
     /// Generated randomly when this metadata process started.
     pub life: u64,
-    /// Increases with each report of one process. The leader ignores reports that arrive out of
-    /// order.
+    /// Increases with each report of one process, unless it repeats one that was answered. The
+    /// leader ignores reports that arrive out of order.
     pub number: u64,
     /// The state of its orchestrator after it applied the answer to the previous report.
     pub here: LocalServices,

@@ -238,6 +238,14 @@ pub enum PeersCall {
     /// How far the receiver's replicas are behind → [`PeersAnswer::ReplicaProgress`]. A read. Since
     /// release 0.4.
     ReplicaProgress,
+    /// Makes the receiver execute some of the caller's last periodic calls again, such as
+    /// heartbeats → [`PeersAnswer::Repeated`]. Harmless to repeat. Since release 0.4.
+    Repeat {
+        /// One bit for each kind of call, as numbered by metadata.
+        slots: u64,
+        /// A hash of those calls and of their last answers.
+        digest: [u8; 8],
+    },
 }
 
 /// The state of a node's metadata disk.
@@ -340,6 +348,18 @@ pub struct ReadLease {
     pub for_ms: u64,
 }
 
+/// A change in an encoded answer. The bytes after the last edit stay.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Edit {
+    /// The number of unchanged bytes since the previous edit.
+    pub keep: usize,
+    /// The number of bytes to remove after them.
+    pub remove: usize,
+    /// The bytes to insert there.
+    #[serde(with = "crate::bytes")]
+    pub insert: Vec<u8>,
+}
+
 /// The answer to a [`PeersCall`].
 #[derive(Debug, Serialize, Deserialize)]
 pub enum PeersAnswer {
@@ -403,4 +423,7 @@ pub enum PeersAnswer {
     Space(SpaceReport),
     /// The response to [`PeersCall::ReplicaProgress`].
     ReplicaProgress(Vec<crate::backlog::ReplicaProgress>),
+    /// The response to [`PeersCall::Repeat`]: for each call, the edits of its last answer. The
+    /// caller must send a call in full if its item is `None` or missing.
+    Repeated(Vec<Option<Vec<Edit>>>),
 }

@@ -138,8 +138,13 @@ impl Proposer {
         &self.store
     }
 
-    pub(crate) fn peer_links(&self) -> &PeerLinks {
+    pub(crate) fn peer_links(&self) -> &Rc<PeerLinks> {
         &self.peer_links
+    }
+
+    /// See [`PeerLinks::tick`].
+    pub(crate) fn tick(&self, interval: Duration) -> tokio::time::Sleep {
+        self.peer_links.tick(interval)
     }
 
     /// The newest roster that this node knows.

@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 /// How long a lone voter may take to become the leader at startup.
 const LONE_ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// The interval of the leader's heartbeats, in milliseconds.
+/// The shortest interval of the leader's heartbeats, in milliseconds.
 pub(super) const HEARTBEAT_INTERVAL_MS: u64 = 500;
 /// The duration of the leader's lease, in milliseconds. Followers elect no other leader for this
 /// long after the last message from the leader. Until then the leader may answer reads without

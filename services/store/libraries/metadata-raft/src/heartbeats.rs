@@ -1,33 +1,69 @@
-//! One timer for the heartbeats of all groups, so that they share packets.
+//! One timer for the heartbeats of all groups, so that they share a message (`repeats.rs`).
 //!
 //! openraft's own timer wakes each group ten times per second, which would be most of an idle
-//! cluster's CPU time. It runs only in groups that may need an election.
+//! cluster's CPU time. It runs only in groups in which this node may have to stand for election.
 
 use super::group::{Group, HEARTBEAT_INTERVAL_MS};
+use super::members::{is_reachable, voter_sets};
+use super::peer_links::PeerLinks;
 use super::store::OtherMembers;
 use futures_util::FutureExt;
+use openraft::Instant as _;
+use openraft::async_runtime::WatchReceiver;
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::time::Instant;
 
-const INTERVAL: Duration = Duration::from_millis(HEARTBEAT_INTERVAL_MS);
-/// A follower starts its election timer at the first check after this much silence. That is long
-/// before the leader's lease expires.
-const SILENCE_MAX: Duration = Duration::from_millis(HEARTBEAT_INTERVAL_MS * 3 / 2);
+/// The interval of the checks, and of the heartbeats that [`Group::needs_early_heartbeat`].
+const SHORT_INTERVAL: Duration = Duration::from_millis(HEARTBEAT_INTERVAL_MS);
+/// The usual interval of heartbeats.
+const INTERVAL: Duration = Duration::from_millis(HEARTBEAT_INTERVAL_MS * 2);
+/// A follower starts its election timer at the first check after this much silence. That is before
+/// the leader's lease expires.
+const SILENCE_MAX: Duration = Duration::from_millis(HEARTBEAT_INTERVAL_MS * 5 / 2);
 
 /// Runs until the task is aborted.
-pub(crate) async fn run(groups: &[Rc<Group>], others: &OtherMembers) {
+pub(crate) async fn run(groups: &[Rc<Group>], others: &OtherMembers, links: &PeerLinks) {
     others.wait().await;
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        let due_at = links.tick(INTERVAL).deadline();
+        links.tick(SHORT_INTERVAL).await;
+        let is_due = due_at <= Instant::now();
         for group in groups.iter().filter(|group| !group.is_alone()) {
             let leads = group.raft.is_leader();
-            if leads {
+            if leads && (is_due || group.needs_early_heartbeat()) {
                 // A group whose queue is full must not delay the others.
                 let _ = group.raft.trigger().heartbeat().now_or_never();
             }
-            let last_accepted = group.last_accepted.get();
-            let follows = last_accepted.is_some_and(|time| time.elapsed() < SILENCE_MAX);
-            group.raft.runtime_config().tick(!leads && !follows);
+            let needs_timer = !leads && group.may_need_election();
+            group.raft.runtime_config().tick(needs_timer);
         }
+    }
+}
+
+impl Group {
+    /// Whether the last heartbeat has missed the majority or a reachable member, or there are read
+    /// leases. Those last only for the rest of the leader's lease.
+    fn needs_early_heartbeat(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let has_missed_member = metrics.heartbeat.iter().flatten().any(|(id, at)| {
+            let is_late = at.is_some_and(|at| at.elapsed() >= INTERVAL);
+            *id != self.node && is_late && is_reachable(&metrics, *id)
+        });
+        let confirmed = metrics.last_quorum_acked;
+        has_missed_member
+            || confirmed.is_none_or(|at| at.elapsed() >= INTERVAL)
+            || self.grants.has_valid_lease()
+    }
+
+    /// Whether this node is a voter whose leader is silent.
+    fn may_need_election(&self) -> bool {
+        let last_accepted = self.last_accepted.get();
+        if last_accepted.is_some_and(|time| time.elapsed() < SILENCE_MAX) {
+            return false;
+        }
+        let sets = voter_sets(&self.raft.metrics().borrow_watched());
+        sets.iter().any(|voters| voters.contains(&self.node))
     }
 }

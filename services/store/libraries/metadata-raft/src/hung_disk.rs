@@ -6,23 +6,29 @@
 
 use super::disk::Disk;
 use super::group::Group;
+use super::peer_links::PeerLinks;
 use super::store::OtherMembers;
 use crate::Error;
 use openraft::async_runtime::WatchReceiver;
 use std::rc::Rc;
 use std::time::Duration;
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The disk counts as hung if a log write is still incomplete after this many further checks.
 /// Counting checks instead of time ignores periods in which the whole process did not run.
-const CHECKS_MAX: u32 = 8;
+const CHECKS_MAX: u32 = 4;
 
 /// Watches the disk until the task is aborted.
-pub(crate) async fn watch(disk: &Disk, groups: &[Rc<Group>], others: &OtherMembers) {
+pub(crate) async fn watch(
+    disk: &Disk,
+    groups: &[Rc<Group>],
+    others: &OtherMembers,
+    links: &PeerLinks,
+) {
     others.wait().await;
     let (mut oldest, mut checks) = (None, 0_u32);
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        links.tick(CHECK_INTERVAL).await;
         let previous = std::mem::replace(&mut oldest, disk.oldest_awaited_job());
         checks = match oldest.is_some() && oldest == previous {
             true => checks.saturating_add(1),

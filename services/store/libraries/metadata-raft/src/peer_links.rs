@@ -7,6 +7,7 @@
 
 use crate::first_release;
 use crate::raft_id_of;
+use crate::repeats::{self, Repeats};
 use futures_util::future::LocalBoxFuture;
 use protocol::cluster::Roster;
 use protocol::membership::Member;
@@ -18,7 +19,7 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep, sleep_until};
 
 /// How long calls to a node fail immediately after the node could not be reached.
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
@@ -116,6 +117,9 @@ pub struct PeerLinks {
     releases: RefCell<HashMap<u64, u32>>,
     /// The assumed release of a node that gossip has not reported yet.
     assumed_release: Cell<u32>,
+    pub(crate) repeats: Repeats,
+    /// The time from which [`Self::tick`] counts.
+    created: Instant,
 }
 
 /// Why a call got no response.
@@ -144,6 +148,8 @@ impl PeerLinks {
             paused: RefCell::default(),
             releases: RefCell::default(),
             assumed_release: Cell::new(release::FIRST),
+            repeats: Repeats::default(),
+            created: Instant::now(),
         }
     }
 
@@ -174,11 +180,13 @@ impl PeerLinks {
         known.unwrap_or(self.assumed_release.get())
     }
 
-    /// Whether the node with this name runs the first release, as far as this is known.
-    fn runs_first_release(&self, node: &str) -> bool {
+    /// Like [`Self::release_of`], for the node with this name.
+    fn release_at(&self, node: &str) -> u32 {
         let roster = self.roster.borrow();
         let entry = roster.as_ref().and_then(|roster| roster.named(node));
-        entry.is_none_or(|entry| self.release_of(raft_id_of(&entry.key)) == release::FIRST)
+        entry.map_or(release::FIRST, |entry| {
+            self.release_of(raft_id_of(&entry.key))
+        })
     }
 
     /// Like [`Self::release_of`], but `None` until gossip has reported the release.
@@ -216,6 +224,14 @@ impl PeerLinks {
         self.assumed_release.set(release);
     }
 
+    /// Waits for the next multiple of `interval` since this process started. Tasks that wait with
+    /// this function share their wake-ups, and their periodic calls share a message.
+    pub fn tick(&self, interval: Duration) -> Sleep {
+        let now = Instant::now();
+        let past_ns = (now - self.created).as_nanos() % interval.as_nanos();
+        sleep_until(now + interval - Duration::from_nanos(past_ns as u64))
+    }
+
     /// The maximum payload size of a message, in bytes.
     pub fn payload_bytes_max(&self) -> usize {
         // A generous allowance for the message envelope.
@@ -225,7 +241,7 @@ impl PeerLinks {
 
     /// Sends a call to the node with this name, and waits for the response for at most `timeout`.
     pub async fn call(
-        &self,
+        self: &Rc<Self>,
         node: &str,
         call: &PeersCall,
         timeout: Duration,
@@ -236,26 +252,41 @@ impl PeerLinks {
         }
         // Most calls are Raft messages, which are the same in all releases.
         let is_forwarded = matches!(call, PeersCall::Ask { .. } | PeersCall::Bring { .. });
-        let translated = match is_forwarded && self.runs_first_release(node) {
+        let translated = match is_forwarded && self.release_at(node) == release::FIRST {
             true => first_release::translate_call(call),
             false => None,
         };
         let call = translated.as_ref().unwrap_or(call);
-        match tokio::time::timeout(timeout, self.transport.ask(node, call)).await {
-            Ok(Ok(answer)) => {
+        let periodic = repeats::periodic(call).filter(|_| self.release_at(node) >= release::V0_4);
+        let sent = async {
+            match periodic {
+                Some(periodic) => Box::pin(self.send_periodic(node, call, periodic)).await,
+                None => self.send(node, call).await,
+            }
+        };
+        let answer = tokio::time::timeout(timeout, sent).await;
+        answer.map_err(|_| {
+            let ms = timeout.as_millis();
+            PeerLinkError::Lost(format!("node {node}: no response within {ms} ms"))
+        })?
+    }
+
+    /// Sends one message, and waits for its response without a time limit.
+    pub(crate) async fn send(
+        &self,
+        node: &str,
+        call: &PeersCall,
+    ) -> Result<PeersAnswer, PeerLinkError> {
+        match self.transport.ask(node, call).await {
+            Ok(answer) => {
                 self.paused.borrow_mut().remove(node);
                 Ok(answer)
             }
             // The node has received the call, or may have received it.
-            Ok(Err(CallError::Lost)) => Err(PeerLinkError::Lost(format!(
-                "node {node}: {}",
-                CallError::Lost
-            ))),
-            Err(_) => Err(PeerLinkError::Lost(format!(
-                "node {node}: no response within {} ms",
-                timeout.as_millis()
-            ))),
-            Ok(Err(error)) => {
+            Err(error @ CallError::Lost) => {
+                Err(PeerLinkError::Lost(format!("node {node}: {error}")))
+            }
+            Err(error) => {
                 let why = format!("node {node}: {error}");
                 if error != CallError::TooLong {
                     let until = Instant::now() + RECONNECT_DELAY;

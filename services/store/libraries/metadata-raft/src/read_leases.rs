@@ -66,6 +66,11 @@ impl Drop for LeasePause<'_> {
 }
 
 impl Grants {
+    pub(super) fn has_valid_lease(&self) -> bool {
+        let now = Instant::now();
+        self.expiries.borrow().values().any(|until| now < *until)
+    }
+
     fn pause(&self, bucket: Option<BucketId>) -> LeasePause<'_> {
         let (mut pauses, now) = (self.pauses.borrow_mut(), Instant::now());
         if !pauses.contains_key(&bucket) {

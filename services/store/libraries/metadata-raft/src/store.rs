@@ -109,9 +109,12 @@ impl Drop for Store {
 }
 
 async fn run_timers(disk: Rc<Disk>, groups: Vec<Rc<Group>>, others: Rc<OtherMembers>) {
+    let Some(links) = groups.first().map(|group| &group.peer_links) else {
+        return;
+    };
     tokio::join!(
-        heartbeats::run(&groups, &others),
-        hung_disk::watch(&disk, &groups, &others),
+        heartbeats::run(&groups, &others, links),
+        hung_disk::watch(&disk, &groups, &others, links),
         retention::run(&disk, &groups),
         transfer::receiver::remove_abandoned(&disk, &groups)
     );

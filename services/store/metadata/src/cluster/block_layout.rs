@@ -107,7 +107,7 @@ impl BlockLayout {
                 }
                 Err(_) => {}
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            self.proposer.tick(POLL_INTERVAL).await;
         }
     }
 

@@ -130,12 +130,10 @@ impl RollbackDetector {
             let is_unverified = self
                 .groups()
                 .any(|group| group.promise_state() == PromiseState::Unverified);
-            sleep(if is_unverified {
-                STARTUP_INTERVAL
-            } else {
-                SEND_INTERVAL
-            })
-            .await;
+            match is_unverified {
+                true => sleep(STARTUP_INTERVAL).await,
+                false => self.proposer.tick(SEND_INTERVAL).await,
+            }
         }
     }
 

@@ -21,7 +21,7 @@ const RETENTION: Duration = Duration::from_secs(60);
 pub(crate) async fn run(service: &Service) {
     service.proposer.store().wait_for_other_members().await;
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        service.proposer.tick(CHECK_INTERVAL).await;
         // Release 0.3 would take a discarded replica for a complete one.
         if service.proposer.all_support(release::V0_4)
             && let Err(error) = discard_all(service).await

@@ -20,7 +20,7 @@ use runtime::{CallError, Client, Link};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout_at};
 
 /// The interval at which this node checks the applied roster. Its own changes are sent at once.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -165,7 +165,7 @@ impl Cluster {
             call: request::Roster.into(),
         };
         for turn in 0_usize.. {
-            sleep(CATCH_UP_INTERVAL).await;
+            self.proposer.tick(CATCH_UP_INTERVAL).await;
             // A node without a replica polls anyway: see `newest`.
             let has_replica = matches!(self.applied(), Ok(Some(_)));
             let is_following = registry.has_recent_contact() && !registry.is_paused();
@@ -252,7 +252,8 @@ impl Cluster {
 
     /// Waits until the roster has changed, or for [`POLL_INTERVAL`].
     async fn wait_for_change(&self) {
-        let _ = timeout(POLL_INTERVAL, self.changed.notified()).await;
+        let next_tick = self.proposer.tick(POLL_INTERVAL).deadline();
+        let _ = timeout_at(next_tick, self.changed.notified()).await;
     }
 
     /// Updates this node's roster entry if the node belongs to the cluster and the entry is missing
@@ -321,7 +322,7 @@ impl Cluster {
                 self.proposer.peer_links().learn_releases(&members);
                 self.proposer.save_releases().await;
             }
-            sleep(POLL_INTERVAL).await;
+            self.proposer.tick(POLL_INTERVAL).await;
         }
     }
 

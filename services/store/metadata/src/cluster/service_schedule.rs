@@ -73,6 +73,8 @@ pub(crate) struct ServiceSchedule {
     /// A random ID of this process, which distinguishes its reports from those before a restart.
     life: u64,
     reports: Cell<u64>,
+    /// The last report, if it was answered.
+    answered: Cell<Option<(Report, LocalApplications)>>,
     /// Node reports and leases, tracked while this node is the leader.
     node_table: RefCell<NodeTable>,
 }
@@ -92,6 +94,7 @@ impl ServiceSchedule {
             assignment: RefCell::default(),
             life: metadata_raft::random_number()?,
             reports: Cell::new(0),
+            answered: Cell::new(None),
             node_table: RefCell::default(),
         })
     }
@@ -102,7 +105,7 @@ impl ServiceSchedule {
         // The orchestrator's offers are fixed for its lifetime, and this process exits with it.
         let mut has_no_offers = false;
         loop {
-            tokio::time::sleep(self.interval()).await;
+            self.proposer.tick(self.interval()).await;
             if has_no_offers && self.proposer.is_only_node() && !self.app_spawner.has_offers().await
             {
                 continue;
@@ -147,15 +150,22 @@ impl ServiceSchedule {
     async fn report(&self) -> Result<LocalServices, String> {
         let requested_ms = runtime::since_boot_ms();
         let here = self.call_orchestrator(&ScheduleCall::GetState).await?;
-        let report = Report {
+        let mut report = Report {
             life: self.life,
-            number: self.reports.replace(self.reports.get() + 1),
+            number: self.reports.get(),
             here: here.clone(),
             leads: self.leads(),
             behind: self.under_replicated_blocks().await,
         };
         let applications = self.app_spawner.call(None).await?;
-        let assignment = self.ask(report, applications).await?;
+        // An unchanged report keeps its number, so that it can be sent in short form.
+        let answered = self.answered.take();
+        if answered.is_none_or(|last| last.0 != report || last.1 != applications) {
+            report.number += 1;
+            self.reports.set(report.number);
+        }
+        let assignment = self.ask(report.clone(), applications.clone()).await?;
+        self.answered.set(Some((report, applications)));
         self.record_assignment(&assignment);
         self.app_spawner
             .call(Some(Assignment {

@@ -179,7 +179,7 @@ impl Executor {
             } else if roster.changed().await.is_err() {
                 return;
             }
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            self.service.proposer.tick(CHECK_INTERVAL).await;
         }
     }
 

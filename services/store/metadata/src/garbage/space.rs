@@ -165,7 +165,7 @@ impl Space {
         let (mut before_full, mut before_waste) = (u64::MAX, u64::MAX);
         let mut checks = 0_u32;
         loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            proposer.tick(CHECK_INTERVAL).await;
             checks = (checks + 1) % CHECKS_PER_COUNT;
             let full = self.is_full();
             if !full {

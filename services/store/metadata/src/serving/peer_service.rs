@@ -67,8 +67,12 @@ impl PeerService {
             return refused("a recovery has excluded the calling node");
         }
         let why = "no such shard: do both nodes have the same number of shards?";
-        let answer = self.dispatch(member, call).await;
-        answer.unwrap_or_else(|| refused(why))
+        let execute = async |call| {
+            let answer = self.dispatch(member, call).await;
+            answer.unwrap_or_else(|| refused(why))
+        };
+        let links = self.service.proposer.peer_links();
+        links.answer(&member.name, call, execute).await
     }
 
     /// `None` if the call names a shard that does not exist.
@@ -132,6 +136,7 @@ impl PeerService {
                 let found = buckets::list_buckets_after(proposer, group(shard)?, after).await;
                 to_answer(found, |(places, more)| PeersAnswer::Places { places, more })
             }
+            PeersCall::Repeat { .. } => refused("repeated calls cannot be nested"),
             PeersCall::Settle { shard } => {
                 let settled = group(shard)?.commit_blank_entry().await;
                 to_answer(settled.map_err(Failure::from), |()| PeersAnswer::Done)

@@ -195,12 +195,17 @@ impl RegistryLease {
         let registry = self.proposer.registry();
         loop {
             let sent = Instant::now();
+            let next_tick = self.proposer.tick(RENEW_INTERVAL).deadline();
             let renewed = self.renew(registry).await;
             if renewed {
                 self.until.set(Some(sent + LEASE));
                 self.renewed.notify_waiters();
             }
-            let next = sent + if renewed { RENEW_INTERVAL } else { RETRY_DELAY };
+            let next = if renewed {
+                next_tick
+            } else {
+                sent + RETRY_DELAY
+            };
             tokio::select! {
                 () = tokio::time::sleep_until(next) => {}
                 () = registry.wait_for_leader_change() => {}

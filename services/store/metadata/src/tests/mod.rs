@@ -25,6 +25,7 @@ mod read_leases;
 mod recovery;
 mod rights;
 mod sweeps;
+mod traffic;
 mod voters;
 
 use crate::serving::peer_service::{Member, PeerService};
@@ -74,6 +75,8 @@ pub(crate) struct Net {
     calls: Cell<u64>,
     /// The total size of the calls to each node.
     bytes_to: RefCell<BTreeMap<String, usize>>,
+    /// The size of these calls and of their responses, in bytes.
+    message_bytes: Cell<usize>,
     /// The number of clients' calls among them.
     forwarded_calls: Cell<u64>,
     /// The number of requests and revocations of read leases among them.
@@ -154,6 +157,8 @@ impl PeerTransport for Port {
                 drop(target.map(|target| target.deliver(&self.from, &bytes)));
             }
             let answer = answer.await?;
+            net.message_bytes
+                .update(|sum| sum + bytes.len() + answer.len());
             net.transmit(node, &self.from).await;
             Ok(wire::decode::<Peers, PeersAnswer>(&answer).unwrap())
         })
@@ -237,6 +242,7 @@ impl World {
                     nodes: RefCell::default(),
                     calls: Cell::new(0),
                     bytes_to: RefCell::default(),
+                    message_bytes: Cell::new(0),
                     forwarded_calls: Cell::new(0),
                     lease_calls: Cell::new(0),
                     drops_revocations: Cell::new(false),

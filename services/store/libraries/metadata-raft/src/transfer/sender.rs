@@ -51,7 +51,7 @@ pub(crate) struct Transfer {
 
 /// One attempt to send a snapshot.
 pub(crate) struct Attempt<'a> {
-    pub(crate) peer_links: &'a PeerLinks,
+    pub(crate) peer_links: &'a Rc<PeerLinks>,
     pub(crate) shard: u16,
     pub(crate) target: u64,
     pub(crate) name: &'a str,
