@@ -17,7 +17,7 @@ use protocol::metadata::{
     Role, StagedReport, request,
 };
 use protocol::placement::{PlacedNode, Placement};
-use runtime::Link;
+use runtime::{Client, Link};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -96,9 +96,9 @@ impl BlockLayout {
 
     /// Keeps the placement in the block-store up to date, until the service ends.
     pub(crate) async fn run(&self) {
-        let mut has_warned = false;
+        let (mut has_warned, mut last_report) = (false, None);
         loop {
-            self.report_upgraded_peers().await;
+            self.report_upgraded_peers(&mut last_report).await;
             match self.sync().await {
                 Ok(()) => has_warned = false,
                 Err(why) if !has_warned => {
@@ -111,15 +111,25 @@ impl BlockLayout {
         }
     }
 
-    /// Tells the block-store which nodes support its newer messages. The call is repeated even
-    /// without a change, because the store may have restarted.
-    async fn report_upgraded_peers(&self) {
+    /// Tells the block-store which nodes support its newer messages, unless that was the `last`
+    /// report and the store has not restarted since.
+    async fn report_upgraded_peers(
+        &self,
+        last: &mut Option<(Client<Blocks>, (Vec<String>, bool))>,
+    ) {
         if self.shared.get() == Some(true) {
             let nodes = self.proposer.peers_supporting(protocol::release::V0_3);
             let all_run_0_4 = self.proposer.all_support(protocol::release::V0_4);
+            let report = (nodes.clone(), all_run_0_4);
             let call = BlockCall::UpgradedPeers { nodes, all_run_0_4 };
+            last.take_if(|(client, sent)| client.ended() || *sent != report);
             // After a failure, the next call follows within the poll interval.
-            let _ = block_store::ask(&self.blocks, &call).await;
+            if last.is_none()
+                && let Ok(client) = self.blocks.client().await
+                && let Ok((Ok(_), _)) = client.call(&call, &[]).await
+            {
+                *last = Some((client, report));
+            }
         }
     }
 
