@@ -12,6 +12,13 @@ use serde::{Deserialize, Serialize};
 
 /// The maximum number of block names in one call.
 pub const IDS_MAX: usize = 1_024;
+/// The maximum number of ranges in one [`CopyCall::RangeSums`].
+pub const RANGES_MAX: usize = 256;
+/// The number of subranges of a range: one for each value of the next hexadecimal digit.
+pub const SUBRANGES: usize = 16;
+
+/// For each subrange, the XOR of bytes 8 to 15 of its names.
+pub type RangeSums = [[u8; 8]; SUBRANGES];
 
 /// Marker of this conversation.
 pub enum Copies {}
@@ -34,6 +41,7 @@ impl Conversation for Copies {
             CopyCall::GetPart { .. } => &"GetPart",
             CopyCall::Fetch { .. } => &"Fetch",
             CopyCall::Forward(_) => &"Forward",
+            CopyCall::RangeSums { .. } => &"RangeSums",
         }
     }
 }
@@ -142,6 +150,17 @@ pub enum CopyCall {
     /// or the third node's [`CopyAnswer::Kept`]. The node stops if the call is not repeated. Needs
     /// [`crate::release::V0_4`].
     Forward(ForwardRequest),
+    /// Asks for checksums of parts of a partition → [`CopyAnswer::RangeSums`]. A range consists of
+    /// the names with the same first hexadecimal digits after the partition's. Needs
+    /// [`crate::release::V0_4`].
+    RangeSums {
+        /// The partition.
+        partition: u8,
+        /// The number of digits, at most 7.
+        digits: u8,
+        /// The digits of each range, in ascending order. At most [`RANGES_MAX`].
+        prefixes: Vec<u32>,
+    },
 }
 
 impl std::fmt::Debug for CopyCall {
@@ -159,6 +178,7 @@ impl std::fmt::Debug for CopyCall {
             Self::GetPart { block, offset, .. } => write!(f, "GetPart {:?} at {offset}", block.id),
             Self::Fetch { block } => write!(f, "Fetch {:?}", block.id),
             Self::Forward(request) => write!(f, "Forward {:?} to {}", request.id, request.target),
+            Self::RangeSums { partition, .. } => write!(f, "RangeSums {partition}"),
         }
     }
 }
@@ -211,4 +231,6 @@ pub enum CopyAnswer {
         /// The bytes of the block that the node has sent.
         sent: u32,
     },
+    /// The response to [`CopyCall::RangeSums`], in the same order.
+    RangeSums(Vec<RangeSums>),
 }

@@ -8,7 +8,7 @@
 //! - `writing/<number>`: files that are not blocks yet; each start removes them
 //! - `damaged/<64 hex>`: quarantined files of damaged blocks; the suffix `.lacking` means not
 //!   repaired yet
-//! - `owed/<64 hex>`: markers for blocks with missing copies on other nodes
+//! - `owed/<64 hex>`: markers for blocks or partitions with missing copies on other nodes
 //! - `placement`: which nodes store which blocks
 //! - `scrubbed`: time of the last complete scrub
 //! - `lives/<incarnation>.<store>`: the start count, and the store's random identity
@@ -33,10 +33,10 @@ use crate::occupancy::{Occupancy, SpaceUser};
 use names::*;
 use protocol::block::BlockId;
 use protocol::text::os_error;
-use rustix::fs::{FileType, OFlags, RenameFlags, Stat};
+use rustix::fs::{Dir, FileType, OFlags, RenameFlags, Stat};
 use rustix::io::Errno;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
@@ -57,6 +57,9 @@ impl PackKind {
         }
     }
 }
+
+/// A listing of `owed/`.
+pub(crate) type Markers = Box<dyn Iterator<Item = Result<BlockId, Errno>>>;
 
 /// The incarnation's number, and the store's random identity.
 pub(crate) type Incarnation = (u32, u64);
@@ -159,12 +162,27 @@ impl DataDir {
         }
     }
 
-    /// The blocks with missing copies on other nodes.
-    pub(crate) fn pending_copies(&self) -> Result<BTreeSet<BlockId>, Errno> {
-        let mut ids = BTreeSet::new();
-        self.root
-            .list(PENDING_COPIES, |name| ids.extend(parse_id(name)))?;
-        Ok(ids)
+    /// The names of the pending markers. Reads the directory on demand.
+    pub(crate) fn pending_markers(&self) -> Result<Markers, Errno> {
+        let entries = Dir::new(self.open_pending_directory()?)?;
+        Ok(Box::new(entries.filter_map(|entry| match entry {
+            Ok(entry) => parse_id(entry.file_name().to_str().ok()?).map(Ok),
+            Err(errno) => Some(Err(errno)),
+        })))
+    }
+
+    /// Renames a pending marker.
+    pub(crate) fn rename_pending(&self, from: &BlockId, to: &BlockId) -> Result<(), Errno> {
+        let [from, to] = [from, to].map(|id| format!("{PENDING_COPIES}/{id:?}"));
+        rustix::fs::renameat_with(&self.root, from, &self.root, to, RenameFlags::empty())
+    }
+
+    /// Whether a pending marker exists.
+    pub(crate) fn has_pending(&self, id: &BlockId) -> Result<bool, Errno> {
+        Ok(self
+            .root
+            .stat(&format!("{PENDING_COPIES}/{id:?}"))?
+            .is_some())
     }
 
     /// Marks a block whose copies on other nodes are incomplete. The caller syncs the directory.

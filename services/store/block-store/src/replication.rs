@@ -9,9 +9,10 @@
 //! - [`lanes`], [`parts`], [`window`], [`assembly`]: share a slow link between transfers
 //! - [`chain`], [`forward`], [`meter`]: send one copy over a slow uplink, which its receiver forwards
 //! - [`pending`]: completes the remaining copies, which are recorded in `owed/`
+//! - [`summaries`], [`availability`]: bound the cost of the copies for an absent node
 //! - [`backlog`]: reports which nodes are missing those copies
 //! - [`audit`]: compares all partitions between nodes, to replace lost copies and to move blocks to
-//!   a new placement
+//!   a new placement; [`ranges`] finds the blocks that differ
 //! - [`inquiries`]: asks metadata, before such a repair, which blocks are still referenced, so that
 //!   deleted ones are not restored
 //! - [`pull`], [`repair_rate`]: repair each copy once, from the nearest node, at a limited rate
@@ -21,6 +22,7 @@
 
 mod assembly;
 mod audit;
+mod availability;
 mod backlog;
 mod chain;
 mod commit;
@@ -36,6 +38,7 @@ mod parts;
 mod pending;
 mod placement_file;
 mod pull;
+mod ranges;
 mod reconcile;
 mod repair;
 mod repair_rate;
@@ -44,6 +47,7 @@ mod round_trips;
 mod serve;
 mod stragglers;
 mod strays;
+mod summaries;
 mod tombstones;
 mod transfers;
 mod unreadable;
@@ -122,6 +126,8 @@ pub(crate) struct Replication<D: Disk> {
     /// Number of prefetches in progress, which no read has requested yet.
     prefetch_count: Cell<usize>,
     pending: PendingCopies,
+    /// For each node that has refused repairs for lack of space, when they are paid off.
+    full_until: RefCell<BTreeMap<String, tokio::time::Instant>>,
     strays: RefCell<Strays>,
     tombstones: RefCell<Tombstones>,
     /// Inquiries to metadata before repairs.
@@ -134,8 +140,7 @@ pub(crate) struct Replication<D: Disk> {
     received_copies: RefCell<ReceivedCopies>,
     /// The last placement version for which an audit found all local blocks fully replicated.
     settled_version: Cell<u64>,
-    /// An audit has found unreferenced blocks here that other nodes do not have.
-    found_garbage: Cell<bool>,
+    audit_state: audit::AuditState,
     /// Wakes the audit after a placement change.
     placement_changed: Notify,
     /// Wakes the measurement of round trip times after a placement change.
@@ -186,6 +191,7 @@ impl<D: Disk> Replication<D> {
             repair_rate: RepairRate::default(),
             prefetch_count: Cell::new(0),
             pending,
+            full_until: RefCell::default(),
             strays: RefCell::default(),
             tombstones: RefCell::default(),
             inquiries: Rc::default(),
@@ -194,7 +200,7 @@ impl<D: Disk> Replication<D> {
             session,
             received_copies: RefCell::default(),
             settled_version: Cell::new(0),
-            found_garbage: Cell::new(false),
+            audit_state: audit::AuditState::default(),
             placement_changed: Notify::new(),
             peers_changed: Notify::new(),
             audit_requested: Notify::new(),

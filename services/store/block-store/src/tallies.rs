@@ -60,6 +60,8 @@ enum RecordsState {
 #[derive(Debug, Default)]
 struct PartitionCount {
     files: u64,
+    /// The XOR of the ids of these files.
+    file_ids: [u8; 32],
     tally: Tally,
     /// Short ids of records, with their packs and pages.
     records: BTreeSet<(u64, u32, u32)>,
@@ -114,6 +116,13 @@ impl Tallies {
             .sum()
     }
 
+    /// See `CopyCall::Sum`. `None` until the partition is counted.
+    pub(crate) fn sum(&self, partition: u8) -> Option<(u64, [u8; 32])> {
+        let state = self.state.borrow();
+        let count = state.partitions.get(usize::from(partition))?.as_ref()?;
+        Some((count.files, count.file_ids))
+    }
+
     /// Sets the files of a partition from a listing. Returns the difference from the expected
     /// count, caused by external changes; 0 for the first count.
     pub(crate) fn set_files(&self, partition: u8, files: &[BlockId]) -> i64 {
@@ -136,6 +145,7 @@ impl Tallies {
         };
         let mut count = PartitionCount {
             files: files.len() as u64,
+            file_ids: files.iter().fold([0; 32], xor),
             records,
             ..PartitionCount::default()
         };
@@ -161,6 +171,7 @@ impl Tallies {
             return;
         };
         count.files = count.files.saturating_add_signed(change);
+        count.file_ids = xor(count.file_ids, id);
         match (change > 0, count.is_packed(short)) {
             (true, true) => drop(count.also_files.insert(short)),
             (false, true) => drop(count.also_files.remove(&short)),
@@ -266,8 +277,16 @@ impl Tallies {
     }
 }
 
+/// Adds an id to a checksum, or removes it.
+pub(crate) fn xor(mut sum: [u8; 32], id: &BlockId) -> [u8; 32] {
+    sum.iter_mut()
+        .zip(id.0)
+        .for_each(|(sum, byte)| *sum ^= byte);
+    sum
+}
+
 /// Eight id bytes that distinguish blocks within a partition.
-fn short_id(id: &BlockId) -> u64 {
+pub(crate) fn short_id(id: &BlockId) -> u64 {
     let [_, _, _, _, _, _, _, _, a, b, c, d, e, f, g, h, ..] = id.0;
     u64::from_le_bytes([a, b, c, d, e, f, g, h])
 }

@@ -4,14 +4,18 @@
 //! It compares ids and reads no contents; the scrub checks those. Each node audits its own blocks,
 //! so a block that survives on any one node is copied to all replicas, and a replaced disk is
 //! filled by the other nodes.
+//!
+//! Equal partitions cost one checksum from memory. Unavailable nodes are skipped.
 
-use super::Replication;
+use super::backlog::{NodeSet, node_set};
+use super::{ReplicaSet, Replication};
 use crate::disk::Disk;
 use crate::packs::walk::RecordWalk;
 use futures_util::stream::{StreamExt, TryStreamExt};
 use protocol::block::{BlockError, BlockId, BlockLocation, BlockRef};
 use protocol::copies::IDS_MAX;
 use protocol::text::count;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -31,6 +35,40 @@ const AUDIT_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
 /// take a minute.
 const CONCURRENT_PARTITIONS_MAX: usize = 16;
 
+/// What one audit leaves for the next.
+#[derive(Default)]
+pub(super) struct AuditState {
+    /// An audit has found unreferenced blocks here that other nodes do not have.
+    found_garbage: Cell<bool>,
+    /// The nodes that may still be missing blocks.
+    lagging: RefCell<BTreeSet<String>>,
+    /// The placement version under which the standalone packs need no further audit.
+    packs_version: Cell<Option<u64>>,
+}
+
+/// The result for one partition.
+#[derive(Default)]
+struct PartitionResult {
+    /// An estimate of the blocks with missing copies; 0 only if there are none.
+    missing: u64,
+    /// The replicas that may be missing them.
+    lagging: BTreeSet<String>,
+}
+
+impl PartitionResult {
+    /// Records that a node could not be compared, so it may be missing all `blocks`.
+    fn add_unknown(&mut self, node: &str, blocks: u64) {
+        self.missing = blocks;
+        self.lagging.insert(node.to_owned());
+    }
+
+    /// The other replicas that are not lagging.
+    fn other_nodes(&self, replicas: &ReplicaSet) -> NodeSet {
+        let others = replicas.others().into_iter();
+        node_set(others.filter(|node| !self.lagging.contains(replicas.name(*node))))
+    }
+}
+
 impl<D: Disk> Replication<D> {
     /// Runs until the store exits.
     pub(crate) async fn run_audits(self: Rc<Self>) {
@@ -38,7 +76,7 @@ impl<D: Disk> Replication<D> {
         loop {
             let due = async {
                 tokio::select! {
-                    () = tokio::time::sleep(delay) => {}
+                    () = self.wait_for_next_audit(delay) => {}
                     () = self.audit_requested.notified() => tokio::time::sleep(REQUEST_DELAY).await,
                 }
             };
@@ -55,73 +93,178 @@ impl<D: Disk> Replication<D> {
                     self.settled_version.set(placement.version);
                     // Nodes sweep independently. This node still has blocks that the others have
                     // removed, so it audits again soon, at increasing intervals.
-                    match self.found_garbage.take() {
+                    match self.audit_state.found_garbage.take() {
                         true => (delay * 2).clamp(RETRY_INTERVAL, AUDIT_INTERVAL),
                         false => AUDIT_INTERVAL,
                     }
                 }
                 Ok(missing) => {
                     runtime::warn!(
-                        "audit: copies of {} are missing; retrying in {} s",
+                        "audit: copies of {} may be missing on {}",
                         count(missing, "block"),
-                        RETRY_INTERVAL.as_secs()
+                        Vec::from_iter(self.audit_state.lagging.borrow().clone()).join(", ")
                     );
                     RETRY_INTERVAL
                 }
                 Err(error) => {
                     runtime::warn!("audit failed: {error}");
+                    self.audit_state.lagging.take();
                     RETRY_INTERVAL
                 }
             };
         }
     }
 
+    /// Waits for `delay`, or up to [`AUDIT_INTERVAL`] while only unavailable nodes need repairs.
+    async fn wait_for_next_audit(&self, delay: Duration) {
+        let can_progress = || {
+            let lagging = self.audit_state.lagging.borrow();
+            lagging.is_empty() || lagging.iter().any(|node| self.is_available(node))
+        };
+        let latest = tokio::time::Instant::now() + AUDIT_INTERVAL;
+        tokio::time::sleep(delay).await;
+        while !can_progress() && tokio::time::Instant::now() < latest {
+            tokio::time::sleep(REQUEST_DELAY).await;
+        }
+    }
+
     /// Runs one audit. Returns how many blocks of this node still have missing copies.
     pub(super) async fn audit(&self) -> Result<u64, BlockError> {
+        let Some(placement) = self.placement() else {
+            return Ok(0);
+        };
+        self.audit_state.lagging.take();
+        self.probe_unreachable(&placement, NodeSet::MAX).await;
+        // First, because it leaves the records that are also stored by id to their partitions.
+        let in_packs = self.audit_packs(placement.version).await?;
         let partitions = futures_util::stream::iter(0..=u8::MAX);
         let audits = partitions.map(|partition| self.audit_partition(partition));
         let missing = audits
             .buffer_unordered(CONCURRENT_PARTITIONS_MAX)
             .try_fold(0, |total, count| std::future::ready(Ok(total + count)))
             .await?;
-        Ok(missing + self.audit_packs().await?)
+        Ok(missing + in_packs)
     }
 
     async fn audit_partition(&self, partition: u8) -> Result<u64, BlockError> {
         // Yield to other tasks between directories.
         tokio::task::yield_now().await;
-        let ids = self.files.list_ids(partition)?;
-        let Some(replicas) = self.replicas_of(partition).filter(|_| !ids.is_empty()) else {
+        let Some(replicas) = self.replicas_of(partition) else {
             return Ok(0);
         };
-        if replicas.own_node().is_none() {
-            for id in &ids {
-                if let Some(length) = self.files.length(id)? {
-                    self.strays.borrow_mut().add(*id, length);
-                }
+        // An unread marker may belong to this partition.
+        if !self.pending.is_loading.get() {
+            self.pending.summaries.borrow_mut().begin_audit(partition);
+        }
+        let result = self.repair_partition(partition, &replicas).await?;
+        let (others, complete) = (node_set(replicas.others()), result.other_nodes(&replicas));
+        self.pending
+            .summaries
+            .borrow_mut()
+            .end_audit(partition, others, complete);
+        self.save_summary(partition)?;
+        self.audit_state.lagging.borrow_mut().extend(result.lagging);
+        Ok(result.missing)
+    }
+
+    async fn repair_partition(
+        &self,
+        partition: u8,
+        replicas: &ReplicaSet,
+    ) -> Result<PartitionResult, BlockError> {
+        let mut result = PartitionResult::default();
+        let local_sum @ (blocks, _) = self.partition_sum(partition)?;
+        if blocks == 0 {
+            return Ok(result);
+        }
+        let others: Vec<&str> = replicas
+            .others()
+            .into_iter()
+            .map(|node| replicas.name(node))
+            .collect();
+        let sums = others
+            .iter()
+            .map(async |node| match self.is_available(node) {
+                true => self.query_sum(node, partition).await.ok(),
+                false => None,
+            });
+        let sums = futures_util::future::join_all(sums).await;
+        let mut differing = Vec::new();
+        for (node, sum) in others.into_iter().zip(sums) {
+            match sum {
+                Some(sum) if sum == local_sum => {}
+                Some(_) => differing.push(node),
+                None => result.add_unknown(node, blocks),
             }
         }
-        let local_sum = sum(&ids);
-        let others = replicas.others().into_iter();
-        let sums = others.map(|node| self.query_sum(replicas.name(node), partition));
-        let sums = futures_util::future::join_all(sums).await;
-        if sums.iter().all(|sum| *sum == Ok(local_sum)) {
-            return Ok(0);
+        let mut candidates = Vec::new();
+        if replicas.own_node().is_none() {
+            if !self.are_strays_waiting(partition, replicas, &result) {
+                candidates = self.track_strays(partition)?;
+            }
+        } else if !differing.is_empty() {
+            let ids = self.files.list_ids(partition)?;
+            for node in &differing {
+                match self.find_differences(node, partition, &ids).await {
+                    Ok(found) => candidates.extend(found),
+                    Err(_) => result.add_unknown(node, blocks),
+                }
+            }
+            candidates.sort_unstable();
+            candidates.dedup();
         }
-        let mut missing = BTreeSet::new();
-        for page in ids.chunks(IDS_MAX) {
+        if differing.is_empty() {
+            return Ok(result);
+        }
+        for page in candidates.chunks(IDS_MAX) {
             let remaining = self.reconcile(page, |id| self.local_block(id)).await;
-            missing.extend(remaining.missing);
-            self.found_garbage
-                .set(self.found_garbage.get() || !remaining.unreferenced.is_empty());
+            result.missing = blocks.min(result.missing + remaining.missing.len() as u64);
+            result.lagging.extend(remaining.nodes);
+            self.audit_state
+                .found_garbage
+                .update(|found| found || !remaining.unreferenced.is_empty());
         }
-        Ok(missing.len() as u64)
+        Ok(result)
+    }
+
+    /// Whether a partition of strays has a summary that only unavailable nodes are missing. Such
+    /// strays accumulate, and no checksum can confirm them, because the replicas have more blocks.
+    fn are_strays_waiting(
+        &self,
+        partition: u8,
+        replicas: &ReplicaSet,
+        result: &PartitionResult,
+    ) -> bool {
+        let available = result.other_nodes(replicas);
+        let summaries = self.pending.summaries.borrow();
+        let mut groups = summaries.groups().filter(|group| group.0 == partition);
+        summaries.contains(partition)
+            && !result.lagging.is_empty()
+            && groups
+                .all(|(_, holders, _)| holders.is_some_and(|holders| available & !holders == 0))
+    }
+
+    /// Lists a partition that belongs to other nodes only, and records its blocks as strays.
+    fn track_strays(&self, partition: u8) -> Result<Vec<BlockId>, BlockError> {
+        let ids = self.files.list_ids(partition)?;
+        for id in &ids {
+            if let Some(length) = self.files.length(id)? {
+                self.strays.borrow_mut().add(*id, length);
+            }
+        }
+        Ok(ids)
     }
 
     /// Audits records from before the node joined the cluster. Other nodes address these blocks by
     /// id; this node uses the pack positions that metadata refers to.
-    async fn audit_packs(&self) -> Result<u64, BlockError> {
-        let mut missing = 0;
+    ///
+    /// The other replicas in turn make this node store the blocks of its partitions by id. From
+    /// then on, the audits of the partitions cover them.
+    async fn audit_packs(&self, version: u64) -> Result<u64, BlockError> {
+        if self.audit_state.packs_version.get() == Some(version) {
+            return Ok(0);
+        }
+        let (mut missing, mut are_covered) = (0, true);
         let mut walk = RecordWalk::default();
         loop {
             let mut records = BTreeMap::new();
@@ -130,26 +273,25 @@ impl<D: Disk> Replication<D> {
             {
                 let place = BlockLocation::Packed { pack, page };
                 let (id, length) = (header.id, header.length);
-                records.insert(id, BlockRef { id, length, place });
+                if self.local_block(&id).is_none() {
+                    are_covered &= self.is_stray(&id);
+                    records.insert(id, BlockRef { id, length, place });
+                }
             }
             if records.is_empty() {
+                self.audit_state
+                    .packs_version
+                    .set((are_covered && missing == 0).then_some(version));
                 return Ok(missing);
             }
             let remaining = self
                 .reconcile(records.keys(), |id| records.get(id).copied())
                 .await;
             missing += remaining.missing.len() as u64;
+            self.audit_state
+                .lagging
+                .borrow_mut()
+                .extend(remaining.nodes);
         }
     }
-}
-
-/// See `CopyCall::Sum`.
-pub(super) fn sum(ids: &[BlockId]) -> (u64, [u8; 32]) {
-    let mut id_xor = [0; 32];
-    for id in ids {
-        for (sum, byte) in id_xor.iter_mut().zip(id.0) {
-            *sum ^= byte;
-        }
-    }
-    (ids.len() as u64, id_xor)
 }

@@ -7,15 +7,18 @@ use protocol::backlog::{Amount, HOLDER_SETS_MAX, OwedCopies, StoreBacklog};
 use protocol::block::{BlockError, BlockId};
 use protocol::placement::{PARTITIONS, Placement};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The state of a block with pending copies. Kept small, because a node that is offline for days
-/// leaves millions of them.
+/// A set of nodes: bit N stands for node N in the placement.
+pub(super) type NodeSet = u64;
+
+/// The state of a block with pending copies.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct PendingBlock {
-    /// The other nodes that have it: bit N stands for node N in the placement.
-    holders: u64,
+    /// The nodes that have it.
+    pub(super) holders: NodeSet,
     /// The block's length in bytes; 0 for a marker from before startup that has not been compared
     /// yet.
     length: u32,
@@ -25,23 +28,81 @@ pub(super) struct PendingBlock {
 
 impl PendingBlock {
     /// A block that is acknowledged `uptime` after startup.
-    pub(super) fn new(length: u32, uptime: Duration) -> Self {
+    pub(super) fn new(length: u32, holders: NodeSet, uptime: Duration) -> Self {
         let written_s = u32::try_from(uptime.as_secs() + 1).unwrap_or(u32::MAX);
         Self {
-            holders: 0,
+            holders,
             length,
             written_s,
+        }
+    }
+
+    pub(super) fn known_holders(self) -> Option<NodeSet> {
+        (self.length > 0).then_some(self.holders)
+    }
+
+    pub(super) fn total(self) -> Total {
+        Total {
+            blocks: 1,
+            bytes: self.length.into(),
+            written_s: self.written_s,
+        }
+    }
+}
+
+/// The count and size of pending blocks.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Total {
+    pub(super) blocks: u64,
+    pub(super) bytes: u64,
+    /// The earliest [`PendingBlock::written_s`].
+    pub(super) written_s: u32,
+}
+
+impl Total {
+    pub(super) fn add(&mut self, other: Self) {
+        if self.blocks == 0 || other.written_s < self.written_s {
+            self.written_s = other.written_s;
+        }
+        self.blocks = self.blocks.saturating_add(other.blocks);
+        self.bytes = self.bytes.saturating_add(other.bytes);
+    }
+
+    /// Reduces the total to at most `blocks` blocks of the same average size.
+    fn limited_to(self, blocks: u64) -> Self {
+        match blocks < self.blocks {
+            true => Self {
+                blocks,
+                bytes: self.bytes / self.blocks * blocks,
+                ..self
+            },
+            false => self,
         }
     }
 
     fn amount(self, uptime: Duration) -> Amount {
         let written = Duration::from_secs(self.written_s.saturating_sub(1).into());
         Amount {
-            blocks: 1,
-            bytes: self.length.into(),
+            blocks: self.blocks,
+            bytes: self.bytes,
             age_ms: milliseconds(uptime.saturating_sub(written)),
             predates_start: self.written_s == 0,
         }
+    }
+}
+
+/// The other replicas of each partition.
+pub(super) struct OtherReplicas(Vec<NodeSet>);
+
+impl OtherReplicas {
+    pub(super) fn new(placement: &Rc<Placement>) -> Self {
+        let others = |partition| node_set(ReplicaSet::new(placement.clone(), partition).others());
+        Self((0..=u8::MAX).map(others).collect())
+    }
+
+    /// The replicas that are not known to be among the holders of a block.
+    pub(super) fn missing(&self, partition: u8, holders: Option<NodeSet>) -> NodeSet {
+        self.0.get(usize::from(partition)).unwrap_or(&0) & !holders.unwrap_or(0)
     }
 }
 
@@ -70,11 +131,34 @@ impl<D: Disk> Replication<D> {
             .iter()
             .map(|node| node_bit(new, &node.name))
             .collect();
-        for block in self.pending.blocks.borrow_mut().values_mut() {
+        let translate = |holders| {
             let holders = (0..)
                 .zip(&bits)
-                .filter(|(node, _)| is_holder(block.holders, *node));
-            block.holders = holders.fold(0, |all, (_, bit)| all | bit);
+                .filter(|(node, _)| contains(holders, *node));
+            holders.fold(0, |all, (_, bit)| all | bit)
+        };
+        for block in self.pending.blocks.borrow_mut().values_mut() {
+            block.holders = translate(block.holders);
+        }
+        self.pending.summaries.borrow_mut().renumber(translate);
+    }
+
+    /// Calls `visit` with the partition, holders and total of each pending block, and of each group
+    /// in a summary.
+    pub(super) fn visit_pending(&self, mut visit: impl FnMut(u8, Option<NodeSet>, Total)) {
+        for (id, block) in self.pending.blocks.borrow().iter() {
+            visit(id.partition(), block.known_holders(), block.total());
+        }
+        for (partition, holders, total) in self.pending.summaries.borrow().groups() {
+            // A summary still counts the blocks that were deleted since.
+            let stored = self
+                .shared
+                .tallies
+                .sum(partition)
+                .map_or(u64::MAX, |(files, _)| files);
+            if stored > 0 {
+                visit(partition, holders, total.limited_to(stored));
+            }
         }
     }
 
@@ -92,33 +176,31 @@ impl<D: Disk> Replication<D> {
             backlog.unchecked_blocks = self.pending.count();
             return Ok(backlog);
         };
-        let others =
-            (0..=u8::MAX).map(|partition| ReplicaSet::new(placement.clone(), partition).others());
-        let others: Vec<Vec<u8>> = others.collect();
+        backlog.unchecked_blocks = self.pending.is_loading.get().into();
+        let others = OtherReplicas::new(&placement);
         let mut by_node = vec![OwedCopies::default(); placement.nodes.len()];
         let mut by_holders: BTreeMap<u64, Amount> = BTreeMap::new();
         let uptime = self.pending.start_time.elapsed();
-        for (id, block) in self.pending.blocks.borrow().iter() {
-            let partition = usize::from(id.partition());
-            let replicas = others.get(partition).into_iter().flatten();
-            let missing = replicas.filter(|node| !is_holder(block.holders, **node));
-            if missing.clone().next().is_none() {
-                continue;
+        self.visit_pending(|partition, holders, total| {
+            let missing = others.missing(partition, holders);
+            if missing == 0 {
+                return;
             }
-            let fits =
-                by_holders.len() < HOLDER_SETS_MAX || by_holders.contains_key(&block.holders);
-            if block.length == 0 || !fits {
-                backlog.unchecked_blocks += 1;
-                continue;
-            }
-            let amount = block.amount(uptime);
-            by_holders.entry(block.holders).or_default().add(amount);
-            for node in missing {
-                if let Some(pending) = by_node.get_mut(usize::from(*node)) {
-                    add_copy(pending, partition, amount);
+            let fits = |holders: &NodeSet| {
+                by_holders.len() < HOLDER_SETS_MAX || by_holders.contains_key(holders)
+            };
+            let Some(holders) = holders.filter(fits) else {
+                backlog.unchecked_blocks = backlog.unchecked_blocks.saturating_add(total.blocks);
+                return;
+            };
+            let amount = total.amount(uptime);
+            by_holders.entry(holders).or_default().add(amount);
+            for (node, pending) in (0..).zip(&mut by_node) {
+                if contains(missing, node) {
+                    add_copy(pending, partition.into(), amount);
                 }
             }
-        }
+        });
         for (pending, node) in by_node.iter_mut().zip(&placement.nodes) {
             let accepted = self.transfer_queue(&node.name).last_accepted.get();
             let idle = accepted.map_or(uptime, |at: Instant| at.elapsed());
@@ -131,6 +213,8 @@ impl<D: Disk> Replication<D> {
     }
 }
 
+/// A group of a summary counts as one block in its partition. Its total is an upper bound, which
+/// could explain away blocks that the node is missing for another reason.
 fn add_copy(pending: &mut OwedCopies, partition: usize, amount: Amount) {
     pending.amount.add(amount);
     pending.partitions.resize(PARTITIONS, 0);
@@ -140,15 +224,22 @@ fn add_copy(pending: &mut OwedCopies, partition: usize, amount: Amount) {
 }
 
 /// The named node's bit in a holder mask; 0 if the node is not in the placement.
-fn node_bit(placement: &Placement, name: &str) -> u64 {
+pub(super) fn node_bit(placement: &Placement, name: &str) -> NodeSet {
     let node = (0..u64::BITS)
         .zip(&placement.nodes)
         .find(|(_, node)| node.name == name);
     node.map_or(0, |(node, _)| 1 << node)
 }
 
-fn is_holder(holders: u64, node: u8) -> bool {
-    holders.checked_shr(node.into()).unwrap_or(0) & 1 == 1
+pub(super) fn node_set(nodes: impl IntoIterator<Item = u8>) -> NodeSet {
+    let bits = nodes
+        .into_iter()
+        .filter_map(|node| 1_u64.checked_shl(node.into()));
+    bits.fold(0, |all, bit| all | bit)
+}
+
+fn contains(nodes: NodeSet, node: u8) -> bool {
+    nodes.checked_shr(node.into()).unwrap_or(0) & 1 == 1
 }
 
 fn milliseconds(time: Duration) -> u64 {

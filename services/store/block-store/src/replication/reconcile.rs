@@ -22,6 +22,17 @@ pub(super) struct Remaining {
     pub(super) missing: BTreeSet<BlockId>,
     /// Missing on some replica, but no shard refers to them, so they were not sent.
     pub(super) unreferenced: BTreeSet<BlockId>,
+    /// The replicas that may lack a block of `missing`.
+    pub(super) nodes: BTreeSet<String>,
+}
+
+impl Remaining {
+    fn add_missing(&mut self, node: &str, ids: &[BlockId]) {
+        if !ids.is_empty() {
+            self.missing.extend(ids);
+            self.nodes.insert(node.to_owned());
+        }
+    }
 }
 
 /// Which of this node's blocks another node has.
@@ -49,7 +60,7 @@ impl<D: Disk> Replication<D> {
             for page in ids.chunks(IDS_MAX) {
                 match self.compare_with(node, page, &find_local).await {
                     Some(view) => views.push(view),
-                    None => remaining.missing.extend(page),
+                    None => remaining.add_missing(node, page),
                 }
             }
         }
@@ -58,13 +69,14 @@ impl<D: Disk> Replication<D> {
         }
         remaining.unreferenced = self.find_unreferenced(&views).await;
         for view in views {
+            let node = view.node;
             let unsent = self.send_missing(view, &remaining.unreferenced).await;
-            remaining.missing.extend(unsent);
+            remaining.add_missing(node, &unsent);
         }
         remaining
     }
 
-    /// Asks a node which of these blocks it has; `None` if it does not respond. Blocks that are
+    /// Asks a node which of these blocks it has; `None` if it is not available. Blocks that are
     /// being sent to it are neither asked about nor sent again.
     async fn compare_with<'a>(
         &self,
@@ -72,6 +84,9 @@ impl<D: Disk> Replication<D> {
         page: &[BlockId],
         find_local: impl Fn(&BlockId) -> Option<BlockRef>,
     ) -> Option<PeerView<'a>> {
+        if !self.is_available(node) {
+            return None;
+        }
         let queue = self.transfer_queue(node);
         let mut transfers = Vec::new();
         let mut to_query = Vec::new();
@@ -158,6 +173,10 @@ impl<D: Disk> Replication<D> {
                 Ok(_) => {}
                 // The block was removed meanwhile.
                 Err(PeerError::Refused(BlockError::NoSuchBlock)) => {}
+                Err(PeerError::Refused(BlockError::Full)) => {
+                    self.record_full(node);
+                    remaining.push(id);
+                }
                 Err(_) => remaining.push(id),
             }
         }

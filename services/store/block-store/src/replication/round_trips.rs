@@ -43,7 +43,7 @@ impl<D: Disk> Replication<D> {
     }
 
     /// Sends an empty request.
-    async fn probe(&self, node: &str) -> bool {
+    pub(super) async fn probe(&self, node: &str) -> bool {
         let call = CopyCall::Lacking { blocks: Vec::new() };
         self.call_peer(node, call, QUERY_TIMEOUT).await.is_ok()
     }

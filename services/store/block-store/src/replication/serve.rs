@@ -1,7 +1,6 @@
 //! Handles requests from other nodes' block-stores.
 
 use super::Replication;
-use super::audit::sum;
 use super::window::PART_BYTES_MAX;
 use crate::contents::Contents;
 use crate::disk::Disk;
@@ -115,8 +114,13 @@ impl<D: Disk> Replication<D> {
                 let blocks = missing;
                 Ok(CopyAnswer::Lacking { blocks, epoch })
             }
+            CopyCall::RangeSums {
+                partition,
+                digits,
+                prefixes,
+            } => self.answer_range_sums(partition, digits, &prefixes),
             CopyCall::Sum { partition } => {
-                let (files, names) = sum(&self.files.list_ids(partition)?);
+                let (files, names) = self.partition_sum(partition)?;
                 Ok(CopyAnswer::Sum { files, names })
             }
         }

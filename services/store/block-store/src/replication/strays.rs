@@ -88,18 +88,27 @@ impl<D: Disk> Replication<D> {
         let surplus = self.strays.borrow_mut().take_surplus(bytes_max);
         let mut marked = Vec::new();
         for (id, length) in surplus {
-            if !self.is_stray(&id) || self.local_block(&id).is_none() {
+            let must_stay = self.pending.contains(&id) || !self.are_replicas_available(&id);
+            if !self.is_stray(&id) || (!must_stay && self.local_block(&id).is_none()) {
                 continue;
             }
             // Keep tracking the stray until it is removed, at the back of the queue.
             self.strays.borrow_mut().add(id, length);
             let local_id = LocalId::ById(id);
-            if !self.pending.contains(&id) && self.shared.pins.borrow_mut().mark(session, local_id)
-            {
+            if !must_stay && self.shared.pins.borrow_mut().mark(session, local_id) {
                 marked.push(block_ref(id, length));
             }
         }
         marked
+    }
+
+    fn are_replicas_available(&self, id: &BlockId) -> bool {
+        self.replicas(id).is_some_and(|replicas| {
+            replicas
+                .others()
+                .into_iter()
+                .all(|node| self.is_available(replicas.name(node)))
+        })
     }
 
     /// Removes strays that this connection has condemned, that are still marked, and that all

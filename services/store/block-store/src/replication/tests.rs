@@ -3,6 +3,7 @@
 
 mod backlog;
 mod chains;
+mod cost;
 mod damage;
 mod full;
 mod garbage;
@@ -50,6 +51,8 @@ struct Network {
     downlinks: RefCell<BTreeMap<String, Rc<slow_links::Line>>>,
     /// The bytes of blocks that have arrived, by sender and receiver.
     arrived: RefCell<BTreeMap<(String, String), u64>>,
+    /// The encoded size of all calls that have arrived, and of their responses.
+    message_bytes: Cell<usize>,
     /// Number of blocks that were sent.
     puts: Cell<u64>,
     /// Number of blocks that were requested.
@@ -118,7 +121,9 @@ impl Peers for PeerNetwork {
             if matches!(call, CopyCall::Put { .. } | CopyCall::Assemble { .. }) {
                 network.puts.set(network.puts.get() + 1);
             }
+            network.count_message(&call);
             let answer = store.replication.answer_peer(&self.from, call).await;
+            network.count_message(&answer);
             if let Ok(CopyAnswer::Block { bytes, .. } | CopyAnswer::Part { bytes, .. }) = &answer {
                 network.transmit(node, &self.from, bytes.len()).await;
             }
