@@ -323,6 +323,13 @@ pub enum BlockCall {
     },
     /// The state of each disk → [`BlockAnswer::Disks`]. No side effect.
     Disks,
+    /// Like CondemnNext, for the blocks that were stored or condemned since the previous such
+    /// listing began → [`BlockAnswer::Unchecked`]. The store forgets them when the caller reaches
+    /// the end. The list survives restarts, but may be incomplete.
+    NextUnchecked {
+        /// The `next` of the previous answer; 0 to start.
+        position: u32,
+    },
 }
 
 impl BlockCall {
@@ -340,6 +347,7 @@ impl BlockCall {
             Self::Usage | Self::Inodes | Self::Disks => &[UPKEEP, ROOM],
             Self::Confirm { .. }
             | Self::CondemnNext { .. }
+            | Self::NextUnchecked { .. }
             | Self::Condemn { .. }
             | Self::Delete { .. }
             | Self::CondemnStrays
@@ -420,6 +428,13 @@ pub enum BlockAnswer {
     Backlog(StoreBacklog),
     /// The data directory, then the extra disks that the store was given.
     Disks(Vec<DiskUsage>),
+    /// See [`BlockCall::NextUnchecked`].
+    Unchecked {
+        /// At most [`LIST_MAX`].
+        blocks: Vec<BlockRef>,
+        /// Where to continue; `None` at the end, where `blocks` is empty.
+        next: Option<u32>,
+    },
 }
 
 /// The state of one disk of a block-store.

@@ -246,6 +246,16 @@ pub enum PeersCall {
         /// A hash of those calls and of their last answers.
         digest: [u8; 8],
     },
+    /// Asks for a short hash of each block in these ranges that the shard references →
+    /// [`PeersAnswer::Fingerprints`] or [`PeersAnswer::NotLeader`]. A read. Since release 0.4.
+    Fingerprints {
+        /// The shard.
+        shard: u16,
+        /// At most [`REFERENCED_MAX`].
+        ranges: Vec<BlockRange>,
+        /// Selects the hash function.
+        salt: u64,
+    },
 }
 
 /// The state of a node's metadata disk.
@@ -258,6 +268,17 @@ pub struct SpaceReport {
     pub paused: Vec<(u16, u64)>,
     /// The shards whose rows the node has discarded.
     pub discarded: Vec<u16>,
+}
+
+/// A range of block names, by their first four bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlockRange {
+    /// The lowest prefix.
+    pub first: [u8; 4],
+    /// The highest prefix.
+    pub last: [u8; 4],
+    /// The answer leaves the range out if it has more blocks than this.
+    pub blocks_max: u16,
 }
 
 /// An openraft message, encoded with postcard.
@@ -426,4 +447,6 @@ pub enum PeersAnswer {
     /// The response to [`PeersCall::Repeat`]: for each call, the edits of its last answer. The
     /// caller must send a call in full if its item is `None` or missing.
     Repeated(Vec<Option<Vec<Edit>>>),
+    /// The response to [`PeersCall::Fingerprints`]. It may be incomplete.
+    Fingerprints(Vec<[u8; 4]>),
 }

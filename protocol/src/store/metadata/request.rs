@@ -297,7 +297,7 @@ requests!(
         /// run.
         #[reply(reply::Expired)]
         RunLifecycle,
-        /// Runs the sweep now instead of at the next hour, and replies after one full run.
+        /// Sweeps all blocks of this node now, and replies at the end.
         /// `grace_ms` is how long the sweep keeps unreferenced blocks of interrupted uploads.
         #[reply(reply::SweepDone)]
         Sweep {
@@ -565,6 +565,13 @@ requests!(
         GetReplicaProgress {
             /// The numbers of the other nodes. Those that do not respond are left out.
             others: Vec<u64>,
+        },
+        /// Like [`Operation::Sweep`], but checks only the blocks that the hourly pass would. Never
+        /// forwarded.
+        #[reply(reply::SweepDone)]
+        SweepRecent {
+            /// The grace period in milliseconds.
+            grace_ms: u64,
         },
     }
 );

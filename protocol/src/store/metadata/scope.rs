@@ -144,6 +144,7 @@ impl Operation {
             | Self::CountLeasedReads
             | Self::RunLifecycle
             | Self::Sweep { .. }
+            | Self::SweepRecent { .. }
             | Self::Schedule
             | Self::Drain { .. }
             | Self::Recover { .. }

@@ -9,6 +9,7 @@
 //! - `damaged/<64 hex>`: quarantined files of damaged blocks; the suffix `.lacking` means not
 //!   repaired yet
 //! - `owed/<64 hex>`: markers for blocks or partitions with missing copies on other nodes
+//! - `unchecked`, `checking`: the blocks for the next hourly sweep, and for the current one
 //! - `placement`: which nodes store which blocks
 //! - `scrubbed`: time of the last complete scrub
 //! - `lives/<incarnation>.<store>`: the start count, and the store's random identity
@@ -273,6 +274,27 @@ impl DataDir {
     pub(crate) fn create_scrub_time(&self) -> Result<OwnedFd, Errno> {
         self.root
             .open_file(SCRUB_TIME, OFlags::WRONLY | OFlags::CREATE)
+    }
+
+    /// Opens the list of unchecked blocks for writing.
+    pub(crate) fn open_unchecked(&self) -> Result<OwnedFd, Errno> {
+        self.root
+            .open_file(UNCHECKED, OFlags::WRONLY | OFlags::CREATE)
+    }
+
+    /// Hands that list to a sweep. Fails if the previous sweep has not finished its own.
+    pub(crate) fn begin_checking(&self) -> Result<(), Errno> {
+        self.root.rename_new(UNCHECKED, CHECKING)
+    }
+
+    /// Opens the list of the current sweep.
+    pub(crate) fn open_checking(&self) -> Result<OwnedFd, Errno> {
+        self.root.open_file(CHECKING, OFlags::RDONLY)
+    }
+
+    /// Removes the list of the current sweep.
+    pub(crate) fn end_checking(&self) -> Result<bool, Errno> {
+        self.root.remove(CHECKING)
     }
 
     /// The root directory, for fsync.

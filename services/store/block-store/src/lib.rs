@@ -10,6 +10,7 @@
 //! - `index`: locates records by block id on a clustered node
 //! - `replication`: copies on other nodes
 //! - `pins`, `epochs`: which blocks a sweep may remove
+//! - `unchecked`: which blocks the hourly sweep checks
 //! - `occupancy`: the space that counts against the capacity
 //! - `data_dir`: the directory layout
 //! - `disk_choice`: the disk for a new block, and the space on all disks
@@ -45,6 +46,7 @@ mod sys;
 mod tallies;
 #[cfg(test)]
 mod tests;
+mod unchecked;
 
 use disk::{Disk, Ring};
 use peers::PeerLinks;

@@ -7,6 +7,7 @@ use crate::integrity::{CheckCache, DamagedBlocks};
 use crate::occupancy::Occupancy;
 use crate::pins::{LocalId, Pins};
 use crate::tallies::Tallies;
+use crate::unchecked::UncheckedBlocks;
 use protocol::block::{BlockError, BlockId, Inodes};
 use protocol::text::os_error;
 use rustix::fs::StatFs;
@@ -48,6 +49,7 @@ pub(crate) struct Shared {
     pub(crate) check_cache: RefCell<CheckCache>,
     pub(crate) damage: RefCell<DamagedBlocks>,
     pub(crate) tallies: Tallies,
+    pub(crate) unchecked: UncheckedBlocks,
     /// The number of files deleted externally since startup.
     pub(crate) missing_files: Cell<u64>,
     /// Time of the last complete scrub in milliseconds since 1970; 0: none yet.
@@ -151,6 +153,7 @@ impl Shared {
             damage: RefCell::default(),
             tallies: Tallies::default(),
             missing_files: Cell::new(0),
+            unchecked: UncheckedBlocks::default(),
             scrubbed_ms: Cell::new(0),
             changed_files: RefCell::default(),
             repair_needed: Notify::new(),

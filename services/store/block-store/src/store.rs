@@ -147,6 +147,9 @@ impl<D: Disk> Store<D> {
             self.replication.clone().run_unreferenced_reviews(),
             crate::files::recount::recount(self.files.clone()),
             self.files.run_mover(),
+            self.shared
+                .unchecked
+                .run_writes(&self.shared.data_dir, &self.files.disk),
             self.clone().run_occupancy_measurements(),
         );
     }
@@ -243,6 +246,7 @@ impl<D: Disk> Store<D> {
         }
         if !self.replication.is_clustered()? {
             let block = self.packs.append(Some(session.id), id, key, bytes).await?;
+            self.shared.unchecked.add(&block);
             return Ok((BlockAnswer::Stored(block), Vec::new()));
         }
         // A position in a pack is valid on one node only. In a cluster, blocks are addressed by id.
@@ -425,6 +429,9 @@ impl<D: Disk> Store<D> {
             }
             BlockCall::CondemnNext { after, limit } => {
                 self.condemn_next(session.id, after, limit).await?
+            }
+            BlockCall::NextUnchecked { position } => {
+                self.next_unchecked(session.id, position).await?
             }
             BlockCall::Condemn { blocks } => self.condemn(session.id, blocks).await?,
             BlockCall::Delete { blocks } => {

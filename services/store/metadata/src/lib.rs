@@ -235,7 +235,13 @@ impl Parts {
         let initial_copies = initial_copies.filter(|_| is_founder);
         let block_layout = BlockLayout::new(proposer.clone(), blocks(), key, initial_copies);
         let space = Rc::new(Space::of(root));
-        let sweep = sweep::Sweep::new(proposer.clone(), fence.clone(), space.clone(), blocks());
+        let sweep = sweep::Sweep::new(
+            proposer.clone(),
+            fence.clone(),
+            space.clone(),
+            blocks(),
+            data_dir,
+        );
         let sweep = Rc::new(sweep);
         let rollback = RollbackDetector::new(proposer.clone(), blocks(), sweep.clone());
         let rollback = Rc::new(rollback);

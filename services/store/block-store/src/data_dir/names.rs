@@ -18,6 +18,8 @@ pub(super) const INCARNATIONS: &str = "lives";
 pub(super) const PLACEMENT: &str = "placement";
 pub(super) const NEW_PLACEMENT: &str = "placement.new";
 pub(super) const SCRUB_TIME: &str = "scrubbed";
+pub(super) const UNCHECKED: &str = "unchecked";
+pub(super) const CHECKING: &str = "checking";
 
 pub(super) fn partition_directory(partition: usize) -> String {
     format!("{FILES}/{partition:02x}")

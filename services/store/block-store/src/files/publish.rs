@@ -136,6 +136,7 @@ impl<D: Disk> Files<D> {
         )?;
         self.shared.mark_intact(id);
         self.shared.tallies.count_file(id, 1);
+        self.shared.unchecked.add_id(*id);
         if disk_of(writer) == DATA_DIRECTORY {
             self.shared.move_needed.notify_one();
         }

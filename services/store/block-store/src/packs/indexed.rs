@@ -154,7 +154,10 @@ impl<D: Disk> Packs<D> {
             match self.locate(id)? {
                 Some(old) if old == location => continue,
                 Some(old) => self.discard(*id, old),
-                None => self.shared.tallies.count_file(id, 1),
+                None => {
+                    self.shared.tallies.count_file(id, 1);
+                    self.shared.unchecked.add_id(*id);
+                }
             }
             index.insert(*id, Some(location));
             self.shared.mark_intact(id);

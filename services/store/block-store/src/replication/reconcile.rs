@@ -136,6 +136,9 @@ impl<D: Disk> Replication<D> {
             let (shared, local_only) = page.iter().partition(|block| is_elsewhere(&block.id));
             let found = self.inquiries.unreferenced(shared, local_only).await;
             self.record_unreferenced(page, &found);
+            for block in page.iter().filter(|block| found.contains(&block.id)) {
+                self.shared.unchecked.add(block);
+            }
             unreferenced.extend(found);
         }
         unreferenced

@@ -190,16 +190,61 @@ impl<D: Disk> Store<D> {
         Ok(true)
     }
 
-    /// Adds a block to the list, unless it is pinned. A standalone node also marks the block. This
-    /// is decided for each block, because the node may join a cluster during the walk.
     fn add_unpinned(&self, walk: &mut Walk, block: BlockRef) {
-        let (mut pins, local_id) = (self.shared.pins.borrow_mut(), LocalId::from(&block));
+        if self.select(walk.session, &block) {
+            walk.found.push(block);
+        }
+    }
+
+    /// Whether a block is to be listed. A pinned one is left to the next hourly sweep. A standalone
+    /// node also marks the block. This is decided for each block, because the node may join a
+    /// cluster during a listing.
+    fn select(&self, session: SessionId, block: &BlockRef) -> bool {
+        let (mut pins, local_id) = (self.shared.pins.borrow_mut(), LocalId::from(block));
         let is_candidate = match self.replication.is_clustered() {
-            Ok(false) => pins.mark(walk.session, local_id),
+            Ok(false) => pins.mark(session, local_id),
             Ok(true) | Err(_) => !pins.is_pinned(local_id),
         };
-        if is_candidate {
-            walk.found.push(block);
+        if !is_candidate {
+            self.shared.unchecked.add(block);
+        }
+        is_candidate
+    }
+
+    /// See [`protocol::block::BlockCall::NextUnchecked`].
+    pub(crate) async fn next_unchecked(
+        &self,
+        session: SessionId,
+        position: u32,
+    ) -> Result<BlockAnswer, BlockError> {
+        let (shared, mut blocks) = (&self.shared, Vec::new());
+        let page = shared
+            .unchecked
+            .page(&shared.data_dir, &self.files.disk, position)
+            .await;
+        let next = position.checked_add(1).filter(|_| !page.is_empty());
+        for (at, mut block) in page.into_iter().enumerate() {
+            if at % FILES_PER_YIELD == FILES_PER_YIELD - 1 {
+                tokio::task::yield_now().await;
+            }
+            if block.place == BlockLocation::File {
+                block.length = self.files.length(&block.id)?.unwrap_or(1);
+            }
+            if self.exists(&block).await? && self.select(session, &block) {
+                blocks.push(block);
+            }
+        }
+        Ok(BlockAnswer::Unchecked { blocks, next })
+    }
+
+    /// Whether the block is here, even if it is damaged.
+    async fn exists(&self, block: &BlockRef) -> Result<bool, BlockError> {
+        match block.place {
+            BlockLocation::File => Ok(self.files.length(&block.id)? == Some(block.length)
+                || self.shared.is_damaged(&block.id)),
+            BlockLocation::Packed { pack, page } => {
+                self.packs.exists(&block.id, block.length, pack, page).await
+            }
         }
     }
 
@@ -212,23 +257,16 @@ impl<D: Disk> Store<D> {
         check_list(&blocks)?;
         let mut marked = Vec::new();
         for block in blocks {
-            let exists = match block.place {
-                BlockLocation::File => {
-                    self.files.length(&block.id)? == Some(block.length)
-                        || self.shared.is_damaged(&block.id)
-                }
-                BlockLocation::Packed { pack, page } => {
-                    self.packs
-                        .exists(&block.id, block.length, pack, page)
-                        .await?
-                }
-            };
-            if exists
-                && self
-                    .shared
-                    .pins
-                    .borrow_mut()
-                    .mark(session, LocalId::from(&block))
+            if !self.exists(&block).await? {
+                continue;
+            }
+            // In case this sweep does not remove it.
+            self.shared.unchecked.add(&block);
+            if self
+                .shared
+                .pins
+                .borrow_mut()
+                .mark(session, LocalId::from(&block))
             {
                 marked.push(block);
             }

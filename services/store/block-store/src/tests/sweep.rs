@@ -237,3 +237,57 @@ fn oversized_lists_are_refused() {
         }
     });
 }
+
+/// One page of the unchecked blocks.
+async fn unchecked(client: &Client<Blocks>, position: u32) -> Vec<BlockRef> {
+    match call(client, BlockCall::NextUnchecked { position })
+        .await
+        .unwrap()
+        .0
+    {
+        BlockAnswer::Unchecked { blocks, .. } => blocks,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn new_and_condemned_blocks_are_listed_until_checked() {
+    run(async {
+        let data = tempfile::tempdir().unwrap();
+        std::fs::write(data.path().join("unchecked"), [0xff; 100]).unwrap();
+        let node = Node::start(data.path(), TestDisk::default()).await;
+        let client = node.connect();
+        let mut blocks = vec![
+            put_small(&client, b"small").await.unwrap(),
+            put_file(&client, &test_bytes(1, 70_000)).await.unwrap(),
+        ];
+        blocks.sort();
+        for position in [0, 1, 0] {
+            assert_eq!(unchecked(&client, position).await, [], "both are pinned");
+        }
+        node.crash().await;
+        let node = Node::start(data.path(), TestDisk::default()).await;
+        let client = node.connect();
+        assert_eq!(unchecked(&client, 0).await, blocks);
+        for position in [1, 0] {
+            assert_eq!(unchecked(&client, position).await, []);
+        }
+        call(
+            &client,
+            BlockCall::Condemn {
+                blocks: blocks.clone(),
+            },
+        )
+        .await
+        .unwrap();
+        call(
+            &client,
+            BlockCall::Delete {
+                blocks: blocks.split_off(1),
+            },
+        )
+        .await
+        .unwrap();
+        assert_eq!(unchecked(&client, 0).await, blocks);
+    });
+}

@@ -83,7 +83,7 @@ pub use schedule::{ABORT_REASON_BYTES_MAX, RollingRestart, Schedule, ScheduleCha
 pub use settings::lifecycles;
 pub use snapshots::changed_since;
 pub use store::{MemoryStore, Rows, Store};
-pub use sweeping::{garbage, has_barrier, is_referenced, reclaimable};
+pub use sweeping::{fingerprint, fingerprints, garbage, has_barrier, is_referenced, reclaimable};
 pub use upload_listing::Page as UploadPage;
 pub use upload_quota::{bucket_with_byte_quota, has_upload_count};
 pub use user_quota::{Allowance, needs_allowance};

@@ -8,14 +8,17 @@ use super::snapshots;
 use super::store::Rows;
 use super::uploads::remove_part;
 use crate::Error;
-use protocol::block::{BlockLocation, BlockRef, Epoch, LEGACY_ROLLBACK_MESSAGE};
+use protocol::block::{BlockId, BlockLocation, BlockRef, Epoch, LEGACY_ROLLBACK_MESSAGE};
 use protocol::metadata::{MetadataError, Reply};
+use protocol::peers::{BlockRange, REFERENCED_MAX};
 use std::ops::ControlFlow;
 
 /// The maximum number of parts that one step drops.
 const PARTS_PER_STEP_MAX: usize = 256;
 /// A step stops once it has released more than this many blocks.
 const BLOCKS_PER_STEP_MAX: usize = 2_048;
+/// The maximum number of rows that one call of [`fingerprints`] reads.
+const FINGERPRINTS_MAX: usize = 4 * REFERENCED_MAX;
 
 /// The oldest garbage up to `before_ms`, at most `limit` entries: the time at which a block lost
 /// its last reference, and the block. A block may have been referenced again since then, and may
@@ -49,6 +52,47 @@ pub fn is_referenced<R: Rows>(rows: &R, block: &BlockRef) -> Result<bool, Error>
         return Ok(true);
     }
     Ok(block.place == BlockLocation::File && has_prefix(rows, rows::references_of(&block.id))?)
+}
+
+/// A short hash of an id. Two ids that collide under one salt are unlikely to under another. Nodes
+/// compare these hashes, so the function never changes.
+pub fn fingerprint(id: &BlockId, salt: u64) -> [u8; 4] {
+    let hash = id.0.as_chunks().0.iter().fold(salt, |hash, word| {
+        // The multiplier is 2^64 divided by the golden ratio.
+        let product = (hash ^ u64::from_le_bytes(*word)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        product ^ (product >> 32)
+    });
+    (hash as u32).to_le_bytes()
+}
+
+/// See [`protocol::peers::PeersCall::Fingerprints`].
+pub fn fingerprints<R: Rows>(
+    rows: &R,
+    ranges: &[BlockRange],
+    salt: u64,
+) -> Result<Vec<[u8; 4]>, Error> {
+    let (mut found, mut budget) = (Vec::new(), FINGERPRINTS_MAX);
+    for range in ranges
+        .iter()
+        .take(REFERENCED_MAX)
+        .filter(|range| range.first <= range.last)
+    {
+        let [from, last] = [range.first, range.last]
+            .map(|prefix| [rows::all_references(), prefix.into()].concat());
+        let start = found.len();
+        scan_range(rows, &from, &rows::prefix_end(last), |key, _| {
+            if budget == 0 || found.len() - start == usize::from(range.blocks_max) {
+                found.truncate(start);
+                return Ok(ControlFlow::Break(()));
+            }
+            budget -= 1;
+            let block =
+                rows::block_of_reference_row(key).ok_or(Error::Damaged("block reference count"))?;
+            found.push(fingerprint(&block.id, salt));
+            Ok(ControlFlow::Continue(()))
+        })?;
+    }
+    Ok(found)
 }
 
 /// Whether these rows contain a barrier for the store at epoch `since` or later.

@@ -186,7 +186,11 @@ pub(crate) enum Command {
     Shards,
     /// Run garbage collection now, which removes unreferenced blocks.
     #[command(add = admin("sweep"))]
-    Sweep,
+    Sweep {
+        /// Check only the blocks that are new since the last such check; the node does so once an hour.
+        #[arg(long)]
+        recent: bool,
+    },
     /// Apply the lifecycle rules of all buckets now; the node does so once an hour.
     #[command(add = admin("lifecycle"))]
     Lifecycle,
@@ -283,7 +287,7 @@ impl Command {
             Self::Trust { node } => applications::trust(console, &node).await,
             Self::Placement => applications::placement(console).await,
             Self::Shards => maintenance::shards(console).await,
-            Self::Sweep => maintenance::sweep(console).await,
+            Self::Sweep { recent } => maintenance::sweep(console, recent).await,
             Self::Lifecycle => maintenance::lifecycle(console).await,
             Self::Clock(clock::Command::Accept { downtime }) => {
                 clock::accept(console, downtime).await

@@ -39,9 +39,12 @@ pub(crate) async fn shards(console: &Console) -> Answer {
 }
 
 /// `sweep`: removes unreferenced blocks now.
-pub(crate) async fn sweep(console: &Console) -> Answer {
+pub(crate) async fn sweep(console: &Console, is_recent: bool) -> Answer {
     let grace_ms = SWEEP_GRACE_MS;
-    let swept = console.change(request::Sweep { grace_ms }).await?;
+    let swept = match is_recent {
+        true => console.change(request::SweepRecent { grace_ms }).await?,
+        false => console.change(request::Sweep { grace_ms }).await?,
+    };
     let (seen, removed, waiting) = (swept.seen, swept.removed, swept.waiting);
     let mut sentence = format!("{} checked, {removed} removed.", count(seen, "block"));
     if waiting > 0 {

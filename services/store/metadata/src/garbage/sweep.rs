@@ -6,8 +6,8 @@
 //!   recorded them as garbage, with its time. The sweep deletes them [`GRACE_MS`] later, or at once
 //!   if the block-store is nearly full.
 //! - The put that should reference them never arrived, because the client or the frontend died.
-//!   Once an hour, a full pass over all blocks of the store finds them. The sweep deletes a block
-//!   when passes have found it unreferenced for [`ORPHAN_GRACE_MS`].
+//!   The [`passes`] find them, and delete a block when it has been unreferenced for
+//!   [`ORPHAN_GRACE_MS`].
 //!
 //! # The three steps of a deletion
 //! The *writer* (a frontend) stores blocks and then sends a put that references them. The
@@ -47,7 +47,9 @@
 //! Where several nodes share blocks, each node sweeps its own disk in the same steps. [`shared`]
 //! has the argument for that.
 
+mod filter;
 mod inquiries;
+mod passes;
 mod shared;
 
 use crate::block_store;
@@ -56,8 +58,11 @@ use crate::garbage::fence::Fence;
 use crate::garbage::space::Space;
 use crate::proposer::{self, Failure, Leader, Proposer, search_deadline};
 
+pub(crate) use filter::answer_fingerprints;
 use metadata_raft::{Group, Shard};
 use metadata_state::{AnyChange, Outcome};
+pub(crate) use passes::Extent;
+use passes::PassState;
 use protocol::block::{BlockAnswer, BlockCall, BlockError, BlockRef, Blocks, Epoch, LIST_MAX};
 use protocol::metadata::{MetadataError, Reply};
 use protocol::peers::{PeersAnswer, PeersCall, REFERENCED_MAX};
@@ -65,7 +70,8 @@ use runtime::Link;
 pub(crate) use shared::SHARED_INTERVAL_MS;
 use shared::SharedDeadlines;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -76,9 +82,13 @@ use tokio::time::Instant;
 const GRACE_MS: u64 = 60 * 1_000;
 /// How long a block must have been unreferenced before the hourly pass deletes it, in milliseconds.
 const ORPHAN_GRACE_MS: u64 = 60 * 60 * 1_000;
-/// The time between full passes.
+/// The time from the start to the first pass. Some nodes are never on for an hour.
+const FIRST_PASS_DELAY: Duration = Duration::from_secs(10 * 60);
+/// The time between passes.
 const PASS_INTERVAL: Duration = Duration::from_secs(60 * 60);
-/// The time between full passes while the store is nearly full. The blocks of refused puts and dead
+/// A full pass that is further behind than this does not wait for the next hourly pass.
+const LATENESS_MAX_MS: u64 = 2 * 60 * 60 * 1_000;
+/// The time between passes while the store is nearly full. The blocks of refused puts and dead
 /// clients then take space that writers need.
 const LOW_SPACE_INTERVAL: Duration = Duration::from_secs(30);
 /// The interval at which the sweep searches the shards for garbage. A search takes a few
@@ -88,9 +98,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const NEARLY_FULL_DIVISOR: u64 = 20;
 /// The maximum number of blocks per step.
 const STEP_BLOCKS_MAX: u32 = 128;
-/// The maximum number of unreferenced blocks that a pass remembers for the next one. For any blocks
-/// beyond this limit, the grace period starts in a later pass.
-const ORPHANS_MAX: usize = 100_000;
 /// The maximum number of queued requests for a pass.
 const REQUESTS_MAX: usize = 16;
 
@@ -107,17 +114,6 @@ struct Deadlines {
     first_barrier: Option<Instant>,
 }
 
-/// The result of a full pass.
-#[derive(Debug, Clone, Copy, Default)]
-struct PassResult {
-    seen: u64,
-    removed: u64,
-    /// Unreferenced blocks whose grace period has not ended.
-    waiting: u64,
-    /// The end of the last of these grace periods, in milliseconds since 1970.
-    until_ms: u64,
-}
-
 /// The sweep of this node's block-store.
 pub(crate) struct Sweep {
     proposer: Rc<Proposer>,
@@ -131,6 +127,7 @@ pub(crate) struct Sweep {
     is_rolled_back: Cell<bool>,
     /// The number of blocks to report in the next log message; see `inquiries.rs`.
     leftover_count: Cell<usize>,
+    passes: PassState,
 }
 
 /// Blocks that the block-store has condemned.
@@ -140,13 +137,14 @@ struct Condemned {
     since: Option<Epoch>,
 }
 
-/// Requests full passes.
+/// Requests passes.
 pub(crate) struct PassRequests {
     sender: mpsc::Sender<PassRequest>,
 }
 
 /// A requested pass. The requester waits for its outcome.
 pub(crate) struct PassRequest {
+    extent: Extent,
     grace_ms: u64,
     done: oneshot::Sender<Outcome>,
 }
@@ -158,11 +156,15 @@ pub(crate) fn pass_requests() -> (PassRequests, mpsc::Receiver<PassRequest>) {
 }
 
 impl PassRequests {
-    /// Runs a full pass now, and returns when it has ended.
-    pub(crate) async fn run_pass(&self, grace_ms: u64) -> Outcome {
+    /// Runs a pass now, and returns when it has ended.
+    pub(crate) async fn run_pass(&self, extent: Extent, grace_ms: u64) -> Outcome {
         let (done, outcome) = oneshot::channel();
         let gone = || unavailable("garbage collection has stopped");
-        let request = PassRequest { grace_ms, done };
+        let request = PassRequest {
+            extent,
+            grace_ms,
+            done,
+        };
         self.sender.send(request).await.map_err(|_| gone())?;
         outcome.await.map_err(|_| gone())?
     }
@@ -174,6 +176,7 @@ impl Sweep {
         fence: Rc<Fence>,
         space: Rc<Space>,
         blocks: Link<Blocks>,
+        data_dir: &Path,
     ) -> Self {
         Self {
             proposer,
@@ -183,15 +186,15 @@ impl Sweep {
             reported: RefCell::default(),
             is_rolled_back: Cell::new(false),
             leftover_count: Cell::new(0),
+            passes: PassState::open(data_dir),
         }
     }
 
     /// Sweeps until the service ends.
     pub(crate) async fn run(&self, mut pass_requests: mpsc::Receiver<PassRequest>) {
-        let mut orphans = HashMap::new();
         let now = Instant::now();
         let mut deadlines = Deadlines {
-            pass: now + PASS_INTERVAL,
+            pass: now + FIRST_PASS_DELAY,
             low_space: now + LOW_SPACE_INTERVAL,
             shared: SharedDeadlines {
                 own: now,
@@ -203,14 +206,14 @@ impl Sweep {
         loop {
             tokio::select! {
                 request = pass_requests.recv() => {
-                    let Some(PassRequest { grace_ms, done }) = request else { return };
-                    let outcome = self.run_requested_pass(grace_ms, &mut orphans).await;
+                    let Some(PassRequest { extent, grace_ms, done }) = request else { return };
+                    let outcome = self.run_requested_pass(extent, grace_ms).await;
                     // The requester may have stopped waiting.
                     let _ = done.send(outcome);
                 }
                 _ = timer.tick() => {
                     // An error loses nothing: the next round continues from here.
-                    if let Err(error) = self.run_due_tasks(&mut deadlines, &mut orphans).await {
+                    if let Err(error) = self.run_due_tasks(&mut deadlines).await {
                         runtime::warn!("sweep: {error}");
                     }
                 }
@@ -219,11 +222,7 @@ impl Sweep {
     }
 
     /// Runs the tasks that are due.
-    async fn run_due_tasks(
-        &self,
-        deadlines: &mut Deadlines,
-        orphans: &mut HashMap<BlockRef, u64>,
-    ) -> Result<(), MetadataError> {
+    async fn run_due_tasks(&self, deadlines: &mut Deadlines) -> Result<(), MetadataError> {
         if self.is_rolled_back.get() {
             self.reset_identity().await?;
         }
@@ -240,7 +239,13 @@ impl Sweep {
         self.collect(GRACE_MS).await?;
         if deadlines.pass <= now {
             deadlines.pass = now + PASS_INTERVAL;
-            self.pass(ORPHAN_GRACE_MS, orphans).await?;
+            self.pass(&[Extent::Recent, Extent::Step], ORPHAN_GRACE_MS)
+                .await?;
+        } else if self
+            .passes
+            .is_overdue(self.proposer.now_ms().saturating_sub(LATENESS_MAX_MS))
+        {
+            self.pass(&[Extent::Step], ORPHAN_GRACE_MS).await?;
         }
         if deadlines.low_space <= now {
             deadlines.low_space = now + LOW_SPACE_INTERVAL;
@@ -249,7 +254,7 @@ impl Sweep {
                     true => 0,
                     false => shared::LOW_SPACE_GRACE_MS,
                 };
-                self.pass(grace_ms, orphans).await?;
+                self.pass(&[Extent::Recent, Extent::Step], grace_ms).await?;
             }
         }
         if !self.proposer.is_alone() && deadlines.first_barrier.is_some_and(|at| at <= now) {
@@ -259,13 +264,9 @@ impl Sweep {
         Ok(())
     }
 
-    async fn run_requested_pass(
-        &self,
-        grace_ms: u64,
-        orphans: &mut HashMap<BlockRef, u64>,
-    ) -> Outcome {
+    async fn run_requested_pass(&self, extent: Extent, grace_ms: u64) -> Outcome {
         let collected = self.collect(GRACE_MS.min(grace_ms)).await? + self.collect_shared().await?;
-        let swept = self.pass(grace_ms, orphans).await?;
+        let swept = self.pass(&[extent], grace_ms).await?;
         Ok(Reply::SweepDone {
             seen: swept.seen,
             removed: collected + swept.removed,
@@ -377,7 +378,7 @@ impl Sweep {
         let unreferenced = self.unreferenced(unique, None).await?;
         let deleted = self.remove_garbage(&unreferenced).await?;
         // Also remove the records of blocks that were not deleted: they are referenced again,
-        // pinned, or already gone. If a pinned block never gets a reference, the full pass finds
+        // pinned, or already gone. If a pinned block never gets a reference, the hourly pass finds
         // it.
         garbage.retain(|(_, block)| !self.fence.is_held(block));
         if !garbage.is_empty() {
@@ -386,62 +387,6 @@ impl Sweep {
                 .await?;
         }
         Ok((deleted, held))
-    }
-
-    /// Checks every block of the store, and deletes those that have been unreferenced for
-    /// `grace_ms`.
-    async fn pass(
-        &self,
-        grace_ms: u64,
-        orphans: &mut HashMap<BlockRef, u64>,
-    ) -> Result<PassResult, MetadataError> {
-        let mut swept = PassResult::default();
-        let mut found = HashMap::new();
-        let mut candidates = Vec::new();
-        let mut after = None;
-        // If several nodes share blocks, every shard has a barrier of this epoch. So this node can
-        // use its own replicas to select the blocks for a closer check.
-        let since = self.begin_pass().await?;
-        let limit = since.map_or(STEP_BLOCKS_MAX, |_| LIST_MAX as u32);
-        loop {
-            let call = BlockCall::CondemnNext { after, limit };
-            let (blocks, next) = match self.call(&call).await? {
-                Ok(BlockAnswer::Condemned { blocks, next, .. }) => (blocks, next),
-                other => return Err(unexpected(other)),
-            };
-            swept.seen += blocks.len() as u64;
-            let now_ms = self.proposer.now_ms();
-            let mut due = Vec::new();
-            for block in self.unreferenced(blocks, since).await? {
-                let since_ms = orphans.get(&block).copied().unwrap_or(now_ms);
-                if since_ms + grace_ms <= now_ms {
-                    due.push(block);
-                    continue;
-                }
-                swept.waiting += 1;
-                swept.until_ms = swept.until_ms.max(since_ms + grace_ms);
-                if found.len() < ORPHANS_MAX {
-                    found.insert(block, since_ms);
-                }
-            }
-            if since.is_some() {
-                candidates.extend(due);
-                if candidates.len() >= LIST_MAX || next.is_none() {
-                    let garbage = std::mem::take(&mut candidates);
-                    swept.removed += self.remove_garbage(&garbage).await?;
-                }
-            } else {
-                // `CondemnNext` has already condemned them.
-                let (blocks, since) = (due, None);
-                swept.removed += self.delete(Condemned { blocks, since }).await?;
-            }
-            match next {
-                Some(next) => after = Some(next),
-                None => break,
-            }
-        }
-        *orphans = found;
-        Ok(swept)
     }
 
     /// Condemns blocks.
@@ -488,7 +433,9 @@ impl Sweep {
         // If the call failed, any of the fenced blocks may be gone.
         let now_ms = self.proposer.clock().since_boot_ms();
         self.fence.end(deleted.as_ref().unwrap_or(&fenced), now_ms);
-        deleted.map(|deleted| deleted.len() as u64)
+        let deleted = deleted?;
+        self.passes.forget(&deleted);
+        Ok(deleted.len() as u64)
     }
 
     async fn delete_fenced(

@@ -132,6 +132,14 @@ impl PeerService {
                 let found = sweep::referenced(proposer, group(shard)?, &blocks, since).await;
                 to_answer(found, PeersAnswer::Referenced)
             }
+            PeersCall::Fingerprints {
+                shard,
+                ranges,
+                salt,
+            } => {
+                let found = sweep::answer_fingerprints(group(shard)?, ranges, salt).await;
+                to_answer(found, PeersAnswer::Fingerprints)
+            }
             PeersCall::Places { shard, after } => {
                 let found = buckets::list_buckets_after(proposer, group(shard)?, after).await;
                 to_answer(found, |(places, more)| PeersAnswer::Places { places, more })

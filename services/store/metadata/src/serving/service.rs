@@ -14,7 +14,7 @@ use crate::error::{refused, unavailable};
 use crate::garbage::fence::Fence;
 use crate::garbage::lifecycle;
 use crate::garbage::space::Space;
-use crate::garbage::sweep::{self, PassRequests, Sweep};
+use crate::garbage::sweep::{self, Extent, PassRequests, Sweep};
 use crate::proposer::{Failure, Proposer};
 use crate::serving::buckets::Buckets;
 use crate::serving::events::{self, HungNodes};
@@ -333,7 +333,14 @@ impl Service {
                 let target = (bucket, snapshot);
                 snapshots::revert(&self.proposer, target, prefix, after, allowance).await?
             }
-            Operation::Sweep { grace_ms } => self.pass_requests.run_pass(grace_ms).await?,
+            Operation::Sweep { grace_ms } => {
+                self.pass_requests.run_pass(Extent::All, grace_ms).await?
+            }
+            Operation::SweepRecent { grace_ms } => {
+                self.pass_requests
+                    .run_pass(Extent::Recent, grace_ms)
+                    .await?
+            }
             Operation::CreateBucket {
                 name,
                 owner,

@@ -81,6 +81,8 @@ pub(crate) struct Net {
     forwarded_calls: Cell<u64>,
     /// The number of requests and revocations of read leases among them.
     lease_calls: Cell<u64>,
+    /// The bytes of the sweep's queries for references, and of their answers.
+    sweep_bytes: Cell<usize>,
     /// A planted bug: revocations of read leases are acknowledged, but not delivered.
     drops_revocations: Cell<bool>,
     /// How long all nodes have been suspended, in milliseconds.
@@ -160,6 +162,13 @@ impl PeerTransport for Port {
             net.message_bytes
                 .update(|sum| sum + bytes.len() + answer.len());
             net.transmit(node, &self.from).await;
+            if matches!(
+                call,
+                PeersCall::Referenced { .. } | PeersCall::Fingerprints { .. }
+            ) {
+                net.sweep_bytes
+                    .update(|all| all + bytes.len() + answer.len());
+            }
             Ok(wire::decode::<Peers, PeersAnswer>(&answer).unwrap())
         })
     }
@@ -245,6 +254,7 @@ impl World {
                     message_bytes: Cell::new(0),
                     forwarded_calls: Cell::new(0),
                     lease_calls: Cell::new(0),
+                    sweep_bytes: Cell::new(0),
                     drops_revocations: Cell::new(false),
                     skipped_ms: Cell::new(0),
                 }),

@@ -155,3 +155,40 @@ fn forwarded_write_with_blocks_needs_a_witness() {
         ));
     });
 }
+
+#[test]
+fn full_pass_costs_a_few_bytes_per_referenced_block() {
+    World::run(34, 4, |world| async move {
+        world.create_cluster(3).await;
+        world.join("n4", "zone-4", 0).await;
+        let bucket = world.bucket("n1", "home").await;
+        for (partition, count) in [(1, 100_u16), (2, 1_000)] {
+            let numbered = |number: u16| {
+                let mut block = block(partition);
+                block.id.0[1..3].copy_from_slice(&number.to_be_bytes());
+                block
+            };
+            let page: Vec<BlockRef> = (0..count).map(numbered).collect();
+            let mut referenced = page.clone();
+            let orphan = referenced.remove(50);
+            for (at, blocks) in referenced.chunks(250).enumerate() {
+                let (key, size) = (format!("{count}-{at}"), (blocks.len() as u64) << 20);
+                let change = put_content(bucket, &key, size, Content::Blocks(blocks.to_vec()));
+                let put = AnyChange::Witnessed {
+                    change,
+                    witness: vec![epoch(1)],
+                };
+                propose(&world, "n1", bucket, put).await.unwrap();
+            }
+            let strays = vec![numbered(0), numbered(count - 1)];
+            for (blocks, left) in [(page, vec![orphan]), (strays.clone(), strays)] {
+                let (node, bytes_max) = (world.node("n4"), 250 + 5 * blocks.len());
+                let sweep = node.parts.service.sweep.clone();
+                let filtered = async move { sweep.filter_referenced(blocks, None).await };
+                assert_eq!(node.set.spawn_local(filtered).await.unwrap(), Ok(left));
+                let bytes = world.net.sweep_bytes.take();
+                assert!((1..bytes_max).contains(&bytes), "{count}: {bytes}");
+            }
+        }
+    });
+}

@@ -441,6 +441,11 @@ impl FakeBlocks {
                 behind: 0,
                 settled: 0,
             })),
+            // As after the loss of the list.
+            BlockCall::NextUnchecked { .. } => Ok(BlockAnswer::Unchecked {
+                blocks: Vec::new(),
+                next: None,
+            }),
             BlockCall::Disks => Ok(BlockAnswer::Disks(Vec::new())),
             BlockCall::Unreadable => Ok(BlockAnswer::Unreadable(Vec::new())),
             BlockCall::Missing { .. } => Ok(BlockAnswer::Missing(Vec::new())),

@@ -3,6 +3,7 @@
 use super::*;
 use crate::replication::pending::TRACKED_MAX;
 use crate::tests::id_of;
+use protocol::block::BlockAnswer;
 use tokio::time::sleep;
 
 impl Network {
@@ -174,6 +175,25 @@ fn audit_cost_follows_the_differences() {
             std::fs::remove_dir_all(directory.path().join("files")).unwrap();
         }
         assert_eq!(cluster.replication(0).audit().await, Ok(0));
+    });
+}
+
+#[test]
+fn hourly_sweep_lists_only_new_copies() {
+    run(async {
+        let (cluster, mut contents) = (Cluster::counted().await, contents());
+        let store = &cluster.nodes[1].as_ref().unwrap().store;
+        for new in [20, 5, 200, 5, 0] {
+            cluster.write_all(0, contents.by_ref().take(new)).await;
+            for (position, count) in [(0, new), (1, 0)] {
+                let page = store
+                    .next_unchecked(store.replication.session, position)
+                    .await;
+                assert!(
+                    matches!(page, Ok(BlockAnswer::Unchecked { blocks, .. }) if blocks.len() == count)
+                );
+            }
+        }
     });
 }
 

@@ -214,7 +214,7 @@ impl Sweep {
         Ok(())
     }
 
-    /// Prepares a full pass: begins an epoch, and commits its barrier in every shard. `None` if
+    /// Prepares a pass: begins an epoch, and commits its barrier in every shard. `None` if
     /// this node shares no blocks.
     pub(super) async fn begin_pass(&self) -> Result<Option<Epoch>, MetadataError> {
         let since = self.condemn(Vec::new()).await?.since;
