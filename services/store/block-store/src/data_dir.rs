@@ -11,7 +11,7 @@
 //! - `owed/<64 hex>`: markers for blocks or partitions with missing copies on other nodes
 //! - `unchecked`, `checking`: the blocks for the next hourly sweep, and for the current one
 //! - `placement`: which nodes store which blocks
-//! - `scrubbed`: time of the last complete scrub
+//! - `scrubbed`: time of the last complete scrub, and its next step
 //! - `lives/<incarnation>.<store>`: the start count, and the store's random identity
 //! - `node.<64 hex>`: the label by which init recognises the directory; not used here
 //!

@@ -446,10 +446,11 @@ impl<D: Disk> Files<D> {
         let ids = self.list_ids(partition)?;
         // The extra disk has logged the cause.
         let is_explained = self.shared.data_dir.take_stale(partition);
-        if is_explained {
+        let difference = self.shared.tallies.set_files(partition, &ids);
+        if is_explained || difference != 0 {
             self.shared.measurement_needed.notify_one();
         }
-        match self.shared.tallies.set_files(partition, &ids) {
+        match difference {
             0 => {}
             1.. if is_explained => {}
             extra @ 1.. => runtime::warn!(

@@ -14,7 +14,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// The interval between full measurements, which correct the total after external file changes.
-const MEASURE_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
+/// A recount that finds such a change also starts one.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(28 * 24 * 3_600);
 /// The minimum pause between two measurements.
 const PAUSE_MIN: Duration = Duration::from_secs(60);
 

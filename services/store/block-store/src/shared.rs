@@ -64,7 +64,7 @@ pub(crate) struct Shared {
     pub(crate) count_needed: Notify,
     /// Wakes the mover, because a block has gone to the data directory instead of an extra disk.
     pub(crate) move_needed: Notify,
-    /// Wakes the measurement of the occupancy, because an extra disk has lost blocks.
+    /// Wakes the measurement of the occupancy, because blocks have appeared or disappeared.
     pub(crate) measurement_needed: Notify,
     /// The number of disk choices so far.
     pub(crate) choices: Cell<u64>,

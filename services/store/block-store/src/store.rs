@@ -2,6 +2,7 @@
 
 pub(crate) mod disk_scrub;
 pub(crate) mod scrub;
+mod scrub_schedule;
 mod sweep;
 
 use crate::check;

@@ -10,12 +10,15 @@ use protocol::placement::PARTITIONS;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Delay after startup, which gives the initial count time to finish.
 const START_DELAY: Duration = Duration::from_secs(5);
-/// Pause between two directories, so that a round takes nine minutes. Listing a directory takes at
-/// most a microsecond per file.
+/// The shortest pause between two directories, so that a round takes nine minutes.
 const SCAN_INTERVAL: Duration = Duration::from_secs(2);
+/// The time per block of a longer round. Listing takes about a microsecond per block, so the CPU
+/// time per hour is the same for all large stores.
+const ROUND_MS_PER_BLOCK: u64 = 20;
 /// Pause after each recount of a directory.
 const RECOUNT_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -24,10 +27,13 @@ pub(crate) async fn recount<D: Disk>(files: Rc<Files<D>>) {
     tokio::time::sleep(START_DELAY).await;
     let mut stamps = BTreeMap::new();
     let mut partitions = (0..PARTITIONS).cycle();
+    let mut last_scan = Instant::now();
     loop {
         let shared = &files.shared;
         let request = tokio::time::timeout(SCAN_INTERVAL, shared.count_needed.notified()).await;
-        if request.is_err() {
+        let pause_ms = shared.tallies.files() * ROUND_MS_PER_BLOCK / PARTITIONS as u64;
+        if request.is_err() && last_scan.elapsed() >= Duration::from_millis(pause_ms) {
+            last_scan = Instant::now();
             let next = partitions.next().and_then(|next| u8::try_from(next).ok());
             shared.partitions_to_count.borrow_mut().extend(next);
         }

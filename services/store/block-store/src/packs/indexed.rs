@@ -12,7 +12,6 @@
 
 use super::walk::RecordWalk;
 use super::{Packs, WalkStep, offset};
-use crate::check::Throttle;
 use crate::data_dir::PackKind;
 use crate::disk::Disk;
 use crate::index::{Index, Location, PackPosition};
@@ -392,20 +391,9 @@ impl<D: Disk> Packs<D> {
         moved
     }
 
-    /// Discards records that a crash has left without index entries.
-    pub(crate) async fn discard_unindexed(
-        self: &Rc<Self>,
-        throttle: &impl Throttle,
-    ) -> Result<(), BlockError> {
-        let mut next = self.first_number_from(0);
-        while let Some(number) = next {
-            self.clean_pack(number, false).await?;
-            throttle.between_batches().await;
-            next = number
-                .checked_add(1)
-                .and_then(|next| self.first_number_from(next));
-        }
-        Ok(())
+    /// Discards the records of a pack that a crash has left without index entries.
+    pub(crate) async fn discard_unindexed(self: &Rc<Self>, number: u32) -> Result<(), BlockError> {
+        self.clean_pack(number, false).await
     }
 }
 

@@ -1,5 +1,5 @@
 //! The scrub of extra disks. At the pace of the data directory's scrub, a large hard disk would
-//! never spin down. So each is read every 30 days at a higher rate, one disk at a time, and a
+//! never spin down. So each is read every three weeks at a higher rate, one disk at a time, and a
 //! restart continues where the scrub was.
 
 use super::Store;
@@ -11,8 +11,9 @@ use protocol::block::BlockError;
 use rustix::fs::OFlags;
 use std::time::Duration;
 
-/// The time from the end of a disk's scrub to the start of the next.
-const INTERVAL_MS: u64 = 30 * 24 * 3_600_000;
+/// The time from the end of a disk's scrub to the start of the next. A scrub can take days, and each
+/// block is to be read every 30 days.
+const INTERVAL_MS: u64 = 21 * 24 * 3_600_000;
 /// After damage was found, the next scrub is due this soon.
 const INTERVAL_AFTER_DAMAGE_MS: u64 = 24 * 3_600_000;
 /// How often to check whether a scrub is due. The check does not access the disks.

@@ -1,8 +1,8 @@
 //! The scrub: reads all blocks slowly, from the disk instead of the page cache, to find damaged
 //! ones before a client needs them.
 //!
-//! It starts at a random directory, and its position is not saved. So every block is scrubbed
-//! eventually, however often the store restarts.
+//! It runs in sessions, after each start and once a day. A session reads the steps that are due
+//! (see [`super::scrub_schedule`]), and at least [`SESSION_BYTES_MIN`].
 //!
 //! Disk errors tend to be correlated. As soon as any read finds a damaged block, the whole disk is
 //! scrubbed at a higher rate, so that the other damage is repaired while other nodes still have the
@@ -10,11 +10,11 @@
 //!
 //! Extra disks have their own schedule: see [`super::disk_scrub`].
 
+use super::scrub_schedule::Schedule;
 use crate::check::{CHUNK_BYTES, Checks, Throttle};
 use crate::data_dir::{DATA_DIRECTORY, DiskNumber};
 use crate::disk::{Disk, DiskFile};
-use crate::packs::WalkStep;
-use crate::shared::random_bytes;
+use crate::packs::{Packs, WalkStep};
 use crate::store::Store;
 use futures_util::FutureExt;
 use protocol::block::{BlockError, BlockId, BlockLocation, BlockRef};
@@ -26,11 +26,13 @@ use tokio::time::Instant;
 
 /// Delay after startup in seconds, because other tasks are more urgent then.
 const START_DELAY_S: u64 = 60;
-/// Interval between scrub starts, in seconds. A longer round delays the next one.
+/// Interval between session starts, in seconds. A longer session delays the next one.
 const SCRUB_INTERVAL_S: u64 = 24 * 3_600;
+/// A store up to this size is read completely in each session.
+const SESSION_BYTES_MIN: u64 = 256 << 20;
 /// The rate in bytes per second. It takes about 0.3 % of a core, and covers 14 GiB an hour.
 const BYTES_PER_SECOND: u64 = 4 * 1024 * 1024;
-/// The rate after a block was found damaged.
+/// The rate after a block was found damaged, and while the scrub is late.
 pub(super) const BYTES_PER_SECOND_AFTER_DAMAGE: u64 = 8 * BYTES_PER_SECOND;
 /// Pause between two directories or packs, in milliseconds.
 const BATCH_DELAY_MS: u64 = 20;
@@ -87,6 +89,7 @@ pub(crate) async fn scrub<D: Disk>(store: Rc<Store<D>>) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     let damage_signal = store.shared.damage.borrow().damage_signal();
+    let mut schedule = store.load_scrub_schedule(runtime::unix_ms()).await;
     let mut next = Instant::now() + Duration::from_secs(START_DELAY_S);
     loop {
         let is_due = tokio::time::sleep_until(next);
@@ -96,14 +99,12 @@ pub(crate) async fn scrub<D: Disk>(store: Rc<Store<D>>) {
         };
         next = Instant::now() + Duration::from_secs(SCRUB_INTERVAL_S);
         let before = store.shared.damage.borrow().total_found();
-        let throttle = ScrubThrottle {
-            store: &store,
-            damaged_before: if after_damage { 0 } else { before },
-            unthrottled_bytes: Cell::default(),
-        };
-        match scrub_all(&store, random_partition(), &throttle).await {
+        let session = Session::new(&store, if after_damage { 0 } else { before });
+        match session
+            .run(&mut schedule, SESSION_BYTES_MIN, runtime::unix_ms)
+            .await
+        {
             Ok(blocks) => {
-                store.save_scrub_time(runtime::unix_ms()).await;
                 let damaged = store.shared.damage.borrow().total_found() - before;
                 if damaged > 0 {
                     runtime::error!(
@@ -120,25 +121,71 @@ pub(crate) async fn scrub<D: Disk>(store: Rc<Store<D>>) {
     }
 }
 
-/// Limits the rate to [`BYTES_PER_SECOND`], or to [`BYTES_PER_SECOND_AFTER_DAMAGE`] as soon as the
-/// count of damaged blocks exceeds `damaged_before`.
-struct ScrubThrottle<'a, D: Disk> {
+/// One session of the scrub.
+pub(crate) struct Session<'a, D: Disk> {
     store: &'a Store<D>,
+    /// As soon as the count of damaged blocks exceeds this, the session reads the whole disk.
     damaged_before: u64,
+    is_late: Cell<bool>,
+    bytes: Cell<u64>,
     unthrottled_bytes: Cell<u64>,
 }
 
-impl<D: Disk> ScrubThrottle<'_, D> {
+impl<'a, D: Disk> Session<'a, D> {
+    pub(crate) fn new(store: &'a Store<D>, damaged_before: u64) -> Self {
+        Self {
+            store,
+            damaged_before,
+            is_late: Cell::new(false),
+            bytes: Cell::new(0),
+            unthrottled_bytes: Cell::new(0),
+        }
+    }
+
+    /// Scrubs the due steps and at least `bytes_min`, but no step twice. Returns the number of
+    /// blocks.
+    pub(crate) async fn run(
+        &self,
+        schedule: &mut Schedule,
+        bytes_min: u64,
+        now_ms: impl Fn() -> u64,
+    ) -> Result<u64, BlockError> {
+        let checks = Checks::new(1); // its buffer is freed after this session
+        let mut blocks = 0;
+        for _ in 0..=u8::MAX {
+            if self.bytes.get() >= bytes_min && !schedule.is_due(now_ms()) && !self.has_damage() {
+                break;
+            }
+            self.is_late.set(schedule.is_late(now_ms()));
+            let in_step = scrub_step(self.store, schedule.step, &checks, self).await?;
+            blocks += in_step;
+            schedule.advance(now_ms());
+            if schedule.step == 0 {
+                self.store.save_scrub_time(now_ms()).await;
+            }
+            if in_step > 0 {
+                self.store.save_scrub_schedule(*schedule).await;
+            }
+        }
+        self.store.save_scrub_schedule(*schedule).await;
+        Ok(blocks)
+    }
+
+    fn has_damage(&self) -> bool {
+        self.store.shared.damage.borrow().total_found() > self.damaged_before
+    }
+
     fn bytes_per_second(&self) -> u64 {
-        match self.store.shared.damage.borrow().total_found() > self.damaged_before {
+        match self.has_damage() || self.is_late.get() {
             true => BYTES_PER_SECOND_AFTER_DAMAGE,
             false => BYTES_PER_SECOND,
         }
     }
 }
 
-impl<D: Disk> Throttle for ScrubThrottle<'_, D> {
+impl<D: Disk> Throttle for Session<'_, D> {
     async fn after_read(&self, bytes: usize) {
+        self.bytes.update(|all| all + bytes as u64);
         let total = self.unthrottled_bytes.get() + bytes as u64;
         if total < CHUNK_BYTES as u64 {
             self.unthrottled_bytes.set(total);
@@ -156,33 +203,48 @@ impl<D: Disk> Throttle for ScrubThrottle<'_, D> {
     }
 }
 
-/// Scrubs the data directory: files, starting with directory `start`, then records. Returns the number of
-/// blocks.
+/// Scrubs all steps, beginning with `start`. Returns the number of blocks.
+#[cfg(test)]
 pub(crate) async fn scrub_all<D: Disk>(
     store: &Store<D>,
     start: u8,
     throttle: &impl Throttle,
 ) -> Result<u64, BlockError> {
-    let checks = Checks::new(1); // its buffer is freed after this round
-    let mut blocks = 0;
+    let (checks, mut blocks) = (Checks::new(1), 0);
     for step in 0..=u8::MAX {
-        let partition = start.wrapping_add(step);
-        let mut ids = store.files.list_ids(partition)?;
-        let data_dir = &store.shared.data_dir;
-        ids.retain(|id| !matches!(data_dir.find_extra(id), Ok(Some(_))));
-        blocks += scrub_blocks(store, DATA_DIRECTORY, ids, &checks, throttle).await?;
-        throttle.between_batches().await;
-    }
-    store.files.packs.discard_unindexed(throttle).await?;
-    let mut next = store.packs.first_number_from(0);
-    while let Some(number) = next {
-        blocks += scrub_pack(store, number, throttle).await?;
-        throttle.between_batches().await;
-        next = number
-            .checked_add(1)
-            .and_then(|number| store.packs.first_number_from(number));
+        blocks += scrub_step(store, start.wrapping_add(step), &checks, throttle).await?;
     }
     Ok(blocks)
+}
+
+/// Scrubs the partition `step`, and the packs whose numbers end with that byte. Returns the number
+/// of blocks.
+async fn scrub_step<D: Disk>(
+    store: &Store<D>,
+    step: u8,
+    checks: &Checks,
+    throttle: &impl Throttle,
+) -> Result<u64, BlockError> {
+    let mut ids = store.files.list_ids(step)?;
+    let data_dir = &store.shared.data_dir;
+    ids.retain(|id| !matches!(data_dir.find_extra(id), Ok(Some(_))));
+    let mut blocks = scrub_blocks(store, DATA_DIRECTORY, ids, checks, throttle).await?;
+    throttle.between_batches().await;
+    for number in packs_of_step(&store.files.packs, step) {
+        store.files.packs.discard_unindexed(number).await?;
+        throttle.between_batches().await;
+    }
+    for number in packs_of_step(&store.packs, step) {
+        blocks += scrub_pack(store, number, throttle).await?;
+        throttle.between_batches().await;
+    }
+    Ok(blocks)
+}
+
+fn packs_of_step<D: Disk>(packs: &Packs<D>, step: u8) -> impl Iterator<Item = u32> {
+    let next = |number: &u32| packs.first_number_from(number.checked_add(1)?);
+    std::iter::successors(packs.first_number_from(0), next)
+        .filter(move |number| *number as u8 == step)
 }
 
 /// Scrubs those of `ids` that are on `disk`, and repairs damaged ones. Returns their number.
@@ -250,9 +312,4 @@ async fn scrub_pack<D: Disk>(
         }
         throttle.after_read(header.length as usize).await;
     }
-}
-
-fn random_partition() -> u8 {
-    // Without a random number the scrub starts at the first partition, which is harmless.
-    random_bytes().map_or(0, u8::from_le_bytes)
 }

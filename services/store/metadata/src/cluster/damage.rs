@@ -28,8 +28,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(10);
 const PAUSE_FACTOR: u32 = 10;
 /// The delay from startup to the first check for missing blocks.
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(10);
-/// The interval between checks for missing blocks.
-const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
+/// The interval between checks for missing blocks: a multiple of their duration, within limits.
+const CHECK_INTERVAL_FACTOR: u32 = 10_000;
+const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(24 * 3_600);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(28 * 24 * 3_600);
 /// The retry interval after a check fails or finds more blocks than the store can list. A long
 /// search for the same blocks is repeated at this interval, too.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
@@ -240,12 +242,14 @@ impl DamageSearch {
         sleep(FIRST_CHECK_DELAY).await;
         let mut is_due = false;
         loop {
+            let began = Instant::now();
             is_due |= self.proposer.is_alone();
             is_due = is_due && self.check_references().await.is_none();
             let pause = if is_due {
                 RETRY_INTERVAL
             } else {
-                CHECK_INTERVAL
+                (began.elapsed() * CHECK_INTERVAL_FACTOR)
+                    .clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX)
             };
             if timeout(pause, self.check_requested.notified())
                 .await

@@ -223,3 +223,40 @@ fn invalid_ranges_are_refused() {
         }
     });
 }
+
+#[test]
+fn scrub_covers_all_blocks_in_30_days_of_daily_restarts() {
+    for blocks in [30, 300] {
+        run(async {
+            let mut cluster = Cluster::of(1).await;
+            cluster.write_all(0, (0..3).map(u32::to_le_bytes)).await;
+            cluster.set_placement(1, &[&[0]], None).await;
+            cluster
+                .write_all(0, (3..blocks).map(u32::to_le_bytes))
+                .await;
+            let mut daily = Vec::new();
+            // The node stays off at weekends.
+            for day in (0..30).filter(|day| day % 7 < 5) {
+                cluster.crash(0).await;
+                cluster.start(0).await;
+                let store = &cluster.nodes[0].as_ref().unwrap().store;
+                if store.shared.scrubbed_ms.get() == 0 {
+                    let now_ms = || (20_000 + day) * 24 * 3_600_000;
+                    let mut schedule = store.load_scrub_schedule(now_ms()).await;
+                    let session = crate::store::scrub::Session::new(store, 0);
+                    daily.push(session.run(&mut schedule, 0, now_ms).await.unwrap());
+                }
+            }
+            let blocks = u64::from(blocks);
+            assert_ne!(cluster.replication(0).inventory().scrubbed_ms, 0);
+            assert!(
+                (blocks..blocks * 3 / 2).contains(&daily.iter().sum()),
+                "{daily:?}"
+            );
+            assert!(
+                daily.iter().all(|today| *today <= 5 + blocks / 5),
+                "{daily:?}"
+            );
+        });
+    }
+}
