@@ -255,7 +255,7 @@ impl Parts {
         );
         let (pass_requests, requests) = sweep::pass_requests();
         let service = Rc::new(Service {
-            lifecycle: lifecycle::Worker::new(proposer.clone(), registry_lease.clone()),
+            lifecycle: lifecycle::Worker::new(proposer.clone(), registry_lease.clone(), data_dir),
             buckets: Buckets::new(proposer.clone()),
             duties: Duties::new(proposer.clone()),
             read_leases: ReadLeases::new(proposer.clone()),

@@ -17,16 +17,17 @@ use serde::{Deserialize, Serialize};
 use std::ops::ControlFlow;
 
 /// The position at which the next step continues.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
     phase: Phase,
     /// The first row of the next step.
     from: Vec<u8>,
     /// The versions of the current key that earlier steps have read.
+    #[serde(skip)]
     history: Option<KeyHistory>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Phase {
     Objects,
     OlderVersions,
@@ -115,6 +116,24 @@ impl Cursor {
     /// The start of a bucket.
     pub fn start(bucket: BucketId) -> Self {
         Self::phase(bucket, Phase::Objects)
+    }
+
+    /// The position to store, or to continue at after a long pause: the first version of the
+    /// current key, because newer versions may be deleted meanwhile.
+    pub fn checkpoint(&self, bucket: BucketId) -> Self {
+        let from = match &self.history {
+            Some(history) => rows::older_of(bucket, &history.key),
+            None => self.from.clone(),
+        };
+        Self {
+            from,
+            ..Self::phase(bucket, self.phase)
+        }
+    }
+
+    /// Whether a stored position lies in this bucket.
+    pub fn is_in(&self, bucket: BucketId) -> bool {
+        self.from.starts_with(&Self::phase(bucket, self.phase).from)
     }
 
     fn phase(bucket: BucketId, phase: Phase) -> Self {

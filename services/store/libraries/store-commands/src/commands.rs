@@ -191,7 +191,7 @@ pub(crate) enum Command {
         #[arg(long)]
         recent: bool,
     },
-    /// Apply the lifecycle rules of all buckets now; the node does so once an hour.
+    /// Apply the lifecycle rules of all buckets now; the node does so at least once a day.
     #[command(add = admin("lifecycle"))]
     Lifecycle,
     /// Handle a clock that has jumped.

@@ -62,8 +62,8 @@ pub(crate) async fn sweep(console: &Console, is_recent: bool) -> Answer {
     )
 }
 
-/// `lifecycle`: applies the lifecycle rules of all buckets now. Otherwise they are applied every
-/// hour.
+/// `lifecycle`: applies the lifecycle rules of all buckets now. Otherwise they are applied at
+/// least once a day.
 pub(crate) async fn lifecycle(console: &Console) -> Answer {
     let Expired { looked, removed } = console.change(request::RunLifecycle).await?;
     done(

@@ -2,17 +2,24 @@
 //! whose shard this node leads.
 //!
 //! Requests have priority. The worker reads at most [`SCAN_ROWS_MAX`] rows at a time, pauses for
-//! [`PAUSE`] between two reads, and has at most [`REMOVALS_MAX`] removals in progress. It keeps no
-//! state: if the process dies, the next pass starts from the beginning and finds the rest.
+//! [`PAUSE`] between two reads, and has at most [`REMOVALS_MAX`] removals in progress.
+//!
+//! Objects expire at midnight (UTC), so each shard gets one complete round a day, which resumes
+//! after a restart. In the other hours, the worker reads only the next [`HOURLY_ROWS`] rows. On a
+//! small shard that is a whole round, so new rules and tags take effect sooner.
 
 use crate::error::unavailable;
 use crate::proposer::Proposer;
 use crate::serving::registry_lease::RegistryLease;
+use crate::state_file::StateFile;
 use futures_util::StreamExt;
 
-use metadata_state::{Cursor, ExpiredItem};
+use metadata_state::{Cursor, ExpiredItem, LifecyclePage};
 use protocol::bucket_settings::Lifecycle;
-use protocol::metadata::{BucketId, MetadataError, Reply};
+use protocol::metadata::{Bucket, BucketId, MetadataError, Reply};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,18 +31,39 @@ const PASS_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// The time from the start to the first pass.
 const FIRST_PASS_DELAY: Duration = Duration::from_secs(5 * 60);
 /// The maximum number of rows per read, which runs on another thread.
-const SCAN_ROWS_MAX: u64 = 256;
+const SCAN_ROWS_MAX: u64 = if cfg!(test) { 1 } else { 256 };
 /// The time between two reads.
 const PAUSE: Duration = Duration::from_millis(2);
 /// The maximum number of concurrent removals. They are committed together.
 const REMOVALS_MAX: usize = 16;
+/// The rows of a shard that a pass reads if no round is required.
+const HOURLY_ROWS: u64 = 16 * SCAN_ROWS_MAX;
+/// A round saves its position after this many rows.
+const CHECKPOINT_ROWS: u64 = 16 * HOURLY_ROWS;
+const DAY_MS: u64 = 24 * 3_600_000;
 
 /// The worker of this node.
 pub(crate) struct Worker {
     proposer: Rc<Proposer>,
     registry_lease: Rc<RegistryLease>,
-    lock: Mutex<()>,
+    /// By shard. Locked during a pass.
+    rounds: Mutex<BTreeMap<u16, Round>>,
+    file: StateFile,
 }
+
+/// A round over the buckets of one shard, in the order of their ids.
+#[derive(Debug, Default, Clone, Serialize, Deserialize)]
+struct Round {
+    /// The day on which the last required round began, since 1970.
+    day: u64,
+    /// Whether that round is still in progress.
+    is_required: bool,
+    /// `None` at the start.
+    position: Option<(BucketId, Cursor)>,
+}
+
+/// A bucket and its rules.
+type Rules = (Bucket, Arc<Lifecycle>);
 
 /// The result of a pass.
 #[derive(Debug, Default, Clone, Copy)]
@@ -45,11 +73,18 @@ struct PassResult {
 }
 
 impl Worker {
-    pub(crate) fn new(proposer: Rc<Proposer>, registry_lease: Rc<RegistryLease>) -> Self {
+    pub(crate) fn new(
+        proposer: Rc<Proposer>,
+        registry_lease: Rc<RegistryLease>,
+        data_dir: &Path,
+    ) -> Self {
+        let file = StateFile::new(data_dir, "lifecycle");
         Self {
             proposer,
             registry_lease,
-            lock: Mutex::new(()),
+            // Without the file, all rounds start again.
+            rounds: Mutex::new(file.read().ok().flatten().unwrap_or_default()),
+            file,
         }
     }
 
@@ -57,19 +92,20 @@ impl Worker {
     pub(crate) async fn run(&self) {
         tokio::time::sleep(FIRST_PASS_DELAY).await;
         loop {
-            if let Err(error) = self.pass().await {
+            if let Err(error) = self.pass(false).await {
                 runtime::warn!("lifecycle: {error}");
             }
             tokio::time::sleep(PASS_INTERVAL).await;
         }
     }
 
-    /// Runs one pass now: see [`protocol::metadata::Operation::RunLifecycle`].
+    /// Runs one pass now. With `is_requested`, it reads all rows: see
+    /// [`protocol::metadata::Operation::RunLifecycle`].
     ///
     /// # Errors
     /// `Unavailable`: a shard has no leader, or a row is damaged.
-    pub(crate) async fn pass(&self) -> Result<Reply, MetadataError> {
-        let _guard = self.lock.lock().await;
+    pub(crate) async fn pass(&self, is_requested: bool) -> Result<Reply, MetadataError> {
+        let mut rounds = self.rounds.lock().await;
         let registry = self.registry_lease.registry().await?;
         let buckets = registry.spawn_read(metadata_state::lifecycles).await;
         let mut buckets = buckets.map_err(unavailable)?;
@@ -79,26 +115,39 @@ impl Worker {
             // Another node may know of a clock jump that makes objects look older than they are.
             self.proposer.clock().compare(&self.proposer).await;
         }
+        buckets.sort_by_key(|(bucket, _)| bucket.id.0);
+        let buckets = buckets
+            .into_iter()
+            .map(|(bucket, rules)| (bucket, Arc::new(rules)));
+        let mut buckets: Vec<Rules> = buckets.collect();
         let mut total = PassResult::default();
-        for (bucket, lifecycle) in buckets {
-            if !self.proposer.shard(bucket.id).is_leader() {
-                // The worker on the leader's node handles this bucket.
+        for group in self.proposer.groups() {
+            let shard = group.number();
+            let own = buckets.extract_if(.., |(bucket, _)| {
+                self.proposer.shard(bucket.id).number() == shard
+            });
+            let own: Vec<Rules> = own.collect();
+            // The worker on the leader's node handles each shard.
+            if own.is_empty() || !group.is_leader() {
                 continue;
             }
-            let result = match self.process_bucket(bucket.id, Arc::new(lifecycle)).await {
-                // Another node has become the leader.
-                Err(_) if !self.proposer.shard(bucket.id).is_leader() => continue,
-                result => result?,
-            };
-            if result.removed > 0 {
-                let PassResult { looked, removed } = result;
-                runtime::info!(
-                    "lifecycle of {}: removed {removed} of {looked} entries",
-                    bucket.name
-                );
+            let day = self.proposer.clock().expiry_time().now_ms / DAY_MS;
+            let round = rounds.entry(shard).or_default();
+            if is_requested || (!round.is_required && round.day != day) {
+                *round = Round {
+                    day,
+                    is_required: true,
+                    position: None,
+                };
             }
-            total.looked += result.looked;
-            total.removed += result.removed;
+            match self
+                .continue_round(&mut rounds, shard, &own, &mut total)
+                .await
+            {
+                // Another node has become the leader.
+                Err(_) if !group.is_leader() => {}
+                result => result?,
+            }
         }
         Ok(Reply::Expired {
             looked: total.looked,
@@ -106,35 +155,85 @@ impl Worker {
         })
     }
 
-    async fn process_bucket(
+    /// Continues the round of a shard: to its end if it is required.
+    async fn continue_round(
+        &self,
+        rounds: &mut BTreeMap<u16, Round>,
+        shard: u16,
+        buckets: &[Rules],
+        total: &mut PassResult,
+    ) -> Result<(), MetadataError> {
+        let mut round = rounds.get(&shard).cloned().unwrap_or_default();
+        loop {
+            let rows = if round.is_required {
+                CHECKPOINT_ROWS
+            } else {
+                HOURLY_ROWS
+            };
+            round.position = self.scan(buckets, round.position, rows, total).await?;
+            round.is_required &= round.position.is_some();
+            let position = round
+                .position
+                .as_ref()
+                .map(|(bucket, cursor)| (*bucket, cursor.checkpoint(*bucket)));
+            rounds.insert(shard, Round { position, ..round });
+            // Expiry must work on a full disk. After a failure, a restart repeats some rows.
+            let _ = self.file.write(rounds).await;
+            if !round.is_required {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Processes about `rows` rows from a position on. Returns the next one, or `None` at the end.
+    async fn scan(
+        &self,
+        buckets: &[Rules],
+        from: Option<(BucketId, Cursor)>,
+        mut rows: u64,
+        total: &mut PassResult,
+    ) -> Result<Option<(BucketId, Cursor)>, MetadataError> {
+        let (first, mut resumed) =
+            from.map_or((0, None), |(bucket, cursor)| (bucket.0, Some(cursor)));
+        for (bucket, lifecycle) in buckets.iter().filter(|(bucket, _)| bucket.id.0 >= first) {
+            let resumed = resumed.take().filter(|cursor| cursor.is_in(bucket.id));
+            let mut next = resumed.or_else(|| Some(Cursor::start(bucket.id)));
+            let (mut looked, mut removed) = (0, 0);
+            while let Some(cursor) = next.take_if(|_| rows > 0) {
+                let page = self.read_page(bucket.id, lifecycle.clone(), cursor).await?;
+                rows = rows.saturating_sub(page.rows.max(1));
+                looked += page.rows;
+                removed += self.remove(bucket.id, page.due).await?;
+                next = page.next;
+                tokio::time::sleep(PAUSE).await;
+            }
+            if removed > 0 {
+                runtime::info!(
+                    "lifecycle of {}: removed {removed} of {looked} entries",
+                    bucket.name
+                );
+            }
+            total.looked += looked;
+            total.removed += removed;
+            if let Some(cursor) = next {
+                return Ok(Some((bucket.id, cursor)));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn read_page(
         &self,
         bucket: BucketId,
         lifecycle: Arc<Lifecycle>,
-    ) -> Result<PassResult, MetadataError> {
-        let mut total = PassResult::default();
-        let mut next = Some(Cursor::start(bucket));
-        let shard = self.proposer.shard(bucket);
-        while let Some(cursor) = next {
-            let time = self.proposer.clock().expiry_time();
-            let rows = self.proposer.read(shard).await?;
-            let lifecycle = lifecycle.clone();
-            let scan = rows.spawn_read(move |rows| {
-                metadata_state::scan_lifecycle(
-                    rows,
-                    bucket,
-                    &lifecycle,
-                    cursor,
-                    time,
-                    SCAN_ROWS_MAX,
-                )
-            });
-            let scan = scan.await.map_err(unavailable)?;
-            total.looked += scan.rows;
-            total.removed += self.remove(bucket, scan.due).await?;
-            next = scan.next;
-            tokio::time::sleep(PAUSE).await;
-        }
-        Ok(total)
+        cursor: Cursor,
+    ) -> Result<LifecyclePage, MetadataError> {
+        let time = self.proposer.clock().expiry_time();
+        let rows = self.proposer.read(self.proposer.shard(bucket)).await?;
+        let page = rows.spawn_read(move |rows| {
+            metadata_state::scan_lifecycle(rows, bucket, &lifecycle, cursor, time, SCAN_ROWS_MAX)
+        });
+        page.await.map_err(unavailable)
     }
 
     /// Removes the expired versions and uploads, and returns the number of removals.

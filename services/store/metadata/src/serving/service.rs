@@ -291,7 +291,7 @@ impl Service {
             Operation::GetBucketStates { .. } | Operation::GetTotals { .. } => {
                 self.read_buckets(operation).await?
             }
-            Operation::RunLifecycle => self.lifecycle.pass().await?,
+            Operation::RunLifecycle => self.lifecycle.pass(true).await?,
             Operation::NextEvents { webhook } => {
                 events::next_from_cluster(&self.proposer, &self.hung_nodes, &webhook).await?
             }

@@ -18,6 +18,7 @@ mod disk_rollback;
 mod faults;
 mod guarantees;
 mod leaders;
+mod lifecycle;
 mod linearizability;
 mod many_buckets;
 mod quotas;
