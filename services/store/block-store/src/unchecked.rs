@@ -2,7 +2,7 @@
 //! are likely to be garbage that no shard has recorded.
 //!
 //! They are appended to the file `unchecked`. A sweep renames it to `checking`, and removes that
-//! file at its end. The list is only a hint, so it is never synced, and errors are ignored: the
+//! file at the end. The list is only a hint, so it is never synced, and errors are ignored: the
 //! full pass finds a block whose entry is lost, and a damaged entry names no block.
 
 use crate::data_dir::DataDir;
@@ -79,8 +79,8 @@ impl UncheckedBlocks {
             .0
     }
 
-    /// A page of the list; empty at its end. Page 0 begins a listing, or repeats one that has not
-    /// reached its end.
+    /// A page of the list; empty at the end. Page 0 begins a listing, or repeats one that has not
+    /// reached the end.
     pub(crate) async fn page(
         &self,
         data_dir: &DataDir,

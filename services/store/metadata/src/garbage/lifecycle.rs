@@ -155,7 +155,7 @@ impl Worker {
         })
     }
 
-    /// Continues the round of a shard: to its end if it is required.
+    /// Continues the round of a shard: to the end if it is required.
     async fn continue_round(
         &self,
         rounds: &mut BTreeMap<u16, Round>,

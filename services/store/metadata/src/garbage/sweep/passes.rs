@@ -202,7 +202,7 @@ impl Sweep {
         Ok(())
     }
 
-    /// Checks the next page of all blocks. Returns its end, or `None` after the last page.
+    /// Checks the next page of all blocks. Returns where to continue; `None` after the last page.
     async fn check_page(
         &self,
         pass: &mut Pass,
