@@ -92,20 +92,7 @@ pub async fn check_healing() {
         let put = async || client.put(0, &any_value(), Precondition::None).await;
         eventually("writes work through every node", SERVICE_TIMEOUT, put).await;
     }
-    let settled = async || has_settled(world().any_node()).await;
-    eventually("every shard gets its voters", REPAIR_TIMEOUT, settled).await;
-    // Reads repair blocks, so the first check must come before them. Only a reader or the daily
-    // scrub finds a damaged copy. A move cannot bring a block whose only copy was destroyed.
-    let knowledge = &world().knowledge;
-    let is_damaged = |node: &Node, block| {
-        let lacks = |other: &&Node| !knowledge.intact_blocks(other).contains(&block);
-        knowledge.was_damaged(node, block)
-            || (knowledge.may_be_lost(block) && world().members().iter().all(lacks))
-    };
-    eventually("every block gets its copies", REPAIR_TIMEOUT, async || {
-        has_all_copies(is_damaged).await
-    })
-    .await;
+    check_repair().await;
     eventually(
         "visible objects are readable",
         SERVICE_TIMEOUT,
@@ -124,6 +111,24 @@ pub async fn check_healing() {
     let is_lost = |_: &Node, block| world().knowledge.may_be_lost(block);
     eventually("sweeps remove only garbage", SERVICE_TIMEOUT, async || {
         has_all_copies(is_lost).await
+    })
+    .await;
+}
+
+/// Every shard gets its voters, and every block its copies, without the help of readers.
+pub async fn check_repair() {
+    let settled = async || has_settled(world().any_node()).await;
+    eventually("every shard gets its voters", REPAIR_TIMEOUT, settled).await;
+    // Reads repair blocks, so the first check must come before them. Only a reader or the daily
+    // scrub finds a damaged copy. A move cannot bring a block whose only copy was destroyed.
+    let knowledge = &world().knowledge;
+    let is_damaged = |node: &Node, block| {
+        let lacks = |other: &&Node| !knowledge.intact_blocks(other).contains(&block);
+        knowledge.was_damaged(node, block)
+            || (knowledge.may_be_lost(block) && world().members().iter().all(lacks))
+    };
+    eventually("every block gets its copies", REPAIR_TIMEOUT, async || {
+        has_all_copies(is_damaged).await
     })
     .await;
 }

@@ -5,7 +5,7 @@
 //! Start with [`scenario`], which lists the steps of a run.
 //!
 //! - the test: [`shape`], [`setup`], [`workload`], [`application`], [`faults`], [`checks`],
-//!   [`status`]
+//!   [`traffic`], [`absence`], [`status`]
 //! - the facts that checks rely on: [`knowledge`], [`history`]
 //! - the environment: [`world`], [`node`], [`process`], [`services`], [`bus`], [`network`], [`disk`]
 //! - determinism: `sys`, [`random`], [`trace`]
@@ -18,6 +18,7 @@
     reason = "a test program: a panic is a failed run, and it reports on standard output"
 )]
 
+pub mod absence;
 pub mod application;
 pub mod bus;
 pub mod checks;
@@ -39,5 +40,6 @@ pub mod shape;
 pub mod status;
 mod sys;
 pub mod trace;
+pub mod traffic;
 pub mod workload;
 pub mod world;

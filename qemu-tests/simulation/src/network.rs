@@ -37,6 +37,8 @@ pub struct Line {
     pub delay_ms: Cell<u64>,
     /// The bandwidth, which all connections share; `None`: unlimited.
     pub bytes_per_ms: Cell<Option<u64>>,
+    /// The bytes that all connections have sent so far.
+    pub sent_bytes: Cell<u64>,
     busy_until: Cell<Option<Instant>>,
 }
 
@@ -44,6 +46,8 @@ pub struct Line {
 #[derive(Default)]
 pub struct Network {
     lines: RefCell<BTreeMap<(usize, usize), Rc<Line>>>,
+    /// When the uplink of each zone has sent all that is queued.
+    uplinks: RefCell<BTreeMap<&'static str, Instant>>,
     changed: watch::Sender<()>,
 }
 
@@ -71,6 +75,18 @@ impl Network {
         let usual_ms = if is_near { 0 } else { world().shape.latency_ms };
         let ms = usual_ms + self.line(from, to).delay_ms.get();
         random::duration(ms..=ms + ms / 4 + 1)
+    }
+
+    /// Queues bytes on the uplink of the sender's first zone, and returns when the last one has left.
+    fn use_uplink(&self, from: &'static Node, to: &Node, bytes: usize) -> Instant {
+        let (rate, now) = (world().shape.uplink_bytes_per_ms, Instant::now());
+        let Some(rate) = rate.filter(|_| from.shape.zone != to.shape.zone) else {
+            return now;
+        };
+        let mut uplinks = self.uplinks.borrow_mut();
+        let busy_until = uplinks.entry(&from.shape.zone).or_insert(now);
+        *busy_until = now.max(*busy_until) + transmission_time(bytes, rate);
+        *busy_until
     }
 
     /// Waits as long as opening a connection takes.
@@ -178,7 +194,9 @@ impl Network {
                     is_reading = !piece.is_empty();
                     // A machine without power sends nothing, not even the end of the stream.
                     if from.is_alive() {
-                        let due = line.transmit(piece.len()) + self.latency(from.node, to.node);
+                        let left = self.use_uplink(from.node, to.node, piece.len());
+                        let left = left.max(line.transmit(piece.len()));
+                        let due = left + self.latency(from.node, to.node);
                         in_flight.push_back((due, piece.to_vec()));
                     }
                 }
@@ -195,6 +213,7 @@ impl Line {
 
     /// Queues bytes, and returns when the last one has left.
     fn transmit(&self, bytes: usize) -> Instant {
+        self.sent_bytes.update(|sent| sent + bytes as u64);
         let Some(rate) = self.bytes_per_ms.get() else {
             return Instant::now();
         };
@@ -202,10 +221,14 @@ impl Line {
             .busy_until
             .get()
             .map_or(Instant::now(), |until| until.max(Instant::now()));
-        let end = start + Duration::from_micros(bytes as u64 * 1_000 / rate);
+        let end = start + transmission_time(bytes, rate);
         self.busy_until.set(Some(end));
         end
     }
+}
+
+fn transmission_time(bytes: usize, bytes_per_ms: u64) -> Duration {
+    Duration::from_micros(bytes as u64 * 1_000 / bytes_per_ms)
 }
 
 /// The kernel at one end of a connection.

@@ -1,12 +1,12 @@
-//! The buckets outside the history: a volume's, and the one for multipart uploads. Their own
-//! workloads check the contents. Here, metadata's rows tell which blocks must exist.
+//! The buckets outside the history: a volume's, one for multipart uploads, and one for the absence
+//! of a zone. Metadata's rows tell which blocks must exist.
 
 use crate::checks::eventually;
 use crate::node::Node;
 use crate::setup::{TIMEOUT, new_bucket, text};
 use crate::workload::uploads;
 use crate::world::world;
-use crate::{application, bus};
+use crate::{absence, application, bus};
 use protocol::block::scope::OBJECT_BLOCKS;
 use protocol::block::{BlockCall, BlockRef, Blocks};
 use protocol::metadata::request::{
@@ -42,7 +42,11 @@ pub(crate) async fn create(name: String, owner: &str) {
 /// The blocks of all their objects and snapshots.
 pub(crate) async fn referenced_blocks() -> Result<Vec<BlockRef>, String> {
     let mut blocks = Vec::new();
-    let names = [application::bucket_name(), uploads::bucket_name()];
+    let names = [
+        application::bucket_name(),
+        uploads::bucket_name(),
+        absence::bucket_name(),
+    ];
     for name in names.into_iter().flatten() {
         let found = blocks_of(world().any_node(), name).await;
         blocks.extend(found.map_err(text)?);

@@ -3,7 +3,7 @@
 use crate::application::Application;
 use crate::workload::uploads::Uploads;
 use crate::world::{World, fail, world};
-use crate::{checks, faults, setup, status, sys, workload};
+use crate::{absence, checks, faults, setup, status, sys, traffic, workload};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
@@ -88,8 +88,10 @@ async fn steps() {
         uploads.check().await;
     }
     checks::check_healing().await;
+    absence::check().await;
     checks::check_history();
     status.finish().await;
+    traffic::check_upload().await;
     checks::check_threads();
     world().finish()
 }

@@ -25,6 +25,8 @@ pub struct Shape {
     pub shards: u32,
     /// The one-way delay between zones.
     pub latency_ms: u64,
+    /// The bandwidth that the nodes of a zone share to all other zones; `None`: unlimited.
+    pub uplink_bytes_per_ms: Option<u64>,
     /// The longest duration of a sync on a healthy disk.
     pub sync_ms_max: u64,
     /// The size of a segment of the Raft log. Small, so that segments are reused.
@@ -52,7 +54,7 @@ impl Shape {
         let count = pick(&[1, 2, 2, 3, 3, 3, 3, 3, 3, 4, 4, 4, 5, 6]);
         let storing = count - pick(&[0, 0, 0, 1, 1, 2]).min(count - 1);
         let zones = match number(1..=10) {
-            1..=6 => storing.min(pick(&[3, 5])),
+            1..=6 => storing.min(pick(&[3, 4, 5])),
             7 | 8 => storing.min(2), // one zone can acknowledge a write alone
             _ => 1 + index(storing),
         };
@@ -71,6 +73,7 @@ impl Shape {
             copies: pick(&copies),
             shards: pick(&[1, 2, 2, 3]),
             latency_ms: pick(&[1, 5, 20, 60]),
+            uplink_bytes_per_ms: pick(&[None, Some(1_250)]),
             sync_ms_max: pick(&[1, 4, 30]),
             segment_bytes: pick(&[64 << 10, 128 << 10]),
             log_bytes_per_shard: pick(&[Some(512), None]),
@@ -108,6 +111,10 @@ impl fmt::Display for Shape {
             write!(f, "n{} {}{role}, ", at + 1, node.zone)?;
         }
         let faults = Vec::from_iter(self.faults.iter().map(|fault| fault.name));
+        let uplink = self
+            .uplink_bytes_per_ms
+            .map(|rate| format!(" at {rate} kB/s"))
+            .unwrap_or_default();
         let start = if self.starts_standalone {
             ", starts standalone"
         } else {
@@ -115,7 +122,7 @@ impl fmt::Display for Shape {
         };
         write!(
             f,
-            "{} copies, {} shards, {} ms between zones, {} clients{start}, victim n{}, faults: {}",
+            "{} copies, {} shards, {} ms between zones{uplink}, {} clients{start}, victim n{}, faults: {}",
             self.copies,
             self.shards,
             self.latency_ms,

@@ -159,6 +159,11 @@ impl World {
         self.current.get().map(|(node, _)| node)
     }
 
+    /// The service whose code is running.
+    pub(crate) fn current_service(&self) -> Option<&'static str> {
+        self.current.get().map(|(_, service)| service)
+    }
+
     /// Runs code of `service` with the clocks and the disk of `node`.
     pub fn enter<T>(
         &self,

@@ -21,6 +21,8 @@ use tokio::sync::watch;
 
 /// The size that the disk reports. It is small, because packs are allocated in proportion to it.
 pub const DISK_BYTES: u64 = 256 << 20;
+/// The services keep this part of a small disk free.
+pub const RESERVE_BYTES: u64 = DISK_BYTES / 8;
 /// The unit in which the disk writes atomically.
 pub const BLOCK_BYTES: u64 = 4_096;
 
@@ -31,6 +33,9 @@ pub struct Disk {
     pub hangs: watch::Sender<u32>,
     /// While this is not 0, the disk reports no free space, and block-store cannot allocate any.
     pub fills: Cell<u32>,
+    /// The free space that metadata sees if it is short of space while the blocks are not, as on a
+    /// node with a small system disk.
+    pub metadata_free_bytes: Cell<Option<u64>>,
     /// While this is not 0, syncs fail with EIO.
     pub sync_failures: Cell<u32>,
     /// The power fails during the sync after this many further ones.
@@ -46,6 +51,7 @@ impl Disk {
             root: name.into(),
             hangs: watch::Sender::new(0),
             fills: Cell::new(0),
+            metadata_free_bytes: Cell::new(None),
             sync_failures: Cell::new(0),
             syncs_until_power_cut: Cell::new(None),
             durability: RefCell::default(),
@@ -81,6 +87,14 @@ impl Disk {
             0
         } else {
             DISK_BYTES / 4 * 3
+        }
+    }
+
+    /// The free space that the running service sees.
+    pub(crate) fn visible_free_bytes(&self) -> u64 {
+        match (self.metadata_free_bytes.get(), world().current_service()) {
+            (Some(bytes), Some("metadata")) => bytes.min(self.free_bytes()),
+            _ => self.free_bytes(),
         }
     }
 

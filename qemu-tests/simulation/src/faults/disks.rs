@@ -2,6 +2,7 @@
 //! copies everything that was acknowledged survives on another node.
 
 use super::{let_fault_last, wait_until_healthy};
+use crate::disk::RESERVE_BYTES;
 use crate::event;
 use crate::knowledge::StoredBlock;
 use crate::node::Node;
@@ -30,6 +31,23 @@ pub(super) async fn fill() {
     node.disk.fills.update(|fills| fills + 1);
     let_fault_last().await;
     node.disk.fills.update(|fills| fills - 1);
+}
+
+/// The space for metadata shrinks in steps, from just above its reserve to a part of it. That often
+/// lasts until the node has given up its replicas.
+pub(super) async fn fill_metadata() {
+    let node = world().any_node();
+    let free_bytes = &node.disk.metadata_free_bytes;
+    if free_bytes.get().is_some() {
+        return;
+    }
+    for percent in [101, 75, 45, 10].into_iter().take(2 + index(3)) {
+        event!("metadata on {node} has {percent} % of its reserve");
+        free_bytes.set(Some(RESERVE_BYTES * percent / 100));
+        random::sleep(10..=2_000).await;
+    }
+    random::sleep(1_000..=pick(&[5_000, 25_000])).await;
+    free_bytes.set(None);
 }
 
 pub(super) async fn fail_syncs() {

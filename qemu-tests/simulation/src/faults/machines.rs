@@ -2,6 +2,7 @@
 
 use super::let_fault_last;
 use crate::event;
+use crate::node::Node;
 use crate::random::{self, chance, number, pick};
 use crate::services::STORE_SERVICES;
 use crate::world::world;
@@ -42,9 +43,22 @@ pub(super) async fn cut_power() {
     node.boot();
 }
 
+/// All machines of a home lose power together, and boot at their own pace.
+pub(super) async fn cut_zone_power() {
+    let (zone, mut nodes) = (world().any_node().zone(), world().nodes());
+    nodes.retain(|node| node.zone() == zone);
+    nodes.iter().for_each(|node| node.cut_power());
+    let_fault_last().await;
+    restore_power(nodes).await;
+}
+
 pub(super) async fn cut_all_power() {
     let nodes = world().nodes();
     nodes.iter().for_each(|node| node.cut_power());
+    restore_power(nodes).await;
+}
+
+async fn restore_power(nodes: Vec<&'static Node>) {
     let restore = nodes.into_iter().map(async |node| {
         random::sleep(10..=4_000).await;
         node.boot();

@@ -74,6 +74,9 @@ pub static FAULTS: &[Fault] = &[
         has_peers,
         || Box::pin(machines::cut_all_power()),
     ),
+    fault("zone-power-cut", has_peers, || {
+        Box::pin(machines::cut_zone_power())
+    }),
     fault("blackout-after-write", always, || {
         Box::pin(timed::cut_all_power_after_write())
     }),
@@ -95,6 +98,9 @@ pub static FAULTS: &[Fault] = &[
     fault("resets", has_peers, || Box::pin(lines::reset_connections())),
     fault("hung-disk", always, || Box::pin(disks::hang())),
     fault("full-disk", always, || Box::pin(disks::fill())),
+    fault("small-metadata-disk", always, || {
+        Box::pin(disks::fill_metadata())
+    }),
     fault("failed-syncs", always, || Box::pin(disks::fail_syncs())),
     fault(
         "damaged-blocks",

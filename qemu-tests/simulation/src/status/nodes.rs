@@ -3,14 +3,11 @@
 use super::sentences::{Finding, duration_after, nodes_in, numbers_in};
 use super::timeline::node_with;
 use super::{COMMAND_TIMEOUT, Observation, RECOVERY_TIME, STALL_TIME, damage};
-use crate::disk::DISK_BYTES;
+use crate::disk::{DISK_BYTES, RESERVE_BYTES};
 use crate::faults::operator;
 use crate::node::Node;
 use crate::world::now;
 use serde_json::Value;
-
-/// A store does not offer this part of a small disk.
-const RESERVE_BYTES: u64 = DISK_BYTES / 8;
 
 /// Each node has a true row, and no finding about it is missing.
 pub(super) fn check(seen: &Observation) {

@@ -95,7 +95,7 @@ unsafe fn emulate(number: i64, [first, second, third, fourth]: [usize; 4]) -> Re
 fn file_system() -> libc::statfs {
     // SAFETY: all zeros are a valid `statfs`.
     let mut system: libc::statfs = unsafe { std::mem::zeroed() };
-    let free_blocks = Disk::current().free_bytes() / BLOCK_BYTES;
+    let free_blocks = Disk::current().visible_free_bytes() / BLOCK_BYTES;
     (system.f_bsize, system.f_frsize) = (BLOCK_BYTES as i64, BLOCK_BYTES as i64);
     (system.f_bfree, system.f_bavail) = (free_blocks, free_blocks);
     system.f_blocks = DISK_BYTES / BLOCK_BYTES;

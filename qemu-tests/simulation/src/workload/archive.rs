@@ -16,6 +16,8 @@ use std::time::Duration;
 pub const ARCHIVE_KEYS_MAX: usize = 16;
 /// The steady load leaves the remaining keys to the faults.
 const STEADY_KEYS_MAX: usize = 8;
+/// A block of this size leaves a zone with a slow uplink only once.
+const FORWARDED_BYTES: u64 = 200 << 10;
 
 thread_local! {
     static USED_KEYS: Cell<usize> = const { Cell::new(0) };
@@ -37,7 +39,11 @@ pub async fn archive_object(node: &'static Node, patience: Duration) {
         return;
     }
     USED_KEYS.set(used + 1);
-    let length = pick(&[INLINE_BYTES_MAX as u64, PACKED_BYTES_MAX as u64]) + number(1..=4_000);
+    let length = pick(&[
+        INLINE_BYTES_MAX as u64,
+        PACKED_BYTES_MAX as u64,
+        FORWARDED_BYTES,
+    ]) + number(1..=4_000);
     let value = world().history.new_value(length);
     let client = Client::new(node, &pick(&world().history.buckets()), patience);
     let key = world().shape.keys + used;

@@ -84,8 +84,9 @@ pub fn any_value() -> Rc<Value> {
     history.new_value(match number(1..=100) {
         1..=40 => number(16..=2_000),
         41..=78 => inline + number(1..=4_000),
-        79..=98 => packed + number(1..=4_000),
-        _ => 2 * packed + number(1..=20_000),
+        79..=95 => packed + number(1..=4_000),
+        // On a slow uplink, the other zones forward these to each other.
+        _ => 2 * packed + number(1..=400_000),
     })
 }
 
