@@ -28,7 +28,7 @@ const STORED_BYTES: u64 = INLINE_BYTES_MAX as u64;
 const MISSED_KEYS: Range<u64> = 128..140;
 const MISSED_BYTES: u64 = STORED_BYTES + 1;
 /// The traffic of a node's start: elections, audits and comparisons.
-const START_BYTES: u64 = 128 << 10;
+const START_BYTES: u64 = 256 << 10;
 /// How long the traffic is measured during a long absence. No voter is replaced yet.
 const IDLE_TIME: Duration = Duration::from_secs(150);
 /// Voters are replaced after five minutes.

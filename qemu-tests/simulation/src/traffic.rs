@@ -10,7 +10,7 @@ use std::time::Duration;
 const INVARIANT: &str = "traffic stays within its budget";
 /// The bytes that an idle node may send each second to each node in another zone, without the
 /// headers of TCP and TLS.
-const IDLE_BYTES_PER_SECOND: u64 = 1_000;
+const IDLE_BYTES_PER_SECOND: u64 = 300;
 /// The longest interval of the frequent background tasks. Even a short period may include them.
 const BACKGROUND_INTERVAL: Duration = Duration::from_secs(30);
 /// The size of the measured upload.

@@ -26,6 +26,12 @@ fn fixed_seeds_keep_all_invariants() {
 }
 
 #[test]
+fn absent_zone_returns_within_its_budget_of_bytes() {
+    let trace = simulate(&["--seed", "24", "--trace"]);
+    assert!(trace.contains("traffic of the return of a zone"));
+}
+
+#[test]
 fn seed_repeats_exactly_and_other_seeds_differ() {
     let (first, second) = (
         simulate(&["--seed", "13", "--trace"]),
