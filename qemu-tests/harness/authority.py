@@ -22,6 +22,11 @@ from outside import DOMAIN, WebServer
 from ports import free_port
 
 
+def error_response(status, kind, headers):
+    problem = {"status": status, "type": f"urn:ietf:params:acme:error:{kind}", "detail": "not now"}
+    return status, headers, json.dumps(problem).encode()
+
+
 class Authority:
     HOST = f"ca.{DOMAIN}"
 
@@ -61,6 +66,8 @@ class Authority:
         """The contacts in all requests that create or change an account."""
         self.refuse = lambda order: None
         """A hook that returns the status, type and headers of an error response, or None."""
+        self.bad_nonces = {}
+        """Maps the first part of a path to the number of requests whose nonce will be rejected."""
         self.renew_now = 0
         """How many more times the CA will suggest an immediate renewal."""
         self.root = directory / "root.pem"
@@ -101,6 +108,9 @@ class Authority:
             self.renew_now -= 1
             window = {"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"}
             return 200, {"Retry-After": "3600"}, json.dumps({"suggestedWindow": window}).encode()
+        if self.bad_nonces.get(resource := request.path.split("/")[1]):
+            self.bad_nonces[resource] -= 1
+            return error_response(400, "badNonce", {})
         added = {}
         payload = json.loads(base64.urlsafe_b64decode(json.loads(body)["payload"] + "==") or "{}") if body else {}
         self.contacts += payload.get("contact") or []
@@ -111,9 +121,7 @@ class Authority:
             self.order_requests.append(order)
             added = {"replaces": order.get("replaces")}
             if refusal := self.refuse(order):
-                status, kind, headers = refusal
-                problem = {"status": status, "type": f"urn:ietf:params:acme:error:{kind}", "detail": "not now"}
-                return status, headers, json.dumps(problem).encode()
+                return error_response(*refusal)
         with closing(HTTPSConnection("127.0.0.1", self._port, context=self._tls, timeout=60)) as pebble:
             pebble.request(request.command, request.path, body, dict(request.headers))
             response = pebble.getresponse()

@@ -426,6 +426,14 @@ def test_certificate_of_another_ca_is_renewed():
             assert set(production.contacts) == {"mailto:me@example.org"} and MAC_KEY not in home.log()
 
 
+def test_rejected_nonces_do_not_delay_a_certificate():
+    with node_with_authority() as (home, authority, _):
+        authority.bad_nonces = {"sign-me-up": 3, "chalZ": 3}
+        home.run()
+        wait_until(lambda: listed(home).get(f"s3.{DOMAIN}", {}).get("valid_until"), 60, home.log)
+        assert not any(authority.bad_nonces.values()) and "cannot get a certificate" not in home.log()
+
+
 def test_certificate_expires_while_the_ca_is_unreachable():
     with node_with_authority(valid_s=20) as (home, authority, _):
         host = f"s3.{DOMAIN}"

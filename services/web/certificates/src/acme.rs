@@ -5,6 +5,7 @@
 
 use crate::AcmeSettings;
 use crate::http_client::Client;
+use crate::order_error::{OrderError, describe, is_bad_nonce};
 use crate::vault::{Vault, new_entry};
 use instant_acme::{
     Account, AuthorizationStatus, CertificateIdentifier, ChallengeHandle, ChallengeType, Error,
@@ -38,6 +39,9 @@ const DNS_DELAY_MAX: Duration = Duration::from_secs(320);
 /// The only Let's Encrypt profile that issues certificates for IP addresses.
 const SHORT_LIVED: &str = "shortlived";
 const NO_ACCOUNT: &str = "the cluster has no ACME account";
+/// How often an order starts again at once because the CA has rejected its nonces. A CA may reject
+/// any nonce (RFC 8555, 6.5), and the ACME library gives up after three.
+const NONCE_RESTARTS_MAX: usize = 3;
 
 /// How the CA validates that this cluster controls a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,12 +67,12 @@ impl Challenge {
     }
 
     /// Describes an error during the challenge.
-    fn describe(self, error: Error) -> String {
+    fn describe(self, error: Error) -> OrderError {
         match error {
-            Error::Api(problem) if problem.detail.is_some() => {
-                self.validation_failure(problem.detail)
+            Error::Api(problem) if problem.detail.is_some() && !is_bad_nonce(&problem) => {
+                self.validation_failure(problem.detail).into()
             }
-            other => describe(other),
+            other => other.into(),
         }
     }
 
@@ -139,11 +143,11 @@ impl Authority {
         format!("{ACCOUNT}{}", self.settings.directory)
     }
 
-    async fn account(&self) -> Result<&Account, String> {
+    async fn account(&self) -> Result<&Account, OrderError> {
         self.account.get_or_try_init(|| self.find_account()).await
     }
 
-    async fn find_account(&self) -> Result<Account, String> {
+    async fn find_account(&self) -> Result<Account, OrderError> {
         let name = self.account_entry();
         let directory = &self.settings.directory;
         let contact = self.settings.email.as_deref().map(mailto);
@@ -164,10 +168,12 @@ impl Authority {
             let binding = self.settings.external_account.as_ref();
             let binding = binding.map(|(id, key)| ExternalAccountKey::new(id.clone(), key));
             let created = builder()?.create(&new, directory.clone(), binding.as_ref());
-            let (account, credentials) = created.await.map_err(|error| match error {
+            let (account, credentials) = created.await.map_err(|error| match &error {
                 // `status` recognises this prefix.
-                Error::Api(_) => format!("cannot create the ACME account: {}", describe(error)),
-                _ => describe(error),
+                Error::Api(problem) if !is_bad_nonce(problem) => {
+                    format!("cannot create the ACME account: {}", describe(error)).into()
+                }
+                _ => OrderError::from(error),
             })?;
             let secret = serde_json::to_vec(&credentials).map_err(|error| error.to_string())?;
             let entry = new_entry(&name, account.key_thumbprint().as_bytes(), secret);
@@ -181,8 +187,7 @@ impl Authority {
         let credentials = serde_json::from_slice(&credentials);
         let credentials =
             credentials.map_err(|error| format!("the ACME account is damaged: {error}"))?;
-        let account = builder()?.from_credentials(credentials).await;
-        let account = account.map_err(describe)?;
+        let account = builder()?.from_credentials(credentials).await?;
         // The account may have been created before `acme_email` was set. Orders work without a
         // contact.
         if let Some(contact) = contact
@@ -217,6 +222,21 @@ impl Authority {
             Challenge::Dns(_) => Some(self.dns_lock.lock().await),
             _ => None,
         };
+        let mut restarts = 0..NONCE_RESTARTS_MAX;
+        loop {
+            match self.order_once(host, challenge, previous).await {
+                Err(error) if error.is_bad_nonce && restarts.next().is_some() => {}
+                done => return done.map_err(|error| error.why),
+            }
+        }
+    }
+
+    async fn order_once(
+        &self,
+        host: &str,
+        challenge: Challenge,
+        previous: Option<&[u8]>,
+    ) -> Result<(StoredCertificate, Vec<u8>), OrderError> {
         let mut order = self.begin(host, previous).await?;
         let done = self.prove(host, &mut order, challenge).await;
         // If the cleanup fails, the next order replaces the leftover challenge.
@@ -226,15 +246,15 @@ impl Authority {
             Challenge::Dns(_) => drop(self.set_record(host, None).await),
         }
         done?;
-        let key = order.finalize().await.map_err(describe)?;
-        let chain = order.poll_certificate(&POLLING).await.map_err(describe)?;
+        let key = order.finalize().await?;
+        let chain = order.poll_certificate(&POLLING).await?;
         let mut read = stored_certificates::read(&(chain + &key))?;
         let (mut certificate, key) = read.pop().ok_or("the CA sent no certificate")?;
         certificate.source = Source::Authority;
         Ok((certificate, key))
     }
 
-    async fn begin(&self, host: &str, previous: Option<&[u8]>) -> Result<Order, String> {
+    async fn begin(&self, host: &str, previous: Option<&[u8]>) -> Result<Order, OrderError> {
         let account = self.account().await?;
         let identifiers = [match host.parse() {
             Ok(address) => Identifier::Ip(address),
@@ -253,8 +273,10 @@ impl Authority {
             let renewal = new().replaces(previous);
             match account.new_order(&renewal).await {
                 Ok(order) => return Ok(order),
-                Err(Error::Api(problem)) if is_overload(problem.status) => {
-                    return Err(describe(Error::Api(problem)));
+                Err(Error::Api(problem))
+                    if is_overload(problem.status) || is_bad_nonce(&problem) =>
+                {
+                    return Err(Error::Api(problem).into());
                 }
                 // The certificate was already replaced (409), or is from another CA (404) or
                 // another account (403), or the CA does not support renewals. A new order works in
@@ -262,7 +284,7 @@ impl Authority {
                 Err(_) => {}
             }
         }
-        account.new_order(&new()).await.map_err(describe)
+        Ok(account.new_order(&new()).await?)
     }
 
     /// Proves control of the host to the CA.
@@ -271,10 +293,10 @@ impl Authority {
         host: &str,
         order: &mut Order,
         challenge: Challenge,
-    ) -> Result<(), String> {
+    ) -> Result<(), OrderError> {
         let mut authorizations = order.authorizations();
         while let Some(authorization) = authorizations.next().await {
-            let mut authorization = authorization.map_err(describe)?;
+            let mut authorization = authorization?;
             if authorization.status == AuthorizationStatus::Valid {
                 continue;
             }
@@ -295,7 +317,7 @@ impl Authority {
         let state = order.poll_ready(&POLLING).await;
         match state.map_err(|error| challenge.describe(error))? {
             OrderStatus::Ready | OrderStatus::Valid => Ok(()),
-            _ => Err(self.reason(order, challenge).await),
+            _ => Err(self.reason(order, challenge).await.into()),
         }
     }
 
@@ -406,22 +428,5 @@ fn challenge_entry(host: &str) -> String {
             format!("{CHALLENGE}{labels}ip6.arpa")
         }
         Err(_) => format!("{CHALLENGE}{host}"),
-    }
-}
-
-/// Describes an error from the ACME library. The text is stored, and every release's `status`
-/// command matches phrases in it to choose its advice, such as "cannot be asked".
-fn describe(error: Error) -> String {
-    match error {
-        Error::Api(problem) => {
-            let kind = problem.r#type.as_deref().unwrap_or_default();
-            let kind = kind.rsplit(':').next().unwrap_or_default();
-            let detail = problem.detail.as_deref().unwrap_or(kind);
-            let more = problem.subproblems.iter().flat_map(|one| &one.detail);
-            let more: String = more.map(|detail| format!("; {detail}")).collect();
-            format!("the CA rejected the request ({kind}): {detail}{more}")
-        }
-        Error::Other(why) => format!("the CA cannot be asked: {why}"),
-        other => format!("ACME: {other}"),
     }
 }

@@ -17,6 +17,7 @@ mod acme;
 mod hosts;
 mod http_client;
 mod local_authority;
+mod order_error;
 mod orders;
 mod service;
 mod vault;
