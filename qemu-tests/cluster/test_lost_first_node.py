@@ -40,6 +40,19 @@ def test_write_before_sync_survives(cluster):
     assert [run(cluster[1], name, "cat /srv/page") for name in ("box", "plain")] == ["synced"] * 2
 
 
+def test_new_leader_knows_the_applications_at_once(cluster):
+    def leads(home):
+        return home.run_json("shards")[0]["leader"]
+
+    def has_answered():
+        done = cluster[2].trousseau("move", "plain", "n2")
+        assert "no replicated application" not in done.stderr and "has not installed" not in done.stderr
+        return done.returncode == 0
+
+    wait_until(lambda: next(filter(leads, cluster[1:]), None), 60, "shard 0 has a leader").kill("metadata")
+    wait_until(has_answered, 120, "the application has moved", interval_max=0.1)
+
+
 def test_other_nodes_update_move_and_roll_back(cluster, tmp_path):
     _, second, third = cluster
     run(third, "box", "echo old >/srv/note")

@@ -299,6 +299,23 @@ impl ServiceSchedule {
         })
     }
 
+    /// Confirms that this node leads, and waits for the nodes' first reports. A new leader would
+    /// otherwise answer as if all nodes were offline.
+    async fn await_reports(&self) -> Result<(), Failure> {
+        let registry = self.proposer.registry();
+        loop {
+            let roster = metadata_state::roster(self.proposer.read(registry).await?)?;
+            let is_alone = self.proposer.is_only_node();
+            self.node_table
+                .borrow_mut()
+                .observe(registry.term(), is_alone);
+            if roster.is_none_or(|roster| self.node_table.borrow().is_complete(&roster)) {
+                return Ok(());
+            }
+            tokio::time::sleep(HANDOVER_INTERVAL).await;
+        }
+    }
+
     /// On the leader: plans the next schedule, and commits it if it differs from the current one.
     async fn plan(&self) -> Result<(), Failure> {
         let registry = self.proposer.registry();
@@ -439,6 +456,7 @@ impl ServiceSchedule {
             let why = "a rolling restart needs several nodes; use `restart SERVICE`";
             return Err(MetadataError::Refused(why.into()).into());
         }
+        self.await_reports().await?;
         self.change(|stored, roster| {
             if stored.rolling.is_some() {
                 return Ok(());

@@ -91,7 +91,8 @@ pub(super) fn report_call(
 impl ServiceSchedule {
     /// See [`protocol::metadata::Operation::Applications`].
     pub(crate) async fn applications(&self) -> Result<Reply, Failure> {
-        let rows = self.proposer.read(self.proposer.registry()).await?;
+        self.await_reports().await?;
+        let rows = self.proposer.registry().rows();
         let stored = metadata_state::schedule(rows)?;
         let roster = metadata_state::roster(rows)?.ok_or(MetadataError::NoSuchNode)?;
         let node_table = self.node_table.borrow();
@@ -109,14 +110,12 @@ impl ServiceSchedule {
         name: String,
         key: NodeKey,
     ) -> Result<Reply, Failure> {
-        let registry = self.proposer.registry();
-        let rows = self.proposer.read(registry).await?;
+        self.await_reports().await?;
+        let rows = self.proposer.registry().rows();
         if metadata_state::schedule(rows)?.draining.contains(&key) {
             return Err(refused("the node is drained").into());
         }
-        let mut node_table = self.node_table.borrow_mut();
-        node_table.observe(registry.term(), self.proposer.is_only_node());
-        match node_table.request_move(name, key) {
+        match self.node_table.borrow_mut().request_move(name, key) {
             true => Ok(Reply::Done),
             false => Err(refused("the node does not respond, or has not installed this application; see `trousseau status` there").into()),
         }

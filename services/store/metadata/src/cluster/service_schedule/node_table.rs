@@ -26,8 +26,8 @@ const MOVE_TIMEOUT: Duration = Duration::from_secs(90);
 pub(super) struct NodeTable {
     /// The current leadership term.
     term: u64,
-    /// Until this moment, leases of an earlier leader may be valid.
-    unknown_until: Option<Instant>,
+    /// When this node took over from an earlier leader, whose leases and reports it does not know.
+    taken_over_at: Option<Instant>,
     nodes: BTreeMap<NodeKey, NodeState>,
     /// The rolling restart, the time of its last progress, and what it is waiting for.
     restart_progress: Option<(RollingRestart, Instant, String)>,
@@ -60,7 +60,7 @@ impl NodeTable {
         if self.term != term {
             *self = Self {
                 term,
-                unknown_until: (!alone).then(|| Instant::now() + LEASE_WITH_MARGIN),
+                taken_over_at: (!alone).then(Instant::now),
                 ..Self::default()
             };
         }
@@ -103,9 +103,18 @@ impl NodeTable {
     /// The nodes that may still run services. `None` while leases of an earlier leader may be
     /// valid.
     pub(super) fn nodes(&self, roster: &Roster, draining: &BTreeSet<NodeKey>) -> Option<Vec<Node>> {
-        let now = Instant::now();
-        let is_known = self.unknown_until.is_none_or(|until| until <= now);
-        is_known.then(|| self.reported_nodes(roster, draining))
+        self.has_led_for(LEASE_WITH_MARGIN)
+            .then(|| self.reported_nodes(roster, draining))
+    }
+
+    /// Whether every member has reported to this leader, or has had the time to.
+    pub(super) fn is_complete(&self, roster: &Roster) -> bool {
+        let has_reported = |entry: &NodeEntry| self.nodes.contains_key(&entry.key);
+        self.has_led_for(REPORT_TIMEOUT) || roster.members().all(has_reported)
+    }
+
+    fn has_led_for(&self, time: Duration) -> bool {
+        self.taken_over_at.is_none_or(|at| at.elapsed() >= time)
     }
 
     /// The nodes whose lease from this leader may be valid.
