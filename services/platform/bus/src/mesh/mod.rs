@@ -190,6 +190,7 @@ impl Mesh {
         self.calls.push(Outgoing {
             dial,
             path,
+            address,
             state,
             until,
         });

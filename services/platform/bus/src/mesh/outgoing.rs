@@ -12,6 +12,7 @@ use protocol::cluster::NodeKey;
 use protocol::mesh::{LinkMessage, OpenRemote, Ticket};
 use protocol::paths::Path;
 use rustix::event::{PollFd, PollFlags};
+use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Instant;
 
@@ -55,6 +56,8 @@ pub(crate) struct Dial {
 pub(super) struct Outgoing {
     pub(super) dial: Dial,
     pub(super) path: Path,
+    /// Where to connect if no path is left.
+    pub(super) address: Option<SocketAddr>,
     pub(super) state: State,
     pub(super) until: Instant,
 }
@@ -108,8 +111,11 @@ impl Outgoing {
             (Path::Relayed(relay), Some(Path::Relayed(_))) if links.has_link(&relay) => return,
             (current, Some(best)) if current != best => best,
             (Path::Reverse | Path::Relayed(_), None) => {
-                self.state = State::Failed(MeshError::NoLink);
-                return;
+                let Some(address) = self.address else {
+                    self.state = State::Failed(MeshError::NoLink);
+                    return;
+                };
+                Path::Direct(address)
             }
             _ => return,
         };
