@@ -46,7 +46,12 @@ pub(crate) fn query_with(
 ) -> Result<Value, String> {
     let (status, text) = control::call(data, args, true, input)?;
     let fields = serde_json::from_str(&text).ok().filter(|_| status == 0);
-    fields.ok_or_else(|| text.trim_end().trim_start_matches("trousseau: ").into())
+    fields.ok_or_else(|| refusal(&text).into())
+}
+
+/// The reason in the output of a command that has failed.
+pub(crate) fn refusal(output: &str) -> &str {
+    output.trim_end().trim_start_matches("trousseau: ")
 }
 
 /// Grants an access key rights on a bucket. `rights` are flags of `key allow`.

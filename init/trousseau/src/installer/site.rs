@@ -1,8 +1,12 @@
 //! Checks that the name of a server's site has no other owner.
 
 use super::Installer;
-use crate::running_node::query;
+use crate::control;
+use crate::running_node::refusal;
 use servers::{Server, State};
+
+/// The status of a usage error. The node still runs release 0.3, which has no such check.
+const UNKNOWN_COMMAND: u8 = 2;
 
 impl Installer<'_> {
     /// Called before an installation, and again before its commit, because the name may have been
@@ -24,8 +28,9 @@ impl Installer<'_> {
         }
         let mut args = vec!["check-site", site, &server.name];
         args.extend(server.volume.map(|_| "--replicated"));
-        query(self.data, &args)
-            .map(drop)
-            .map_err(|why| format!("--site {site}: {why}"))
+        match control::call(self.data, &args, true, None)? {
+            (0 | UNKNOWN_COMMAND, _) => Ok(()),
+            (_, text) => Err(format!("--site {site}: {}", refusal(&text))),
+        }
     }
 }
