@@ -11,6 +11,9 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 /// Enough for a typical `status` file. An empty buffer would need eight reads for each.
 const STATUS_BYTES: usize = 2_048;
+const DIRECTORY: OFlags = OFlags::RDONLY
+    .union(OFlags::DIRECTORY)
+    .union(OFlags::CLOEXEC);
 
 /// The host's /proc, opened at start.
 pub(crate) struct Processes {
@@ -22,8 +25,7 @@ pub(crate) struct Processes {
 impl Processes {
     pub(crate) fn new() -> Result<Self, Error> {
         let context = |errno| Error::Host("/proc", errno);
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let proc = open("/proc", flags, Mode::empty()).map_err(context)?;
+        let proc = open("/proc", DIRECTORY, Mode::empty()).map_err(context)?;
         let own = readlinkat(&proc, "self", Vec::new()).map_err(context)?;
         let own = own.to_string_lossy().parse();
         let own = own.map_err(|_| context(Errno::BADMSG))?;
@@ -33,7 +35,7 @@ impl Processes {
     /// Init and all its descendants, by pid; at most [`LIST_MAX`]. The processes of an installed
     /// server are aggregated into its top-level process.
     pub(crate) fn all(&self) -> Vec<Process> {
-        let statuses = self.statuses();
+        let statuses = self.statuses(self.tree().unwrap_or_else(|| self.ids(".")));
         let service_root = |pid: u32| {
             let parent =
                 |pid: &u32| parsed(statuses.get(pid).filter(|_| *pid != self.own)?, "PPid:");
@@ -74,17 +76,18 @@ impl Processes {
     /// Counts init's confined children: the daemons, and orphaned services of a daemon that has
     /// exited. A [`crate::server_command`] does not count.
     pub(crate) fn confined_children(&self) -> usize {
-        let statuses = self.statuses().into_values();
+        // Not `tree`, which can miss a child while another one exits.
+        let statuses = self.statuses(self.ids(".")).into_values();
         statuses
             .filter(|status| parsed(status, "PPid:") == Some(self.own))
             .filter(|status| field(status, "NoNewPrivs:") != Some("0"))
             .count()
     }
 
-    /// The `status` files of init and all its descendants, by pid.
-    fn statuses(&self) -> BTreeMap<u32, String> {
+    /// The `status` files of init and all its descendants among `pids`.
+    fn statuses(&self, pids: Vec<u32>) -> BTreeMap<u32, String> {
         let mut statuses = BTreeMap::new();
-        for pid in self.pids() {
+        for pid in pids {
             if let Some(status) = read(self.proc.as_fd(), &format!("{pid}/status")) {
                 statuses.insert(pid, status);
             }
@@ -107,8 +110,27 @@ impl Processes {
         statuses
     }
 
-    fn pids(&self) -> Vec<u32> {
-        let Ok(entries) = Dir::read_from(&self.proc) else {
+    /// Init and its descendants, found without reading the host's other processes. `None` if the
+    /// kernel does not list children, as on an appliance.
+    fn tree(&self) -> Option<Vec<u32>> {
+        let children = |pid, task| read(self.proc.as_fd(), &format!("{pid}/task/{task}/children"));
+        children(self.own, self.own)?;
+        let (mut all, mut unvisited) = (Vec::new(), vec![self.own]);
+        while let Some(pid) = unvisited.pop() {
+            all.push(pid);
+            for task in self.ids(&format!("{pid}/task")) {
+                let list = children(pid, task).unwrap_or_default();
+                unvisited.extend(list.split_whitespace().flat_map(str::parse::<u32>));
+            }
+        }
+        Some(all)
+    }
+
+    /// The processes or threads in a directory of /proc.
+    fn ids(&self, directory: &str) -> Vec<u32> {
+        let Ok(entries) =
+            openat(&self.proc, directory, DIRECTORY, Mode::empty()).and_then(Dir::new)
+        else {
             return Vec::new();
         };
         entries
@@ -164,8 +186,8 @@ impl Processes {
 
     /// The open descriptors of a process, with the targets of their links.
     fn descriptors(&self, pid: u32) -> Vec<(u32, String)> {
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let Ok(directory) = openat(&self.proc, format!("{pid}/fd"), flags, Mode::empty()) else {
+        let Ok(directory) = openat(&self.proc, format!("{pid}/fd"), DIRECTORY, Mode::empty())
+        else {
             return Vec::new();
         };
         let Ok(entries) = Dir::read_from(&directory) else {
