@@ -327,8 +327,10 @@ impl<D: Disk> Packs<D> {
             }
             // Skip the hole of a removed record. lseek(2) is harmless here, because nothing else
             // uses the file offset.
-            let after = SeekFrom::Data(offset(page + 1));
-            page = match rustix::fs::seek(&pack.file, after) {
+            let after = offset(page + 1);
+            page = match rustix::fs::seek(&pack.file, SeekFrom::Data(after)) {
+                // Preallocated space counts as data once read-ahead has put it in the page cache.
+                Ok(data) if data == after => pack.skip_zeros(page + 1, end).await,
                 Ok(data) => u32::try_from(data / PAGE_BYTES as u64).unwrap_or(end),
                 Err(Errno::NXIO) => end,
                 Err(errno) => return Err(self.shared.io_error("lseek in a pack", errno)),
@@ -348,11 +350,24 @@ impl<D: Disk> Packs<D> {
 /// The maximum number of headers to examine when checking whether a pack is empty. If damaged data
 /// uses up this budget, the check is repeated at the next removal.
 const EMPTY_CHECK_HEADERS_MAX: u32 = 1_024;
+/// The size of a read that looks for the end of unused space.
+const SKIPPED_PAGES_MAX: u32 = 16;
 
 impl<F: DiskFile> Pack<F> {
     /// Reads at most `length` bytes from the start of `page`.
     async fn read(&self, page: u32, length: usize) -> (Result<(), Errno>, Vec<u8>) {
         self.file.read_at(Vec::new(), offset(page), length).await
+    }
+
+    /// The first page from `page` on that can hold a header, as far as one read shows.
+    async fn skip_zeros(&self, page: u32, end: u32) -> u32 {
+        let pages = (end - page).min(SKIPPED_PAGES_MAX) as usize;
+        let (Ok(()), bytes) = self.read(page, pages * PAGE_BYTES).await else {
+            return page;
+        };
+        let is_zero = |page: &&[u8]| page.starts_with(&[0; HEADER_BYTES]);
+        let zeros = bytes.chunks(PAGE_BYTES).take_while(is_zero).count();
+        page + u32::try_from(zeros).unwrap_or(0)
     }
 
     /// Evicts the pack from the page cache (best effort), so that the next reads hit the disk.
