@@ -48,6 +48,9 @@ BOARD = "q35,hpet=off"
 stamp counter against another timer. If the emulation is preempted, the result is far off, and so is
 the kernel's clock. An emulated HPET that misses its own first tick never ticks. Without them, the
 kernel uses the ACPI timer and the i8254."""
+WITHOUT_FAST_STRINGS = "-erms,-fsrm"
+"""With these features, the guest copies and clears memory with instructions that QEMU emulates byte
+by byte."""
 
 DISKS = {
     "virtio": ["-device", "virtio-blk-pci,drive=disk,write-cache=on"],
@@ -145,7 +148,7 @@ class Machine(Store):
         return machine
 
     def __init__(
-        self, disk, bus="virtio", card="virtio-net-pci", write_log=None, memory_mb=512, processors=2, devices=(),
+        self, disk, bus="virtio", card="virtio-net-pci", write_log=None, memory_mb=512, processors=1, devices=(),
         model="max", is_isolated=False, tunnels=(), secure_boot=False,
     ):  # fmt: skip
         """`bus` is a key of DISKS. `card` and `model` are QEMU's names for the network card and the
@@ -196,7 +199,7 @@ class Machine(Store):
             # the other tests. Without root, nice only warns.
             "nice", "-n", "-3",
             "qemu-system-x86_64", "-name", "trousseau", "-nodefaults", "-display", "none",
-            "-machine", BOARD, "-accel", "tcg,thread=multi", "-cpu", f"{self.model},{WITHOUT_TSC}",
+            "-machine", BOARD, "-accel", "tcg,thread=multi", "-cpu", f"{self.model},{WITHOUT_TSC},{WITHOUT_FAST_STRINGS}",
             "-smp", str(self.processors), "-m", str(self.memory_mb),
             "-drive", f"if=pflash,format=raw,unit=0,readonly=on,file={self.firmware}",
             "-drive", f"if=pflash,format=raw,unit=1,file={settings}",

@@ -156,7 +156,7 @@ def test_two_locked_appliances_unlock_each_other(plain_image, tmp_path):
         def start(number, join=""):
             cable = lan.cables[number]
             text = configuration(f"n{number}", f'mesh = "{cable.client}:3901"\n{join}')
-            machine = stack.enter_context(switched_on(plain_image.copy_with(text), devices=cable.devices, processors=1))
+            machine = stack.enter_context(switched_on(plain_image.copy_with(text), devices=cable.devices))
             machine.wait_until_console(READY)
             return machine
 

@@ -92,7 +92,7 @@ def first_boot(image, cable):
     """A computer after its first boot, with some objects. It has one CPU: an emulated CPU spins
     while it waits for another one that the host has preempted."""
     disk = image.copy()
-    with Machine.start(disk, processors=1, devices=[*WATCHDOG, *KEYBOARD, *cable.devices, *ATTACKER_CARD]) as machine:
+    with Machine.start(disk, devices=[*WATCHDOG, *KEYBOARD, *cable.devices, *ATTACKER_CARD]) as machine:
         for key, body in BODIES.items():
             machine.put(key, body)
         yield machine

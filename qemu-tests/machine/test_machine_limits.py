@@ -24,7 +24,7 @@ def manifest(directory, name, number):
 @pytest.mark.timeout(600)
 def test_greedy_services_are_contained_and_others_serve(tmp_path, report):
     image = Image(node_toml(), services=[manifest(tmp_path, name, number) for number, name in enumerate(GREEDY)])
-    with Machine(image.copy(), bus="sata") as machine:
+    with Machine(image.copy(), bus="sata", processors=2) as machine:
         machine.switch_on()
         # These services may keep the node from reporting ready, but it must serve requests.
         machine.wait_until_serving()

@@ -113,7 +113,7 @@ def record(operations, seed, directory):
     image = Image(node_toml(), size="512M", directory=directory)
     disk = image.copy()
     log = WriteLog(directory / "writes")
-    with Machine.start(disk, write_log=log.path) as machine:
+    with Machine.start(disk, write_log=log.path, processors=2) as machine:
         machine.s3.create_bucket(Bucket="home")
         ready = log.position()
         writers = [Writer(number, seed, machine, log) for number in range(THREADS)]

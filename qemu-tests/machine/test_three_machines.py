@@ -47,7 +47,7 @@ def configuration(number, lan, time_server, join=None):
 
 def start_machine(image, number, lan, time_server, join=None):
     disk = image.copy_with(configuration(number, lan, time_server, join))
-    machine = Machine(disk, devices=lan.cables[number].devices, processors=1)
+    machine = Machine(disk, devices=lan.cables[number].devices)
     machine.switch_on()
     return machine
 
