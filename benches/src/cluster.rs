@@ -27,6 +27,9 @@ pub(crate) struct ClusterNode {
     pub(crate) zone: usize,
     pub(crate) target: Target,
     child: Child,
+    is_stopped: bool,
+    /// Its options of `up`.
+    args: Vec<String>,
     directory: PathBuf,
 }
 
@@ -34,6 +37,7 @@ pub(crate) struct ClusterNode {
 pub(crate) struct Shard {
     pub(crate) leads: bool,
     pub(crate) applied: u64,
+    pub(crate) voters: Vec<String>,
 }
 
 /// The cluster. Dropping it stops its processes and deletes its data.
@@ -73,9 +77,9 @@ impl<'a> Cluster<'a> {
         &self.all
     }
 
-    /// All nodes as one server under test.
+    /// The running nodes as one server under test.
     pub(crate) fn server(&self) -> Server {
-        let nodes = || self.all.iter();
+        let nodes = || self.all.iter().filter(|node| !node.is_stopped);
         Server {
             targets: nodes().map(|node| node.target.clone()).collect(),
             roots: nodes().map(|node| node.child.id().cast_signed()).collect(),
@@ -84,9 +88,28 @@ impl<'a> Cluster<'a> {
     }
 
     pub(crate) fn first(&self) -> Result<&ClusterNode, Error> {
-        self.all
-            .first()
-            .ok_or_else(|| Error::Node("no node".to_owned()))
+        self.node(0)
+    }
+
+    pub(crate) fn node(&self, index: usize) -> Result<&ClusterNode, Error> {
+        self.all.get(index).ok_or_else(no_node)
+    }
+
+    /// Shuts a node down.
+    pub(crate) fn stop(&mut self, index: usize) -> Result<(), Error> {
+        let node = self.all.get_mut(index).ok_or_else(no_node)?;
+        node::terminate(&mut node.child);
+        node.is_stopped = true;
+        Ok(())
+    }
+
+    /// Starts a stopped node, and waits until it is ready.
+    pub(crate) fn restart(&mut self, index: usize) -> Result<(), Error> {
+        let command = self.command(self.node(index)?.zone);
+        let node = self.all.get_mut(index).ok_or_else(no_node)?;
+        (node.child, _) = launch(command, &node.directory, &node.target.address, &node.args)?;
+        node.is_stopped = false;
+        Ok(())
     }
 
     /// A directory that is deleted with the cluster.
@@ -118,18 +141,8 @@ impl<'a> Cluster<'a> {
         args.extend(capacity.into_iter().flat_map(|bytes| ["--capacity", bytes]));
         let token = self.all.first().map(|_| self.join_token()).transpose()?;
         args.extend(token.iter().flat_map(|token| ["--join", token]));
-        let mut child = node::spawn(self.command(zone), &directory, &s3, args)?;
-        let target = node::first_line(&mut child).and_then(|line| node::parse_ready(&line));
-        let target = match target {
-            Ok(target) => target,
-            Err(error) => {
-                node::terminate(&mut child);
-                let log = node::log_tail(&directory);
-                return Err(Error::Node(format!(
-                    "{name}: {error}\nlast lines of its log:\n{log}"
-                )));
-            }
-        };
+        let args = Vec::from_iter(args.into_iter().map(str::to_owned));
+        let (child, target) = launch(self.command(zone), &directory, &s3, &args)?;
         // Only the first node's S3 key is valid in the whole cluster.
         let target = match self.all.first() {
             Some(first) => Target {
@@ -143,6 +156,8 @@ impl<'a> Cluster<'a> {
             zone,
             target,
             child,
+            is_stopped: false,
+            args,
             directory,
         });
         Ok(())
@@ -186,7 +201,12 @@ impl<'a> Cluster<'a> {
 
     /// Runs a command on the first node.
     pub(crate) fn run_on_first(&self, args: &[&str]) -> Result<Value, Error> {
-        self.run(self.first()?, args)
+        self.run_on(0, args)
+    }
+
+    /// Runs a command on the node with this index in [`Cluster::all`].
+    pub(crate) fn run_on(&self, index: usize, args: &[&str]) -> Result<Value, Error> {
+        self.run(self.node(index)?, args)
     }
 
     /// The join token for the next node, as soon as the cluster exists.
@@ -222,11 +242,18 @@ impl<'a> Cluster<'a> {
     /// The state of each shard on each node.
     pub(crate) fn shards(&self) -> Result<Vec<Vec<Shard>>, Error> {
         let result = self.all.iter().map(|node| {
+            if node.is_stopped {
+                return Ok(Vec::new());
+            }
             let shards = self.run(node, &["shards"])?;
             let shards = shards.as_array().cloned().unwrap_or_default();
             let read = shards.iter().map(|shard| Shard {
                 leads: shard.get("leader").and_then(Value::as_bool) == Some(true),
                 applied: shard.get("applied").and_then(Value::as_u64).unwrap_or(0),
+                voters: shard
+                    .get("voters")
+                    .and_then(|names| serde_json::from_value(names.clone()).ok())
+                    .unwrap_or_default(),
             });
             Ok(read.collect())
         });
@@ -255,6 +282,30 @@ impl Drop for Cluster<'_> {
         }
         let _ = fs::remove_dir_all(&self.directory);
     }
+}
+
+/// Starts a node, and waits until it is ready.
+fn launch(
+    command: Command,
+    directory: &Path,
+    s3: &str,
+    args: &[String],
+) -> Result<(Child, Target), Error> {
+    let mut child = node::spawn(command, directory, s3, args.iter().map(String::as_str))?;
+    match node::first_line(&mut child).and_then(|line| node::parse_ready(&line)) {
+        Ok(target) => Ok((child, target)),
+        Err(error) => {
+            node::terminate(&mut child);
+            let (node, log) = (directory.display(), node::log_tail(directory));
+            Err(Error::Node(format!(
+                "{node}: {error}\nlast lines of its log:\n{log}"
+            )))
+        }
+    }
+}
+
+fn no_node() -> Error {
+    Error::Node("no such node".to_owned())
 }
 
 /// The node's name and zone, for reports.

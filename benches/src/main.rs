@@ -53,6 +53,7 @@ fn main() -> ExitCode {
 fn run(options: &Options) -> Result<(), Error> {
     let report = match (options.mode(), &options.binary) {
         (Mode::Geo, Some(binary)) => geo::run(options, binary),
+        (Mode::Growth(objects), Some(binary)) => geo::growth::run(options, binary, objects),
         (Mode::Volumes, Some(binary)) => geo::volumes::run(options, binary),
         (Mode::Operations, Some(binary)) if options.node_count() > 1 => on_cluster(options, binary),
         _ => return on_node(options),
@@ -79,8 +80,10 @@ fn on_node(options: &Options) -> Result<(), Error> {
         Mode::LowerBounds => operations(options, node.server())
             .and_then(|table| Ok(format!("{table}\n{}", lower_bounds::run(options, &node)?))),
         Mode::Visitors(count) => visitors::run(options, &mut node, count),
-        // The last two require --binary, so `run` handles them.
-        Mode::Operations | Mode::Geo | Mode::Volumes => operations(options, node.server()),
+        // The last three require --binary, so `run` handles them.
+        Mode::Operations | Mode::Geo | Mode::Growth(_) | Mode::Volumes => {
+            operations(options, node.server())
+        }
     };
     let stopped = node.stop();
     println!("{}", report?);

@@ -175,7 +175,7 @@ fn between(text: &str, begin: &str, end: &str) -> Option<String> {
 }
 
 /// The finaliser of SplitMix64 (Steele, Lea, Flood 2014): a permutation, so no key repeats.
-fn scramble(number: usize) -> u64 {
+pub(crate) fn scramble(number: usize) -> u64 {
     let mut mixed = (number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

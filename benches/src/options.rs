@@ -5,19 +5,20 @@ use std::num::ParseIntError;
 use std::path::PathBuf;
 
 /// The mutually exclusive options. `--attach` supports only the default measurement.
-const MODES: [&str; 8] = [
+const MODES: [&str; 9] = [
     "attach",
     "objects",
     "idle",
     "visitors",
     "floors",
     "geo",
+    "growth",
     "functions",
     "volumes",
 ];
 
 /// The number of metadata shards. As many consecutive buckets use all of them.
-const SHARDS: usize = 8;
+pub(crate) const SHARDS: usize = 8;
 
 /// Measures CPU time, memory and latency of a whole node or cluster per S3 operation.
 #[derive(Clone, Debug, Parser)]
@@ -136,6 +137,10 @@ pub(crate) struct Options {
     /// With --geo: write the plot to FILE
     #[arg(long, value_name = "FILE", default_value = "geo.svg")]
     pub(crate) plot: PathBuf,
+    /// Measure 11 nodes in 5 zones with N objects and with a tenth of them: an idle hour, a reboot,
+    /// a long absence, sweeps and an unchanged backup; --scale shortens the hour; needs root
+    #[arg(long, value_name = "N", value_parser = at_least_one, conflicts_with = "json")]
+    growth: Option<usize>,
     /// Compare a replicated volume with a local disk, in three zones that are 20 ms apart; needs
     /// root, cc and tar
     #[arg(long, conflicts_with = "json")]
@@ -178,6 +183,8 @@ pub(crate) enum Mode {
     Visitors(usize),
     /// Distant zones.
     Geo,
+    /// Background costs with this many objects, and with a tenth of them.
+    Growth(usize),
     /// Replicated volumes.
     Volumes,
     /// Functions, on this many nodes.
@@ -213,9 +220,10 @@ impl Options {
 
     pub(crate) fn mode(&self) -> Mode {
         let (idle, slow) = (self.idle.unwrap_or(0), self.slow.unwrap_or(0));
-        match (self.objects, self.visitors) {
-            (Some(count), _) => Mode::Objects(count),
-            (_, Some(count)) => Mode::Visitors(count),
+        match (self.objects, self.visitors, self.growth) {
+            (Some(count), ..) => Mode::Objects(count),
+            (_, Some(count), _) => Mode::Visitors(count),
+            (.., Some(count)) => Mode::Growth(count),
             _ if self.idle.or(self.slow).is_some() => Mode::Connections { idle, slow },
             _ if self.floors => Mode::LowerBounds,
             _ if self.geo => Mode::Geo,
@@ -258,6 +266,7 @@ mod tests {
         assert_eq!(options.only.unwrap(), ["4KiB", "1MiB"]);
         let mode = |line: &str| parse(line).unwrap().mode();
         assert_eq!(mode("--binary t --objects 10"), Mode::Objects(10));
+        assert_eq!(mode("--binary t --growth 10"), Mode::Growth(10));
         let connections = Mode::Connections { idle: 5, slow: 2 };
         assert_eq!(mode("--binary t --slow 2 --idle 5"), connections);
         assert_eq!(mode("--visitors 7 --binary t --tls"), Mode::Visitors(7));

@@ -4,6 +4,7 @@
 //! Five nodes in three network namespaces, one per [zone](zones). Needs root.
 
 mod bandwidth;
+pub(crate) mod growth;
 mod latency;
 mod plot;
 mod report;
