@@ -199,7 +199,8 @@ class Machine(Store):
             # the other tests. Without root, nice only warns.
             "nice", "-n", "-3",
             "qemu-system-x86_64", "-name", "trousseau", "-nodefaults", "-display", "none",
-            "-machine", BOARD, "-accel", "tcg,thread=multi", "-cpu", f"{self.model},{WITHOUT_TSC},{WITHOUT_FAST_STRINGS}",
+            "-machine", BOARD, "-accel", "tcg,thread=multi",
+            "-cpu", f"{self.model},{WITHOUT_TSC},{WITHOUT_FAST_STRINGS}",
             "-smp", str(self.processors), "-m", str(self.memory_mb),
             "-drive", f"if=pflash,format=raw,unit=0,readonly=on,file={self.firmware}",
             "-drive", f"if=pflash,format=raw,unit=1,file={settings}",
