@@ -1,7 +1,7 @@
 //! A whole zone is switched off, misses a few writes to a much larger bucket, and returns. The other
 //! faults have ended and no other clients run, so minutes are cheap and traffic has one cause.
 
-use crate::checks::{self, SERVICE_TIMEOUT, eventually};
+use crate::checks::{self, REPAIR_TIMEOUT, SERVICE_TIMEOUT, eventually};
 use crate::node::Node;
 use crate::s3::{self, CREDENTIALS, Request};
 use crate::setup::text;
@@ -10,6 +10,7 @@ use crate::world::{fail, world};
 use crate::{event, other_buckets, random};
 use futures_util::future::join_all;
 use metadata_raft::raft_id_of;
+use protocol::block::BlockId;
 use protocol::health::Health;
 use protocol::metadata::{INLINE_BYTES_MAX, request};
 use std::cell::Cell;
@@ -60,25 +61,46 @@ pub async fn check() {
     checks::wait_for_replicas().await;
 
     let is_long = random::chance(40);
-    let absence = stay_away(&absent, &present, is_long);
+    let mut blocks = BTreeSet::new();
+    let absence = async {
+        blocks = stay_away(&absent, &present, is_long).await;
+        absent.iter().for_each(|node| node.boot());
+    };
     world().knowledge.record_fault("absence", absence).await;
 
     let meter = Meter::start(|_| true);
     checks::wait_for_replicas().await;
-    checks::check_repair().await;
+    // Only the disks are read, because requests would count as traffic.
+    let has_copies = async || checks::has_copies(before.layout.as_ref(), &blocks, |_, _| false);
+    eventually("every block gets its copies", REPAIR_TIMEOUT, has_copies).await;
     // A voter that was replaced needs the whole shard if it gets its vote back.
     if !is_long || !has_spare_node(&before, &present) {
         let missed_bytes = MISSED_KEYS.count() as u64 * MISSED_BYTES;
         let allowed_bytes = absent.len() as u64 * (START_BYTES + 2 * missed_bytes);
         meter.check("the return of a zone", allowed_bytes);
     }
+    checks::check_repair().await;
 }
 
-async fn stay_away(absent: &[&'static Node], present: &[&'static Node], is_long: bool) {
+/// Returns the blocks that were stored meanwhile.
+async fn stay_away(
+    absent: &[&'static Node],
+    present: &[&'static Node],
+    is_long: bool,
+) -> BTreeSet<BlockId> {
     event!("zone {} is absent; for long: {is_long}", absent[0].zone());
     absent.iter().for_each(|node| node.cut_power());
     let replaced_at = Instant::now() + REPLACEMENT_TIME;
+    let stored = || {
+        BTreeSet::from_iter(
+            present
+                .iter()
+                .flat_map(|node| world().knowledge.intact_blocks(node)),
+        )
+    };
+    let earlier = stored();
     write(present, MISSED_KEYS, MISSED_BYTES).await;
+    let missed = &stored() - &earlier;
     if is_long {
         let meter = Meter::start(|_| true);
         sleep(IDLE_TIME).await;
@@ -86,7 +108,7 @@ async fn stay_away(absent: &[&'static Node], present: &[&'static Node], is_long:
         sleep_until(replaced_at).await;
         check_voters(absent, present).await;
     }
-    absent.iter().for_each(|node| node.boot());
+    missed
 }
 
 async fn health(node: &'static Node) -> Box<Health> {

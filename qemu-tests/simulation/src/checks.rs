@@ -9,6 +9,7 @@ use crate::{event, other_buckets};
 use metadata_raft::raft_id_of;
 use metadata_raft::simulation::replica;
 use protocol::block::BlockId;
+use protocol::health::Layout;
 use protocol::metadata::Bucket;
 use protocol::metadata::request::{Health, Safety, Sweep};
 use std::collections::BTreeSet;
@@ -212,10 +213,18 @@ async fn referenced_blocks() -> Result<BTreeSet<BlockId>, String> {
 
 async fn has_all_copies(is_excused: impl Fn(&Node, BlockId) -> bool) -> Result<(), String> {
     let layout = world().any_node().ask(Health).await.map_err(text)?.layout;
-    let referenced = referenced_blocks().await?;
+    has_copies(layout.as_ref(), &referenced_blocks().await?, is_excused)
+}
+
+/// Whether each block is on the disks of all its nodes. Causes no traffic.
+pub fn has_copies(
+    layout: Option<&Layout>,
+    referenced: &BTreeSet<BlockId>,
+    is_excused: impl Fn(&Node, BlockId) -> bool,
+) -> Result<(), String> {
     for node in world().members() {
         let is_holder = |block: &&BlockId| {
-            layout.as_ref().is_none_or(|layout| {
+            layout.is_none_or(|layout| {
                 let holders = &layout.placed.partitions[usize::from(block.partition())];
                 holders
                     .iter()
