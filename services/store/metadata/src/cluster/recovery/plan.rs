@@ -117,10 +117,21 @@ pub(super) fn choose<'a>(survivors: &'a [NodeEntry], replicas: &'a [Replica]) ->
     let committed = replicas.iter().filter_map(|one| one.committed).max();
     let is_complete = |replica: &Replica| committed.is_none_or(|entry| replica.contains(entry));
     let complete = all().filter(|(_, replica)| replica.last().is_some() && is_complete(replica));
-    let rank = |replica: &Replica| (replica.last(), !replica.has_forgotten, replica.is_voter);
+    let is_discarded = |replica: &Replica| replica.has_forgotten && replica.voters.is_empty();
+    // A discarded winner is empty as of its committed entry. A survivor with rows must not have that
+    // entry, or it would follow the log and keep its rows.
+    let rank = |replica: &Replica| match is_discarded(replica) {
+        true => (false, replica.committed, false, replica.is_voter),
+        false => (
+            true,
+            replica.last(),
+            !replica.has_forgotten,
+            replica.is_voter,
+        ),
+    };
     if let Some((node, replica)) = complete.max_by_key(|(_, replica)| rank(replica)) {
         // A discarded replica has no rows, but the new log must continue after its last entry.
-        return match replica.has_forgotten && replica.voters.is_empty() {
+        return match is_discarded(replica) {
             true => Choice::Empty(node),
             false => Choice::Replica(node, replica),
         };

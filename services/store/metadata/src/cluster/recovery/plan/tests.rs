@@ -64,6 +64,21 @@ fn most_advanced_replica_wins() {
 }
 
 #[test]
+fn discarded_replica_wins_only_by_its_committed_entry() {
+    let discarded = |committed: u64, last: u64| Replica {
+        has_forgotten: true,
+        ..replica(&[], (1, committed), &[(1, last)])
+    };
+    assert_eq!(choice([discarded(7, 9), replica(FIVE, (1, 7), &[])]), "n2");
+    assert_eq!(
+        choice([discarded(7, 9), replica(FIVE, (1, 6), &[])]),
+        "empty"
+    );
+    let (nodes, replicas) = ([node(1), node(2)], [discarded(7, 8), discarded(6, 9)]);
+    assert_eq!(choose(&nodes, &replicas), Choice::Empty(&nodes[0]));
+}
+
+#[test]
 fn shard_that_can_elect_a_leader_is_left_alone() {
     let both = |voters: &[&[u8]]| [replica(voters, (1, 9), &[]), replica(voters, (1, 8), &[])];
     assert_eq!(choice(both(&[&[1, 2, 3]])), "Quorum");
