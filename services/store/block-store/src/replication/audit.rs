@@ -7,7 +7,7 @@
 //!
 //! Equal partitions cost one checksum from memory. Unavailable nodes are skipped.
 
-use super::backlog::{NodeSet, node_set};
+use super::backlog::{NodeSet, node_bit, node_set};
 use super::{ReplicaSet, Replication};
 use crate::disk::Disk;
 use crate::packs::walk::RecordWalk;
@@ -219,6 +219,15 @@ impl<D: Disk> Replication<D> {
         for page in candidates.chunks(IDS_MAX) {
             let remaining = self.reconcile(page, |id| self.local_block(id)).await;
             result.missing = blocks.min(result.missing + remaining.missing.len() as u64);
+            // A node that was not compared keeps the copies that it has confirmed.
+            for node in &differing {
+                if remaining.nodes.contains(*node)
+                    && let Some(placement) = self.placement()
+                {
+                    let mut summaries = self.pending.summaries.borrow_mut();
+                    summaries.remove_holders(partition, node_bit(&placement, node));
+                }
+            }
             result.lagging.extend(remaining.nodes);
             self.audit_state
                 .found_garbage

@@ -144,6 +144,16 @@ impl Summaries {
         }
     }
 
+    /// Records that `nodes` lack blocks of the partition, which may be summarised ones.
+    pub(super) fn remove_holders(&mut self, partition: u8, nodes: NodeSet) {
+        if let Some(summary) = self.0.get_mut(&partition) {
+            summary.regroup(|group| {
+                let holders = group.holders.map(|holders| holders & !nodes);
+                Some(Group { holders, ..group })
+            });
+        }
+    }
+
     /// Translates the holders to a new placement. An audit in progress no longer counts.
     pub(super) fn renumber(&mut self, translate: impl Fn(NodeSet) -> NodeSet) {
         for summary in self.0.values_mut() {

@@ -127,6 +127,25 @@ fn copies_complete_while_an_earlier_holder_is_absent() {
 }
 
 #[test]
+fn summary_drops_a_holder_that_has_lost_its_copies() {
+    run(async {
+        let cluster = Cluster::counted().await;
+        cluster.isolate(2);
+        cluster.write_all(0, contents().take(100)).await;
+        let (writer, holder) = (cluster.replication(0), cluster.replication(1));
+        writer.copy_pending().await;
+        assert!(cluster.markers(0) <= 4);
+        for id in cluster.blocks(1) {
+            assert!(holder.files.remove(&id));
+            // So that it refuses the repair.
+            holder.record_swept(&id);
+        }
+        writer.audit().await.unwrap();
+        assert_eq!(writer.backlog().unwrap().by_node[1].amount.blocks, 100);
+    });
+}
+
+#[test]
 fn start_reads_a_bounded_number_of_markers() {
     run(async {
         let mut cluster = Cluster::counted().await;
