@@ -39,7 +39,8 @@ pub(crate) async fn recount<D: Disk>(files: Rc<Files<D>>) {
         }
         for partition in shared.data_dir.stale_partitions() {
             if files.count_partition(partition).is_err() {
-                return;
+                // The partition stays stale, so the next round tries again.
+                break;
             }
             tokio::task::yield_now().await;
         }
@@ -56,8 +57,9 @@ pub(crate) async fn recount<D: Disk>(files: Rc<Files<D>>) {
                 continue;
             }
             if files.count_partition(partition).is_err() {
-                // The disk has failed, and the store is about to exit.
-                return;
+                // Descriptors or memory ran out. After any other error the store exits.
+                shared.partitions_to_count.borrow_mut().insert(partition);
+                break;
             }
             stamps.insert(partition, stamp);
             tokio::time::sleep(RECOUNT_INTERVAL).await;
