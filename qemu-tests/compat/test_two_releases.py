@@ -140,6 +140,17 @@ def test_rollback_to_0_3_works_until_the_format_changes(tmp_path):
         check(home.run().s3, expected)
 
 
+def test_new_command_line_backs_up_a_node_of_0_3(tmp_path):
+    with Home.start() as home:
+        expected = fill(home)
+        home.switch_program(released_program(RELEASE_0_3))
+        home.program = program()
+        home.run_json("backup", tmp_path / "backup")
+    with Home.start() as home:
+        home.run_json("restore", tmp_path / "backup")
+        check(home.s3, expected)
+
+
 def test_nodes_of_two_releases_join_each_other(old_program, tmp_path):
     with MixedCluster.of(3, builds=[program(), old_program, program()]) as cluster:
         for number, home in enumerate(cluster):

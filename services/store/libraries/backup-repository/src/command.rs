@@ -67,6 +67,7 @@ pub fn back_up(arguments: &Arguments, data: &Path, connect: Connect) -> Result<R
     let warnings = target.remember();
     let snapshots = interruption.snapshots(&repository.id_of(target.address.as_bytes()));
     let result = Node::run(socket, async |node| {
+        node.detect_release(connect(data).map_err(Failure)?).await?;
         let chosen = &arguments.buckets;
         backup::backup(node, &mut repository, &snapshots, chosen, PROGRESS_INTERVAL).await
     })?;

@@ -64,6 +64,7 @@ pub struct Node {
     metadata: Client<Metadata>,
     blocks: Client<Blocks>,
     read_failures: Cell<u64>,
+    is_before_0_4: Cell<bool>,
     /// Dropping this channel closes both connections.
     _access: Option<AsyncChannel>,
 }
@@ -97,6 +98,7 @@ impl Node {
             metadata,
             blocks,
             read_failures: Cell::new(0),
+            is_before_0_4: Cell::new(false),
             _access: None,
         }
     }
@@ -122,8 +124,27 @@ impl Node {
             metadata: Client::new(metadata).map_err(with_context(SERVICE))?,
             blocks: Client::new(blocks).map_err(with_context(SERVICE))?,
             read_failures: Cell::new(0),
+            is_before_0_4: Cell::new(false),
             _access: Some(access),
         })
+    }
+
+    /// Finds out whether the node still runs a release before 0.4. Such a node closes a connection
+    /// on an unknown call, so this needs a second `socket` to the `backup` service.
+    pub(crate) async fn detect_release(&self, socket: Channel) -> Result<()> {
+        let second = Self::new(socket).await?;
+        let call = Call::from(GetBucketStates {
+            buckets: Vec::new(),
+            for_backup: false,
+        });
+        let is_closed = second.metadata.call(&call, &[]).await.is_err();
+        self.is_before_0_4.set(is_closed);
+        Ok(())
+    }
+
+    /// The result of [`Node::detect_release`]; false without it.
+    pub(crate) fn is_before_0_4(&self) -> bool {
+        self.is_before_0_4.get()
     }
 
     /// Calls metadata, and retries while it is unavailable. The request must be idempotent.
@@ -201,10 +222,29 @@ impl Node {
                 buckets: page.into(),
                 for_backup: true,
             };
-            let states = page.iter().zip(self.get(request).await?);
+            let states = match self.is_before_0_4() {
+                true => concurrently(page.iter().map(|id| self.state_before_0_4(*id))).await?,
+                false => self.get(request).await?,
+            };
+            let states = page.iter().zip(states);
             all.extend(states.filter_map(|(id, state)| Some((*id, state?))));
         }
         Ok(all)
+    }
+
+    async fn state_before_0_4(&self, bucket: BucketId) -> Result<Option<BucketState>> {
+        let found = match self.try_get(request::GetVersioning { bucket }).await? {
+            Err(MetadataError::NoSuchBucket) => return Ok(None),
+            found => found.map_err(with_context("the node"))?,
+        };
+        Ok(Some(BucketState {
+            usage: self.get(request::GetUsage { bucket }).await?,
+            versioning: found.versioning,
+            lock: found.lock,
+            may_notify: true,
+            may_have_snapshots: true,
+            journal: None,
+        }))
     }
 
     /// A page of the versions in a snapshot, and the cursor for the next page.

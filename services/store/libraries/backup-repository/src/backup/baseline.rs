@@ -51,6 +51,7 @@ impl SavedBucket {
 }
 
 /// The buckets of the previous backup whose data is complete.
+#[derive(Default)]
 pub(super) struct Baseline {
     members: Vec<NodeKey>,
     buckets: HashMap<BucketId, SavedBucket>,
@@ -62,6 +63,9 @@ impl Baseline {
         repository: &mut Repository,
         scope: &Scope,
     ) -> Result<Self> {
+        if node.is_before_0_4() {
+            return Ok(Self::default());
+        }
         // A leader before release 0.4 refuses the call, but then no journal is used either.
         let roster = node.try_get(request::Roster).await?;
         let members = roster.iter().flatten().flat_map(Roster::members);

@@ -75,7 +75,7 @@ pub(super) async fn plan(
 
 async fn start_journals(node: &Node, all: &mut [Planned]) -> Result<()> {
     let items: u64 = all.iter().map(|one| 1 + one.state.usage.objects).sum();
-    if items < JOURNAL_ITEMS_MIN {
+    if items < JOURNAL_ITEMS_MIN || node.is_before_0_4() {
         return Ok(());
     }
     let new = all.iter_mut().filter(|one| one.position.is_none());
