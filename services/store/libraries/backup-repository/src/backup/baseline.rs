@@ -15,7 +15,7 @@ use std::collections::HashMap;
 #[derive(Serialize, Deserialize)]
 struct Bookmarks {
     /// The members of the cluster. A node that joins later may have run a release that does not
-    /// write journals.
+    /// write journals. If one is gone, a recovery may have undone changes that the copy has.
     members: Vec<NodeKey>,
     /// The index files. While all of them exist, the loss of any pack is noticed.
     indexes: Vec<String>,
@@ -76,8 +76,7 @@ impl Baseline {
         let Some((backup, bookmarks)) = previous(repository, scope)? else {
             return Ok(baseline);
         };
-        let is_known = |member| bookmarks.members.contains(member);
-        if roster.is_err() || !baseline.members.iter().all(is_known) {
+        if roster.is_err() || baseline.members != bookmarks.members {
             return Ok(baseline);
         }
         let indexes = repository.files.names(INDEX);
