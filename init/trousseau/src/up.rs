@@ -159,6 +159,7 @@ fn start(
     })?;
     let program = sandbox_profiles::program(init::PROGRAM, executable.as_fd())
         .map_err(|error| error.to_string())?;
+    sys::share_code_with(program.as_fd());
     let (ours, theirs) = Channel::pair().map_err(|errno| errno.to_string())?;
     let signals = catch_signals()?;
     let user = User::current();
