@@ -41,7 +41,7 @@ def install_archive(packages, root):
     (archive,) = packages.glob("*.tar.gz")
     subprocess.run(["tar", "-xf", archive, "-C", packages], check=True)
     script = packages / archive.name.removesuffix(".tar.gz") / "install.sh"
-    environment = os.environ | {"DESTDIR": str(root)}
+    environment = {"PATH": os.environ["PATH"], "DESTDIR": str(root)}
     return subprocess.run([script], env=environment, check=True, capture_output=True, text=True).stdout
 
 
