@@ -22,6 +22,7 @@ pub(super) struct NodeState {
     pub(super) block_store: Option<Rc<Process>>,
     pub(super) powered_since: Option<Duration>,
     pub(super) free_bytes: u64,
+    is_metadata_disk_small: bool,
     is_disk_working: bool,
     /// By shard. Those of a dead process keep their last state.
     pub(super) replicas: Vec<Replica>,
@@ -124,6 +125,7 @@ impl NodeState {
             block_store: running("block-store"),
             powered_since: node.powered_since(),
             free_bytes: node.disk.free_bytes(),
+            is_metadata_disk_small: node.disk.metadata_free_bytes.get().is_some(),
             is_disk_working: *node.disk.hangs.borrow() == 0 && node.disk.sync_failures.get() == 0,
             replicas: replicas.map(Option::unwrap_or_default).collect(),
             lines: all.iter().map(line).collect(),
@@ -204,6 +206,17 @@ impl Window {
                 && !self.ever(|sample| sample.line(from, to) != first)
         };
         self.is_steady(one) && self.is_steady(other) && works(one, other) && works(other, one)
+    }
+
+    /// Whether the node was missing entries of the shard's leader while it was short of space.
+    pub(super) fn had_no_room_for(&self, shard: usize, node: &Node) -> bool {
+        self.ever(|sample| {
+            let both = sample.of(node).zip(sample.leader(shard));
+            both.is_some_and(|(state, (_, leader))| {
+                (state.is_full() || state.is_metadata_disk_small)
+                    && state.replicas[shard].stored < leader.stored
+            })
+        })
     }
 
     /// Whether all nodes were connected to each other, and had space.

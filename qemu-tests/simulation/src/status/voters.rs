@@ -58,7 +58,9 @@ pub(super) fn are_missing(seen: &Observation, finding: Finding<'_>) -> bool {
         let group = seen.lately.stable_group(usize::from(shard.shard));
         names_of(voters(shard).filter(|node| {
             group.as_ref().is_none_or(|(leader, _)| {
-                seen.is_unreachable(node) || !seen.lately.is_connected(leader, node)
+                seen.is_unreachable(node)
+                    || !seen.lately.is_connected(leader, node)
+                    || seen.lately.had_no_room_for(shard.shard.into(), node)
             })
         }))
     };
