@@ -1,5 +1,6 @@
 """A backup reads only what has changed since the previous one, and still has everything."""
 
+import json
 import re
 import shutil
 import subprocess
@@ -118,6 +119,36 @@ def test_backup_is_complete_after_losses_and_many_changes(tmp_path):
         assert new.s3.list_objects_v2(Bucket="many")["KeyCount"] == 51
         assert new.get("large", bucket="many") == bytes_of(500_000)
         assert len(expected) == 2 and deploys(new) == expected
+
+
+def test_large_record_is_written_once(tmp_path):
+    def policy(name):
+        resources = [f"arn:aws:s3:::{name}/{bytes_of(100, f'{name} {number}').hex()}" for number in range(80)]
+        statement = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": resources}
+        return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+
+    names = [f"site-{number}" for number in range(64)]
+    with Home.start() as home:
+        fill(home, JOURNAL_ITEMS_MIN, 100)
+        key = home.run_json("key", "create", "reader")
+        home.run_json("key", "allow", "reader", "--bucket", "many", "--read")
+        for name in names:
+            home.s3.create_bucket(Bucket=name)
+            home.s3.put_bucket_policy(Bucket=name, Policy=policy(name))
+        assert home.run_json("backup", tmp_path)["written_bytes"] > 1_000_000
+        for _ in range(2):
+            assert home.run_json("backup", tmp_path)["written_bytes"] == 0
+        assert all(record.stat().st_size < 10_000 for record in tmp_path.glob("backups/*"))
+        home.put("new", b"new", bucket=names[0])
+        assert home.run_json("backup", tmp_path, "--keep", 1)["removed_backups"] == 3
+        assert set(names) < set(home.run_json("backup", "list", tmp_path)[0]["buckets"])
+        assert home.run_json("backup", "check", tmp_path)["wrong"] == []
+    with Home.start() as new:
+        new.run_json("restore", tmp_path)
+        assert new.get("new", bucket=names[0]) == b"new"
+        assert new.client(key).list_objects_v2(Bucket="many")["KeyCount"] == JOURNAL_ITEMS_MIN
+        for name in names:
+            assert json.loads(new.s3.get_bucket_policy(Bucket=name)["Policy"]) == json.loads(policy(name))
 
 
 @pytest.mark.long

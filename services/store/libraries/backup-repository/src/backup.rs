@@ -10,7 +10,7 @@ use crate::node::{Node, OWN_ENTRIES, concurrently, unexpected};
 use crate::records::{Backup, BucketCopy, KeyCopy, Loss, Scope};
 use crate::repository::Repository;
 use crate::snapshots::Snapshots;
-use crate::{Failure, Result, with_context};
+use crate::{Failure, Result, record_parts, with_context};
 use baseline::Baseline;
 use objects::{Progress, copy_objects};
 use plan::{Planned, plan};
@@ -90,7 +90,7 @@ pub(crate) async fn backup(
     {
         name = format!("{last}+");
     }
-    repository.commit(&name, &backup.record())?;
+    record_parts::commit(repository, &name, &backup)?;
     if chosen.is_empty() && unsaved.is_empty() {
         // The backup is complete even if this notification fails.
         let _ = node.try_get(NoteBackup).await;
@@ -135,7 +135,8 @@ async fn copy_all(
     let bookmarks = copy_objects(node, repository, &planned, &mut copies, progress).await?;
     if bookmarks.iter().any(Option::is_some) {
         repository.finish()?;
-        vault.push(baseline.into_entry(repository, bookmarks)?);
+        let is_unchanged = planned.iter().all(|one| one.snapshot.is_none());
+        vault.push(baseline.into_entry(repository, bookmarks, is_unchanged)?);
     }
     Ok(Backup {
         at_ms,
@@ -143,8 +144,8 @@ async fn copy_all(
         kms_keys,
         buckets: copies,
         vault,
-        scope: None,
         users,
+        ..Backup::default()
     })
 }
 

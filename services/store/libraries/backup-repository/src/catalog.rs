@@ -1,17 +1,18 @@
 //! Reads backup records to find the backup to restore, the buckets it omits, and expired backups.
 
+use crate::record_parts::{self, Detail};
 use crate::records::Backup;
 use crate::repository::Repository;
 use crate::{Failure, Result, with_context};
 use std::collections::{BTreeMap, HashSet};
 
-/// Reads a backup's record. `None` if no copy is intact.
-pub(crate) fn read(repository: &Repository, name: &str) -> Result<Option<Backup>> {
-    let record = repository.read_record(name)?;
-    let backup = record.map(|(format, bytes)| Backup::decode(format, &bytes));
-    backup
-        .transpose()
-        .map_err(with_context(format!("backup {name}")))
+/// Reads a backup's record. `None` if it is lost.
+pub(crate) fn read(
+    repository: &mut Repository,
+    name: &str,
+    detail: Detail,
+) -> Result<Option<Backup>> {
+    record_parts::read(repository, name, detail).map_err(with_context(format!("backup {name}")))
 }
 
 /// The names of the backups that match the name prefix `start`, the oldest first.
@@ -28,14 +29,14 @@ pub(crate) fn matching(repository: &Repository, start: Option<&str>) -> Vec<Stri
 /// The newest backup that matches the name prefix `start` and contains all `buckets`. Empty backups
 /// are a last resort, because a new node may create one before it is restored.
 pub(crate) fn find(
-    repository: &Repository,
+    repository: &mut Repository,
     start: Option<&str>,
     buckets: &[String],
 ) -> Result<(String, Backup)> {
     let names = matching(repository, start);
     let mut newest = None;
     for name in names.iter().rev() {
-        let Some(backup) = read(repository, name)? else {
+        let Some(backup) = read(repository, name, Detail::All)? else {
             continue;
         };
         let has = |wanted: &String| backup.bucket_names().any(|name| name == wanted);
@@ -60,14 +61,14 @@ pub(crate) fn unknown_backup_message(name: &str) -> String {
 
 /// The buckets that `backup` does not contain, each with the newest backup that contains it.
 pub(crate) fn absent_buckets(
-    repository: &Repository,
+    repository: &mut Repository,
     backup: &Backup,
 ) -> Result<BTreeMap<String, Option<String>>> {
     let omitted = backup.scope.iter().flat_map(|scope| &scope.omitted);
     let mut absent: BTreeMap<_, _> = omitted.map(|bucket| (bucket.clone(), None)).collect();
     let present: HashSet<&str> = backup.bucket_names().collect();
     for name in repository.backups() {
-        if let Some(other) = read(repository, &name)? {
+        if let Some(other) = read(repository, &name, Detail::Buckets)? {
             let others = other.bucket_names().filter(|name| !present.contains(name));
             absent.extend(others.map(|bucket| (bucket.into(), Some(name.clone()))));
         }
@@ -81,19 +82,22 @@ pub(crate) struct Expired {
     pub(crate) names: Vec<String>,
     /// The time of the newest other backup of the series.
     pub(crate) previous_ms: u64,
+    /// About how many bytes of record parts must be read to find the unused data.
+    pub(crate) record_bytes: u64,
 }
 
 /// The backups that `--keep` removes once `new` is written: all in the same series, except the
 /// `keep` newest and the newest complete one.
 pub(crate) fn expired(
-    repository: &Repository,
+    repository: &mut Repository,
     new_name: &str,
     new: &Backup,
     keep: usize,
 ) -> Result<Expired> {
     let (mut expired, mut kept, mut has_complete) = (Expired::default(), 1, new.unsaved() == 0);
     for name in repository.backups().into_iter().rev() {
-        let old = read(repository, &name)?;
+        let old = read(repository, &name, Detail::Head)?;
+        expired.record_bytes += old.as_ref().map_or(0, |old| old.parts.bucket_bytes());
         let Some(old) = old.filter(|old| name != new_name && is_same_series(old, new)) else {
             continue;
         };

@@ -2,6 +2,7 @@
 
 use crate::arguments::Arguments;
 use crate::node::Node;
+use crate::record_parts::Detail;
 use crate::records::Loss;
 use crate::repository::{Repository, require_repository};
 use crate::restore::staging::{Staged, stage};
@@ -201,7 +202,7 @@ pub(crate) fn restore_report(
     (name, absent, result): RestoreOutcome,
 ) -> Report {
     if !arguments.is_dry_run {
-        repository.mark_damaged_packs();
+        repository.mark_damaged_files();
     }
     let damage = repository.files.damage();
 
@@ -261,13 +262,13 @@ pub(crate) fn restore_report(
 
 /// Runs `backup list`.
 pub fn list(arguments: &Arguments) -> Result<Report> {
-    list_backups(&open_for_reading(arguments)?)
+    list_backups(&mut open_for_reading(arguments)?)
 }
 
-pub(crate) fn list_backups(repository: &Repository) -> Result<Report> {
+pub(crate) fn list_backups(repository: &mut Repository) -> Result<Report> {
     let (mut lines, mut entries) = (Vec::new(), Vec::new());
     for name in repository.backups() {
-        let Some(backup) = catalog::read(repository, &name)? else {
+        let Some(backup) = catalog::read(repository, &name, Detail::Buckets)? else {
             lines.push(format!("{name}  damaged"));
             continue;
         };
@@ -302,7 +303,7 @@ pub fn check(arguments: &Arguments) -> Result<Report> {
     let describe =
         |(loss, backups): (&Loss, &Vec<String>)| format!("{loss} ({})", backups.join(", "));
     let mut problems = repository.files.damage();
-    let advice = match (problems.is_empty(), repository.mark_damaged_packs()) {
+    let advice = match (problems.is_empty(), repository.mark_damaged_files()) {
         (true, _) => None,
         (false, true) => {
             Some("Run a backup now to replace damaged files with data that the node still has.")

@@ -57,7 +57,7 @@ impl DirectoryBackups {
         let freed = maintenance::remove_with(&mut self.0, expired, |repository, name, needed| {
             let entries = read(repository, name)?.directories.into_iter().flatten();
             for id in entries.flat_map(|(_, pieces)| pieces) {
-                needed.insert(repository, &id);
+                needed.insert(repository, &id)?;
             }
             Ok(())
         })?;
@@ -117,7 +117,7 @@ impl DirectoryBackups {
             for (entry, ids) in entries {
                 let pieces = ids.iter().map(|id| self.0.get(id).map_err(Error::other));
                 if let Err(error) = writer.add(entry, |file| file_trees::fill(file, pieces)) {
-                    self.0.mark_damaged_packs();
+                    self.0.mark_damaged_files();
                     return Err(with_context(root.display())(error));
                 }
             }

@@ -11,14 +11,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const HEADER: &str = "trousseau-backup.json";
 const HEADER_BYTES_MAX: u64 = 4096;
-/// The maximum file size, unless [`Files::scale_limit`] raises it.
-const FILE_BYTES_MAX: u64 = 256 << 20;
+/// The maximum size of a file and of its content. It must never decrease, or backups that were
+/// valid would become unreadable. Only earlier releases and backups of directories come near it.
+const FILE_BYTES_MAX: u64 = 4 << 30;
 
 pub(crate) const INDEX: &str = "index";
+pub(crate) const LIST_SUMMARIES: &str = "list-summaries";
+pub(crate) const BLOCK_SUMMARIES: &str = "block-summaries";
+pub(crate) const INDEX_FOLDERS: [&str; 3] = [INDEX, LIST_SUMMARIES, BLOCK_SUMMARIES];
 pub(crate) const BACKUPS: &str = "backups";
 pub(crate) const PACKS: &str = "packs";
-/// The folder of damage markers: empty files named after the packs found to be damaged.
+/// The folder of damage markers: empty files named after the packs and index files found to be
+/// damaged.
 pub(crate) const DAMAGED: &str = "damaged";
+const MARKER_DIGITS: usize = 32;
+
+/// The listing of [`DAMAGED`].
+pub(crate) type Markers = BTreeMap<String, u64>;
 
 /// A repository's storage backend and master secret.
 pub(crate) struct Files {
@@ -27,7 +36,6 @@ pub(crate) struct Files {
     header: Header,
     /// The sizes of the index files and backup records, including their copies.
     sizes: BTreeMap<String, u64>,
-    bytes_max: u64,
     /// Damage detected by this command, keyed by file name.
     damage: RefCell<BTreeMap<String, String>>,
 }
@@ -88,13 +96,9 @@ impl Files {
                 Err(_) => files.note_damage(name, "is missing"),
             }
         }
-        // List the records first, because a running backup writes the index before the record.
-        for folder in [BACKUPS, INDEX] {
-            for folder in [folder.into(), copy_of(folder)] {
-                files
-                    .sizes
-                    .extend(list_repository_files(&files.storage, &folder)?);
-            }
+        for folder in doubled_folders() {
+            let sizes = list_repository_files(&files.storage, &folder)?;
+            files.sizes.extend(sizes);
         }
         Ok(files)
     }
@@ -105,15 +109,8 @@ impl Files {
             secret,
             header,
             sizes: BTreeMap::new(),
-            bytes_max: FILE_BYTES_MAX,
             damage: RefCell::default(),
         }
-    }
-
-    /// Scales the file size limit with the repository, because release 0.2 writes one index for all
-    /// packs.
-    pub(crate) fn scale_limit(&mut self, pack_bytes: u64) {
-        self.bytes_max = FILE_BYTES_MAX.max(pack_bytes / 100);
     }
 
     /// Restores the second copy of every file that has only one, and upgrades the format. The
@@ -124,15 +121,11 @@ impl Files {
             self.header.format = Format::Second;
             self.write_header()?;
         }
-        for name in [self.names(INDEX), self.names(BACKUPS)].concat() {
-            // The index was read when the repository was opened.
-            let is_intact = |name: &String| {
-                self.sizes.contains_key(name) && !self.damage.borrow().contains_key(name)
-            };
-            if name.starts_with(INDEX) && is_intact(&name) && is_intact(&copy_of(&name)) {
-                continue;
-            }
-            let Some(intact) = self.read_copies(&name)? else {
+        let mut names = INDEX_FOLDERS.map(|folder| self.names(folder)).concat();
+        // The index is too large to read each time. A sample was verified when it was loaded.
+        names.retain(|name| !self.is_intact(name));
+        for name in [names, self.names(BACKUPS)].concat() {
+            let Some(intact) = self.read_copies(&name, true)? else {
                 continue;
             };
             for copy in [copy_of(&name), name] {
@@ -158,9 +151,31 @@ impl Files {
         names.into_iter().map(str::to_owned).collect()
     }
 
-    /// Reads a file. `None` if no copy is intact.
+    /// Whether a file has a copy that is not known to be damaged.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        let is_usable = |copy: &str| self.sizes.contains_key(copy) && !self.is_damaged(copy);
+        is_usable(name) || is_usable(&copy_of(name))
+    }
+
+    /// Whether a file has two copies of the same size, and neither is known to be damaged.
+    pub(crate) fn is_intact(&self, name: &str) -> bool {
+        let size = self.sizes.get(name);
+        size.is_some() && size == self.sizes.get(&copy_of(name)) && !self.has_damaged_copy(name)
+    }
+
+    pub(crate) fn has_damaged_copy(&self, name: &str) -> bool {
+        self.is_damaged(name) || self.is_damaged(&copy_of(name))
+    }
+
+    /// Reads a file, and verifies both copies. `None` if neither is intact.
     pub(crate) fn read(&self, name: &str) -> Result<Option<(Format, Vec<u8>)>> {
-        let intact = self.read_copies(name)?;
+        let intact = self.read_copies(name, true)?;
+        Ok(intact.map(|intact| (intact.format, intact.content)))
+    }
+
+    /// Like [`Files::read`], but skips damaged copies, and stops at the first intact one.
+    pub(crate) fn read_one_copy(&self, name: &str) -> Result<Option<(Format, Vec<u8>)>> {
+        let intact = self.read_copies(name, false)?;
         Ok(intact.map(|intact| (intact.format, intact.content)))
     }
 
@@ -169,7 +184,7 @@ impl Files {
         let Some(&bytes) = self
             .sizes
             .get(name)
-            .filter(|bytes| **bytes <= self.bytes_max)
+            .filter(|bytes| **bytes <= FILE_BYTES_MAX)
         else {
             return Ok(None);
         };
@@ -177,18 +192,30 @@ impl Files {
         Ok(sealed.and_then(|sealed| self.secret.apply_first_format(&id_of_name(name), &sealed)))
     }
 
-    /// Reads both copies, and records any damage.
-    fn read_copies(&self, name: &str) -> Result<Option<Intact>> {
-        let mut intact = None;
-        for copy in [name.into(), copy_of(name)] {
+    /// Reads the copies of a file, and records any damage.
+    fn read_copies(&self, name: &str, verifies_both: bool) -> Result<Option<Intact>> {
+        let (mut intact, mut copies) = (None::<Intact>, [name.into(), copy_of(name)]);
+        // The smaller copy comes first, so that a copy with a wrong, huge size is never read.
+        copies.sort_by_key(|copy| self.sizes.get(copy));
+        for copy in copies {
             let Some(&bytes) = self.sizes.get(&copy) else {
                 if self.header.format == Format::Second {
                     self.note_damage(&copy, "is missing");
                 }
                 continue;
             };
-            if bytes > self.bytes_max {
+            if bytes > FILE_BYTES_MAX {
                 self.note_damage(&copy, "is damaged: it is too large");
+                continue;
+            }
+            if intact
+                .as_ref()
+                .is_some_and(|one| one.sealed.len() as u64 != bytes)
+            {
+                self.note_damage(&copy, "is damaged");
+                continue;
+            }
+            if !verifies_both && (intact.is_some() || self.is_damaged(&copy)) {
                 continue;
             }
             let Some(sealed) = self.read_part(&copy, 0, bytes)? else {
@@ -199,7 +226,7 @@ impl Files {
                 .find_map(|format| {
                     let content =
                         self.secret
-                            .open(format, &id_of_name(name), &sealed, self.bytes_max);
+                            .open(format, &id_of_name(name), &sealed, FILE_BYTES_MAX);
                     Some((format, content?))
                 });
             match opened {
@@ -239,10 +266,10 @@ impl Files {
 
     /// Writes both copies of a file.
     pub(crate) fn write(&mut self, name: &str, content: &[u8]) -> Result<()> {
-        if content.len() as u64 > self.bytes_max {
+        let sealed = self.secret.seal(&id_of_name(name), content)?;
+        if content.len().max(sealed.len()) as u64 > FILE_BYTES_MAX {
             return Err(Failure(format!("{name}: is too large")));
         }
-        let sealed = self.secret.seal(&id_of_name(name), content)?;
         for copy in [name.into(), copy_of(name)] {
             self.storage.write(&copy, &sealed)?;
             self.clear_damage(&copy);
@@ -266,8 +293,8 @@ impl Files {
         if let Storage::Bucket(_) = self.storage {
             return Ok(());
         }
-        for folder in [PACKS, INDEX, BACKUPS, &copy_of(INDEX), &copy_of(BACKUPS)] {
-            for name in self.storage.list(folder)?.into_keys() {
+        for folder in doubled_folders().chain([PACKS.into()]) {
+            for name in self.storage.list(&folder)?.into_keys() {
                 if name
                     .strip_suffix(UNFINISHED)
                     .is_some_and(is_repository_file)
@@ -327,15 +354,28 @@ fn is_repository_file(name: &str) -> bool {
         text.len() == digits && text.bytes().all(|byte| b"0123456789abcdef".contains(&byte))
     };
     match original_of(name).split('/').collect::<Vec<_>>().as_slice() {
-        [INDEX, name] => is_hex(name, 64),
+        [INDEX | LIST_SUMMARIES | BLOCK_SUMMARIES, name] => is_hex(name, 64),
         [PACKS, folder, name] => is_hex(name, 32) && name.get(..2) == Some(folder),
-        [DAMAGED, name] => is_hex(name, 32),
+        [DAMAGED, name] => is_hex(name, MARKER_DIGITS),
         [BACKUPS, name] => {
             name.starts_with(|first: char| first.is_ascii_digit())
                 && name.bytes().all(|byte| b"0123456789TZ-:.+".contains(&byte))
         }
         _ => false,
     }
+}
+
+/// The damage marker of a pack or an index file.
+pub(crate) fn marker_of(file: &str) -> String {
+    let name = file.rsplit('/').next().unwrap_or_default();
+    format!("{DAMAGED}/{}", name.get(..MARKER_DIGITS).unwrap_or(name))
+}
+
+/// The folders of the files that are stored twice, and of their copies. The records come first,
+/// because a running backup writes the index before the record.
+fn doubled_folders() -> impl Iterator<Item = String> {
+    let folders = [BACKUPS].into_iter().chain(INDEX_FOLDERS);
+    folders.flat_map(|folder| [folder.into(), copy_of(folder)])
 }
 
 fn copy_of(name: &str) -> String {

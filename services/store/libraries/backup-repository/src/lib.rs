@@ -7,9 +7,9 @@
 //!
 //! Code map: [`command`] runs the commands, [`backup`] and [`restore`] copy the data, [`catalog`]
 //! finds backups, [`maintenance`] checks them and removes old ones, [`records`] defines their
-//! contents, [`repository`] stores them in encrypted packs, [`storage`] reads and writes the files,
-//! [`node`] talks to the node. [`directories`] backs up the directories of installed servers in the
-//! same pack format.
+//! contents, [`repository`] stores them in encrypted packs, [`index`] finds them there, [`storage`]
+//! reads and writes the files, [`node`] talks to the node. [`directories`] backs up the directories
+//! of installed servers in the same pack format.
 
 #![forbid(unsafe_code)]
 
@@ -26,6 +26,7 @@ mod node;
 mod objects;
 mod packs;
 mod process;
+mod record_parts;
 mod records;
 mod repository;
 mod restore;

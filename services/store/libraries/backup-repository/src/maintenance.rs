@@ -1,12 +1,14 @@
 //! Backup verification and deletion.
 
 use crate::catalog::Expired;
+use crate::record_parts::Detail;
 use crate::records::{Backup, Loss, VersionCopy};
 use crate::repository::{Needed, Repository};
 use crate::{Failure, Result, catalog, with_context};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
-/// Finding unused data reads all lists of objects. Up to this size, each backup does it.
+/// Finding unused data reads all lists of objects, and the buckets in all records. Up to this
+/// size, each backup does it.
 const CHEAP_LISTS_BYTES_MAX: u64 = 256 << 20;
 const WEEK_MS: u64 = 7 * 24 * 3_600_000;
 
@@ -31,7 +33,7 @@ pub(crate) fn check(repository: &mut Repository) -> Result<CheckResult> {
     let names = repository.backups();
     let mut lost: BTreeMap<Loss, Vec<String>> = BTreeMap::new();
     for name in &names {
-        if let Some(backup) = catalog::read(repository, name)? {
+        if let Some(backup) = catalog::read(repository, name, Detail::All)? {
             for loss in losses(repository, &backup)? {
                 lost.entry(loss).or_default().push(name.clone());
             }
@@ -54,8 +56,11 @@ pub(crate) fn losses(repository: &mut Repository, backup: &Backup) -> Result<Vec
                 lost.push(Loss::missing_chunk(bucket, last_key.as_deref()));
                 continue;
             };
-            let incomplete = versions.iter().filter(|one| !one.is_complete(repository));
-            lost.extend(incomplete.map(|one| Loss::missing_data(bucket, &one.version)));
+            for one in &versions {
+                if !one.is_complete(repository)? {
+                    lost.push(Loss::missing_data(bucket, &one.version));
+                }
+            }
             last_key = versions.last().map(|last| last.version.key.clone());
         }
     }
@@ -69,7 +74,8 @@ pub(crate) fn expire(
     expired: &Expired,
     at_ms: u64,
 ) -> Result<Option<u64>> {
-    let (lists, written) = (repository.redundant_bytes(), repository.written);
+    let lists = repository.redundant_bytes() + expired.record_bytes;
+    let written = repository.written;
     match expired.names.is_empty() || is_pruning_due(lists, written, expired.previous_ms, at_ms) {
         true => remove(repository, &expired.names),
         false => repository.prune(&expired.names, None),
@@ -84,19 +90,24 @@ pub(crate) fn is_pruning_due(list_bytes: u64, written: u64, previous_ms: u64, at
 /// Removes backups and the data that only they reference. Returns the number of bytes freed; `None`
 /// if nothing was removed because another command is reading the repository.
 pub(crate) fn remove(repository: &mut Repository, names: &[String]) -> Result<Option<u64>> {
+    let mut seen_chunks = HashSet::new();
     remove_with(repository, names, |repository, name, needed| {
         let unreadable = || {
             Failure(format!(
                 "backup {name} is too damaged to determine which data it needs; remove it with `trousseau backup delete TARGET --backup {name}`"
             ))
         };
-        let backup = catalog::read(repository, name)?.ok_or_else(unreadable)?;
+        let backup = catalog::read(repository, name, Detail::Buckets)?.ok_or_else(unreadable)?;
+        for part in backup.parts.ids() {
+            needed.insert(repository, part)?;
+        }
         for chunk in backup.buckets.iter().flat_map(|bucket| &bucket.chunks) {
-            if needed.insert(repository, chunk) {
+            if seen_chunks.insert(*chunk) {
+                needed.insert(repository, chunk)?;
                 let versions =
                     VersionCopy::read_chunk(repository, chunk)?.ok_or_else(unreadable)?;
                 for block in versions.iter().flat_map(VersionCopy::blocks) {
-                    needed.insert(repository, &block.id.0);
+                    needed.insert(repository, &block.id.0)?;
                 }
             }
         }
@@ -108,7 +119,7 @@ pub(crate) fn remove(repository: &mut Repository, names: &[String]) -> Result<Op
 pub(crate) fn remove_with(
     repository: &mut Repository,
     names: &[String],
-    add_needed: impl Fn(&mut Repository, &str, &mut Needed) -> Result<()>,
+    mut add_needed: impl FnMut(&mut Repository, &str, &mut Needed) -> Result<()>,
 ) -> Result<Option<u64>> {
     if names.is_empty() {
         return Ok(Some(0));

@@ -13,6 +13,9 @@ pub(crate) const PIECE_BYTES_MAX: u64 = 128 << 20;
 const PACK_BYTES: usize = 32 << 20;
 const PIECES_MAX: usize = 16_384;
 const LIST_BYTES_MAX: u64 = 1 << 20;
+/// The most that a piece adds to the list at the end of a pack, and the size of all the rest.
+const LIST_ENTRY_BYTES_MAX: u64 = 40;
+const LIST_OVERHEAD_BYTES_MAX: u64 = 256;
 /// The label from which the encryption key for piece lists is derived.
 const LIST_KEY: &str = "the pieces of a pack";
 
@@ -79,39 +82,62 @@ impl Pack {
 
     /// Reads the list at the end of a pack's file. `None` if it is missing or damaged.
     pub(crate) fn from_file(files: &Files, file: &str, bytes: u64) -> Result<Option<Self>> {
-        let length = bytes.min(LIST_BYTES_MAX);
-        let tail = files.read_part(file, bytes - length, length)?;
-        let parse = |tail: Vec<u8>| {
-            let (tail, length) = tail.split_last_chunk()?;
-            let start = tail
-                .len()
-                .checked_sub(u32::from_le_bytes(*length) as usize)?;
-            let (key, sealed) = (id_of_name(LIST_KEY), tail.get(start..)?);
-            let list = files
-                .secret
-                .open(Format::Second, &key, sealed, LIST_BYTES_MAX)?;
+        let pieces = read_list(files, file, bytes, LIST_BYTES_MAX)?;
+        let with_name = |pieces| {
+            let name = hex::decode(file.rsplit('/').next()?).ok()?;
             Some(Self {
-                name: hex::decode(file.rsplit('/').next()?)
-                    .ok()?
-                    .try_into()
-                    .ok()?,
+                name: name.try_into().ok()?,
                 format: Format::Second,
                 bytes,
-                pieces: decode(&list).ok()?,
+                pieces,
             })
         };
-        Ok(tail.and_then(parse))
+        Ok(pieces.and_then(with_name))
     }
 
+    pub(crate) fn summary(&self) -> PackSummary {
+        let doubled = self.pieces.iter().filter(|piece| piece.is_doubled);
+        PackSummary {
+            name: self.name,
+            format: self.format,
+            bytes: self.bytes,
+            pieces: self.pieces.len(),
+            doubled_bytes: doubled.map(|piece| u64::from(piece.bytes)).sum(),
+        }
+    }
+}
+
+/// A [`Pack`] without its piece list.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct PackSummary {
+    pub(crate) name: PackName,
+    pub(crate) format: Format,
+    pub(crate) bytes: u64,
+    pub(crate) pieces: usize,
+    /// The stored size of the pieces that must be in two packs.
+    pub(crate) doubled_bytes: u64,
+}
+
+impl PackSummary {
     pub(crate) fn file(&self) -> String {
         let [first, ..] = self.name;
         format!("{PACKS}/{first:02x}/{}", hex::encode(self.name))
     }
 
-    /// The offset of the piece at this position.
-    pub(crate) fn offset_of(&self, position: usize) -> u64 {
-        let earlier = self.pieces.iter().take(position);
-        earlier.map(|piece| u64::from(piece.bytes)).sum()
+    /// Reads the list at the end of the pack's file. `None` if it is missing or damaged.
+    pub(crate) fn read_pieces(&self, files: &Files) -> Result<Option<Vec<Piece>>> {
+        let length = self.pieces as u64 * LIST_ENTRY_BYTES_MAX + LIST_OVERHEAD_BYTES_MAX;
+        let pieces = read_list(files, &self.file(), self.bytes, length)?;
+        Ok(pieces.filter(|pieces| pieces.len() == self.pieces))
+    }
+
+    pub(crate) fn with_pieces(&self, pieces: &[Piece]) -> Pack {
+        Pack {
+            name: self.name,
+            format: self.format,
+            bytes: self.bytes,
+            pieces: pieces.into(),
+        }
     }
 }
 
@@ -160,6 +186,24 @@ impl PackWriter {
         };
         Ok((pack, self.bytes))
     }
+}
+
+/// Reads the piece list in the last `length` bytes of a pack's file of `bytes`.
+fn read_list(files: &Files, file: &str, bytes: u64, length: u64) -> Result<Option<Vec<Piece>>> {
+    let length = length.min(bytes);
+    let tail = files.read_part(file, bytes - length, length)?;
+    let parse = |tail: Vec<u8>| {
+        let (tail, length) = tail.split_last_chunk()?;
+        let start = tail
+            .len()
+            .checked_sub(u32::from_le_bytes(*length) as usize)?;
+        let (key, sealed) = (id_of_name(LIST_KEY), tail.get(start..)?);
+        let list = files
+            .secret
+            .open(Format::Second, &key, sealed, LIST_BYTES_MAX)?;
+        decode(&list).ok()
+    };
+    Ok(tail.and_then(parse))
 }
 
 pub(crate) fn name_of(pack: &[u8]) -> PackName {

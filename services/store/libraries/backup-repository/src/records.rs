@@ -2,6 +2,7 @@
 
 use crate::Result;
 use crate::files::decode;
+use crate::record_parts::Parts;
 use crate::repository::Repository;
 use crate::secret::{Format, Id};
 use crate::users::UserCopies;
@@ -14,7 +15,7 @@ use protocol::metadata::{
 use serde::{Deserialize, Serialize};
 
 /// The record of one backup.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Backup {
     /// The time of the backup, in milliseconds since 1970.
     pub(crate) at_ms: u64,
@@ -30,6 +31,9 @@ pub(crate) struct Backup {
     /// Stored after `scope`.
     #[serde(skip)]
     pub(crate) users: UserCopies,
+    /// The pieces from which a large record was read.
+    #[serde(skip)]
+    pub(crate) parts: Parts,
 }
 
 impl Backup {
@@ -49,7 +53,7 @@ impl Backup {
         })
     }
 
-    /// The value to serialize into the record file.
+    /// The value to serialize into the file of a small record.
     pub(crate) fn record(&self) -> impl Serialize {
         (self, &self.vault, &self.scope, &self.users)
     }
@@ -175,8 +179,13 @@ impl VersionCopy {
     }
 
     /// Whether the repository has all of this version's blocks, given the damage found so far.
-    pub(crate) fn is_complete(&self, repository: &Repository) -> bool {
-        self.blocks().all(|block| repository.has(&block.id.0))
+    pub(crate) fn is_complete(&self, repository: &mut Repository) -> Result<bool> {
+        for block in self.blocks() {
+            if !repository.has(&block.id.0)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }
 

@@ -10,18 +10,16 @@ mod verifying;
 
 pub(crate) use pruning::Needed;
 
-use crate::files::{BACKUPS, Files, INDEX, PACKS, encode, list_repository_files};
-use crate::index::{Index, Location};
+use crate::files::{BACKUPS, DAMAGED, Files, Markers, encode, list_repository_files};
+use crate::index::{Class, Index, Location};
 use crate::locks::{Access, Lock};
-use crate::packs::{PIECE_BYTES_MAX, Pack, PackWriter};
+use crate::packs::{PIECE_BYTES_MAX, PackWriter};
 use crate::secret::{Format, Id};
 use crate::storage::Storage;
-use crate::{Failure, Result, with_context};
+use crate::{Failure, Result};
 use serde::Serialize;
 use std::collections::{HashSet, VecDeque};
 
-/// An index file is written after this many packs.
-const PACKS_PER_INDEX: usize = 64;
 /// Small pieces are read together with their neighbours, in aligned windows of this size.
 const WINDOW_BYTES: u64 = 4 << 20;
 const WINDOWS_MAX: usize = 8;
@@ -37,13 +35,6 @@ struct Window {
 pub(crate) struct Repository {
     pub(crate) files: Files,
     index: Index,
-    /// The packs before this position are already listed in an index file.
-    indexed: usize,
-    /// Index files with no intact copy.
-    unreadable_indexes: Vec<String>,
-    /// Packs whose contents are unknown: no index lists them, and their own piece list is
-    /// unreadable.
-    unknown_packs: Vec<String>,
     /// The packs being built: one for first copies, one for second copies.
     writers: [PackWriter; 2],
     windows: VecDeque<Window>,
@@ -59,7 +50,7 @@ impl Repository {
     pub(crate) fn for_reading(storage: Storage, passphrase: Option<&str>) -> Result<Self> {
         require_repository(&storage)?;
         let lock = Lock::for_reading(&storage);
-        Self::load(Files::open(storage, passphrase)?, lock)
+        Self::load(Files::open(storage, passphrase)?, lock, &Markers::new())
     }
 
     /// Opens or creates a repository as its only writer. It verifies some of the packs, so that
@@ -71,63 +62,21 @@ impl Repository {
             true => Files::open(storage, passphrase)?,
             false => Files::create(storage, passphrase)?,
         };
-        let mut repository = Self::load(files, lock)?;
-        repository.verify_sample()?;
+        let markers = list_repository_files(&files.storage, DAMAGED)?;
+        let mut repository = Self::load(files, lock, &markers)?;
+        repository.verify_sample(&markers)?;
         repository.found_damage = repository.files.damage();
         repository.files.remove_unfinished()?;
         repository.files.repair()?;
+        repository.index.repair(&mut repository.files, &markers)?;
+        repository.mark_damaged_files();
         Ok(repository)
     }
 
-    fn load(mut files: Files, lock: Lock) -> Result<Self> {
-        let mut sizes = list_repository_files(&files.storage, PACKS)?;
-        files.scale_limit(sizes.values().sum());
-        let (mut index, mut unreadable_indexes) = (Index::default(), Vec::new());
-        for name in files.names(INDEX) {
-            match files.read(&name)? {
-                Some((format, content)) => {
-                    let packs = Pack::from_index(format, &content).map_err(with_context(&name))?;
-                    packs.into_iter().for_each(|pack| index.add(pack));
-                }
-                None => unreadable_indexes.push(name),
-            }
-        }
-        let indexed = index.packs().len();
-        for name in &unreadable_indexes {
-            let salvaged = Pack::salvage_index(&files.salvage(name)?.unwrap_or_default());
-            let present = salvaged
-                .into_iter()
-                .filter(|pack| sizes.contains_key(&pack.file()));
-            present.for_each(|pack| index.add(pack));
-        }
-        let mut missing = Vec::new();
-        for (position, pack) in index.packs().iter().enumerate() {
-            match sizes.remove(&pack.file()) {
-                Some(bytes) if bytes == pack.bytes => {}
-                Some(_) => files.note_damage(&pack.file(), "is damaged: its size has changed"),
-                None => {
-                    files.note_damage(&pack.file(), "is missing");
-                    missing.push(position);
-                }
-            }
-        }
-        missing
-            .into_iter()
-            .for_each(|pack| index.mark_pack_lost(pack));
-        // The remaining packs were left by an interrupted backup, or their index is lost.
-        let mut unknown_packs = Vec::new();
-        for (file, bytes) in sizes {
-            match Pack::from_file(&files, &file, bytes)? {
-                Some(pack) => index.add(pack),
-                None => unknown_packs.push(file),
-            }
-        }
+    fn load(files: Files, lock: Lock, markers: &Markers) -> Result<Self> {
         Ok(Self {
+            index: Index::load(&files, markers)?,
             files,
-            index,
-            indexed,
-            unreadable_indexes,
-            unknown_packs,
             writers: Default::default(),
             windows: VecDeque::new(),
             lock,
@@ -142,36 +91,51 @@ impl Repository {
     }
 
     /// Whether the piece has at least one copy that is not marked as lost.
-    pub(crate) fn has(&self, id: &Id) -> bool {
-        self.count_copies(id, &HashSet::new()) > 0
+    pub(crate) fn has(&mut self, id: &Id) -> Result<bool> {
+        Ok(self.count_missing_copies(id, Class::Single, &HashSet::new())? == 0)
     }
 
-    /// Whether the piece has two such copies.
-    pub(crate) fn has_twice(&self, id: &Id) -> bool {
-        self.count_copies(id, &HashSet::new()) > 1
+    /// Whether [`Repository::add_redundant`] has stored two such copies.
+    pub(crate) fn has_twice(&mut self, id: &Id) -> Result<bool> {
+        Ok(self.count_missing_copies(id, Class::Doubled, &HashSet::new())? == 0)
     }
 
     /// The stored size of the pieces that are kept twice, counted once.
     pub(crate) fn redundant_bytes(&self) -> u64 {
-        let pieces = self.index.packs().iter().flat_map(|pack| &pack.pieces);
-        let doubled = pieces.filter(|piece| piece.is_doubled);
-        doubled.map(|piece| u64::from(piece.bytes)).sum::<u64>() / 2
+        let packs = self.index.packs();
+        packs.map(|(_, pack)| pack.doubled_bytes).sum::<u64>() / 2
     }
 
-    fn count_copies(&self, id: &Id, excluded_packs: &HashSet<usize>) -> usize {
-        let written = self.index.copies(id);
-        let written = written.filter(|copy| !excluded_packs.contains(&copy.pack));
-        written.count() + self.writers.iter().filter(|writer| writer.has(id)).count()
+    /// The number of copies that a piece lacks for its class. Copies in `excluded_packs` do not
+    /// count.
+    fn count_missing_copies(
+        &mut self,
+        id: &Id,
+        class: Class,
+        excluded_packs: &HashSet<usize>,
+    ) -> Result<usize> {
+        let (wanted, classes): (usize, &[Class]) = match class {
+            Class::Doubled => (2, &[Class::Doubled]),
+            Class::Single => (1, &Class::ALL),
+        };
+        let mut found = self.writers.iter().filter(|writer| writer.has(id)).count();
+        for class in classes {
+            let copies = self.index.copies(&self.files, id, *class)?.into_iter();
+            found += copies
+                .filter(|copy| !excluded_packs.contains(&copy.pack))
+                .count();
+        }
+        Ok(wanted.saturating_sub(found))
     }
 
     /// Adds a piece, unless it is already stored. It is durable after [`Repository::finish`].
     pub(crate) fn add(&mut self, id: Id, bytes: &[u8]) -> Result<()> {
-        self.add_copies(id, bytes, false, &HashSet::new())
+        self.add_copies(id, bytes, Class::Single, &HashSet::new())
     }
 
     /// Like [`Repository::add`], but stores the piece in two packs.
     pub(crate) fn add_redundant(&mut self, id: Id, bytes: &[u8]) -> Result<()> {
-        self.add_copies(id, bytes, true, &HashSet::new())
+        self.add_copies(id, bytes, Class::Doubled, &HashSet::new())
     }
 
     /// Adds the missing copies of a piece. Copies in `excluded_packs` do not count.
@@ -179,7 +143,7 @@ impl Repository {
         &mut self,
         id: Id,
         bytes: &[u8],
-        is_doubled: bool,
+        class: Class,
         excluded_packs: &HashSet<usize>,
     ) -> Result<()> {
         if bytes.len() as u64 > PIECE_BYTES_MAX {
@@ -188,47 +152,30 @@ impl Repository {
                 bytes.len()
             )));
         }
-        while self.count_copies(&id, excluded_packs) <= usize::from(is_doubled) {
+        let missing = self.count_missing_copies(&id, class, excluded_packs)?;
+        let writers = self.writers.iter_mut().filter(|writer| !writer.has(&id));
+        for writer in writers.take(missing) {
             let sealed = self.files.secret.seal(&id, bytes)?;
-            if let Some(writer) = self.writers.iter_mut().find(|writer| !writer.has(&id)) {
-                writer.add(id, &sealed, is_doubled);
-            }
+            writer.add(id, &sealed, class == Class::Doubled);
         }
-        self.write_packs(PackWriter::is_full)?;
-        if self.index.packs().len() - self.indexed >= PACKS_PER_INDEX {
-            self.write_index()?;
-        }
-        Ok(())
+        self.write_packs(PackWriter::is_full)
     }
 
     fn write_packs(&mut self, is_due: impl Fn(&PackWriter) -> bool) -> Result<()> {
         for writer in self.writers.iter_mut().filter(|writer| is_due(writer)) {
             let (pack, bytes) = std::mem::take(writer).finish(&self.files.secret)?;
-            self.files.storage.write(&pack.file(), &bytes)?;
+            self.files.storage.write(&pack.summary().file(), &bytes)?;
             self.written += pack.bytes;
-            self.index.add(pack);
+            self.index.add(pack)?;
+            self.index.write_full_files(&mut self.files)?;
         }
         Ok(())
-    }
-
-    /// Writes index files for the packs not yet indexed. Returns the names of the new files.
-    fn write_index(&mut self) -> Result<Vec<String>> {
-        let packs = self.index.packs().get(self.indexed..).unwrap_or_default();
-        let mut names = Vec::new();
-        for packs in packs.chunks(PACKS_PER_INDEX) {
-            let content = encode(&packs)?;
-            let name = format!("{INDEX}/{}", hex::encode(self.files.secret.id_of(&content)));
-            self.files.write(&name, &content)?;
-            names.push(name);
-        }
-        self.indexed = self.index.packs().len();
-        Ok(names)
     }
 
     /// Flushes all pending packs and their index.
     pub(crate) fn finish(&mut self) -> Result<()> {
         self.write_packs(|writer| !writer.is_empty())?;
-        self.write_index().map(drop)
+        self.index.flush(&mut self.files)
     }
 
     /// Reads a piece, or fails if it is lost.
@@ -250,9 +197,11 @@ impl Repository {
     }
 
     fn read_any_copy(&mut self, id: &Id, window_bytes: u64) -> Result<Option<Vec<u8>>> {
-        for location in self.index.copies(id).collect::<Vec<_>>() {
-            if let Some(bytes) = self.read_copy(id, location, window_bytes)? {
-                return Ok(Some(bytes));
+        for class in Class::ALL {
+            for location in self.index.copies(&self.files, id, class)? {
+                if let Some(bytes) = self.read_copy(id, location, window_bytes)? {
+                    return Ok(Some(bytes));
+                }
             }
         }
         Ok(None)
@@ -265,17 +214,16 @@ impl Repository {
         location: Location,
         window_bytes: u64,
     ) -> Result<Option<Vec<u8>>> {
-        let Some(pack) = self.index.packs().get(location.pack) else {
+        let Some(pack) = self.index.pack(location.pack) else {
             return Ok(None);
         };
-        let (name, file, format) = (pack.name, pack.file(), pack.format);
-        let start = pack.offset_of(location.piece);
-        let sealed = self.read_sealed(&file, location, start, window_bytes)?;
+        let (file, format) = (pack.file(), pack.format);
+        let sealed = self.read_sealed(&file, location, window_bytes)?;
         let secret = &self.files.secret;
         let bytes = sealed.and_then(|sealed| secret.open(format, id, &sealed, PIECE_BYTES_MAX));
         if bytes.is_none() {
             self.files.note_damage(&file, "is damaged");
-            self.index.mark_lost(name, location.piece);
+            self.index.mark_lost(&location);
         }
         Ok(bytes)
     }
@@ -284,10 +232,9 @@ impl Repository {
         &mut self,
         file: &str,
         location: Location,
-        start: u64,
         window_bytes: u64,
     ) -> Result<Option<Vec<u8>>> {
-        let (pack, length) = (location.pack, u64::from(location.bytes));
+        let (pack, start, length) = (location.pack, location.offset, u64::from(location.bytes));
         let extract = |window: &Window| {
             let start = start.checked_sub(window.offset)? as usize;
             let bytes = window.bytes.get(start..start + length as usize)?;
@@ -332,6 +279,13 @@ impl Repository {
     /// The record of a backup. `None` if no copy is intact.
     pub(crate) fn read_record(&self, name: &str) -> Result<Option<(Format, Vec<u8>)>> {
         self.files.read(&format!("{BACKUPS}/{name}"))
+    }
+
+    /// Reports that a record refers to parts that are lost.
+    pub(crate) fn note_incomplete_record(&self, name: &str) {
+        let file = format!("{BACKUPS}/{name}");
+        self.files
+            .note_damage(&file, "is damaged: a part of it is lost");
     }
 
     /// Completes a backup: writes everything that was added, then the record.

@@ -96,7 +96,8 @@ impl ScheduledBackup {
     }
 
     fn list(&self) -> Result<String> {
-        let Value::Array(mut all) = command::list_backups(&self.open_for_reading()?)?.facts else {
+        let Value::Array(mut all) = command::list_backups(&mut self.open_for_reading()?)?.facts
+        else {
             return Ok("[]".into());
         };
         for backup in &mut all {

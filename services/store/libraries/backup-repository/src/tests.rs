@@ -5,6 +5,8 @@
     reason = "tests: a panic is the failure"
 )]
 
+mod scale;
+
 use crate::files::{encode, id_of_name};
 use crate::maintenance::is_pruning_due;
 use crate::packs::name_of;
@@ -271,12 +273,14 @@ fn pruning_keeps_live_pieces_and_unrelated_files() {
     let needed = [&blocks[..36], &lists].concat();
     let mut repository = writer(home);
     let mut ids = Needed::new(&repository);
-    assert!(needed.iter().all(|(id, _)| ids.insert(&repository, id)));
+    for (id, _) in &needed {
+        ids.insert(&mut repository, id).unwrap();
+    }
     assert_eq!(repository.backups(), ["1"]);
     assert!(repository.prune(&[], Some(&ids)).unwrap().unwrap() > 40_000_000);
     for mut repository in [repository, reader(home)] {
         assert!(lost_pieces(&mut repository, &needed).is_empty());
-        assert!(!repository.has(&blocks[79].0));
+        assert!(!repository.has(&blocks[79].0).unwrap());
         assert_eq!(
             repository.verify_all(|_| ()).unwrap(),
             36 + 2,

@@ -3,6 +3,7 @@
 
 use crate::files::{INDEX, decode, encode};
 use crate::node::{Node, OWN_ENTRIES};
+use crate::record_parts::Detail;
 use crate::records::{Backup, BucketCopy, Scope, VersionCopy};
 use crate::repository::Repository;
 use crate::{Result, catalog};
@@ -55,6 +56,8 @@ impl SavedBucket {
 pub(super) struct Baseline {
     members: Vec<NodeKey>,
     buckets: HashMap<BucketId, SavedBucket>,
+    /// The index files of the previous backup, if they still cover all its data.
+    indexes: Option<Vec<String>>,
 }
 
 impl Baseline {
@@ -71,7 +74,7 @@ impl Baseline {
         let members = roster.iter().flatten().flat_map(Roster::members);
         let mut baseline = Self {
             members: members.map(|member| member.key).collect(),
-            buckets: HashMap::new(),
+            ..Self::default()
         };
         let Some((backup, bookmarks)) = previous(repository, scope)? else {
             return Ok(baseline);
@@ -84,6 +87,7 @@ impl Baseline {
         let is_intact = backup.unsaved() == 0
             && repository.found_damage.is_empty()
             && bookmarks.indexes.iter().all(exists);
+        baseline.indexes = is_intact.then_some(bookmarks.indexes);
         for (copy, bookmark) in backup.buckets.into_iter().zip(bookmarks.buckets) {
             if let Some(bookmark) = bookmark
                 && (is_intact || is_complete(repository, &copy)?)
@@ -105,10 +109,14 @@ impl Baseline {
         self,
         repository: &Repository,
         buckets: Vec<Option<Bookmark>>,
+        is_unchanged: bool,
     ) -> Result<VaultEntry> {
+        // The parts of the previous record have added an index file. Naming it would change a part
+        // of this record, and so add another one.
+        let indexes = self.indexes.filter(|_| is_unchanged);
         let bookmarks = Bookmarks {
             members: self.members,
-            indexes: repository.files.names(INDEX),
+            indexes: indexes.unwrap_or_else(|| repository.files.names(INDEX)),
             buckets,
         };
         Ok(VaultEntry {
@@ -127,14 +135,12 @@ fn entry_name() -> String {
 }
 
 /// The newest backup of this series, if it has bookmarks.
-fn previous(repository: &Repository, scope: &Scope) -> Result<Option<(Backup, Bookmarks)>> {
+fn previous(repository: &mut Repository, scope: &Scope) -> Result<Option<(Backup, Bookmarks)>> {
     for name in repository.backups().iter().rev() {
         // An unreadable record must not prevent a new backup.
-        if let Ok(Some(backup)) = catalog::read(repository, name)
-            && backup
-                .scope
-                .as_ref()
-                .is_some_and(|old| old.is_same_series(scope))
+        if let Ok(Some(head)) = catalog::read(repository, name, Detail::Head)
+            && head.scope.is_some_and(|old| old.is_same_series(scope))
+            && let Ok(Some(backup)) = catalog::read(repository, name, Detail::Buckets)
         {
             let name = entry_name();
             let entry = backup.vault.iter().find(|entry| entry.name == name);
@@ -148,10 +154,15 @@ fn previous(repository: &Repository, scope: &Scope) -> Result<Option<(Backup, Bo
 /// Whether the repository has both copies of each chunk, and all blocks.
 fn is_complete(repository: &mut Repository, copy: &BucketCopy) -> Result<bool> {
     for chunk in &copy.chunks {
-        let versions = VersionCopy::read_chunk(repository, chunk)?;
-        let has_blocks =
-            versions.is_some_and(|all| all.iter().all(|one| one.is_complete(repository)));
-        if !has_blocks || !repository.has_twice(chunk) {
+        let Some(versions) = VersionCopy::read_chunk(repository, chunk)? else {
+            return Ok(false);
+        };
+        for version in versions {
+            if !version.is_complete(repository)? {
+                return Ok(false);
+            }
+        }
+        if !repository.has_twice(chunk)? {
             return Ok(false);
         }
     }

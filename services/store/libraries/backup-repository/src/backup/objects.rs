@@ -245,7 +245,7 @@ async fn copy_blocks(
     blocks: &[BlockRef],
 ) -> Result<Option<String>> {
     for block in blocks {
-        if !repository.has(&block.id.0) {
+        if !repository.has(&block.id.0)? {
             match node.read_block(key, block).await? {
                 Ok(bytes) => repository.add(block.id.0, &bytes)?,
                 Err(reason) => return Ok(Some(reason)),

@@ -1,49 +1,68 @@
 //! Removes backups, the packs that no backup needs, and damaged packs that have been replaced.
 
 use super::Repository;
-use super::verifying::marker_of;
 use crate::Result;
-use crate::files::{BACKUPS, DAMAGED, INDEX, list_repository_files};
+use crate::files::{BACKUPS, DAMAGED, Files, list_repository_files};
+use crate::index::Class;
 use crate::packs::Piece;
 use crate::secret::Id;
 use std::collections::HashSet;
 
-/// The pieces that backups refer to. Valid until packs are removed.
+/// The size of [`Needed`]. With it, one unused piece in 1,700 counts as needed.
+const BITS_PER_PIECE: u64 = 16;
+const BITS_MIN: u64 = 1 << 20;
+const BITS_MAX: u64 = 1 << 32;
+
+/// The pieces that backups refer to, as a Bloom filter: it contains all of them, and a few others.
 pub(crate) struct Needed {
-    /// By the number of a piece's first copy. Pieces that are added later count as needed.
-    flags: Vec<bool>,
-    /// Whether a needed piece is in no known pack.
-    has_unknown: bool,
+    bits: Vec<u8>,
+    /// Whether a needed piece is missing. Tracked only if there are unknown packs.
+    has_missing: bool,
+    /// The index's count of losses at the start.
+    losses: usize,
 }
 
 impl Needed {
     /// The empty set.
     pub(crate) fn new(repository: &Repository) -> Self {
+        let bits = repository.index.count() as u64 * BITS_PER_PIECE;
         Self {
-            flags: vec![false; repository.index.count()],
-            has_unknown: false,
+            bits: vec![0; (bits.clamp(BITS_MIN, BITS_MAX) / 8) as usize],
+            has_missing: false,
+            losses: repository.index.count_losses(),
         }
     }
 
-    /// Adds a piece. Returns false if it is known to have been added before.
-    pub(crate) fn insert(&mut self, repository: &Repository, id: &Id) -> bool {
-        let first = repository.index.locations(id).next();
-        self.has_unknown |= first.is_none();
-        let flag = first.and_then(|first| self.flags.get_mut(first.number));
-        flag.is_none_or(|flag| !std::mem::replace(flag, true))
+    pub(crate) fn insert(&mut self, repository: &mut Repository, id: &Id) -> Result<()> {
+        for (position, mask) in bits_of(id, self.bits.len()) {
+            if let Some(byte) = self.bits.get_mut(position) {
+                *byte |= mask;
+            }
+        }
+        if !repository.index.unknown_packs.is_empty() && !self.has_missing {
+            self.has_missing = !repository.has(id)?;
+        }
+        Ok(())
     }
 
-    fn contains(&self, repository: &Repository, id: &Id) -> bool {
-        let first = repository.index.locations(id).next();
-        first.and_then(|first| self.flags.get(first.number)) != Some(&false)
+    fn contains(&self, id: &Id) -> bool {
+        bits_of(id, self.bits.len())
+            .all(|(position, mask)| self.bits.get(position).is_none_or(|byte| byte & mask != 0))
     }
 
-    /// Whether no needed piece is missing or known to be lost.
+    /// Whether no needed piece was missing, and none has been lost since.
     fn is_stored(&self, repository: &Repository) -> bool {
-        let pieces = repository.index.packs().iter().flat_map(|one| &one.pieces);
-        let mut needed = pieces.zip(&self.flags).filter(|(_, flag)| **flag);
-        !self.has_unknown && needed.all(|(piece, _)| repository.has(&piece.id))
+        !self.has_missing && self.losses == repository.index.count_losses()
     }
+}
+
+/// The bytes and masks of an ID in a filter of `bytes`. The ID is a hash, so each of its eight
+/// words selects a bit.
+fn bits_of(id: &Id, bytes: usize) -> impl Iterator<Item = (usize, u8)> {
+    id.as_chunks().0.iter().map(move |word| {
+        let bit = (u64::from(u32::from_le_bytes(*word)) * (bytes as u64 * 8)) >> 32;
+        ((bit / 8) as usize, 1 << (bit % 8))
+    })
 }
 
 impl Repository {
@@ -65,8 +84,8 @@ impl Repository {
         };
         // Keep unknown packs while pieces are missing: such a pack may hold them, and its index may
         // yet be recovered.
-        if !self.unknown_packs.is_empty() && needed.is_stored(self) {
-            for file in std::mem::take(&mut self.unknown_packs) {
+        if needed.is_stored(self) {
+            for file in std::mem::take(&mut self.index.unknown_packs) {
                 self.files.storage.remove(&file)?;
                 self.files.clear_damage(&file);
             }
@@ -74,9 +93,10 @@ impl Repository {
         self.repack(Some(needed)).map(Some)
     }
 
-    /// Replaces damaged packs and index files, unless another command is reading the repository.
+    /// Replaces damaged packs, and damaged or outdated index files, unless another command is
+    /// reading the repository.
     pub(crate) fn replace_damaged(&mut self) -> Result<()> {
-        if !self.files.damage().is_empty()
+        if (!self.files.damage().is_empty() || self.index.has_outdated_files())
             && let Some(_lock) = self.exclude_readers()?
         {
             self.repack(None)?;
@@ -90,24 +110,30 @@ impl Repository {
     /// bytes removed.
     fn repack(&mut self, needed: Option<&Needed>) -> Result<u64> {
         self.finish()?;
-        let size =
-            |pieces: &[Piece]| -> u64 { pieces.iter().map(|one| u64::from(one.bytes)).sum() };
+        let is_needed = |piece: &&Piece| needed.is_none_or(|all| all.contains(&piece.id));
+        let size = |piece: &Piece| u64::from(piece.bytes);
         let mut candidates = Vec::new();
-        for (position, pack) in self.index.packs().iter().enumerate() {
-            let (used, all) = (
-                size(&self.needed_pieces(position, needed)),
-                size(&pack.pieces),
-            );
-            if used * 2 < all || self.files.is_damaged(&pack.file()) {
-                candidates.push((position, pack.file(), all - used));
+        for (position, pack) in Vec::from_iter(self.index.packs()) {
+            let is_damaged = |files: &Files| files.is_damaged(&pack.file());
+            if (needed.is_some() || is_damaged(&self.files))
+                && let Some(list) = self.index.list(&self.files, position)?
+            {
+                let all: u64 = list.iter().map(size).sum();
+                let used: u64 = list.iter().filter(is_needed).map(size).sum();
+                if used * 2 < all || is_damaged(&self.files) {
+                    candidates.push((position, pack.file(), all - used));
+                }
             }
         }
         let positions = candidates.iter().map(|(position, ..)| *position).collect();
         let (mut removed, mut files, mut freed) = (HashSet::new(), Vec::new(), 0);
         for (position, file, unused) in candidates {
+            let Some(list) = self.index.list(&self.files, position)? else {
+                continue;
+            };
             let mut is_replaced = true;
-            for piece in self.needed_pieces(position, needed) {
-                is_replaced &= self.move_piece(piece.id, &positions)?;
+            for piece in list.iter().filter(is_needed) {
+                is_replaced &= self.move_piece(piece, &positions)?;
             }
             if is_replaced {
                 removed.insert(position);
@@ -118,9 +144,11 @@ impl Repository {
         // Write the new packs, then the index, and only then delete, so that the index is always
         // valid.
         self.write_packs(|writer| !writer.is_empty())?;
-        self.index.remove(&removed);
-        self.windows.clear();
-        self.rewrite_index()?;
+        self.index.rewrite(&mut self.files, &removed)?;
+        self.lock.confirm()?;
+        for name in self.index.unused_files(&self.files) {
+            self.files.remove(&name)?;
+        }
         for file in files {
             self.files.storage.remove(&file)?;
             self.files.clear_damage(&file);
@@ -129,49 +157,29 @@ impl Repository {
         Ok(freed)
     }
 
-    /// The needed pieces of the pack at this position; all of them without `needed`.
-    fn needed_pieces(&self, position: usize, needed: Option<&Needed>) -> Vec<Piece> {
-        let pack = self.index.packs().get(position);
-        let pieces = pack.into_iter().flat_map(|pack| &pack.pieces).copied();
-        let is_needed = |piece: &Piece| needed.is_none_or(|all| all.contains(self, &piece.id));
-        pieces.filter(is_needed).collect()
-    }
-
     /// Copies a piece out of `packs` if necessary. Returns whether a copy now exists elsewhere.
-    fn move_piece(&mut self, id: Id, packs: &HashSet<usize>) -> Result<bool> {
-        let is_doubled = self.index.locations(&id).any(|copy| copy.is_doubled);
-        if self.count_copies(&id, packs) <= usize::from(is_doubled)
-            && let Some(bytes) = self.find(&id)?
+    fn move_piece(&mut self, piece: &Piece, packs: &HashSet<usize>) -> Result<bool> {
+        // A list in a pack of release 0.2 is marked as doubled only in its later copies.
+        let doubled = self.index.copies(&self.files, &piece.id, Class::Doubled)?;
+        let class = match doubled.is_empty() {
+            true => Class::of(piece),
+            false => Class::Doubled,
+        };
+        if self.count_missing_copies(&piece.id, class, packs)? > 0
+            && let Some(bytes) = self.find(&piece.id)?
         {
-            self.add_copies(id, &bytes, is_doubled, packs)?;
+            self.add_copies(piece.id, &bytes, class, packs)?;
         }
-        Ok(self.count_copies(&id, packs) > 0)
+        Ok(self.count_missing_copies(&piece.id, Class::Single, packs)? == 0)
     }
 
-    fn rewrite_index(&mut self) -> Result<()> {
-        self.indexed = 0;
-        let mut kept: HashSet<String> = self.write_index()?.into_iter().collect();
-        if !self.unknown_packs.is_empty() {
-            kept.extend(self.unreadable_indexes.iter().cloned());
-        }
-        self.lock.confirm()?;
-        for name in self.files.names(INDEX) {
-            if !kept.contains(&name) {
-                self.files.remove(&name)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Marks the packs that are still damaged, and removes stale markers.
+    /// Marks the files that are still damaged, and removes stale markers.
     fn update_markers(&self) -> Result<()> {
         let mut stale = list_repository_files(&self.files.storage, DAMAGED)?;
-        for pack in self.index.packs() {
-            if self.files.is_damaged(&pack.file()) {
-                stale.remove(&marker_of(pack));
-            }
+        for marker in self.index.damage_markers(&self.files) {
+            stale.remove(&marker);
         }
-        self.mark_damaged_packs();
+        self.mark_damaged_files();
         let mut stale = stale.into_keys();
         stale.try_for_each(|marker| self.files.storage.remove(&marker))
     }

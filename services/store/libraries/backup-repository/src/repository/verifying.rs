@@ -1,9 +1,10 @@
-//! Finds damage in packs, and leaves markers for the next backup.
+//! Finds damage in packs and in the index, and leaves markers for the next backup.
 
 use super::{Repository, WINDOW_BYTES};
 use crate::Result;
-use crate::files::{DAMAGED, list_repository_files};
-use crate::packs::{Pack, name_of};
+use crate::files::{Markers, marker_of};
+use crate::index::{Index, Location};
+use crate::packs::{PackSummary, name_of};
 use crate::secret::random;
 use crate::storage::Storage;
 
@@ -15,73 +16,61 @@ const DIRECTORY_SAMPLE_BYTES: u64 = 1 << 30;
 const SAMPLE_DIVISOR: u64 = 30;
 
 impl Repository {
-    /// Verifies every pack. Returns the number of pieces.
+    /// Verifies the index and every pack. Returns the number of pieces.
     pub(crate) fn verify_all(&mut self, mut progress: impl FnMut(u64)) -> Result<u64> {
-        for position in 0..self.index.packs().len() {
-            progress(self.verify(position)?);
+        Index::verify_files(&self.files)?;
+        for (position, pack) in Vec::from_iter(self.index.packs()) {
+            self.verify(position, pack)?;
+            progress(pack.bytes);
         }
-        let pieces = self.index.packs().iter().map(|pack| pack.pieces.len());
-        Ok(pieces.sum::<usize>() as u64)
+        Ok(self.index.count() as u64)
     }
 
-    /// Marks the packs in which this command has found damage, so that the next backup verifies
-    /// them. Returns whether all markers were written.
-    pub(crate) fn mark_damaged_packs(&self) -> bool {
-        let packs = self.index.packs().iter();
-        let mut damaged = packs.filter(|pack| self.files.is_damaged(&pack.file()));
-        damaged.all(|pack| self.files.storage.write(&marker_of(pack), &[]).is_ok())
+    /// Marks the packs and index files in which this command has found damage, so that the next
+    /// backup verifies them. Returns whether all markers were written.
+    pub(crate) fn mark_damaged_files(&self) -> bool {
+        let mut markers = self.index.damage_markers(&self.files).into_iter();
+        markers.all(|marker| self.files.storage.write(&marker, &[]).is_ok())
     }
 
     /// Verifies the packs that are marked or have a wrong size, plus a random contiguous sample of
     /// the rest.
-    pub(super) fn verify_sample(&mut self) -> Result<()> {
-        let markers = list_repository_files(&self.files.storage, DAMAGED)?;
-        let total: u64 = self.index.packs().iter().map(|pack| pack.bytes).sum();
+    pub(super) fn verify_sample(&mut self, markers: &Markers) -> Result<()> {
+        let mut packs = Vec::from_iter(self.index.packs());
+        let total: u64 = packs.iter().map(|(_, pack)| pack.bytes).sum();
         let mut budget = match self.files.storage {
             Storage::Directory(_) => DIRECTORY_SAMPLE_BYTES.max(total / SAMPLE_DIVISOR),
             Storage::Bucket(_) => BUCKET_SAMPLE_BYTES,
         };
-        let count = self.index.packs().len();
-        let start = u32::from_le_bytes(random()?) as usize % count.max(1);
-        for position in (start..count).chain(0..start) {
-            let is_suspect = self.index.packs().get(position).is_some_and(|pack| {
-                markers.contains_key(&marker_of(pack)) || self.files.is_damaged(&pack.file())
-            });
-            if is_suspect || budget > 0 {
-                budget = budget.saturating_sub(self.verify(position)?);
+        let start = u32::from_le_bytes(random()?) as usize % packs.len().max(1);
+        packs.rotate_left(start);
+        for (position, pack) in packs {
+            let file = pack.file();
+            if budget > 0 || markers.contains_key(&marker_of(&file)) || self.files.is_damaged(&file)
+            {
+                self.verify(position, pack)?;
+                budget = budget.saturating_sub(pack.bytes);
             }
         }
-        self.mark_damaged_packs();
         Ok(())
     }
 
-    /// Checks a pack's hash against its name, and on a mismatch finds the lost pieces. Returns the
-    /// size of the pack.
-    fn verify(&mut self, position: usize) -> Result<u64> {
-        let Some(pack) = self.index.packs().get(position).cloned() else {
-            return Ok(0);
-        };
+    /// Checks a pack's hash against its name, and on a mismatch finds the lost pieces.
+    fn verify(&mut self, position: usize, pack: PackSummary) -> Result<()> {
         let bytes = self.files.read_part(&pack.file(), 0, pack.bytes)?;
         // Check the length too, because a salvaged index may have it wrong.
         if bytes
             .is_some_and(|bytes| bytes.len() as u64 == pack.bytes && name_of(&bytes) == pack.name)
         {
-            return Ok(pack.bytes);
+            return Ok(());
         }
         self.files.note_damage(&pack.file(), "is damaged");
-        for piece in &pack.pieces {
-            let copy = self
-                .index
-                .copies(&piece.id)
-                .find(|copy| copy.pack == position);
-            if let Some(copy) = copy {
+        let list = self.index.list(&self.files, position)?.unwrap_or_default();
+        for (piece, copy) in Location::all(position, &list) {
+            if !self.index.is_lost(&copy) {
                 self.read_copy(&piece.id, copy, WINDOW_BYTES)?;
             }
         }
-        Ok(pack.bytes)
+        Ok(())
     }
-}
-
-pub(super) fn marker_of(pack: &Pack) -> String {
-    format!("{DAMAGED}/{}", hex::encode(pack.name))
 }

@@ -148,13 +148,15 @@ impl Copier<'_> {
         bucket: &Bucket,
         versions: Vec<VersionCopy>,
     ) -> Result<()> {
-        let (complete, incomplete): (Vec<_>, Vec<_>) = versions
-            .into_iter()
-            .partition(|copy| copy.is_complete(repository));
-        let lost = incomplete
-            .iter()
-            .map(|copy| Loss::missing_data(&bucket.name, &copy.version));
-        self.result.lost.extend(lost);
+        let mut complete = Vec::new();
+        for copy in versions {
+            if copy.is_complete(repository)? {
+                complete.push(copy);
+            } else {
+                let loss = Loss::missing_data(&bucket.name, &copy.version);
+                self.result.lost.push(loss);
+            }
+        }
         if self.is_dry_run {
             self.result.versions += complete.len() as u64;
             let name = &bucket.name;

@@ -7,6 +7,7 @@ use super::selection::Selection;
 use super::volumes::{check_state, is_part_of_volume};
 use crate::files::{BACKUPS, decode, encode};
 use crate::node::{Node, unexpected};
+use crate::record_parts::Detail;
 use crate::records::{Backup, Loss};
 use crate::repository::Repository;
 use crate::secret::random;
@@ -98,7 +99,7 @@ pub(crate) async fn stage(
         warnings: Vec::new(),
     };
     for name in names.into_iter().rev() {
-        let Some(backup) = catalog::read(staging.repository, &name)? else {
+        let Some(backup) = catalog::read(staging.repository, &name, Detail::All)? else {
             return Err(Failure(format!(
                 "the record of backup {name} is damaged; choose another with --backup"
             )));
@@ -201,7 +202,7 @@ impl Staging<'_> {
         copier
             .selection(self.repository, saved, (bucket, STAGED_PREFIX), skips)
             .await?;
-        self.repository.mark_damaged_packs();
+        self.repository.mark_damaged_files();
         let lost = [saved.lost.clone(), result.lost].concat();
         if let Err(refusal) = self.accept_losses(&lost) {
             node.delete_objects(bucket.id, prefix, |_| true).await?;
