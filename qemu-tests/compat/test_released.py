@@ -83,12 +83,21 @@ def unpacked_backups(commit, source, directory):
     return backups, expected
 
 
+def check_that_target_accepts_backups(home, *target):
+    """The check also covers the old backups, after their index has been converted and pruned."""
+    name = home.run_json("backup", *target)["backup"]
+    home.run_json("backup", "check", *target)
+    home.run_json("backup", "delete", *target, "--backup", name)
+    assert home.run_json("backup", "check", *target)["backups"] > 0
+
+
 def test_backups_of_release_0_2_restore_completely(tmp_path):
     backups, expected = unpacked_backups("ad8588a", "ad8588a", tmp_path)
     with Home.start() as home:
         home.run_json("backup", "check", backups / "plain")
         home.run_json("restore", backups / "plain")
         check(home.client(expected), expected)
+        check_that_target_accepts_backups(home, backups / "plain")
     with Home.start() as home:
         home.run_json("restore", backups / "encrypted", "--passphrase-file", backups / "passphrase")
         (page,) = (item for item in expected["objects"] if item["bucket"] == "site")
@@ -117,6 +126,7 @@ def test_backup_of_release_0_3_restores_completely(tmp_path):
         check_application(home, expected)
         check_users(home, expected)
         check_site(home)
+        check_that_target_accepts_backups(home, backups / "encrypted", "--passphrase-file", backups / "passphrase")
 
 
 def test_data_of_the_current_program_survives_a_restart():
