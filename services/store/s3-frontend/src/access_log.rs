@@ -6,6 +6,7 @@
 
 use crate::operations::{Deletions, deliver_log};
 use crate::request::S3;
+use futures_util::{StreamExt, stream};
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, REFERER, USER_AGENT};
 use hyper::body::Body;
 use object_http::credentials::{LOGGING, Logging};
@@ -32,6 +33,8 @@ const DELIVERY_DELAY: Duration = Duration::from_secs(300);
 const OBJECT_BYTES: usize = 1 << 20;
 /// The maximum number of buffered bytes across all logs. Further lines are lost, and counted.
 const BUFFER_BYTES_MAX: usize = 8 << 20;
+/// The number of logs that are written at a time. Each may need a round trip to another home.
+const DELIVERIES_MAX: usize = 16;
 
 /// The buffered lines.
 #[derive(Default)]
@@ -116,36 +119,40 @@ impl AccessLog {
     }
 
     async fn deliver(&self, worker: &Rc<Worker>, logs: Vec<(Destination, Log)>) {
-        for (destination, log) in logs {
-            let (text, attempted_key) = (log.text, log.attempted_key);
-            let Destination {
-                bucket,
-                logging,
-                day_s,
-            } = &destination;
-            let source = LogSource {
-                owner: ACCOUNT_ID,
-                region: &worker.region,
-                bucket,
-            };
-            let (now_s, id) = (worker.now_s(), worker.request_id());
-            let key =
-                attempted_key.unwrap_or_else(|| logging.target.key(source, *day_s, now_s, &id));
-            let Err(error) = deliver_log(worker, logging, &key, &text).await else {
-                continue;
-            };
-            let target = &logging.target.target_bucket;
-            if error.status() >= 500 {
-                runtime::warn!(
-                    "cannot write the access log of {bucket} to {target}: {error}; retrying"
-                );
-                self.add(destination.clone(), &text, Some(key));
-            } else {
-                let lines = count(text.lines().count(), "line");
-                runtime::error!(
-                    "cannot write the access log of {bucket} to {target}: {error}; dropped {lines}"
-                );
-            }
+        let write = |(destination, log)| self.write(worker, destination, log);
+        stream::iter(logs)
+            .for_each_concurrent(DELIVERIES_MAX, write)
+            .await;
+    }
+
+    async fn write(&self, worker: &Rc<Worker>, destination: Destination, log: Log) {
+        let (text, attempted_key) = (log.text, log.attempted_key);
+        let Destination {
+            bucket,
+            logging,
+            day_s,
+        } = &destination;
+        let source = LogSource {
+            owner: ACCOUNT_ID,
+            region: &worker.region,
+            bucket,
+        };
+        let (now_s, id) = (worker.now_s(), worker.request_id());
+        let key = attempted_key.unwrap_or_else(|| logging.target.key(source, *day_s, now_s, &id));
+        let Err(error) = deliver_log(worker, logging, &key, &text).await else {
+            return;
+        };
+        let target = &logging.target.target_bucket;
+        if error.status() >= 500 {
+            runtime::warn!(
+                "cannot write the access log of {bucket} to {target}: {error}; retrying"
+            );
+            self.add(destination.clone(), &text, Some(key));
+        } else {
+            let lines = count(text.lines().count(), "line");
+            runtime::error!(
+                "cannot write the access log of {bucket} to {target}: {error}; dropped {lines}"
+            );
         }
     }
 }
