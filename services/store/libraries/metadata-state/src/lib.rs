@@ -80,7 +80,7 @@ pub use registry::{
 pub use roster::{ClusterChange, is_invited, roster};
 pub use rows::format_of_row;
 pub use schedule::{ABORT_REASON_BYTES_MAX, RollingRestart, Schedule, ScheduleChange, schedule};
-pub use settings::lifecycles;
+pub use settings::{buckets_with_lifecycle, lifecycle_of};
 pub use snapshots::changed_since;
 pub use store::{MemoryStore, Rows, Store};
 pub use sweeping::{fingerprint, fingerprints, garbage, has_barrier, is_referenced, reclaimable};

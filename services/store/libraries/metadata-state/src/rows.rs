@@ -403,6 +403,11 @@ pub(crate) fn settings(id: BucketId) -> Vec<u8> {
     key(b'S', Some(id), &[])
 }
 
+/// The key prefix of all `S` rows.
+pub(crate) fn all_settings() -> Vec<u8> {
+    key(b'S', None, &[])
+}
+
 /// The kind of a setting, from the key of its `S` row.
 pub(crate) fn setting_of(key: &[u8]) -> Result<SettingKind, Error> {
     key.last()

@@ -140,18 +140,24 @@ pub(super) fn remove_all<R: Rows>(
     Ok(())
 }
 
-/// All buckets with a lifecycle, ordered by name.
-pub fn lifecycles<R: Rows>(rows: &R) -> Result<Vec<(Bucket, Lifecycle)>, Error> {
+/// The buckets with a lifecycle, in order. Decodes no row.
+pub fn buckets_with_lifecycle<R: Rows>(rows: &R) -> Result<Vec<BucketId>, Error> {
     let mut found = Vec::new();
-    scan_prefix(rows, &rows::bucket_name(""), |_, value| {
-        let bucket: Bucket = rows::decode(value, "bucket")?;
-        if let Some(document) = rows.get(&rows::setting(bucket.id, SettingKind::Lifecycle))? {
-            let lifecycle = Lifecycle::from_bytes(document.as_ref());
-            found.push((bucket, lifecycle.ok_or(Error::Damaged("lifecycle"))?));
+    scan_prefix(rows, &rows::all_settings(), |key, _| {
+        if rows::setting_of(key)? == SettingKind::Lifecycle {
+            found.push(rows::bucket_of(key)?);
         }
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(found)
+}
+
+/// The lifecycle of a bucket, if it has one.
+pub fn lifecycle_of<R: Rows>(rows: &R, bucket: BucketId) -> Result<Option<Lifecycle>, Error> {
+    let document = rows.get(&rows::setting(bucket, SettingKind::Lifecycle))?;
+    document
+        .map(|document| Lifecycle::from_bytes(document.as_ref()).ok_or(Error::Damaged("lifecycle")))
+        .transpose()
 }
 
 fn text<R: Rows>(rows: &R, row: &[u8]) -> Result<Option<String>, Error> {

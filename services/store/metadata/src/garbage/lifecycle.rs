@@ -16,7 +16,7 @@ use futures_util::StreamExt;
 
 use metadata_state::{Cursor, ExpiredItem, LifecyclePage};
 use protocol::bucket_settings::Lifecycle;
-use protocol::metadata::{Bucket, BucketId, MetadataError, Reply};
+use protocol::metadata::{BucketId, MetadataError, Reply};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -62,9 +62,6 @@ struct Round {
     position: Option<(BucketId, Cursor)>,
 }
 
-/// A bucket and its rules.
-type Rules = (Bucket, Arc<Lifecycle>);
-
 /// The result of a pass.
 #[derive(Debug, Default, Clone, Copy)]
 struct PassResult {
@@ -106,27 +103,16 @@ impl Worker {
     /// `Unavailable`: a shard has no leader, or a row is damaged.
     pub(crate) async fn pass(&self, is_requested: bool) -> Result<Reply, MetadataError> {
         let mut rounds = self.rounds.lock().await;
-        let registry = self.registry_lease.registry().await?;
-        let buckets = registry.spawn_read(metadata_state::lifecycles).await;
-        let mut buckets = buckets.map_err(unavailable)?;
-        // Release 0.3 accepted rules for volumes, whose expired chunks would read as zeros.
-        buckets.retain(|(bucket, _)| protocol::volumes::application_of(&bucket.name).is_none());
+        let mut buckets = self.buckets_with_rules().await?;
         if !buckets.is_empty() {
             // Another node may know of a clock jump that makes objects look older than they are.
             self.proposer.clock().compare(&self.proposer).await;
         }
-        buckets.sort_by_key(|(bucket, _)| bucket.id.0);
-        let buckets = buckets
-            .into_iter()
-            .map(|(bucket, rules)| (bucket, Arc::new(rules)));
-        let mut buckets: Vec<Rules> = buckets.collect();
         let mut total = PassResult::default();
         for group in self.proposer.groups() {
             let shard = group.number();
-            let own = buckets.extract_if(.., |(bucket, _)| {
-                self.proposer.shard(bucket.id).number() == shard
-            });
-            let own: Vec<Rules> = own.collect();
+            let own = buckets.extract_if(.., |id| self.proposer.shard(*id).number() == shard);
+            let own: Vec<BucketId> = own.collect();
             // The worker on the leader's node handles each shard.
             if own.is_empty() || !group.is_leader() {
                 continue;
@@ -155,12 +141,22 @@ impl Worker {
         })
     }
 
+    /// The buckets with rules, in order; none if this node leads no shard.
+    async fn buckets_with_rules(&self) -> Result<Vec<BucketId>, MetadataError> {
+        if !self.proposer.groups().iter().any(|group| group.is_leader()) {
+            return Ok(Vec::new());
+        }
+        let registry = self.registry_lease.registry().await?;
+        let buckets = registry.spawn_read(metadata_state::buckets_with_lifecycle);
+        buckets.await.map_err(unavailable)
+    }
+
     /// Continues the round of a shard: to the end if it is required.
     async fn continue_round(
         &self,
         rounds: &mut BTreeMap<u16, Round>,
         shard: u16,
-        buckets: &[Rules],
+        buckets: &[BucketId],
         total: &mut PassResult,
     ) -> Result<(), MetadataError> {
         let mut round = rounds.get(&shard).cloned().unwrap_or_default();
@@ -188,38 +184,51 @@ impl Worker {
     /// Processes about `rows` rows from a position on. Returns the next one, or `None` at the end.
     async fn scan(
         &self,
-        buckets: &[Rules],
+        buckets: &[BucketId],
         from: Option<(BucketId, Cursor)>,
         mut rows: u64,
         total: &mut PassResult,
     ) -> Result<Option<(BucketId, Cursor)>, MetadataError> {
         let (first, mut resumed) =
             from.map_or((0, None), |(bucket, cursor)| (bucket.0, Some(cursor)));
-        for (bucket, lifecycle) in buckets.iter().filter(|(bucket, _)| bucket.id.0 >= first) {
-            let resumed = resumed.take().filter(|cursor| cursor.is_in(bucket.id));
-            let mut next = resumed.or_else(|| Some(Cursor::start(bucket.id)));
+        for &bucket in buckets.iter().filter(|bucket| bucket.0 >= first) {
+            let resumed = resumed.take().filter(|cursor| cursor.is_in(bucket));
+            let Some((name, lifecycle)) = self.rules_of(bucket).map_err(unavailable)? else {
+                continue;
+            };
+            let mut next = resumed.or_else(|| Some(Cursor::start(bucket)));
             let (mut looked, mut removed) = (0, 0);
             while let Some(cursor) = next.take_if(|_| rows > 0) {
-                let page = self.read_page(bucket.id, lifecycle.clone(), cursor).await?;
+                let page = self.read_page(bucket, lifecycle.clone(), cursor).await?;
                 rows = rows.saturating_sub(page.rows.max(1));
                 looked += page.rows;
-                removed += self.remove(bucket.id, page.due).await?;
+                removed += self.remove(bucket, page.due).await?;
                 next = page.next;
                 tokio::time::sleep(PAUSE).await;
             }
             if removed > 0 {
-                runtime::info!(
-                    "lifecycle of {}: removed {removed} of {looked} entries",
-                    bucket.name
-                );
+                runtime::info!("lifecycle of {name}: removed {removed} of {looked} entries");
             }
             total.looked += looked;
             total.removed += removed;
             if let Some(cursor) = next {
-                return Ok(Some((bucket.id, cursor)));
+                return Ok(Some((bucket, cursor)));
             }
         }
         Ok(None)
+    }
+
+    /// The name and the rules of a bucket; `None` if no rules apply to it.
+    fn rules_of(
+        &self,
+        bucket: BucketId,
+    ) -> Result<Option<(String, Arc<Lifecycle>)>, metadata_state::Error> {
+        let name = metadata_state::bucket_name(self.proposer.shard(bucket).rows(), bucket)?;
+        // Release 0.3 accepted rules for volumes, whose expired chunks would read as zeros.
+        let name = name.filter(|name| protocol::volumes::application_of(name).is_none());
+        // This copy was current when the pass began.
+        let lifecycle = metadata_state::lifecycle_of(self.proposer.registry().rows(), bucket)?;
+        Ok(name.zip(lifecycle.map(Arc::new)))
     }
 
     async fn read_page(

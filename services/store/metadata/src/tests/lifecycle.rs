@@ -55,3 +55,16 @@ fn lifecycle_reads_all_rows_once_a_day_and_resumes() {
         });
     }
 }
+
+#[test]
+fn node_that_leads_no_shard_does_not_read_the_registry() {
+    World::run(42, 2, |world| async move {
+        world.create_cluster(1).await;
+        world.join("n2", "zone-2", 0).await;
+        // A gateway has no copy, so a read would fail.
+        let service = world.node("n2").parts.service.clone();
+        let (looked, removed) = (0, 0);
+        let nothing = Reply::Expired { looked, removed };
+        assert_eq!(service.lifecycle.pass(false).await, Ok(nothing));
+    });
+}

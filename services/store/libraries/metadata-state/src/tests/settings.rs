@@ -189,9 +189,21 @@ fn lifecycle_keeps_fields_that_metadata_ignores() {
     };
     check(&Operation::Change(change.clone())).unwrap();
     run(&mut store, change).unwrap();
-    let found = lifecycles(&store).unwrap();
-    assert_eq!(found.len(), 1);
-    assert_eq!(found[0].1, lifecycle);
+    assert_eq!(buckets_with_lifecycle(&store).unwrap(), [BUCKET]);
+    assert_eq!(lifecycle_of(&store, BUCKET).unwrap(), Some(lifecycle));
+}
+
+#[test]
+fn search_for_lifecycles_decodes_no_bucket_and_no_rule() {
+    let mut store = registry();
+    run(&mut store, set(SettingKind::Cors, Some("rules"))).unwrap();
+    store.put(rows::bucket_name("home"), vec![0xff]);
+    store.put(
+        rows::setting(BucketId(7), SettingKind::Lifecycle),
+        vec![0xff],
+    );
+    assert_eq!(buckets_with_lifecycle(&store).unwrap(), [BucketId(7)]);
+    assert_eq!(lifecycle_of(&store, BUCKET).unwrap(), None);
 }
 
 #[test]
