@@ -30,7 +30,9 @@ mod users;
 mod vault;
 mod versions;
 
-pub use bucket_state::{BucketState, JournalPosition, SNAPSHOT_KEYS_MAX, Totals};
+pub use bucket_state::{
+    BucketState, JournalPosition, SNAPSHOT_KEYS_MAX, StateDetail, Totals, TriggerState,
+};
 pub use changes::Change;
 pub use clock::{CLOCK_TOLERANCE_MS, ClockGap, ClockReport};
 pub use encryption::{

@@ -19,6 +19,12 @@ pub const PROGRAMS_QUOTA: Quota = Quota {
     bytes_max: Some(1 << 30),
     objects_max: Some(100_000),
 };
+/// Key prefix in such a bucket, followed by `NAME`. Holds the interval at which the function is
+/// called, such as `5m`.
+pub const CLOCK: &str = "clock/";
+/// Key prefix in such a bucket, followed by `NAME/ID`. Holds an event that the function has
+/// not accepted yet.
+pub const EVENTS: &str = "events/";
 
 /// The bucket with the functions of `bucket`.
 pub fn bucket_for(bucket: &str) -> String {

@@ -349,6 +349,8 @@ replies!(
         },
         /// How far replicas are behind.
         ReplicaProgress(Vec<crate::backlog::ReplicaProgress>),
+        /// The buckets with schedules or waiting events.
+        TriggerStates(Option<Vec<(super::BucketId, super::TriggerState)>>),
     }
 );
 

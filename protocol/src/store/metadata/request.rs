@@ -529,8 +529,8 @@ requests!(
         GetBucketStates {
             /// At most [`PAGE_MAX`](super::PAGE_MAX), of any shards.
             buckets: Vec<BucketId>,
-            /// Whether to look for their snapshots and journals, too.
-            for_backup: bool,
+            /// What else to read.
+            detail: super::StateDetail,
         },
         /// The usage of all buckets together; `None` until all members run release 0.4. Read.
         #[reply(Option<super::Totals>)]
@@ -572,6 +572,21 @@ requests!(
         SweepRecent {
             /// The grace period in milliseconds.
             grace_ms: u64,
+        },
+        /// Those of these buckets that hold functions, and have schedules or waiting events. The
+        /// buckets of a shard that does not respond are left out. `None` until all members run
+        /// release 0.4. Read.
+        #[reply(Option<Vec<(BucketId, super::TriggerState)>>)]
+        GetTriggerStates {
+            /// At most [`PAGE_MAX`](super::PAGE_MAX), of any shards.
+            buckets: Vec<BucketId>,
+        },
+        /// The policies of the buckets that are not web sites. Until all members run release 0.4,
+        /// the same as [`ListPolicies`]. Read.
+        #[reply(reply::Policies)]
+        ListNonSitePolicies {
+            /// The `next` of the previous page.
+            after: Option<PolicyHolder>,
         },
     }
 );

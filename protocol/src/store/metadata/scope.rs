@@ -23,7 +23,7 @@ pub const CLUSTER: &str = "cluster";
 pub const BACKUP: &str = "backup";
 /// Small values with secrets, such as certificates.
 pub const VAULT: &str = "vault";
-/// Which buckets may have functions, and the access keys and events of those functions.
+/// Which buckets may have functions, and the access keys, events and triggers of those functions.
 pub const FUNCTIONS: &str = "functions";
 /// The objects and snapshots of one volume. Metadata derives its bucket from the caller's name.
 pub const VOLUME: &str = "volume";
@@ -94,6 +94,8 @@ impl Operation {
             Self::Duties => &[OBJECTS],
             Self::GetUsage { .. } | Self::GetBucketStates { .. } => &[BUCKETS, BACKUP],
             Self::GetTotals { .. } => &[BUCKETS],
+            Self::GetTriggerStates { .. } => &[FUNCTIONS],
+            Self::ListNonSitePolicies { .. } => &[KEYS],
             Self::Snapshots { .. } => &[BUCKETS, BACKUP, VOLUME],
             Self::RevertBucket { .. } | Self::GetUploadUsage { .. } => &[BUCKETS],
             Self::GetLastChange { .. } | Self::GetFootprint { .. } => &[BUCKETS],
@@ -311,6 +313,13 @@ mod tests {
             },
             &["events"],
         );
+        let (buckets, detail) = (vec![bucket], crate::metadata::StateDetail::None);
+        check(
+            Operation::GetBucketStates { buckets, detail },
+            &["buckets", "backup"],
+        );
+        let buckets = vec![bucket];
+        check(Operation::GetTriggerStates { buckets }, &["functions"]);
         let name = "import/source".into();
         check(Operation::VaultEntry { name }, &["backup", "import"]);
         let user = "ana".into();

@@ -22,7 +22,8 @@ use protocol::inspect::{
 use protocol::membership::{Member, MemberState, Membership, MembershipAnswer, MembershipCall};
 use protocol::metadata::{
     AccessKey, Answer, ArrangementReport, Bucket, BucketId, BucketState, BucketUsage, Call, Change,
-    LayoutReport, Metadata, MetadataError, NodeShare, Operation, Reply, Rights, Shard, Versioning,
+    Footprint, LayoutReport, Metadata, MetadataError, NodeShare, Operation, Reply, Rights, Shard,
+    StateDetail, User, UserRead, Versioning,
 };
 use protocol::roles::Role;
 use protocol::schedule::ScheduleReport;
@@ -205,6 +206,10 @@ pub struct MockNode {
     pub changes: RefCell<Vec<Operation>>,
     /// The access keys that were created.
     pub keys: RefCell<Vec<AccessKey>>,
+    /// The users that metadata lists, in one page.
+    pub users: RefCell<Vec<User>>,
+    /// Another member runs an earlier release.
+    pub has_member_before_0_4: Cell<bool>,
     rights: RefCell<BTreeMap<(String, String), Rights>>,
     buckets: RefCell<Vec<String>>,
     services: RefCell<Vec<Service>>,
@@ -226,6 +231,8 @@ pub struct MockNode {
     pub trusted: RefCell<Vec<(Vec<NodeKey>, bool)>>,
     /// The number of calls to all services.
     pub call_count: Cell<u32>,
+    /// The most calls that metadata has received in one message.
+    pub largest_batch: Rc<Cell<usize>>,
     /// The error for all further changes.
     pub refuse: RefCell<Option<MetadataError>>,
     /// Applies changes, then closes the connection without a response.
@@ -348,8 +355,10 @@ impl MockNode {
                     call => panic!("unexpected call {call:?}"),
                 }))
             }),
-            ("metadata", "keys" | "buckets" | "cluster" | "vault") => {
-                serve_calls::<Metadata>(move |call| mock.metadata(call))
+            ("metadata", "keys" | "buckets" | "cluster" | "vault" | "public-objects") => {
+                serve_batches::<Metadata>(self.largest_batch.clone(), move |call| {
+                    mock.metadata(call)
+                })
             }
             other => panic!("unexpected conversation {other:?}"),
         }
@@ -428,12 +437,29 @@ impl MockNode {
             Operation::ListKeys { after, .. } => Ok(self.list_keys(after.as_ref())),
             Operation::ListBuckets { after, .. } => Ok(self.list_buckets(after.as_ref())),
             Operation::Authorize { bucket, .. } => Ok(self.authorize(bucket.as_deref())),
-            Operation::GetBucketStates { buckets, .. } => {
-                Ok(Reply::BucketStates(vec![
-                    Some(bucket_state());
-                    buckets.len()
-                ]))
+            Operation::GetBucketStates {
+                detail: StateDetail::Footprint,
+                ..
+            } if self.has_member_before_0_4.get() => {
+                Err(MetadataError::Refused("an earlier release".into()))
             }
+            Operation::GetBucketStates { buckets, detail } => {
+                let states = buckets.iter().map(|id| Some(bucket_state(*id, detail)));
+                Ok(Reply::BucketStates(states.collect()))
+            }
+            Operation::GetFootprint { buckets } => {
+                let add = |sum: Footprint, _| sum.plus(FOOTPRINT);
+                Ok(Reply::Footprint(
+                    buckets.iter().fold(Footprint::default(), add),
+                ))
+            }
+            Operation::GetObject { .. } => Err(MetadataError::NoSuchKey),
+            Operation::ReadUsers(UserRead::ListShares { .. }) => Ok(Reply::Shares(Vec::new())),
+            Operation::ReadUsers(UserRead::ListUsers { .. }) => Ok(Reply::Users {
+                users: self.users.borrow().clone(),
+                next: None,
+                total: 0,
+            }),
             Operation::GetTotals { .. } => Ok(Reply::Totals(None)),
             Operation::GetUsage { .. } => Ok(Reply::Usage(BucketUsage::default())),
             Operation::GetBucketSetting { .. } => Ok(Reply::Setting(None)),
@@ -470,11 +496,13 @@ impl MockNode {
                 uploads: 0,
                 bytes: 0,
             }),
-            Operation::ListPolicies { .. } => Ok(Reply::Policies {
-                revision: 1,
-                policies: Vec::new(),
-                next: None,
-            }),
+            Operation::ListPolicies { .. } | Operation::ListNonSitePolicies { .. } => {
+                Ok(Reply::Policies {
+                    revision: 1,
+                    policies: Vec::new(),
+                    next: None,
+                })
+            }
             Operation::NoteKeyUses { .. } => Ok(Reply::Done),
             Operation::GetKeyUses { access_keys } => Ok(Reply::KeyUses {
                 times_ms: vec![None; access_keys.len()],
@@ -627,18 +655,25 @@ impl MockNode {
     }
 }
 
-fn bucket_state() -> BucketState {
+/// The footprint of every bucket.
+const FOOTPRINT: Footprint = Footprint {
+    bytes: 2_000,
+    objects: 3,
+};
+
+/// Only bucket 1 has functions.
+fn bucket_state(id: BucketId, detail: StateDetail) -> BucketState {
+    let usage = BucketUsage {
+        objects: 2,
+        bytes: 1_024,
+        ..BucketUsage::default()
+    };
+    let has_footprint = detail == StateDetail::Footprint;
     BucketState {
-        usage: BucketUsage {
-            objects: 2,
-            bytes: 1_024,
-            ..BucketUsage::default()
-        },
-        versioning: Versioning::Off,
-        lock: None,
-        may_notify: false,
-        may_have_snapshots: false,
-        journal: None,
+        changed_ms: (detail == StateDetail::LastChange).then_some(7),
+        footprint: has_footprint.then_some(FOOTPRINT),
+        programs: (has_footprint && id == BucketId(1)).then_some(BucketId(0)),
+        ..BucketState::new(usage, Versioning::Off, None)
     }
 }
 
@@ -662,14 +697,24 @@ fn process(pid: u32, name: &str) -> Process {
 /// Creates a connection whose calls `with` answers; returning `None` closes it. Returns the end for
 /// the `console` service.
 fn serve_calls<C: Conversation>(
+    with: impl FnMut(C::Call) -> Option<C::Answer> + 'static,
+) -> Channel {
+    serve_batches::<C>(Rc::default(), with)
+}
+
+/// As [`serve_calls`], and records the most calls in one message.
+fn serve_batches<C: Conversation>(
+    largest: Rc<Cell<usize>>,
     mut with: impl FnMut(C::Call) -> Option<C::Answer> + 'static,
 ) -> Channel {
     let (ours, theirs) = Channel::pair().unwrap();
     let channel = AsyncChannel::new(ours).unwrap();
     tokio::task::spawn_local(async move {
         while let Ok(Some(packet)) = channel.receive().await {
-            let mut batch: &[u8] = &packet.bytes;
+            let (mut batch, mut calls): (&[u8], _) = (&packet.bytes, 0);
             while !batch.is_empty() {
+                calls += 1;
+                largest.set(largest.get().max(calls));
                 let (Numbered { id, body }, rest) =
                     wire::take::<C, Numbered<C::Call>>(batch).unwrap();
                 batch = rest;

@@ -138,7 +138,7 @@ fn acknowledged_changes_survive_a_restart() {
     assert!(!more && listed.len() == 12);
     let states = protocol::metadata::request::GetBucketStates {
         buckets: listed.iter().map(|(bucket, _)| bucket.id).collect(),
-        for_backup: false,
+        detail: protocol::metadata::StateDetail::None,
     };
     let states = client.get(states).unwrap().into_iter().flatten();
     let usage = states.map(|state| (state.usage.objects, state.usage.bytes));

@@ -13,7 +13,7 @@ use protocol::metadata::request::{
 };
 use protocol::metadata::{
     AccessKey, AfterVersion, Bucket, BucketId, BucketState, Call, Metadata, MetadataError,
-    PAGE_MAX, Reply, Request, Rights, StoredVersion, VaultEntry, VaultSecret, reply,
+    PAGE_MAX, Reply, Request, Rights, StateDetail, StoredVersion, VaultEntry, VaultSecret, reply,
 };
 use protocol::{Channel, wire};
 use runtime::{AsyncChannel, Client};
@@ -135,7 +135,7 @@ impl Node {
         let second = Self::new(socket).await?;
         let call = Call::from(GetBucketStates {
             buckets: Vec::new(),
-            for_backup: false,
+            detail: StateDetail::None,
         });
         let is_closed = second.metadata.call(&call, &[]).await.is_err();
         self.is_before_0_4.set(is_closed);
@@ -220,7 +220,7 @@ impl Node {
         for page in ids.chunks(PAGE_MAX as usize) {
             let request = GetBucketStates {
                 buckets: page.into(),
-                for_backup: true,
+                detail: StateDetail::Backup,
             };
             let states = match self.is_before_0_4() {
                 true => concurrently(page.iter().map(|id| self.state_before_0_4(*id))).await?,
@@ -237,14 +237,8 @@ impl Node {
             Err(MetadataError::NoSuchBucket) => return Ok(None),
             found => found.map_err(with_context("the node"))?,
         };
-        Ok(Some(BucketState {
-            usage: self.get(request::GetUsage { bucket }).await?,
-            versioning: found.versioning,
-            lock: found.lock,
-            may_notify: true,
-            may_have_snapshots: true,
-            journal: None,
-        }))
+        let usage = self.get(request::GetUsage { bucket }).await?;
+        Ok(Some(BucketState::new(usage, found.versioning, found.lock)))
     }
 
     /// A page of the versions in a snapshot, and the cursor for the next page.

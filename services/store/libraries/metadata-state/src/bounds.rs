@@ -64,7 +64,7 @@ pub fn check(operation: &Operation) -> Result<(), MetadataError> {
             // Each bucket may have a second one for its functions.
             bound(buckets.len() <= 2 * USER_BUCKETS_MAX, "number of buckets")
         }
-        Operation::GetBucketStates { buckets, .. } => {
+        Operation::GetBucketStates { buckets, .. } | Operation::GetTriggerStates { buckets } => {
             bound(buckets.len() <= PAGE_MAX as usize, "number of buckets")
         }
         Operation::SnapshotKeys { keys, .. } => {

@@ -6,7 +6,7 @@
 //! `z` row, and from then on [`track`] updates it from the rows that each command writes.
 
 use super::Outcome;
-use super::changes::{self, Changes, scan_prefix};
+use super::changes::{self, Changes, has_prefix, scan_prefix};
 use super::registry::bucket_row;
 use super::rows::{self, BucketRow, ListedOlderVersion, ObjectHead, OlderVersion, PartHead};
 use super::store::Rows;
@@ -45,6 +45,14 @@ pub(super) fn footprint_after<R: Rows>(
 /// Whether the bucket exists, and its overhead is not stored yet.
 pub fn needs_meter<R: Rows>(rows: &R, bucket: BucketId) -> Result<bool, Error> {
     Ok(rows.get(&rows::overhead(bucket))?.is_none() && rows.get(&rows::bucket(bucket))?.is_some())
+}
+
+/// Whether [`footprint`] would have to scan rows of this bucket.
+pub fn is_costly_to_measure<R: Rows>(rows: &R, bucket: BucketId) -> Result<bool, Error> {
+    Ok(needs_meter(rows, bucket)?
+        && (has_prefix(rows, rows::older(bucket, ""))?
+            || has_prefix(rows, rows::upload(bucket, ""))?
+            || has_prefix(rows, rows::all_preserved_rows(bucket))?))
 }
 
 /// See [`AnyChange::MeterBucket`](crate::AnyChange::MeterBucket).

@@ -61,12 +61,14 @@ pub mod testing;
 mod tests;
 
 pub use bounds::check;
+pub use bucket_states::bucket_states;
 pub use commands::{apply, is_scanning_change, new_blocks};
 pub use damage::{find_objects, referenced_blocks};
 pub use error::Error;
 pub use expiry::{ExpiryTime, expiry_time_of};
-pub use footprints::{footprint, needs_meter};
+pub use footprints::{footprint, is_costly_to_measure, needs_meter};
 pub use kms::has_kms_keys;
+pub use last_change::estimate_last_changes;
 pub use layout::{Arrangement, Layout, LayoutChange, Moving, initial_copies, layout};
 pub use lifecycle::{Cursor, Expired, ExpiredItem, LifecyclePage, scan_lifecycle};
 pub use listing::{PageBudget, common_prefix};

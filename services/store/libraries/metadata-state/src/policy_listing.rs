@@ -38,6 +38,53 @@ impl Page<'_> {
         self.next = Some(holder);
         ControlFlow::Break(())
     }
+
+    /// Adds the policies of the buckets that have none of the `excluded` settings.
+    fn add_buckets<R: Rows>(
+        &mut self,
+        rows: &R,
+        after: Option<&PolicyHolder>,
+        excluded: &[SettingKind],
+    ) -> Result<(), Error> {
+        let from = match after {
+            None => rows::bucket_name(""),
+            Some(PolicyHolder::Bucket(name)) => rows::successor(rows::bucket_name(name)),
+            Some(PolicyHolder::Key(_)) => return Ok(()),
+        };
+        let end = rows::prefix_end(rows::bucket_name(""));
+        scan_range(rows, &from, &end, |_, value| {
+            let bucket: Bucket = rows::decode(value, "bucket")?;
+            let mut document = rows.get(&rows::setting(bucket.id, SettingKind::Policy))?;
+            for kind in excluded {
+                if document.is_some() && rows.get(&rows::setting(bucket.id, *kind))?.is_some() {
+                    document = None;
+                }
+            }
+            let document = document.as_ref().map(AsRef::as_ref);
+            Ok(self.add(PolicyHolder::Bucket(bucket.name), document))
+        })
+    }
+
+    fn add_keys<R: Rows>(&mut self, rows: &R, after: Option<&PolicyHolder>) -> Result<(), Error> {
+        let keys = rows::key_policy("");
+        let from = match after {
+            Some(PolicyHolder::Key(id)) => rows::successor(rows::key_policy(id)),
+            _ => keys.clone(),
+        };
+        let end = rows::prefix_end(keys.clone());
+        scan_range(rows, &from, &end, |key, document| {
+            let id = String::from_utf8_lossy(key.get(keys.len()..).unwrap_or_default());
+            Ok(self.add(PolicyHolder::Key(id.into_owned()), Some(document)))
+        })
+    }
+
+    fn finish<R: Rows>(self, rows: &R) -> Result<Reply, Error> {
+        Ok(Reply::Policies {
+            revision: registry::revision(rows)?,
+            policies: self.policies,
+            next: self.next,
+        })
+    }
 }
 
 /// See [`protocol::metadata::Operation::ListPolicies`].
@@ -51,39 +98,23 @@ pub(crate) fn find<R: Rows>(
     wanted: &str,
     after: Option<&PolicyHolder>,
 ) -> Result<Reply, Error> {
-    let (buckets, keys) = (rows::bucket_name(""), rows::key_policy(""));
-    let (buckets_end, keys_end) = (
-        rows::prefix_end(buckets.clone()),
-        rows::prefix_end(keys.clone()),
-    );
-    let (buckets_from, keys_from) = match after {
-        None => (Some(buckets), keys.clone()),
-        Some(PolicyHolder::Bucket(name)) => {
-            (Some(rows::successor(rows::bucket_name(name))), keys.clone())
-        }
-        Some(PolicyHolder::Key(id)) => (None, rows::successor(rows::key_policy(id))),
-    };
     let mut page = Page {
         wanted,
         ..Page::default()
     };
-    if let Some(from) = buckets_from {
-        scan_range(rows, &from, &buckets_end, |_, value| {
-            let bucket: Bucket = rows::decode(value, "bucket")?;
-            let document = rows.get(&rows::setting(bucket.id, SettingKind::Policy))?;
-            let document = document.as_ref().map(AsRef::as_ref);
-            Ok(page.add(PolicyHolder::Bucket(bucket.name), document))
-        })?;
-    }
+    page.add_buckets(rows, after, &[])?;
     if page.next.is_none() {
-        scan_range(rows, &keys_from, &keys_end, |key, document| {
-            let id = String::from_utf8_lossy(key.get(keys.len()..).unwrap_or_default());
-            Ok(page.add(PolicyHolder::Key(id.into_owned()), Some(document)))
-        })?;
+        page.add_keys(rows, after)?;
     }
-    Ok(Reply::Policies {
-        revision: registry::revision(rows)?,
-        policies: page.policies,
-        next: page.next,
-    })
+    page.finish(rows)
+}
+
+/// See [`protocol::metadata::Operation::ListNonSitePolicies`].
+pub(crate) fn except_sites<R: Rows>(
+    rows: &R,
+    after: Option<&PolicyHolder>,
+) -> Result<Reply, Error> {
+    let mut page = Page::default();
+    page.add_buckets(rows, after, &[SettingKind::Site, SettingKind::Website])?;
+    page.finish(rows)
 }

@@ -3,8 +3,8 @@
 use super::snapshots::{self, SnapshotView};
 use super::{
     Error, Outcome, Rows, backup_times, bucket_states, importing, journal, kms, listing, locks,
-    notifications, objects, registry, restoring, roster, settings, upload_listing, upload_quota,
-    uploads, usage, users, vault, version_listing,
+    notifications, objects, policy_listing, registry, restoring, roster, settings, upload_listing,
+    upload_quota, uploads, usage, users, vault, version_listing,
 };
 use protocol::metadata::{Operation, Reply, UserRead};
 
@@ -25,6 +25,7 @@ pub fn is_scanning_read(operation: &Operation) -> bool {
             | Operation::ListParts { .. }
             | Operation::ListObjectParts { .. }
             | Operation::ListVault { .. }
+            | Operation::ListNonSitePolicies { .. }
             | Operation::ReadUsers(
                 UserRead::ListUsers { .. }
                     | UserRead::ListGroups
@@ -186,14 +187,12 @@ pub fn read<R: Rows>(rows: &R, operation: &Operation) -> Result<Option<Outcome>,
             Err(error) => Err(error),
         },
         Operation::ReadJournal { bucket, since } => journal::read(rows, *bucket, *since)?,
-        Operation::GetBucketStates {
-            buckets,
-            for_backup,
-        } => Ok(Reply::BucketStates(bucket_states::states(
-            rows,
-            buckets,
-            *for_backup,
-        )?)),
+        Operation::GetTriggerStates { buckets } => Ok(Reply::TriggerStates(Some(
+            bucket_states::triggers(rows, buckets)?,
+        ))),
+        Operation::ListNonSitePolicies { after } => {
+            Ok(policy_listing::except_sites(rows, after.as_ref())?)
+        }
         Operation::GetTotals { .. } => Ok(Reply::Totals(Some(bucket_states::totals(rows)?))),
         _ => return Ok(None),
     }))

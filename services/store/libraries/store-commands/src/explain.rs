@@ -8,6 +8,7 @@ use crate::access_keys::authorize;
 use crate::{access_keys, buckets, users, vault};
 use console::Console;
 use console::report::{Answer, CommandError, Report};
+use futures_util::{StreamExt, stream};
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::identity::{FIRST_USER_PREFIX, acl_name};
 use protocol::metadata::{
@@ -19,6 +20,9 @@ use s3_wire::settings::PublicAccessBlock;
 use s3_wire::tags::Tag;
 use serde_json::{Value, json};
 use std::collections::HashMap;
+
+/// The number of keys that are looked up at a time.
+const LOOKUPS_MAX: usize = 32;
 
 /// An object, which need not exist.
 struct Object<'a> {
@@ -71,8 +75,14 @@ pub(crate) async fn explain(console: &Console, bucket: &str, key: &str) -> Answe
     object.policy = policy.map(|text| parse(text, PolicyOwner::Bucket(&bucket.name)));
     let anonymous_rules = rules(&anonymous, &object);
     let mut rows = vec![row("everybody", None, &anonymous_rules)];
-    for (key, _) in access_keys::all_keys(console).await? {
-        let caller = authorize(console, Some(&key.access_key), Some(&bucket.name)).await?;
+    let keys = access_keys::all_keys(console).await?;
+    let name = Some(bucket.name.as_str());
+    let callers = stream::iter(&keys).map(|(key, _)| async move {
+        (key, authorize(console, Some(&key.access_key), name).await)
+    });
+    let mut callers = callers.buffered(LOOKUPS_MAX);
+    while let Some((key, caller)) = callers.next().await {
+        let caller = caller?;
         if is_confined && rules(&caller, &without_documents).is_empty() {
             continue;
         }

@@ -36,6 +36,7 @@ mod maintenance;
 pub mod offline;
 mod overview;
 mod policy_status;
+mod policy_survey;
 mod progress;
 mod prometheus;
 mod publish;

@@ -6,6 +6,7 @@
 )]
 
 mod cluster;
+mod round_trips;
 
 use crate::APPLICATION;
 use console::Console;

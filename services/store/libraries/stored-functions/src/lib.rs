@@ -11,15 +11,10 @@ use s3_wire::query::{Query, encode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-pub use protocol::functions::{BUCKET_PREFIX, bucket_for};
+pub use protocol::functions::{BUCKET_PREFIX, CLOCK, EVENTS, bucket_for};
 
 /// Key prefix, followed by `NAME`. Holds the program, with its [`Manifest`] as metadata.
 pub const PROGRAMS: &str = "programs/";
-/// Key prefix, followed by `NAME`. Holds the interval at which the function is called, such as
-/// `5m`.
-pub const CLOCK: &str = "clock/";
-/// Key prefix, followed by `NAME/ID`. Holds an event that the function has not accepted yet.
-pub const EVENTS: &str = "events/";
 /// Key prefix, followed by `NAME/NODE`. Holds the function's last log lines on that node.
 pub const LOGS: &str = "logs/";
 /// The maximum size of a program.

@@ -123,9 +123,10 @@ impl Service {
         operation: &Operation,
     ) -> Result<Reply, MetadataError> {
         match operation {
-            Operation::GetBucketStates { buckets, .. } => {
-                Ok(Reply::BucketStates(self.read_states_singly(buckets).await?))
-            }
+            Operation::GetBucketStates { buckets, detail } => Ok(Reply::BucketStates(
+                self.read_states_singly(buckets, *detail).await?,
+            )),
+            Operation::GetTriggerStates { .. } => Ok(Reply::TriggerStates(None)),
             Operation::GetTotals { .. } => Ok(Reply::Totals(None)),
             _ => Err(unavailable(
                 "nodes before release 0.4 do not support this request: upgrade them first",
@@ -376,7 +377,9 @@ impl Service {
             }
             (
                 None,
-                Operation::GetFootprint { buckets } | Operation::GetBucketStates { buckets, .. },
+                Operation::GetFootprint { buckets }
+                | Operation::GetBucketStates { buckets, .. }
+                | Operation::GetTriggerStates { buckets },
             ) => self.common_shard(buckets)?,
             _ => return None,
         })
@@ -391,6 +394,7 @@ fn is_poll(operation: &Operation) -> bool {
         Operation::VaultEntry { name } => name.starts_with(VAULT_PREFIX),
         Operation::Applications
         | Operation::MoveApplication { .. }
+        | Operation::GetTriggerStates { .. }
         | Operation::GetTotals { .. } => true,
         _ => matches!(operation, Operation::Roster | Operation::PlacementOf { .. }),
     }
@@ -451,6 +455,7 @@ fn is_read_of_release_0_4(operation: &Operation) -> bool {
     matches!(
         operation,
         Operation::GetBucketStates { .. }
+            | Operation::GetTriggerStates { .. }
             | Operation::GetTotals { .. }
             | Operation::ReadJournal { .. }
             | Operation::SnapshotKeys { .. }
@@ -465,7 +470,8 @@ fn substitute_for_release_0_3(operation: &Operation) -> Option<Operation> {
             let group = group.clone();
             UserChange::CreateGroup { group }.into()
         }
-        Operation::ReadUsers(UserRead::FindPolicies { after, .. }) => Operation::ListPolicies {
+        Operation::ReadUsers(UserRead::FindPolicies { after, .. })
+        | Operation::ListNonSitePolicies { after } => Operation::ListPolicies {
             after: after.clone(),
         },
         _ => return None,

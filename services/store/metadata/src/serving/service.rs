@@ -288,9 +288,9 @@ impl Service {
             Operation::GetFootprint { buckets } => {
                 Reply::Footprint(self.footprint(&buckets).await?)
             }
-            Operation::GetBucketStates { .. } | Operation::GetTotals { .. } => {
-                self.read_buckets(operation).await?
-            }
+            Operation::GetBucketStates { .. }
+            | Operation::GetTriggerStates { .. }
+            | Operation::GetTotals { .. } => self.read_buckets(operation).await?,
             Operation::RunLifecycle => self.lifecycle.pass(true).await?,
             Operation::NextEvents { webhook } => {
                 events::next_from_cluster(&self.proposer, &self.hung_nodes, &webhook).await?
@@ -569,6 +569,7 @@ pub(crate) fn read_target(operation: &Operation) -> Option<ReadTarget> {
         | Operation::VaultEntry { .. }
         | Operation::ListVault { .. }
         | Operation::GetBucketSetting { .. }
+        | Operation::ListNonSitePolicies { .. }
         | Operation::ListBuckets { .. } => Some(ReadTarget::Registry),
         Operation::GetObject { bucket, .. }
         | Operation::GetPart { bucket, .. }

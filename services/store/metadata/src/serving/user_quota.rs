@@ -6,13 +6,16 @@
 
 use crate::proposer::Failure;
 use crate::serving::service::Service;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use metadata_raft::Group;
 use metadata_state::{Allowance, AnyChange, program_buckets};
 use protocol::metadata::request::GetFootprint;
 use protocol::metadata::{BucketId, Call, Change, Footprint, MetadataError, Request, scope};
 use protocol::release;
 use std::rc::Rc;
+
+/// The number of buckets that start to be metered at a time. They are committed together.
+const METERINGS_MAX: usize = 16;
 
 impl Service {
     /// The limit for a change of this bucket; `None` if no user's quota applies. Restores of
@@ -115,6 +118,45 @@ impl Service {
         Ok(total)
     }
 
+    /// The footprint of each of these buckets, and the bucket of its programs. This node must lead
+    /// their shard.
+    pub(super) async fn charges(
+        &self,
+        group: &Rc<Group>,
+        buckets: Vec<BucketId>,
+    ) -> Result<Vec<(Footprint, Option<BucketId>)>, Failure> {
+        let ids = buckets.clone();
+        // Metering costs a command, which most buckets do not need.
+        let costly = group.rows().spawn_read(move |rows| {
+            let mut costly = Vec::new();
+            for bucket in ids {
+                if metadata_state::is_costly_to_measure(rows, bucket)? {
+                    costly.push(bucket);
+                }
+            }
+            Ok(costly)
+        });
+        self.meter(group, &costly.await?).await?;
+        let measured = group.rows().spawn_read(move |rows| {
+            let mut measured = Vec::new();
+            for bucket in buckets {
+                let name = metadata_state::bucket_name(rows, bucket)?.unwrap_or_default();
+                measured.push((metadata_state::footprint(rows, bucket)?, name));
+            }
+            Ok(measured)
+        });
+        let measured = measured.await?;
+        let charges = self.proposer.registry().rows().spawn_read(move |registry| {
+            let mut charges = Vec::new();
+            for (footprint, name) in measured {
+                let pair = program_buckets::pair(registry, &name)?;
+                charges.push((footprint, pair.map(|(_, programs)| programs.id)));
+            }
+            Ok(charges)
+        });
+        Ok(charges.await?)
+    }
+
     /// Asks the leaders of the buckets' shards for their footprint.
     async fn ask_shards(&self, buckets: &[BucketId]) -> Result<Footprint, MetadataError> {
         let calls = self
@@ -134,11 +176,18 @@ impl Service {
 
     /// Makes a shard that this node leads keep track of these buckets' footprint.
     async fn meter(&self, group: &Rc<Group>, buckets: &[BucketId]) -> Result<(), Failure> {
+        let mut unmetered = Vec::new();
         for bucket in buckets.iter().copied() {
             if metadata_state::needs_meter(group.rows(), bucket)? {
-                let change = AnyChange::MeterBucket { bucket };
-                self.proposer.propose_locally(group, change).await?;
+                unmetered.push(bucket);
             }
+        }
+        for buckets in unmetered.chunks(METERINGS_MAX) {
+            let changes = buckets
+                .iter()
+                .map(|&bucket| AnyChange::MeterBucket { bucket });
+            try_join_all(changes.map(|change| self.proposer.propose_locally(group, change)))
+                .await?;
         }
         Ok(())
     }

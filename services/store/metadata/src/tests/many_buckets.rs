@@ -2,10 +2,11 @@
 
 use super::*;
 use protocol::functions::PROGRAMS_QUOTA;
-use protocol::metadata::Totals;
 use protocol::metadata::request::{
-    DeleteBucket, GetBucketStates, GetTotals, ListBuckets, SetQuota, StartJournal,
+    CreateUpload, DeleteBucket, GetBucketStates, GetFootprint, GetLastChange, GetTotals,
+    GetTriggerStates, ListBuckets, SetQuota, StartJournal,
 };
+use protocol::metadata::{BucketState, Footprint, StateDetail, Totals};
 
 const LIST: ListBuckets = ListBuckets {
     access_key: None,
@@ -18,10 +19,21 @@ async fn objects(world: &World, node: &str) -> Vec<u64> {
     let listed = world.get(node, LIST).await.buckets;
     let request = GetBucketStates {
         buckets: listed.iter().map(|(one, _)| one.id).collect(),
-        for_backup: false,
+        detail: StateDetail::None,
     };
     let states = world.get(node, request).await.into_iter();
     states.map(|state| state.unwrap().usage.objects).collect()
+}
+
+async fn states(
+    world: &World,
+    node: &str,
+    buckets: &[BucketId],
+    detail: StateDetail,
+) -> Vec<BucketState> {
+    let buckets = buckets.to_vec();
+    let states = world.get(node, GetBucketStates { buckets, detail }).await;
+    states.into_iter().map(Option::unwrap).collect()
 }
 
 #[test]
@@ -80,6 +92,17 @@ fn usage_is_listed_beside_nodes_of_release_0_3() {
         service.proposer.peer_links().assume_release(release::V0_3);
         assert_eq!(objects(&world, &leader).await, [0, 1]);
         assert_eq!(world.get(&leader, GetTotals { shard: None }).await, None);
+        let triggers = GetTriggerStates {
+            buckets: vec![bucket],
+        };
+        assert_eq!(world.get(&leader, triggers).await, None);
+        let changed = states(&world, &leader, &[bucket], StateDetail::LastChange).await;
+        assert!(changed[0].changed_ms.is_some());
+        let (buckets, detail) = (vec![bucket], StateDetail::Footprint);
+        let footprints = world
+            .call(&leader, GetBucketStates { buckets, detail })
+            .await;
+        assert!(matches!(footprints, Err(MetadataError::Refused(_))));
         assert_eq!(world.get(&leader, StartJournal { bucket }).await, None);
 
         let ask = PeersCall::Ask {
@@ -109,6 +132,79 @@ async fn with_program(world: &World, name: &str) -> (BucketId, BucketId) {
         .await
         .unwrap();
     (source, bucket)
+}
+
+#[test]
+fn details_of_many_buckets_take_one_call_for_each_shard() {
+    World::run(5, 2, |world| async move {
+        world.create_cluster(1).await;
+        world.join("n2", "zone-2", 0).await;
+        let (mut sources, mut programs) = (Vec::new(), Vec::new());
+        for number in 0..20 {
+            let (source, bucket) = with_program(&world, &format!("site-{number}")).await;
+            let schedule = put(bucket, "clock/job", 1, Precondition::None);
+            world.call("n1", schedule).await.unwrap();
+            sources.push(source);
+            programs.push(bucket);
+        }
+        let (bucket, upload) = (sources[0], new_upload());
+        world.get("n1", CreateUpload { bucket, upload }).await;
+        let all = [sources.as_slice(), &programs].concat();
+        // The first calls find the leaders.
+        objects(&world, "n2").await;
+
+        let before = world.net.forwarded_calls.get();
+        let changed = states(&world, "n2", &all, StateDetail::LastChange).await;
+        let charged = states(&world, "n2", &all, StateDetail::Footprint).await;
+        let buckets = all.clone();
+        let triggers = world.get("n2", GetTriggerStates { buckets }).await.unwrap();
+        // Three calls to two shards. The gateway may also poll the registry meanwhile.
+        let calls = world.net.forwarded_calls.get() - before;
+        assert!((6..12).contains(&calls), "{calls}");
+
+        assert_eq!(triggers.len(), programs.len());
+        assert_eq!(
+            charged[0].footprint,
+            Some(Footprint {
+                bytes: 0,
+                objects: 1
+            })
+        );
+        for (at, bucket) in all.into_iter().enumerate() {
+            let change = world.get("n1", GetLastChange { bucket }).await;
+            assert_eq!(changed[at].changed_ms, change.at_ms);
+            let footprint = world
+                .get(
+                    "n1",
+                    GetFootprint {
+                        buckets: vec![bucket],
+                    },
+                )
+                .await;
+            assert_eq!(charged[at].footprint, Some(footprint));
+            assert_eq!(charged[at].programs, programs.get(at).copied());
+        }
+    });
+}
+
+#[test]
+fn trigger_state_follows_only_schedules_and_events() {
+    World::run(6, 2, |world| async move {
+        world.create_cluster(1).await;
+        let (source, programs) = with_program(&world, "blog").await;
+        let after_put = async |bucket, key: &str, value| {
+            let write = put(bucket, key, value, Precondition::None);
+            world.call("n1", write).await.unwrap();
+            let buckets = vec![source, programs];
+            world.get("n1", GetTriggerStates { buckets }).await.unwrap()
+        };
+        assert_eq!(after_put(source, "clock/job", 1).await, []);
+        let first = after_put(programs, "clock/job", 1).await;
+        assert_eq!((first[0].0, first[0].1.has_events), (programs, false));
+        assert_eq!(after_put(programs, "logs/job/n1", 1).await, first);
+        assert_ne!(after_put(programs, "clock/job", 2).await, first);
+        assert!(after_put(programs, "events/job/1", 1).await[0].1.has_events);
+    });
 }
 
 #[test]

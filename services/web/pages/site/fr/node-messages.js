@@ -173,6 +173,8 @@ export const FINDINGS = {
   "Set up a backup": "Mettez en place une sauvegarde",
   "The bucket {} is open to everybody, without a key": "Le bucket {} est ouvert à tout le monde, sans clé",
   "If that is not intended: `trousseau bucket public {} off`": "Si ce n’est pas voulu : `trousseau bucket public {} off`",
+  "Not all buckets have been checked for public access yet": "L’accès public n’a pas encore été vérifié pour tous les buckets",
+  "Each `trousseau overview` continues the check": "Chaque `trousseau overview` poursuit la vérification",
   "This node works": "Ce nœud fonctionne",
   "It has no replicas, so your data depends on its backups": "Il n’a pas de répliques, donc vos données dépendent de ses sauvegardes",
   "Save it with `aws s3api get-bucket-policy --bucket {} --query Policy --output text > policy.json`, correct it, and run `aws s3api put-bucket-policy --bucket {} --policy file://policy.json`":

@@ -41,3 +41,29 @@ fn pages_contain_each_policy_once() {
     }
     assert_eq!(found, expected);
 }
+
+#[test]
+fn policies_of_sites_can_be_left_out() {
+    let mut store = MemoryStore::default();
+    let kinds = [SettingKind::Site, SettingKind::Cors, SettingKind::Website];
+    for (number, kind) in (1..).zip(kinds) {
+        let name = format!("bucket-{number}");
+        register(&mut store, number, &name, "").unwrap();
+        for kind in [kind, SettingKind::Policy] {
+            let change = Change::SetBucketSetting {
+                name: name.clone(),
+                bucket: BucketId(number),
+                kind,
+                document: Some("text".into()),
+            };
+            run(&mut store, change).unwrap();
+        }
+    }
+    let expected = Reply::Policies {
+        revision: revision(&store).unwrap(),
+        policies: vec![(PolicyHolder::Bucket("bucket-2".into()), "text".into())],
+        next: None,
+    };
+    let listed = query(&store, Operation::ListNonSitePolicies { after: None });
+    assert_eq!(listed, Ok(expected));
+}

@@ -7,14 +7,14 @@ use console::Console;
 use console::report::{Answer, CommandError, Report, insert};
 use futures_util::future::try_join_all;
 use protocol::bucket_settings::SettingKind;
-use protocol::metadata::{Bucket, BucketUsage, PAGE_MAX, request};
+use protocol::metadata::{Bucket, BucketState, PAGE_MAX, StateDetail};
 use protocol::reserved_names::ReservedNames;
 use s3_wire::hosts::is_public;
 use serde_json::{Value, json};
 
 const LIMIT_DEFAULT: u32 = 100;
 const LIMIT_MAX: u32 = 500;
-/// The number of buckets that are read at a time.
+/// The number of buckets whose settings are read at a time.
 const CONCURRENT_MAX: usize = 32;
 const COLUMNS: &[&str] = &[
     "name",
@@ -44,7 +44,7 @@ pub(crate) struct Options {
 
 pub(super) async fn list(console: &Console, options: Options) -> Answer {
     let (page, next) = page(console, options).await?;
-    let page = listing::with_usage(console, page).await?;
+    let page = listing::with_states(console, page, StateDetail::LastChange).await?;
     let reserved = crate::reserved_names::read(console)
         .await
         .unwrap_or_default();
@@ -52,7 +52,7 @@ pub(super) async fn list(console: &Console, options: Options) -> Answer {
     for chunk in page.chunks(CONCURRENT_MAX) {
         let reads = chunk
             .iter()
-            .map(|(bucket, usage)| row(console, bucket, usage, &reserved));
+            .map(|(bucket, state)| row(console, bucket, state.as_ref(), &reserved));
         rows.extend(try_join_all(reads).await?);
     }
     let more = Vec::from_iter(next.iter().map(|name| format!("For more: --after {name}")));
@@ -100,17 +100,13 @@ fn names(bucket: &Bucket) -> impl Iterator<Item = &String> {
 async fn row(
     console: &Console,
     bucket: &Bucket,
-    usage: &BucketUsage,
+    state: Option<&BucketState>,
     reserved: &ReservedNames,
 ) -> Result<Value, CommandError> {
     let kinds = authorize(console, None, Some(&bucket.name))
         .await?
         .documents
         .kinds;
-    // Unavailable while any member runs an earlier release.
-    let change = console
-        .read(request::GetLastChange { bucket: bucket.id })
-        .await;
     let is_site = kinds.has(SettingKind::Website) || kinds.has(SettingKind::Site);
     let site_url = is_site.then(|| crate::web_console::site_url(&bucket.name));
     let domains = Vec::from_iter(
@@ -118,11 +114,11 @@ async fn row(
             .filter(|name| is_site && is_public(name))
             .cloned(),
     );
-    let mut row = to_json(bucket, usage);
+    let mut row = to_json(bucket, &state.map(|state| state.usage).unwrap_or_default());
     insert(
         &mut row,
         "changed_ms",
-        change.ok().and_then(|change| change.at_ms),
+        state.and_then(|state| state.changed_ms),
     );
     insert(
         &mut row,

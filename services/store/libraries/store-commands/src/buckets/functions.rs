@@ -7,8 +7,8 @@ use command_syntax::{admin, number};
 use console::Console;
 use console::report::{Answer, CommandError, done};
 use protocol::bucket_settings::{SettingKind, SettingKinds};
-use protocol::functions::{BUCKET_PREFIX, PROGRAMS_QUOTA, is_bucket_for};
-use protocol::metadata::{Bucket, BucketId, Rights, User, request};
+use protocol::functions::{PROGRAMS_QUOTA, is_bucket_for};
+use protocol::metadata::{Bucket, Rights, request};
 use s3_wire::xml::Tagging;
 use serde_json::json;
 use stored_functions::{Grant, Limits, bucket_for};
@@ -180,31 +180,6 @@ pub(super) async fn programs_of(
     let was_allowed = kinds.has(SettingKind::Functions)
         || usage(console, &programs).await?.quota == PROGRAMS_QUOTA;
     Ok(was_allowed.then_some(programs))
-}
-
-/// The buckets with the programs of a user's buckets.
-pub(crate) async fn programs_of_user(
-    console: &Console,
-    user: &User,
-) -> Result<Vec<BucketId>, CommandError> {
-    let list = request::ListUserRights {
-        user: user.name.clone(),
-        after: Some(BUCKET_PREFIX.into()),
-    };
-    let (shared, mut all) = (console.read(list).await?.rights, Vec::new());
-    for source in shared
-        .iter()
-        .filter_map(|(name, _)| name.strip_prefix(BUCKET_PREFIX))
-    {
-        if user.buckets.iter().any(|(name, _)| name == source) {
-            all.extend(
-                programs_of(console, source)
-                    .await?
-                    .map(|programs| programs.id),
-            );
-        }
-    }
-    Ok(all)
 }
 
 /// Updates who may deploy, after the owner or the shares of a bucket have changed.

@@ -3,9 +3,12 @@
 
 use console::Console;
 use console::report::CommandError;
-use futures_util::{TryStreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::metadata::reply::Buckets;
-use protocol::metadata::{Bucket, BucketUsage, PAGE_MAX, Totals, request};
+use protocol::metadata::{
+    Bucket, BucketId, BucketState, BucketUsage, Footprint, PAGE_MAX, StateDetail, Totals, request,
+};
+use std::collections::BTreeMap;
 use std::pin::pin;
 
 /// The number of pages whose usage is read at a time.
@@ -30,18 +33,63 @@ pub(super) async fn page(
     Ok((buckets, next))
 }
 
-/// Reads the usage of at most [`PAGE_MAX`] buckets.
-pub(super) async fn with_usage(
+/// Reads the states of at most [`PAGE_MAX`] buckets; `None` for one that was just deleted.
+pub(super) async fn with_states(
     console: &Console,
     buckets: Vec<Bucket>,
-) -> Result<Vec<(Bucket, BucketUsage)>, CommandError> {
+    detail: StateDetail,
+) -> Result<Vec<(Bucket, Option<BucketState>)>, CommandError> {
     let request = request::GetBucketStates {
         buckets: buckets.iter().map(|bucket| bucket.id).collect(),
-        for_backup: false,
+        detail,
     };
-    let states = console.read(request).await?.into_iter();
-    let usage = states.map(|state| state.map(|state| state.usage).unwrap_or_default());
-    Ok(buckets.into_iter().zip(usage).collect())
+    let states = console.read(request).await?;
+    Ok(buckets.into_iter().zip(states).collect())
+}
+
+/// The footprint of each of these buckets, including the bucket with its functions.
+pub(crate) async fn footprints(
+    console: &Console,
+    buckets: &[BucketId],
+) -> Result<BTreeMap<BucketId, Footprint>, CommandError> {
+    let pages = buckets.chunks(PAGE_MAX as usize);
+    let pages = stream::iter(pages).map(|page| footprint_parts(console, page));
+    let mut pages = pin!(pages.buffer_unordered(PAGES_MAX));
+    let mut all: BTreeMap<BucketId, Footprint> = BTreeMap::new();
+    while let Some(found) = pages.try_next().await? {
+        for (id, footprint) in found {
+            let total = all.entry(id).or_default();
+            *total = total.plus(footprint.unwrap_or_default());
+        }
+    }
+    Ok(all)
+}
+
+/// The footprints of a page of buckets, and those of their functions under the same ids.
+async fn footprint_parts(
+    console: &Console,
+    page: &[BucketId],
+) -> Result<Vec<(BucketId, Option<Footprint>)>, CommandError> {
+    let detail = StateDetail::Footprint;
+    let read = |buckets| console.read(request::GetBucketStates { buckets, detail });
+    let (mut found, mut sources, mut programs) = (Vec::new(), Vec::new(), Vec::new());
+    for (id, state) in page.iter().zip(read(page.to_vec()).await?) {
+        let Some(state) = state else { continue };
+        found.push((*id, state.footprint));
+        if let Some(bucket) = state.programs {
+            sources.push(*id);
+            programs.push(bucket);
+        }
+    }
+    if !programs.is_empty() {
+        let states = read(programs).await?.into_iter();
+        found.extend(
+            sources
+                .into_iter()
+                .zip(states.map(|state| state?.footprint)),
+        );
+    }
+    Ok(found)
 }
 
 /// Visits the buckets of all [`page`]s in order.
@@ -55,11 +103,14 @@ pub(crate) async fn each(
             return Ok::<_, CommandError>(None);
         };
         let (buckets, next) = page(console, access_key, after, PAGE_MAX).await?;
-        Ok(Some((with_usage(console, buckets), next.map(Some))))
+        let states = with_states(console, buckets, StateDetail::None);
+        Ok(Some((states, next.map(Some))))
     });
     let mut pages = pin!(pages.try_buffered(PAGES_MAX));
     while let Some(buckets) = pages.try_next().await? {
-        buckets.iter().for_each(|(one, usage)| visit(one, usage));
+        for (bucket, state) in buckets {
+            visit(&bucket, &state.map(|state| state.usage).unwrap_or_default());
+        }
     }
     Ok(())
 }

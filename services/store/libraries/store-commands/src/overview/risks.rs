@@ -1,15 +1,17 @@
 //! The findings that only `overview` shows. They can be intended, so they raise no alert.
 
+use crate::policy_survey::Survey;
 use crate::safety::{Finding, Kind, Level};
-use crate::{QUERY_TIMEOUT, buckets, scheduled_backups};
+use crate::{QUERY_TIMEOUT, access_keys, scheduled_backups};
 use console::report::CommandError;
 use console::{Console, optional_with_timeout};
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::{PolicyHolder, request};
 use s3_wire::policy::{Policy, PolicyOwner};
+use std::sync::LazyLock;
+use tokio::sync::Mutex;
 
-/// The most public buckets that are reported.
-const PUBLIC_BUCKETS_MAX: usize = 20;
+static SURVEY: LazyLock<Mutex<Survey>> = LazyLock::new(Mutex::default);
 
 /// Whether it is known that no backup was ever completed.
 pub(super) async fn lacks_backup(console: &Console) -> bool {
@@ -38,35 +40,42 @@ pub(super) fn no_backup(is_standalone: bool) -> Finding {
     }
 }
 
-/// The public buckets that are not web sites, as far as they can be found in time.
+/// The public buckets that are not web sites.
 pub(super) async fn public_buckets(console: &Console) -> Vec<Finding> {
-    let mut found = Vec::new();
-    optional_with_timeout(QUERY_TIMEOUT, scan(console, &mut found)).await;
+    let read_page = async |after| console.read(request::ListNonSitePolicies { after }).await;
+    let check = async |holder: &PolicyHolder, text: &str| check(console, holder, text).await;
+    let mut survey = SURVEY.lock().await;
+    let mut found = survey.findings(read_page, check).await;
+    found.extend(survey.is_partial().then(partial_search));
     found
 }
 
-async fn scan(console: &Console, found: &mut Vec<Finding>) -> Result<(), CommandError> {
-    let mut after = None;
-    loop {
-        let page = console.read(request::ListPolicies { after }).await?;
-        for (holder, text) in page.policies {
-            let PolicyHolder::Bucket(name) = holder else {
-                continue;
-            };
-            let policy = Policy::parse(text.as_bytes(), PolicyOwner::Bucket(&name));
-            if found.len() == PUBLIC_BUCKETS_MAX || !policy.is_ok_and(|one| one.is_public()) {
-                continue;
-            }
-            let kinds = buckets::find(console, &name).await.map(|(_, kinds)| kinds);
-            if kinds.is_ok_and(|all| !all.has(SettingKind::Website) && !all.has(SettingKind::Site))
-            {
-                found.push(public_bucket(&name));
-            }
-        }
-        after = page.next;
-        if after.is_none() || found.len() == PUBLIC_BUCKETS_MAX {
-            return Ok(());
-        }
+async fn check(
+    console: &Console,
+    holder: &PolicyHolder,
+    text: &str,
+) -> Result<Option<Finding>, CommandError> {
+    let PolicyHolder::Bucket(name) = holder else {
+        return Ok(None);
+    };
+    let policy = Policy::parse(text.as_bytes(), PolicyOwner::Bucket(name));
+    if !policy.is_ok_and(|one| one.is_public()) {
+        return Ok(None);
+    }
+    // While a member runs a release before 0.4, the list includes the sites.
+    let found = access_keys::authorize(console, None, Some(name)).await?;
+    let kinds = found.documents.kinds;
+    let is_site = kinds.has(SettingKind::Website) || kinds.has(SettingKind::Site);
+    Ok((found.bucket.is_some() && !is_site).then(|| public_bucket(name)))
+}
+
+fn partial_search() -> Finding {
+    Finding {
+        kind: Kind::new("public-buckets-unchecked"),
+        level: Level::Note,
+        subject: String::new(),
+        message: "Not all buckets have been checked for public access yet.".into(),
+        remedy: "Each `trousseau overview` continues the check.".into(),
     }
 }
 

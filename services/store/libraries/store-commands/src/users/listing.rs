@@ -7,14 +7,14 @@ use console::report::{Answer, CommandError, Report, insert};
 use console::{Console, optional_with_timeout};
 use futures_util::{StreamExt, stream};
 use protocol::metadata::reply::Users;
-use protocol::metadata::{Footprint, PAGE_MAX, User, request};
+use protocol::metadata::{BucketId, Footprint, MetadataError, PAGE_MAX, User, request};
 use protocol::roles::Role;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// The number of users whose usage is read at the same time.
+/// The number of users whose usage is read at the same time from a release before 0.4.
 const CONCURRENCY: usize = 50;
-/// How long to wait for the usage of a user. A shard without a leader must not prevent a login.
+/// How long to wait for the usage of users. A shard without a leader must not prevent a login.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(clap::Args)]
@@ -35,15 +35,46 @@ pub(crate) struct Options {
 
 /// What counts against a user's quota; `None` if a shard does not respond.
 pub(super) async fn footprint(console: &Console, user: &User) -> Option<Footprint> {
-    let mut buckets = Vec::from_iter(user.buckets.iter().map(|(_, id)| *id));
-    if buckets.is_empty() {
+    footprints(console, std::slice::from_ref(user))
+        .await
+        .pop()?
+}
+
+/// The [`footprint`] of each of these users.
+async fn footprints(console: &Console, users: &[User]) -> Vec<Option<Footprint>> {
+    let buckets = Vec::from_iter(users.iter().flat_map(bucket_ids));
+    let read = crate::buckets::listing::footprints(console, &buckets);
+    let found = match tokio::time::timeout(USAGE_TIMEOUT, read).await {
+        Ok(Ok(found)) => Some(found),
+        Ok(Err(CommandError::Metadata(MetadataError::Refused(_)))) => {
+            let reads = stream::iter(users).map(|user| footprint_before_0_4(console, user));
+            return reads.buffered(CONCURRENCY).collect().await;
+        }
+        _ => None,
+    };
+    let sum = |user: &User| {
+        bucket_ids(user).try_fold(Footprint::default(), |sum, id| {
+            Some(sum.plus(found.as_ref()?.get(&id).copied().unwrap_or_default()))
+        })
+    };
+    users.iter().map(sum).collect()
+}
+
+/// While a member runs a release before 0.4, functions do not count against the quota.
+async fn footprint_before_0_4(console: &Console, user: &User) -> Option<Footprint> {
+    if user.buckets.is_empty() {
         return Some(Footprint::default());
     }
-    let read = async {
-        buckets.extend(crate::buckets::functions::programs_of_user(console, user).await?);
-        console.read(request::GetFootprint { buckets }).await
-    };
-    optional_with_timeout(USAGE_TIMEOUT, read).await
+    let buckets = bucket_ids(user).collect();
+    optional_with_timeout(
+        USAGE_TIMEOUT,
+        console.read(request::GetFootprint { buckets }),
+    )
+    .await
+}
+
+fn bucket_ids(user: &User) -> impl Iterator<Item = BucketId> {
+    user.buckets.iter().map(|(_, id)| *id)
 }
 
 fn state(user: &User) -> &'static str {
@@ -58,7 +89,10 @@ fn state(user: &User) -> &'static str {
 
 /// A user as a row of `user list`.
 pub(crate) async fn summary(console: &Console, user: &User) -> Value {
-    let used = footprint(console, user).await;
+    row(user, footprint(console, user).await)
+}
+
+fn row(user: &User, used: Option<Footprint>) -> Value {
     let (used_bytes, used_objects) = used.map(|used| (used.bytes, used.objects)).unzip();
     let quota_objects = user
         .quota_bytes
@@ -83,8 +117,8 @@ pub(super) async fn list(console: &Console, options: Options) -> Answer {
     };
     let page = console.read(page).await;
     let Users { users, next, total } = page.map_err(|error| with_group_name(&group, error))?;
-    let rows = stream::iter(&users).map(|user| summary(console, user));
-    let rows: Vec<Value> = rows.buffered(CONCURRENCY).collect().await;
+    let rows = users.iter().zip(footprints(console, &users).await);
+    let rows = Vec::from_iter(rows.map(|(user, used)| row(user, used)));
     let columns = &[
         "name",
         "state",

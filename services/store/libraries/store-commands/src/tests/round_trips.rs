@@ -1,0 +1,77 @@
+//! The calls of the commands that cover many users, buckets or keys.
+
+use super::*;
+use protocol::metadata::User;
+
+/// Users with three buckets each. The first bucket of the first user has functions.
+fn add_users(mock: &MockNode, count: u64) {
+    let user = |number: u64| User {
+        name: format!("user-{number}"),
+        quota_bytes: None,
+        role: None,
+        suspended: false,
+        created_ms: 1,
+        last_login_ms: None,
+        invited_until_ms: None,
+        groups: Vec::new(),
+        buckets: Vec::from_iter((1..=3).map(|at| (String::new(), BucketId(3 * number + at)))),
+    };
+    mock.users.borrow_mut().extend((0..count).map(user));
+}
+
+fn column(rows: &Value, name: &str) -> Vec<u64> {
+    let rows = rows.as_array().unwrap().iter();
+    rows.map(|row| row[name].as_u64().unwrap()).collect()
+}
+
+#[test]
+fn user_list_reads_a_page_of_footprints_in_one_call() {
+    run(async {
+        let mock = MockNode::new();
+        add_users(&mock, 500);
+        let listed = json(&console(&mock), &["user", "list", "--limit", "500"]).await;
+        let used = column(&listed["users"], "used_bytes");
+        assert_eq!((used[0], &used[1..]), (8_000, &[6_000; 499][..]));
+        // The users, two pages of their buckets, and the functions of the first page.
+        assert_eq!(mock.call_count.get(), 4);
+    });
+}
+
+#[test]
+fn user_list_has_footprints_beside_an_earlier_release() {
+    run(async {
+        let mock = MockNode::new();
+        mock.has_member_before_0_4.set(true);
+        add_users(&mock, 2);
+        let listed = json(&console(&mock), &["user", "list"]).await;
+        assert_eq!(column(&listed["users"], "used_bytes"), [6_000; 2]);
+    });
+}
+
+#[test]
+fn bucket_details_have_the_last_change_of_the_batched_read() {
+    run(async {
+        let console = console(&MockNode::new());
+        for bucket in ["photos", "music"] {
+            text(&console, &["bucket", "create", bucket]).await;
+        }
+        // The mock does not answer `GetLastChange`.
+        let listed = json(&console, &["bucket", "list", "--details"]).await;
+        assert_eq!(column(&listed["buckets"], "changed_ms"), [7; 2]);
+    });
+}
+
+#[test]
+fn explain_looks_up_keys_concurrently() {
+    run(async {
+        let mock = MockNode::new();
+        let console = console(&mock);
+        text(&console, &["bucket", "create", "photos"]).await;
+        for number in 0..8 {
+            text(&console, &["key", "create", &format!("key-{number}")]).await;
+        }
+        mock.largest_batch.set(0);
+        text(&console, &["explain", "photos/cat.jpg"]).await;
+        assert!(mock.largest_batch.get() > 1);
+    });
+}
