@@ -8,7 +8,7 @@ use http::{HeaderMap, Method};
 use protocol::bucket_settings::SettingKind;
 use protocol::functions::{OpenFunction, is_function_name};
 use protocol::metadata::request::{Authorize, GetBucketSetting, ListBuckets};
-use protocol::metadata::{Call, Metadata, Request, scope};
+use protocol::metadata::{BucketId, Call, Metadata, PAGE_MAX, Request, scope};
 use runtime::{Bus, Link};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,8 +18,9 @@ use stored_functions::{BUCKET_PREFIX, FUNCTION_CACHE_TTL, Grant, Manifest, PROGR
 
 /// The maximum number of cached lookups. It is bounded because visitors choose the names.
 const CACHED_MAX: usize = 1_024;
-/// The number of buckets per call. The last page may include buckets without the prefix.
-const PAGE: u32 = 20;
+/// The size of the first page of buckets. It is small, because every node reads it after each
+/// change of the registry.
+const FIRST_PAGE: u32 = 20;
 
 /// One version of a function.
 #[derive(PartialEq, Eq)]
@@ -119,24 +120,55 @@ impl Catalog {
         Ok((grant.bucket == bucket.name).then(|| grant.into()))
     }
 
-    /// All grants.
-    pub(crate) async fn grants(&self) -> Result<Vec<Rc<Grant>>> {
-        let (mut grants, mut after) = (Vec::new(), Some(BUCKET_PREFIX.to_owned()));
-        while after.is_some() {
-            let page = ListBuckets {
-                access_key: None,
-                after: after.take(),
-                limit: PAGE,
-            };
-            for (bucket, _) in self.call_metadata(page).await?.buckets {
-                let Some(name) = bucket.name.strip_prefix(BUCKET_PREFIX) else {
-                    return Ok(grants);
-                };
-                grants.extend(self.grant(name).await?.filter(|grant| grant.bucket == name));
-                after = Some(bucket.name);
+    /// Whether any bucket has a grant.
+    pub(crate) async fn has_grants(&self) -> Result<bool> {
+        let mut after = Some(BUCKET_PREFIX.to_owned());
+        while let Some(position) = after {
+            let page;
+            (page, after) = self.program_page(position).await?;
+            for (_, name) in page {
+                if self.grant(&name).await?.is_some() {
+                    return Ok(true);
+                }
             }
         }
-        Ok(grants)
+        Ok(false)
+    }
+
+    /// The buckets that may hold programs, each with the name of the bucket that they belong to.
+    pub(crate) async fn program_buckets(&self) -> Result<BTreeMap<BucketId, String>> {
+        let (mut all, mut after) = (BTreeMap::new(), Some(BUCKET_PREFIX.to_owned()));
+        while let Some(position) = after {
+            let page;
+            (page, after) = self.program_page(position).await?;
+            all.extend(page);
+        }
+        Ok(all)
+    }
+
+    /// A page of [`Self::program_buckets`], and the position of the next one.
+    async fn program_page(
+        &self,
+        after: String,
+    ) -> Result<(Vec<(BucketId, String)>, Option<String>)> {
+        let page = ListBuckets {
+            access_key: None,
+            limit: if after == BUCKET_PREFIX {
+                FIRST_PAGE
+            } else {
+                PAGE_MAX
+            },
+            after: Some(after),
+        };
+        let (mut found, mut next) = (Vec::new(), None);
+        for (bucket, _) in self.call_metadata(page).await?.buckets {
+            let Some(name) = bucket.name.strip_prefix(BUCKET_PREFIX) else {
+                return Ok((found, None));
+            };
+            found.push((bucket.id, name.to_owned()));
+            next = Some(bucket.name);
+        }
+        Ok((found, next))
     }
 
     /// A number that increases whenever a grant changes.

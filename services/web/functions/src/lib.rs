@@ -6,12 +6,14 @@
 //!
 //! Modules: [`catalog`] finds a function, [`instances`] connects a request to it, and [`process`]
 //! runs one of the [`programs`] in one of the [`sandboxes`]. [`own_bucket`] and [`logs`] serve that
-//! process, [`triggers`] calls functions, and [`store`] is the S3 client.
+//! process, [`triggers`] calls the functions that [`job_search`] finds, and [`store`] is the S3
+//! client.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod catalog;
 mod instances;
+mod job_search;
 mod logs;
 mod own_bucket;
 mod process;

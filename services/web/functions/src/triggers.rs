@@ -5,55 +5,48 @@
 //! the function has responded with 2xx: an event is delivered at least once.
 
 use crate::catalog::Function;
+use crate::job_search::{Job, JobSearch, MINUTE_MS, Trigger};
 use crate::store::{Body, start_http, success_or_missing};
 use crate::{Result, Service, process};
 use bytes::Bytes;
 use events::Duty;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{Method, Request};
 use http_body_util::BodyExt;
 use protocol::functions::{OpenFunction, QUEUE, TRIGGER, is_function_name};
-use protocol::metadata::DELIVERY_DUTY;
 use protocol::metadata::request::{ForgetEvents, NextEvents};
-use std::cell::{Cell, RefCell};
+use protocol::metadata::{DELIVERY_DUTY, Event, EventId};
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
-use stored_functions::{CLOCK, EVENTS, Grant};
+use stored_functions::EVENTS;
 use tokio::net::UnixStream;
 use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, spawn_local};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const MINUTE_MS: u64 = 60_000;
 /// The maximum number of concurrent triggered calls per bucket. The bucket's remaining instances
 /// are reserved for visitors.
 const PER_BUCKET_MAX: usize = 4;
 /// Once this many deliveries to a function have failed, its remaining events wait until the next
 /// minute.
 const FAILURES_MAX: usize = 100;
-/// The number of buckets that are searched for jobs at a time.
-const SEARCHES_MAX: usize = 8;
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Trigger {
-    Event,
-    Clock,
-}
-
-/// A bucket, the name of a function, and why it is called.
-type Job = (String, String, Trigger);
+/// The number of functions whose events are written at a time.
+const WRITERS_MAX: usize = 8;
 
 struct Triggers {
     service: Rc<Service>,
     duty: Duty,
     holds_lease: Rc<Cell<bool>>,
-    /// The grants as of `revision`, each with a semaphore that limits concurrent calls.
-    grants: BTreeMap<String, (Rc<Grant>, Arc<Semaphore>)>,
+    /// Whether any bucket has a grant, as of `revision`.
+    has_grants: bool,
     revision: Option<u64>,
     minute: u64,
-    due: Rc<RefCell<BTreeSet<Job>>>,
+    search: Rc<JobSearch>,
     running: BTreeMap<Job, JoinHandle<()>>,
+    /// Limits the concurrent calls of each bucket with running jobs.
+    permits: BTreeMap<String, Rc<Semaphore>>,
 }
 
 /// Runs until the process exits. `holder` is a random number.
@@ -63,18 +56,19 @@ pub(crate) async fn run(service: Rc<Service>, holder: u64) {
         duty: Duty::new(service.catalog.metadata.clone(), name, holder),
         service,
         holds_lease: Rc::default(),
-        grants: BTreeMap::new(),
+        has_grants: false,
         revision: None,
         minute: runtime::unix_ms() / MINUTE_MS,
-        due: Rc::default(),
+        search: Rc::default(),
         running: BTreeMap::new(),
+        permits: BTreeMap::new(),
     };
     let mut has_failed = false;
     loop {
         let result = triggers.run_iteration().await;
         if let Err(why) = &result
             && !has_failed
-            && !triggers.grants.is_empty()
+            && triggers.has_grants
         {
             runtime::warn!("function events and schedules are paused: {why}");
         }
@@ -89,69 +83,61 @@ impl Triggers {
     /// Returns whether there were events.
     async fn run_iteration(&mut self) -> Result<bool> {
         let minute = runtime::unix_ms() / MINUTE_MS;
-        self.read_grants().await?;
+        self.look_for_grants().await?;
         self.holds_lease
-            .set(!self.grants.is_empty() && self.duty.hold().await?);
+            .set(self.has_grants && self.duty.hold().await?);
         let is_new_minute = std::mem::replace(&mut self.minute, minute) < minute;
         if !self.holds_lease.get() {
             return Ok(false);
         }
         if is_new_minute {
-            self.queue_due_jobs(minute);
+            let (service, search) = (self.service.clone(), self.search.clone());
+            spawn_local(async move { search.run(&*service, minute).await });
         }
         let moved = self.move_events().await;
         self.start_jobs();
         moved
     }
 
-    /// Looks for jobs in the background. Each bucket may need round trips to another home.
-    fn queue_due_jobs(&self, minute: u64) {
-        for first in 0..SEARCHES_MAX.min(self.grants.len()) {
-            let share = self.grants.values().skip(first).step_by(SEARCHES_MAX);
-            let grants = Vec::from_iter(share.map(|(grant, _)| grant.clone()));
-            let (service, due) = (self.service.clone(), self.due.clone());
-            spawn_local(async move {
-                for grant in grants {
-                    match find_jobs(&service, &grant, minute).await {
-                        Ok(jobs) => due.borrow_mut().extend(jobs),
-                        Err(why) => runtime::warn!("cannot list jobs of {}: {why}", grant.bucket),
-                    }
-                }
-            });
-        }
-    }
-
-    async fn read_grants(&mut self) -> Result<()> {
+    async fn look_for_grants(&mut self) -> Result<()> {
         let revision = Some(self.service.catalog.revision().await?);
         if revision != self.revision {
-            let grants = self.service.catalog.grants().await?;
-            let mut old = std::mem::take(&mut self.grants);
-            for grant in grants {
-                let permits = old.remove(&grant.bucket).map(|(_, permits)| permits);
-                let permits = permits.unwrap_or(Semaphore::new(PER_BUCKET_MAX).into());
-                self.grants.insert(grant.bucket.clone(), (grant, permits));
-            }
+            self.has_grants = self.service.catalog.has_grants().await?;
             self.revision = revision;
         }
         Ok(())
     }
 
-    /// Moves one page of events into per-function objects. An event's rule id names its function.
+    /// Moves one page of events into per-function objects.
     async fn move_events(&self) -> Result<bool> {
-        let Service { catalog, store, .. } = &*self.service;
+        let catalog = &self.service.catalog;
         let webhook = QUEUE.into();
         let events = catalog.call_metadata(NextEvents { webhook }).await?.events;
         if events.is_empty() {
             return Ok(false);
         }
         let mut last = BTreeMap::new();
+        last.extend(events.iter().map(|(id, _)| (id.shard, *id)));
+        for_each_function(events, |job, events| self.write_events(job, events)).await?;
+        let (webhook, events) = (QUEUE.into(), last.into_values().collect());
+        catalog
+            .call_metadata(ForgetEvents { webhook, events })
+            .await?;
+        Ok(true)
+    }
+
+    /// Writes the events of one function one by one, so that a running job finds them in order.
+    async fn write_events(&self, job: Job, events: Vec<(EventId, Event)>) -> Result<()> {
+        let Service { catalog, store, .. } = &*self.service;
+        let (bucket, name, _) = &job;
+        let Some(grant) = catalog
+            .grant(bucket)
+            .await?
+            .filter(|_| is_function_name(name))
+        else {
+            return Ok(());
+        };
         for (id, event) in events {
-            last.insert(id.shard, id);
-            let grant = catalog.grant(&event.bucket).await?;
-            let Some(grant) = grant.filter(|_| is_function_name(&event.rule)) else {
-                continue;
-            };
-            let (name, bucket) = (&event.rule, &event.bucket);
             let key = format!("{EVENTS}{name}/{:015}-{:020}", event.at_ms, id.number);
             let message = events::message(&store.region, id, &event);
             let response = store.put(&grant, &key, message.into()).await?;
@@ -161,27 +147,30 @@ impl Triggers {
                     "dropped an event of {bucket}: its functions bucket is full or missing ({status})"
                 );
             } else if success_or_missing(response)?.is_some() {
-                let job = (event.bucket, event.rule, Trigger::Event);
-                self.due.borrow_mut().insert(job);
+                self.search.due.borrow_mut().insert(job.clone());
             }
         }
-        let (webhook, events) = (QUEUE.into(), last.into_values().collect());
-        catalog
-            .call_metadata(ForgetEvents { webhook, events })
-            .await?;
-        Ok(true)
+        Ok(())
     }
 
     /// Starts the jobs that are due. A job that becomes due while it is running waits until that
     /// run has finished.
     fn start_jobs(&mut self) {
         self.running.retain(|_, task| !task.is_finished());
+        self.permits
+            .retain(|_, permits| Rc::strong_count(permits) > 1);
         let is_ready = |job: &Job| !self.running.contains_key(job);
-        let ready: Vec<_> = self.due.borrow_mut().extract_if(.., is_ready).collect();
+        let ready: Vec<_> = self
+            .search
+            .due
+            .borrow_mut()
+            .extract_if(.., is_ready)
+            .collect();
         for job in ready {
-            let Some((_, permits)) = self.grants.get(&job.0).cloned() else {
-                continue;
-            };
+            let permits = self.permits.entry(job.0.clone());
+            let permits = permits
+                .or_insert_with(|| Semaphore::new(PER_BUCKET_MAX).into())
+                .clone();
             let (service, holds_lease) = (self.service.clone(), self.holds_lease.clone());
             let key = job.clone();
             let task = spawn_local(async move {
@@ -195,21 +184,19 @@ impl Triggers {
     }
 }
 
-/// The jobs of one bucket that are due in `minute`, counted since 1970.
-async fn find_jobs(service: &Service, grant: &Grant, minute: u64) -> Result<Vec<Job>> {
-    let waiting = service.store.list(grant, EVENTS).await?.into_iter();
-    let mut jobs: Vec<_> = waiting
-        .map(|name| (grant.bucket.clone(), name, Trigger::Event))
-        .collect();
-    for name in service.store.list(grant, CLOCK).await? {
-        let text = service.store.read(grant, &format!("{CLOCK}{name}")).await?;
-        let text = String::from_utf8_lossy(text.as_deref().unwrap_or_default());
-        let every_ms = protocol::units::duration_ms(text.trim_start_matches('\u{feff}').trim());
-        if every_ms.is_some_and(|every_ms| (minute * MINUTE_MS).is_multiple_of(every_ms)) {
-            jobs.push((grant.bucket.clone(), name, Trigger::Clock));
-        }
+/// Calls `write` with the events of each function, for several functions at a time. An event's rule
+/// id names its function.
+async fn for_each_function<F: Future<Output = Result<()>>>(
+    events: Vec<(EventId, Event)>,
+    write: impl Fn(Job, Vec<(EventId, Event)>) -> F,
+) -> Result<()> {
+    let mut by_job: BTreeMap<Job, Vec<_>> = BTreeMap::new();
+    for (id, event) in events {
+        let job = (event.bucket.clone(), event.rule.clone(), Trigger::Event);
+        by_job.entry(job).or_default().push((id, event));
     }
-    Ok(jobs)
+    let writes = stream::iter(by_job).map(|(job, events)| write(job, events));
+    writes.buffer_unordered(WRITERS_MAX).try_collect().await
 }
 
 async fn run_job(
@@ -281,5 +268,38 @@ async fn call(
     match response.status() {
         status if status.is_success() => Ok(()),
         status => Err(format!("the function returned {status}").into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use protocol::metadata::EventKind;
+    use std::cell::RefCell;
+
+    #[test]
+    fn functions_get_their_events_concurrently_and_in_order() {
+        let event = |number: u64| {
+            let event = Event {
+                kind: EventKind::Put,
+                rule: "job".into(),
+                bucket: format!("bucket-{:02}", number % 20),
+                key: String::new(),
+                version: None,
+                created: None,
+                at_ms: 1,
+            };
+            (EventId { shard: 0, number }, event)
+        };
+        let started = RefCell::new(Vec::new());
+        let writes = for_each_function((0..40).map(event).collect(), |_, events| {
+            let numbers = Vec::from_iter(events.iter().map(|(id, _)| id.number));
+            started.borrow_mut().push(numbers);
+            std::future::pending()
+        });
+        assert!(writes.now_or_never().is_none());
+        let expected = (0..WRITERS_MAX as u64).map(|first| vec![first, first + 20]);
+        assert_eq!(started.take(), Vec::from_iter(expected));
     }
 }
