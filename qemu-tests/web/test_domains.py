@@ -8,7 +8,7 @@ import pytest
 from console import command
 from domains import hosting
 from guests import HTTPD, image, install
-from home import wait_until
+from home import Home, wait_until
 from logins import new_user
 from outside import DOMAIN
 from samples import refused
@@ -25,8 +25,8 @@ def world():
 class SiteOwner:
     """A user with a public site, whose page is the site's name."""
 
-    def __init__(self, home):
-        self.home, self.name = home, f"user{next(NUMBERS)}"
+    def __init__(self, home, prefix="user"):
+        self.home, self.name = home, f"{prefix}{next(NUMBERS)}"
         self.session = new_user(home, self.name)
         self.s3 = home.client(self.session)
         self.site = self.publish(f"{self.name}-site")
@@ -93,6 +93,39 @@ def test_proved_domain_serves_the_site_with_a_certificate(world):
     assert "no domain" in ana.error("domain", "remove", domain)
     ana.add(domain)
     assert "holds another proof" in ana.error("domain", "verify", domain)
+
+
+def test_longest_domain_is_proved_served_and_restored(world, tmp_path):
+    # With this user's name, the domain does not fit in the name of a vault entry.
+    home, ana = world.home, SiteOwner(world.home, "u" * 30)
+    parent = f"{'b' * 63}.{'c' * 63}.{'d' * 56}.test"
+    domain = f"xn--caf-dma{'a' * 52}.{parent}"
+    assert len(domain) == 253 and "253" in ana.error("domain", "add", f"{domain}s", "--site", ana.site)
+    with refused("InvalidBucketName", 400):
+        home.s3.list_objects_v2(Bucket=domain)
+    records = ana.add(domain)
+    assert records[0]["name"] == f"_trousseau.{parent}"
+    world.create_records(records)
+    ana.run("domain", "verify", domain)
+    assert ana.wait_for_certificate("valid")["domain"] == domain
+    assert world.visit(domain) == (200, ana.site.encode())
+    with refused("InvalidBucketName", 400):
+        home.s3.create_bucket(Bucket=domain)
+
+    (tmp_path / "site").mkdir()
+    (tmp_path / "site/index.html").write_text("draft")
+    preview = home.run_json("site", "deploy", tmp_path / "site", "--site", domain, "--preview", "1d")
+    assert f"//{preview['id']}--{ana.site}.{DOMAIN}" in preview["url"]
+    assert world.visit(f"{preview['id']}--{ana.site}.{DOMAIN}") == (200, b"draft")
+
+    home.run_json("backup", tmp_path / "backup")
+    with Home.start(web_domains=[]) as new:
+        new.run_json("restore", tmp_path / "backup", "--with-keys")
+        assert new.visit(domain, "/")[::2] == (200, ana.site.encode())
+        (row,) = new.run_json("domain", "list", "--search", parent)
+        assert (row["proof"], row["certificate"]) == ("verified", "valid")
+    ana.run("domain", "remove", domain)
+    assert world.visit(domain)[0] == 404 and ana.run("domain", "list") == []
 
 
 def test_only_a_new_proof_takes_a_domain_over(world):

@@ -5,7 +5,7 @@ use protocol::metadata::request::{Authorize, GetBucketSetting};
 use protocol::metadata::{Bucket, Metadata};
 use runtime::Link;
 use s3_wire::hosts::{HostService, KnownHosts};
-use s3_wire::names::check_bucket_name;
+use s3_wire::names::check_name_or_alias;
 use s3_wire::policy::{Policy, PolicyOwner};
 use s3_wire::settings::PublicAccessBlock;
 use std::cell::RefCell;
@@ -64,7 +64,7 @@ impl Hosts {
     }
 
     async fn find(&self, name: &str) -> Result<Option<(Bucket, AccessDocuments)>, String> {
-        if check_bucket_name(name).is_err() {
+        if check_name_or_alias(name).is_err() {
             return Ok(None);
         }
         let request = Authorize {

@@ -9,7 +9,7 @@ use crate::proxy::Server;
 use object_http::worker::Worker;
 use protocol::bucket_settings::{SettingKind, SettingKinds};
 use s3_wire::hosts::{HostService, KnownHosts};
-use s3_wire::names::check_bucket_name;
+use s3_wire::names::check_name_or_alias;
 use std::sync::OnceLock;
 
 /// The host names by which `https` routes.
@@ -25,7 +25,7 @@ pub(crate) async fn is_own_site(worker: &Worker, host: &str) -> bool {
     if Server::find(&site).is_some() || find_preview(worker, &site).await.is_some() {
         return true;
     }
-    if check_bucket_name(&site).is_err() {
+    if check_name_or_alias(&site).is_err() {
         return false;
     }
     let is_site =

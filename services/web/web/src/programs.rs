@@ -20,7 +20,7 @@ pub(crate) fn name_in(path: &str) -> Option<&str> {
 
 /// The kinds of a bucket's settings, if it may have functions.
 pub(crate) async fn settings(worker: &Worker, bucket: &str, fresh: bool) -> Option<SettingKinds> {
-    s3_wire::names::check_bucket_name(bucket).ok()?;
+    s3_wire::names::check_name_or_alias(bucket).ok()?;
     let (cache, bucket) = (&worker.credentials, Some(bucket));
     let entry = match cache.cached(None, bucket).filter(|_| !fresh) {
         Some(entry) => entry,

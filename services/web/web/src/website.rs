@@ -7,7 +7,7 @@ use object_http::worker::Worker;
 use protocol::metadata::MetadataError;
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::headers::single;
-use s3_wire::names::{check_bucket_name, split_host};
+use s3_wire::names::{check_name_or_alias, split_host};
 use s3_wire::settings::WebsiteConfiguration;
 use std::rc::Rc;
 
@@ -54,7 +54,7 @@ impl Website {
     /// `NoSuchBucket`, `NoSuchWebsiteConfiguration`.
     pub(crate) async fn find(worker: &Worker, name: &str, fresh: bool) -> Result<Self, S3Error> {
         let missing = |code| S3Error::new(code).and("BucketName", name);
-        if check_bucket_name(name).is_err() {
+        if check_name_or_alias(name).is_err() {
             return Err(missing(ErrorCode::NoSuchBucket));
         }
         let (cache, metadata) = (&worker.credentials, &worker.metadata);

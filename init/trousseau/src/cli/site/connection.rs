@@ -38,7 +38,7 @@ pub(super) struct Connection<'a> {
 struct Deploys(Bucket);
 
 fn site_name(name: &str) -> Result<String> {
-    let checked = s3_wire::names::check_bucket_name(name);
+    let checked = s3_wire::names::check_name_or_alias(name);
     checked.map(|()| name.into()).map_err(|error| error.message)
 }
 

@@ -20,7 +20,7 @@ use protocol::metadata::{
 use s3_wire::acl::BucketAcl;
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::headers::{EXPECTED_OWNER, EXPECTED_SOURCE_OWNER, single};
-use s3_wire::names::check_bucket_name;
+use s3_wire::names::{check_bucket_name, check_name_or_alias};
 use s3_wire::policy::Policy;
 use s3_wire::sigv4::Verified;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -78,7 +78,7 @@ pub async fn admit(
     let bucket_name = bucket_name.filter(|_| required != RequiredRight::Identity);
     // Metadata is not asked about an invalid name. The request still fails, but only after its
     // signature is verified.
-    let valid_name = bucket_name.filter(|name| check_bucket_name(name).is_ok());
+    let valid_name = bucket_name.filter(|name| check_name_or_alias(name).is_ok());
     let cached = worker
         .credentials
         .cached(authentication.access_key(), valid_name);
@@ -141,7 +141,8 @@ async fn evaluate(
     let verified = authentication.verify(authorized, parsed)?;
     let bucket_name = parsed.resource.bucket.as_deref();
     let bucket_name = bucket_name.filter(|_| required != RequiredRight::Identity);
-    if let Some(name) = bucket_name {
+    // Only an existing alias is exempt from S3's rules for names.
+    if let Some(name) = bucket_name.filter(|_| authorized.bucket.is_none()) {
         check_bucket_name(name)?;
     }
     check(authorized, bucket_name, required, &Target::Request, parsed).await?;
@@ -479,9 +480,12 @@ impl Admission {
         required: RequiredRight,
         target: Target,
     ) -> Result<Rc<Bucket>, S3Error> {
-        check_bucket_name(name)?;
+        check_name_or_alias(name)?;
         let worker = &self.worker;
         let check = async |authorized: &Authorized| {
+            if authorized.bucket.is_none() {
+                check_bucket_name(name)?;
+            }
             check(authorized, Some(name), required, &target, &self.parsed).await?;
             check_owner(authorized, &self.parsed, EXPECTED_SOURCE_OWNER)
         };

@@ -13,7 +13,7 @@ use protocol::bucket_settings::SettingKind;
 use protocol::metadata::MetadataError;
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::headers::single;
-use s3_wire::names::check_bucket_name;
+use s3_wire::names::check_name_or_alias;
 use s3_wire::settings::{Preflight, VARY};
 
 /// Handles an OPTIONS request with the bucket's current rules. Needs no signature, because browsers
@@ -33,7 +33,7 @@ pub async fn preflight(parsed: &ParsedRequest) -> Result<Response, S3Error> {
         S3Error::with(ErrorCode::AccessForbidden, message)
     };
     let bucket = parsed.resource.bucket.as_deref().unwrap_or_default();
-    if check_bucket_name(bucket).is_err() {
+    if check_name_or_alias(bucket).is_err() {
         return Err(forbidden("Bucket not found"));
     }
     let rules = match parsed.worker.setting(bucket, true, &CORS).await {
@@ -71,7 +71,7 @@ pub async fn add(parsed: &ParsedRequest, response: &mut Response) {
         return;
     };
     let Ok(origin) = origin.to_str() else { return };
-    if check_bucket_name(bucket).is_err() {
+    if check_name_or_alias(bucket).is_err() {
         return;
     }
     let rules = parsed.worker.setting(bucket, false, &CORS).await;

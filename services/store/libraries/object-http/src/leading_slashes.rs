@@ -6,7 +6,7 @@ use protocol::bucket_settings::SettingKind;
 use protocol::metadata::MetadataError;
 use protocol::metadata::request::GetObject;
 use s3_wire::error::S3Error;
-use s3_wire::names::check_bucket_name;
+use s3_wire::names::check_name_or_alias;
 
 /// Replaces `key` with the key that it refers to. An object or a delete marker with the exact key
 /// takes precedence. Call this before any access check, so that policies see the resolved key.
@@ -16,7 +16,7 @@ use s3_wire::names::check_bucket_name;
 pub async fn resolve(worker: &Worker, bucket: &str, key: &mut String) -> Result<(), S3Error> {
     let rest = key.trim_start_matches('/');
     if (1..key.len()).contains(&rest.len())
-        && check_bucket_name(bucket).is_ok()
+        && check_name_or_alias(bucket).is_ok()
         && Box::pin(is_alias(worker, bucket, key)).await?
     {
         *key = rest.to_owned();

@@ -106,7 +106,7 @@ impl Bucket {
         agent: impl FnOnce(&str) -> Result<Agent>,
     ) -> Result<Self> {
         let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
-        s3_wire::names::validate_bucket_name(bucket)
+        s3_wire::names::validate_name_or_alias(bucket)
             .map_err(with_context(format!("s3://{path}")))?;
         let prefix = match prefix.trim_matches('/') {
             "" => String::new(),

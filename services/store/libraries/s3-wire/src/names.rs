@@ -7,6 +7,10 @@ use crate::query::decode;
 
 /// The maximum size in bytes of an object key.
 pub const KEY_BYTES_MAX: usize = 1024;
+/// The maximum size in bytes of a domain name in text form (RFC 1035, 2.3.4).
+pub const DOMAIN_BYTES_MAX: usize = 253;
+/// The maximum size in bytes of one label of a domain name.
+pub const LABEL_BYTES_MAX: usize = 63;
 
 /// An invalid bucket name, and the rule that it breaks.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -14,6 +18,14 @@ pub const KEY_BYTES_MAX: usize = 1024;
 pub struct InvalidBucketName {
     name: String,
     rule: &'static str,
+}
+
+impl InvalidBucketName {
+    fn into_s3_error(self) -> S3Error {
+        let code = ErrorCode::InvalidBucketName;
+        let message = format!("{} The {self}.", code.default_message());
+        S3Error::with(code, message).and("BucketName", self.name)
+    }
 }
 
 /// Checks a bucket name against AWS's rules for general purpose buckets.
@@ -47,11 +59,38 @@ pub fn validate_bucket_name(name: &str) -> Result<(), InvalidBucketName> {
 /// # Errors
 /// `InvalidBucketName` with AWS's message, followed by the name and the rule.
 pub fn check_bucket_name(name: &str) -> Result<(), S3Error> {
-    validate_bucket_name(name).map_err(|error| {
-        let code = ErrorCode::InvalidBucketName;
-        let message = format!("{} The {error}.", code.default_message());
-        S3Error::with(code, message).and("BucketName", name)
-    })
+    validate_bucket_name(name).map_err(InvalidBucketName::into_s3_error)
+}
+
+/// Checks a name that can refer to an existing bucket. An alias is a bucket name or a domain name.
+pub fn validate_name_or_alias(name: &str) -> Result<(), InvalidBucketName> {
+    match validate_bucket_name(name) {
+        Err(_) if is_domain_name(name) => Ok(()),
+        Err(error) if name.len() > LABEL_BYTES_MAX && name.contains('.') => {
+            let rule = "must be a domain name in lower case, with at most 253 characters and at most 63 between two dots";
+            Err(InvalidBucketName { rule, ..error })
+        }
+        result => result,
+    }
+}
+
+/// [`validate_name_or_alias`] for an S3 request, with the error of [`check_bucket_name`].
+pub fn check_name_or_alias(name: &str) -> Result<(), S3Error> {
+    validate_name_or_alias(name).map_err(InvalidBucketName::into_s3_error)
+}
+
+/// Whether `name` is a host name in lower case (RFC 1123, 2.1), with at least two labels.
+pub fn is_domain_name(name: &str) -> bool {
+    let is_label = |label: &str| {
+        let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
+        (1..=LABEL_BYTES_MAX).contains(&label.len())
+            && label.trim_matches('-') == label
+            && label.bytes().all(is_allowed)
+    };
+    name.len() <= DOMAIN_BYTES_MAX
+        && name.contains('.')
+        && name.split('.').all(is_label)
+        && name.parse::<std::net::Ipv4Addr>().is_err()
 }
 
 /// Checks an object key: 1 to [`KEY_BYTES_MAX`] bytes. Its type guarantees UTF-8.
@@ -205,6 +244,26 @@ mod tests {
     )]
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn any_domain_name_is_an_alias_but_not_a_bucket_name() {
+        let longest = format!("{0}.{0}.{0}.{1}", "a".repeat(63), "b".repeat(61));
+        for name in [longest.as_str(), "xn--caf-dma.example"] {
+            assert!(validate_name_or_alias(name).is_ok(), "{name}");
+            assert!(validate_bucket_name(name).is_err(), "{name}");
+        }
+        for bad in [
+            &format!("{longest}b"),
+            &format!("{}.net", "a".repeat(64)),
+            &longest.replace('b', "B"),
+            &"a".repeat(64),
+            "xn--abc",
+            "192.0.2.1",
+            "a..net",
+        ] {
+            assert!(validate_name_or_alias(bad).is_err(), "{bad}");
+        }
+    }
 
     #[test]
     fn bucket_names_follow_the_rules_of_aws() {

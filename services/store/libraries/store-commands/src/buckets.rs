@@ -275,7 +275,8 @@ async fn delete(console: &Console, name: &str) -> Answer {
 }
 
 async fn add_alias(console: &Console, name: &str, alias: &str) -> Answer {
-    check_name(alias)?;
+    s3_wire::names::validate_name_or_alias(alias)
+        .map_err(|error| CommandError::Failed(error.to_string()))?;
     let request = request::AddAlias {
         name: name.into(),
         alias: alias.into(),

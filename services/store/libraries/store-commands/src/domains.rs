@@ -13,12 +13,13 @@ mod verification;
 pub(crate) use claims::delete_claims_of;
 
 use crate::access_keys::authorize;
-use crate::{buckets, caller, publish, reserved_names};
+use crate::{buckets, caller, publish, reserved_names, site_owners};
 use claims::Claim;
 use command_syntax::{Audience, admin, admin_unaudited};
 use console::Console;
 use console::report::{Answer, CommandError, Report, done};
 use protocol::metadata::{ALIASES_MAX, Bucket, request, user_id};
+use s3_wire::names::validate_bucket_name;
 use serde_json::json;
 
 /// The maximum number of domains of one user, verified or not.
@@ -95,8 +96,16 @@ async fn managed_site(console: &Console, site: &str) -> Result<Bucket, CommandEr
     Ok(buckets::find(console, site).await?.0)
 }
 
-/// Checks that this node can serve the domain, and that it is not one of the cluster's own hosts.
+/// Checks that the cluster can serve the domain, and that it is not one of its own hosts.
 async fn check_available(console: &Console, domain: &str) -> Result<(), CommandError> {
+    // Metadata would refuse only the last step, after the owner has created the DNS records.
+    if validate_bucket_name(domain).is_err()
+        && let Some(old) = site_owners::member_before_0_4(console).await
+    {
+        return fail(format!(
+            "node {old} serves only domains that are valid bucket names, with at most 63 characters. Its operator must upgrade it to release 0.4 first"
+        ));
+    }
     if !publish::address().is_some_and(|address| address.is_public) {
         return fail(
             "this node is not set up for visitors from the internet. Its operator must start it \

@@ -81,6 +81,7 @@ impl PublicAddress {
         Addresses {
             subdomain,
             own_domain,
+            bucket: None,
         }
     }
 }

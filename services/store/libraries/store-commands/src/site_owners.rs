@@ -78,19 +78,23 @@ async fn obstacle(
             "the bucket {name} is a web site; choose another name, or run `trousseau bucket website {name} --none`"
         ))
     } else if options.replicated && kinds.has(SettingKind::SitePassword) {
-        let mut members = console::status::members(console).await.into_iter();
-        let old = members.find(|one| {
-            one.state != MemberState::Left && release::of_version(&one.version) < release::V0_4
-        });
-        old.map(|old| {
+        member_before_0_4(console).await.map(|old| {
             format!(
-                "{} may serve it without its password; start that node with release 0.4 first",
-                old.name
+                "{old} may serve it without its password; start that node with release 0.4 first"
             )
         })
     } else {
         None
     })
+}
+
+/// The name of a member that is known to run a release before 0.4.
+pub(crate) async fn member_before_0_4(console: &Console) -> Option<String> {
+    let mut members = console::status::members(console).await.into_iter();
+    let old = members.find(|one| {
+        one.state != MemberState::Left && release::of_version(&one.version) < release::V0_4
+    });
+    old.map(|old| old.name)
 }
 
 /// Whether a bucket has functions, pages or redirects. `site password --create` makes a site that

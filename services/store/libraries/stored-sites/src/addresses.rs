@@ -2,11 +2,14 @@
 
 use crate::{Deploy, ID_DIGITS};
 use s3_wire::hosts::is_public;
+use s3_wire::names::LABEL_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 /// Separates the id from the site's name in the host name of a preview. Together they form one DNS
 /// label, so that a wildcard certificate covers it.
 const PREVIEW_SEPARATOR: &str = "--";
+/// The longest name of a site that fits in that label.
+const PREVIEWED_NAME_BYTES_MAX: usize = LABEL_BYTES_MAX - ID_DIGITS - PREVIEW_SEPARATOR.len();
 
 /// Where a node serves web sites: URLs in which `*` stands for the site's name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -15,9 +18,19 @@ pub struct Addresses {
     pub subdomain: Option<String>,
     /// The URL pattern for a site whose name is a public host name.
     pub own_domain: Option<String>,
+    /// The name of the site's bucket. Previews use it in place of an alias that is too long.
+    pub bucket: Option<String>,
 }
 
 impl Addresses {
+    /// The addresses for the site of one bucket.
+    pub fn for_bucket(&self, name: &str) -> Self {
+        Self {
+            bucket: Some(name.into()),
+            ..self.clone()
+        }
+    }
+
     /// The address of a site.
     pub fn of_site(&self, site: &str) -> Option<String> {
         let own_domain = self.own_domain.as_ref().filter(|_| is_public(site));
@@ -29,6 +42,9 @@ impl Addresses {
         if deploy.expires_ms.is_none() {
             return self.of_site(site);
         }
+        let is_too_long = site.len() > PREVIEWED_NAME_BYTES_MAX;
+        let bucket = self.bucket.as_deref().filter(|_| is_too_long);
+        let site = bucket.unwrap_or(site);
         // Always a subdomain, because `ID--example.org` belongs to somebody else.
         let name = format!("{}{PREVIEW_SEPARATOR}{site}", deploy.id);
         Some(self.subdomain.as_ref()?.replace('*', &name))

@@ -84,6 +84,14 @@ impl Service {
             let why = "nodes before release 0.4 do not support this setting: upgrade them first";
             return Err(unavailable(why));
         }
+        if let Operation::Change(Change::AddAlias { alias, .. }) = &call.operation
+            && s3_wire::names::validate_bucket_name(alias).is_err()
+            && !self.proposer.all_support(release::V0_4)
+        {
+            return Err(MetadataError::Refused(format!(
+                "nodes before release 0.4 cannot serve {alias}, because it is not a valid bucket name: upgrade them first"
+            )));
+        }
         if self.needs_local_fallback(&call.operation) {
             return Ok(self.list_upload_entries(scope, call).await);
         }

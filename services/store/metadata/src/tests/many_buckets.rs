@@ -3,7 +3,7 @@
 use super::*;
 use protocol::functions::PROGRAMS_QUOTA;
 use protocol::metadata::request::{
-    CreateUpload, DeleteBucket, GetBucketStates, GetFootprint, GetLastChange, GetTotals,
+    AddAlias, CreateUpload, DeleteBucket, GetBucketStates, GetFootprint, GetLastChange, GetTotals,
     GetTriggerStates, ListBuckets, SetQuota, StartJournal,
 };
 use protocol::metadata::{BucketState, Footprint, StateDetail, Totals};
@@ -118,6 +118,25 @@ fn usage_is_listed_beside_nodes_of_release_0_3() {
         };
         let listed = answer.result.and_then(ListBuckets::unpack).unwrap();
         assert_eq!(listed.buckets[1].1.objects, 1);
+    });
+}
+
+#[test]
+fn long_alias_is_refused_beside_nodes_of_release_0_3() {
+    World::run(2, 2, |world| async move {
+        world.create_cluster(3).await;
+        world.bucket("n1", "blog").await;
+        let leader = world.leader(0).unwrap();
+        let alias = |label: &str| AddAlias {
+            name: "blog".into(),
+            alias: format!("{label}.example.net"),
+        };
+        world.get(&leader, alias(&"a".repeat(63))).await;
+        let service = world.node(&leader).parts.service.clone();
+        service.proposer.peer_links().assume_release(release::V0_3);
+        world.get(&leader, alias("www")).await;
+        let refused = world.call(&leader, alias(&"b".repeat(63))).await;
+        assert!(matches!(refused, Err(MetadataError::Refused(why)) if why.contains("0.4")));
     });
 }
 

@@ -27,9 +27,10 @@ const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(600);
 pub(super) async fn describe(request: &Request<'_>) -> Result<Response, S3Error> {
     check_right(request).await?;
     let admission = &request.admission;
-    let programs = protocol::functions::bucket_for(&admission.bucket()?.name);
+    let name = &admission.bucket()?.name;
+    let programs = protocol::functions::bucket_for(name);
     json(&Description {
-        addresses: request.site_addresses.clone(),
+        addresses: request.site_addresses.for_bucket(name),
         is_website: admission.has_setting(SettingKind::Website),
         is_public: admission
             .bucket_policy()
@@ -102,7 +103,9 @@ async fn run(request: &Request<'_>, task: Task, share: Share) -> Result<Response
         calls,
     });
     let outcome = site_store::serve(request, receiver).await?;
-    json(&outcome.to_json(request.bucket_name(), request.site_addresses))
+    let name = &request.admission.bucket()?.name;
+    let addresses = request.site_addresses.for_bucket(name);
+    json(&outcome.to_json(request.bucket_name(), &addresses))
 }
 
 /// PutBucketSitePassword: the body is the hash, so the password itself is never sent.

@@ -1,13 +1,16 @@
 //! The claims of domains, in the vault as `domain/USER/CREATED/DOMAIN`. The time at which the user
 //! was created keeps a restore from giving a claim to another user of the same name. Claims without
-//! a user are named `domain//DOMAIN`.
+//! a user are named `domain//DOMAIN`. A domain that does not fit in the name is replaced by its hash.
 
 use crate::access_keys::authorize;
 use crate::{caller, random, users, vault};
 use console::Console;
 use console::report::CommandError;
-use protocol::metadata::{Bucket, MetadataError, User, VaultEntry, VaultSecret, request, user_id};
+use protocol::metadata::{
+    Bucket, MetadataError, User, VAULT_NAME_BYTES_MAX, VaultEntry, VaultSecret, request, user_id,
+};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 const PREFIX: &str = "domain/";
 /// The beginning of every proof.
@@ -42,6 +45,13 @@ async fn prefix_of(console: &Console, user: Option<&str>) -> Result<String, Comm
     })
 }
 
+fn entry_name(prefix: String, domain: &str) -> String {
+    match prefix.len() + domain.len() <= VAULT_NAME_BYTES_MAX {
+        true => prefix + domain,
+        false => prefix + &hex::encode(Sha256::digest(domain)),
+    }
+}
+
 fn new_proof() -> Result<String, CommandError> {
     let token: [u8; 16] = random::bytes()?;
     Ok(format!("{PROOF_PREFIX}{}", hex::encode(token)))
@@ -62,7 +72,7 @@ impl Claim {
         domain: &str,
     ) -> Result<Self, CommandError> {
         Ok(Self {
-            entry_name: prefix_of(console, user.as_deref()).await? + domain,
+            entry_name: entry_name(prefix_of(console, user.as_deref()).await?, domain),
             user,
             domain: domain.into(),
             site: String::new(),

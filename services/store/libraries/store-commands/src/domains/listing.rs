@@ -1,11 +1,11 @@
 //! `domain list`: each domain with its DNS records, and the state of its proof and certificate.
 
 use super::claims::Claim;
+use super::name::proof_record;
 use super::{fail, holder_of, managed_site};
 use crate::{certificates, publish, reach};
 use console::Console;
 use console::report::{Answer, CommandError, Report};
-use protocol::resolver::PROOF_LABEL;
 use s3_wire::hosts::is_public;
 use serde::Serialize;
 use serde_json::json;
@@ -77,7 +77,7 @@ impl Row {
         let mut row = Self::of_domain(console, &claim.domain, &claim.site, targets).await?;
         let proof = Record {
             kind: "TXT",
-            name: format!("{PROOF_LABEL}.{}", claim.domain),
+            name: proof_record(&claim.domain),
             value: claim.proof.clone(),
         };
         row.records.insert(0, proof);

@@ -2,6 +2,7 @@
 
 use super::claims::{Claim, PROOF_PREFIX};
 use super::listing::{self, CertificateState, Row};
+use super::name::{proof_parent, proof_record};
 use super::rate_limit::RateLimit;
 use super::{attach, check_available, check_room, detach, fail, holder_of, managed_site};
 use crate::{buckets, caller, certificates, publish};
@@ -9,7 +10,7 @@ use console::Console;
 use console::report::{Answer, CommandError, done, format_duration_up};
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::Bucket;
-use protocol::resolver::{DomainProofs, FindProofs, PROOF_LABEL};
+use protocol::resolver::{DomainProofs, FindProofs};
 use protocol::wire::Conversation;
 use serde_json::json;
 use std::cell::RefCell;
@@ -89,7 +90,7 @@ async fn proved<'a>(
 ) -> Result<Vec<&'a Claim>, CommandError> {
     admit(&LOOKUPS, "checks")?;
     let call = FindProofs {
-        domain: domain.into(),
+        domain: proof_parent(domain).into(),
     };
     let texts = console.call::<DomainProofs>("resolver", DomainProofs::NAME, &call);
     let texts = texts.await?.or_else(|why| {
@@ -108,7 +109,7 @@ async fn proved<'a>(
     if !proved.is_empty() {
         return Ok(proved);
     }
-    let record = format!("{PROOF_LABEL}.{domain}");
+    let record = proof_record(domain);
     let problem = match texts.iter().any(|text| text.starts_with(PROOF_PREFIX)) {
         _ if texts.is_empty() => format!("{record} has no TXT record yet. Create one with"),
         true => format!("the TXT record of {record} holds another proof. Change it to"),

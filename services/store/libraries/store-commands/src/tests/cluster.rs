@@ -56,6 +56,19 @@ fn member_takes_precedence_over_a_former_node_with_its_name() {
 }
 
 #[test]
+fn long_domain_is_refused_while_a_member_runs_an_old_release() {
+    run(async {
+        let mock = MockNode::new();
+        let console = console(&mock);
+        add_two_nodes(&mock);
+        let domain = format!("{}.example.net", "a".repeat(63));
+        let add = ["domain", "add", &domain, "--site", "blog"];
+        let (status, why) = run_command(&console, &add, false).await;
+        assert!(status == 1 && why.contains("node n2 serves only"), "{why}");
+    });
+}
+
+#[test]
 fn status_of_a_cluster_begins_with_risk_and_advice() {
     run(async {
         let mock = MockNode::new();
