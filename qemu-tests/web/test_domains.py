@@ -152,6 +152,17 @@ def test_only_a_new_proof_takes_a_domain_over(world):
     assert "holds another proof" in seller.error("domain", "verify", domain)
 
 
+def test_long_list_shows_the_same_state_as_a_short_one(world):
+    ana = SiteOwner(world.home)
+    world.create_records(ana.add("listed.test"))
+    ana.run("domain", "verify", "listed.test")
+    row = ana.wait_for_certificate("valid")
+    for number in range(50):
+        world.home.run_json("domain", "add", f"host{number}.many.test", "--site", ana.site)
+    listed = world.home.run_json("domain", "list", "--site", ana.site)
+    assert [one["proof"] for one in listed[:-1]] == ["pending"] * 50 and listed[-1] == row
+
+
 def test_shared_site_does_not_give_its_domain_away(world):
     ana, ben, domain = SiteOwner(world.home), SiteOwner(world.home), "shared.test"
     world.create_records(ana.add(domain))

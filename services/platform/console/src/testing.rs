@@ -23,7 +23,7 @@ use protocol::membership::{Member, MemberState, Membership, MembershipAnswer, Me
 use protocol::metadata::{
     AccessKey, Answer, ArrangementReport, Bucket, BucketId, BucketState, BucketUsage, Call, Change,
     Footprint, LayoutReport, Metadata, MetadataError, NodeShare, Operation, Reply, Rights, Shard,
-    StateDetail, User, UserRead, Versioning,
+    StateDetail, User, UserRead, VaultEntry, Versioning,
 };
 use protocol::roles::Role;
 use protocol::schedule::ScheduleReport;
@@ -90,6 +90,7 @@ pub async fn json(console: &Console, words: &[&str]) -> Value {
 
 /// The number of rows per page. It is small, so that tests read several pages.
 const PAGE: usize = 5;
+const VAULT_PAGE: usize = 200;
 
 /// Two members and two former members, one of which has the same name as a current member.
 fn roster() -> Roster {
@@ -210,6 +211,8 @@ pub struct MockNode {
     pub users: RefCell<Vec<User>>,
     /// Another member runs an earlier release.
     pub has_member_before_0_4: Cell<bool>,
+    /// The entries of the vault, by name.
+    pub vault: RefCell<BTreeMap<String, VaultEntry>>,
     rights: RefCell<BTreeMap<(String, String), Rights>>,
     buckets: RefCell<Vec<String>>,
     services: RefCell<Vec<Service>>,
@@ -484,11 +487,10 @@ impl MockNode {
                 let health = health.unwrap_or_else(|| self::health(&[2, 3]));
                 Ok(Reply::Safety(Box::new(health.into())))
             }
-            Operation::VaultEntry { .. } => Ok(Reply::VaultEntry(None)),
-            Operation::ListVault { .. } => Ok(Reply::VaultEntries {
-                entries: Vec::new(),
-                next: None,
-            }),
+            Operation::VaultEntry { name } => {
+                Ok(Reply::VaultEntry(self.vault.borrow().get(&name).cloned()))
+            }
+            Operation::ListVault { prefix, after, .. } => Ok(self.list_vault(&prefix, after)),
             Operation::GetReplicaProgress { .. } => Ok(Reply::ReplicaProgress(Vec::new())),
             Operation::Clocks => Ok(Reply::Clocks(Vec::new())),
             Operation::CountLeasedReads => Ok(Reply::LeasedReads { count: 0 }),
@@ -610,6 +612,17 @@ impl MockNode {
             keys: keys.into_iter().take(PAGE).map(with_rights).collect(),
             more,
         }
+    }
+
+    fn list_vault(&self, prefix: &str, after: Option<String>) -> Reply {
+        let (vault, after) = (self.vault.borrow(), after.unwrap_or_default());
+        let listed = vault
+            .values()
+            .filter(|one| one.name > after && one.name.starts_with(prefix));
+        let entries = Vec::from_iter(listed.take(VAULT_PAGE).cloned());
+        let last = entries.get(VAULT_PAGE - 1);
+        let next = last.map(|last| last.name.clone());
+        Reply::VaultEntries { entries, next }
     }
 
     fn authorize(&self, name: Option<&str>) -> Reply {

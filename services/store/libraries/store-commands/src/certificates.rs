@@ -4,7 +4,7 @@ use crate::commands::file_content;
 use crate::vault;
 use command_syntax::{admin, inspect};
 use console::Console;
-use console::report::{Answer, CommandError, Report, done, format_duration};
+use console::report::{Answer, CommandError, LongTable, Report, done, format_duration};
 use protocol::metadata::{VaultEntry, VaultSecret, request};
 use s3_wire::dates::{self, LogDate};
 use serde_json::{Value, json};
@@ -16,8 +16,6 @@ use tokio::time::sleep;
 
 /// The polling interval while a certificate is being ordered.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// The maximum number of rows in a list.
-const LISTED_MAX: usize = 5_000;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
@@ -157,21 +155,14 @@ pub(crate) async fn find_for_host(
 }
 
 async fn list(console: &Console, prefix: &str) -> Answer {
-    let (mut rows, mut count) = (Vec::new(), 0);
+    let mut table = LongTable::new(&["host", "source", "valid_until", "next_order", "problem"]);
     vault::each(console, &entry_name(prefix), |entry| {
-        count += 1;
-        if count <= LISTED_MAX {
-            rows.extend(read(entry).as_ref().map(to_json));
+        if let Some(certificate) = read(entry) {
+            table.push(&to_json(&certificate));
         }
     })
     .await?;
-    let columns = &["host", "source", "valid_until", "next_order", "problem"];
-    match count <= LISTED_MAX {
-        true => Ok(Report::Table(columns, rows)),
-        false => Err(CommandError::Failed(format!(
-            "{count} certificates are too many for one list: add a prefix of the host names"
-        ))),
-    }
+    Ok(Report::LongTable(table))
 }
 
 fn no_certificate(host: &str) -> CommandError {

@@ -175,7 +175,7 @@ async fn add(console: &Console, domain: &str, site: &str) -> Answer {
     }
     claim.assign(console, &site).await?;
     let targets = listing::targets(console).await;
-    let row = listing::Row::of_claim(console, &claim, &targets).await?;
+    let row = listing::Row::read(console, &claim, &targets).await?;
     if row.proof == listing::Proof::Verified {
         let sentence = format!("{domain} is attached to site {}.", site.name);
         return done(sentence, json!(row));

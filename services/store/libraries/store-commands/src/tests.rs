@@ -6,6 +6,7 @@
 )]
 
 mod cluster;
+mod domains;
 mod round_trips;
 
 use crate::APPLICATION;

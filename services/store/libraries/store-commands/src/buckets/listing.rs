@@ -16,7 +16,7 @@ const PAGES_MAX: usize = 6;
 
 /// The buckets after `after`, and the position of the next page. With an access key, only the
 /// buckets on which it has a right.
-pub(super) async fn page(
+pub(crate) async fn page(
     console: &Console,
     access_key: Option<&str>,
     after: Option<String>,

@@ -2,17 +2,21 @@
 
 use super::claims::Claim;
 use super::name::proof_record;
-use super::{fail, holder_of, managed_site};
-use crate::{certificates, publish, reach};
+use super::{holder_of, managed_site};
+use crate::{buckets, certificates, publish, reach, vault};
 use console::Console;
-use console::report::{Answer, CommandError, Report};
+use console::report::{Answer, CommandError, LongTable, Report};
+use futures_util::future::try_join_all;
+use protocol::metadata::PAGE_MAX;
 use s3_wire::hosts::is_public;
 use serde::Serialize;
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
+use stored_certificates::{StoredCertificate, entry_names};
 
-/// The maximum number of rows in a list.
-const LISTED_MAX: usize = 1_000;
+/// Up to this many domains are looked up one by one, all at once. That covers the list of a user or
+/// of a site, which must not read all buckets and certificates.
+const LOOKED_UP_MAX: usize = 50;
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -31,7 +35,7 @@ pub(super) enum Proof {
     Verified,
 }
 
-#[derive(Serialize, Default)]
+#[derive(Serialize, Default, Clone, Copy)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum CertificateState {
     #[default]
@@ -40,6 +44,35 @@ pub(super) enum CertificateState {
     Valid,
     Failed,
 }
+
+/// What a row shows of a certificate.
+#[derive(Default, Clone)]
+pub(super) struct CertificateStatus {
+    pub(super) state: CertificateState,
+    /// `None` unless it is valid.
+    until_ms: Option<u64>,
+    problem: Option<String>,
+}
+
+impl From<StoredCertificate> for CertificateStatus {
+    fn from(stored: StoredCertificate) -> Self {
+        let until_ms = Some(stored.until_ms).filter(|until_ms| *until_ms > runtime::unix_ms());
+        let state = match &stored.failure {
+            _ if until_ms.is_some() => CertificateState::Valid,
+            Some(_) if !stored.is_renewal_forced => CertificateState::Failed,
+            None if !stored.chain.is_empty() && !stored.is_renewal_forced => CertificateState::None,
+            _ => CertificateState::Ordering,
+        };
+        Self {
+            state,
+            until_ms,
+            problem: stored.failure.map(|failure| failure.why),
+        }
+    }
+}
+
+/// The certificate of a domain that is attached to a site; `None` if it is not attached to it.
+type Attachment = Option<CertificateStatus>;
 
 /// A DNS record that the owner of a domain must create.
 #[derive(Serialize)]
@@ -69,12 +102,17 @@ pub(super) struct Row {
 }
 
 impl Row {
-    pub(super) async fn of_claim(
+    pub(super) async fn read(
         console: &Console,
         claim: &Claim,
         targets: &[Target],
     ) -> Result<Self, CommandError> {
-        let mut row = Self::of_domain(console, &claim.domain, &claim.site, targets).await?;
+        let attachment = look_up(console, &claim.domain, &claim.site).await?;
+        Ok(Self::of_claim(claim, attachment, targets))
+    }
+
+    fn of_claim(claim: &Claim, attachment: Attachment, targets: &[Target]) -> Self {
+        let mut row = Self::of_domain(&claim.domain, &claim.site, attachment, targets);
         let proof = Record {
             kind: "TXT",
             name: proof_record(&claim.domain),
@@ -82,55 +120,72 @@ impl Row {
         };
         row.records.insert(0, proof);
         row.user.clone_from(&claim.user);
-        Ok(row)
+        row
     }
 
-    async fn of_domain(
-        console: &Console,
-        domain: &str,
-        site: &str,
-        targets: &[Target],
-    ) -> Result<Self, CommandError> {
-        let holder = holder_of(console, domain).await?;
-        let (proof, (certificate, certificate_until_ms, problem)) = match holder {
-            Some(one) if one.name == site => (Proof::Verified, certificate(console, domain).await?),
-            _ => (Proof::Pending, Default::default()),
+    fn of_domain(domain: &str, site: &str, attachment: Attachment, targets: &[Target]) -> Self {
+        let (proof, certificate) = match attachment {
+            Some(certificate) => (Proof::Verified, certificate),
+            None => (Proof::Pending, CertificateStatus::default()),
         };
         let records = targets.iter().map(|(kind, value)| Record {
             kind,
             name: domain.into(),
             value: value.clone(),
         });
-        Ok(Self {
+        Self {
             domain: domain.into(),
             site: site.into(),
             user: None,
             url: publish::https_url(domain),
             proof,
-            certificate,
-            certificate_until_ms,
-            problem,
+            certificate: certificate.state,
+            certificate_until_ms: certificate.until_ms,
+            problem: certificate.problem,
             records: records.collect(),
-        })
+        }
     }
 }
 
-/// The state of a domain's certificate, its expiry, and why its last order has failed.
 pub(super) async fn certificate(
     console: &Console,
     domain: &str,
-) -> Result<(CertificateState, Option<u64>, Option<String>), CommandError> {
-    let Some((_, stored)) = certificates::find_for_host(console, domain).await? else {
-        return Ok(Default::default());
+) -> Result<CertificateStatus, CommandError> {
+    let found = certificates::find_for_host(console, domain).await?;
+    Ok(found.map(|(_, stored)| stored.into()).unwrap_or_default())
+}
+
+async fn look_up(console: &Console, domain: &str, site: &str) -> Result<Attachment, CommandError> {
+    Ok(match holder_of(console, domain).await? {
+        Some(holder) if holder.name == site => Some(certificate(console, domain).await?),
+        _ => None,
+    })
+}
+
+/// [`look_up`] for many claims: it reads all buckets and certificates, with one call for each page.
+async fn scan(console: &Console, claims: &[Claim]) -> Result<Vec<Attachment>, CommandError> {
+    let (mut holders, mut position) = (HashMap::new(), Some(None));
+    while let Some(after) = position {
+        let (page, next) = buckets::listing::page(console, None, after, PAGE_MAX).await?;
+        for bucket in &page {
+            let names = std::iter::once(&bucket.name).chain(&bucket.aliases);
+            let domains = names.filter(|name| is_public(name));
+            holders.extend(domains.map(|domain| (domain.clone(), bucket.name.clone())));
+        }
+        position = next.map(Some);
+    }
+    let mut statuses = HashMap::<String, CertificateStatus>::new();
+    vault::each(console, stored_certificates::PREFIX, |entry| {
+        statuses.extend(certificates::read(entry).map(|(entry, one)| (entry.name, one.into())));
+    })
+    .await?;
+    let attachment = |claim: &Claim| {
+        let found = entry_names(&claim.domain).filter_map(|name| statuses.get(&name));
+        let served = found.min_by_key(|one| one.until_ms.is_none());
+        let is_attached = holders.get(&claim.domain) == Some(&claim.site);
+        is_attached.then(|| served.cloned().unwrap_or_default())
     };
-    let until_ms = Some(stored.until_ms).filter(|until_ms| *until_ms > runtime::unix_ms());
-    let state = match &stored.failure {
-        _ if until_ms.is_some() => CertificateState::Valid,
-        Some(_) if !stored.is_renewal_forced => CertificateState::Failed,
-        None if !stored.chain.is_empty() && !stored.is_renewal_forced => CertificateState::None,
-        _ => CertificateState::Ordering,
-    };
-    Ok((state, until_ms, stored.failure.map(|failure| failure.why)))
+    Ok(claims.iter().map(attachment).collect())
 }
 
 /// The host of S3, whose records follow the homes' addresses, and those addresses.
@@ -169,27 +224,27 @@ pub(super) async fn list(console: &Console, options: Options) -> Answer {
         claim.domain.contains(&search) && site.as_ref().is_none_or(|site| site.name == claim.site)
     };
     let mut claims = Claim::visible(console, is_wanted).await?;
-    if claims.len() > LISTED_MAX {
-        let count = claims.len();
-        return fail(format!(
-            "{count} domains are too many for one list: add --search or --site"
-        ));
-    }
     claims.sort_by(|one, other| one.domain.cmp(&other.domain));
-    let (targets, mut rows) = (targets(console).await, Vec::new());
-    for claim in &claims {
-        rows.push(json!(Row::of_claim(console, claim, &targets).await?));
+    let attachments = if claims.len() <= LOOKED_UP_MAX {
+        let of_claims = claims.iter();
+        try_join_all(of_claims.map(|one| look_up(console, &one.domain, &one.site))).await?
+    } else {
+        scan(console, &claims).await?
+    };
+    let targets = targets(console).await;
+    let mut table = LongTable::new(&["domain", "site", "user", "proof", "certificate", "problem"]);
+    for (claim, attachment) in claims.iter().zip(attachments) {
+        table.push(&json!(Row::of_claim(claim, attachment, &targets)));
     }
     if let Some(site) = &site {
         let is_listed = |name: &str| claims.iter().any(|claim| claim.domain == name);
-        for name in std::iter::once(&site.name).chain(&site.aliases) {
-            if is_public(name) && name.contains(&search) && !is_listed(name) {
-                rows.push(json!(
-                    Row::of_domain(console, name, &site.name, &targets).await?
-                ));
-            }
+        let names = std::iter::once(&site.name).chain(&site.aliases);
+        let others = names.filter(|one| is_public(one) && one.contains(&search) && !is_listed(one));
+        let found = try_join_all(others.clone().map(|name| certificate(console, name))).await?;
+        for (name, certificate) in others.zip(found) {
+            let row = Row::of_domain(name, &site.name, Some(certificate), &targets);
+            table.push(&json!(row));
         }
     }
-    let columns = &["domain", "site", "user", "proof", "certificate", "problem"];
-    Ok(Report::Table(columns, rows))
+    Ok(Report::LongTable(table))
 }

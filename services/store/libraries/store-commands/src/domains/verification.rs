@@ -74,7 +74,7 @@ pub(super) async fn verify(console: &Console, domain: &str) -> Answer {
         take(console, claim, &site, holder.as_ref()).await?;
     }
     let certificate = request_certificate(console, domain, is_new).await?;
-    let row = Row::of_claim(console, claim, &listing::targets(console).await).await?;
+    let row = Row::read(console, claim, &listing::targets(console).await).await?;
     let sentence = format!(
         "{domain} is verified, and attached to site {}. {certificate}",
         site.name
@@ -162,7 +162,7 @@ async fn request_certificate(
         ));
     }
     let ordering = "Its certificate is being ordered; `trousseau domain list` shows the result.";
-    Ok(match listing::certificate(console, domain).await?.0 {
+    Ok(match listing::certificate(console, domain).await?.state {
         CertificateState::Valid => "Its certificate is valid.".into(),
         _ if !publish::address().is_some_and(|address| address.has_authority) => {
             "This node orders no certificates; its operator can add one.".into()
