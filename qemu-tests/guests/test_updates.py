@@ -51,7 +51,8 @@ def test_update_with_a_dying_back_end_is_rolled_back(node, tmp_path):
     (node.data / "server:shop:2/volumes/data/fail").touch()
     wait_until(lambda: crash_loops(node) == ["shop"], 30, node.log)
     assert [row_of(node, "shop")[key] for key in ("state", "health")] == ["crashing", "back crashing"]
-    assert "shop is in a crash loop" in node.trousseau("status").stdout
+    status = node.trousseau("status").stdout
+    assert "shop is in a crash loop" in status and "restore shop --at previous" in status
     node.run_json("restore", "shop", "--at", "previous", "--yes")
     assert (row_of(node, "shop")["state"], crash_loops(node)) == ("ready", [])
 
@@ -65,6 +66,14 @@ def test_program_that_dies_after_it_is_ready_is_noticed(node, tmp_path):
     wait_until(lambda: crash_loops(node) == ["brief"], 30, node.log)
     assert row_of(node, "brief")["state"] == "crashing"
     node.run_json("uninstall", "brief")
+
+
+def test_first_version_has_no_previous_one_to_advise(node, tmp_path):
+    install(node, "first", image(tmp_path / "a.tar", "httpd -p 8080; sleep 1; exit 1"), "--single-user")
+    wait_until(lambda: crash_loops(node) == ["first"], 30, node.log)
+    status = node.trousseau("status").stdout
+    assert "trousseau logs first" in status and "--at previous" not in status
+    node.run_json("uninstall", "first")
 
 
 @SANDBOXES

@@ -99,6 +99,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     };
     let (service, runs_on) = (given.service().to_owned(), given.setting(RUNS_ON).ok());
     let is_replicated = given.parsed("replicated")?;
+    let _ = given.setting("kept_version"); // `status` reads it from the manifest
     let supervisor = given.finish()?;
     let flusher = Flusher::new(supervisor.clone(), application.is_some(), is_replicated);
     fcntl_setfd(supervisor.as_fd(), FdFlags::CLOEXEC)?;

@@ -232,6 +232,7 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
             "stop_timeout_s": stop_timeout_s.to_string(),
             "idle_s": server.idle_s.to_string(),
             "refused_folder": refused_folder,
+            "kept_version": server.kept_version.as_ref().map(|kept| kept.server.version.to_string()),
         },
         "grant": grants, "serves": serves, "calls": calls, "dials": dials,
     }))

@@ -21,6 +21,9 @@ const NAMES_MAX: usize = 16;
 struct CrashLoop {
     application: String,
     is_replicated: bool,
+    /// Whether `restore --at previous` has a version to return to.
+    #[serde(default)]
+    has_kept_version: bool,
     /// See [`protocol::inspect::Service::crash_loops`].
     names: Vec<String>,
 }
@@ -62,22 +65,23 @@ impl CrashLoops {
     }
 
     pub(crate) fn amend(&self, mut assessment: Assessment) -> Assessment {
-        for (
-            node,
-            CrashLoop {
-                application: name, ..
-            },
-        ) in &self.0
-        {
+        for (node, crash_loop) in &self.0 {
+            let name = &crash_loop.application;
+            let mut remedy = format!("To see why, run on {node}: `trousseau logs {name}`.");
+            if crash_loop.has_kept_version {
+                remedy += &format!(
+                    " To undo its last update and all later changes of its data, run there: `trousseau restore {name} --at previous`."
+                );
+            }
             assessment.level = assessment.level.max(Level::Degraded);
             assessment.findings.push(Finding {
-                kind: Kind::new("application-crash-loop").with("application", name).with("node", node),
+                kind: Kind::new("application-crash-loop")
+                    .with("application", name)
+                    .with("node", node),
                 level: Level::Degraded,
                 subject: format!("crashes of {name} on {node}"),
                 message: format!("The application {name} is in a crash loop on {node}."),
-                remedy: format!(
-                    "To see why, run on {node}: `trousseau logs {name}`. To undo its last update and all later changes of its data, run there: `trousseau restore {name} --at previous`."
-                ),
+                remedy,
             });
         }
         assessment
@@ -124,6 +128,7 @@ async fn own(console: &Console) -> Option<Vec<CrashLoop>> {
         manifest.tree.is_some().then(|| CrashLoop {
             application: service.name,
             is_replicated: manifest.volume.is_some(),
+            has_kept_version: manifest.settings.contains_key("kept_version"),
             names: service.crash_loops.into_iter().take(NAMES_MAX).collect(),
         })
     });
