@@ -419,7 +419,9 @@ def test_objects_that_minio_does_not_list_are_kept_or_named(node, minio, name, t
     found = subprocess.check_output(["find", ".", "-name", "xl.meta"], cwd=minio.directory / "data")
     (tmp_path / "keys").write_bytes(found)
     report = run_import(node, minio, url, "--finish", "--keys", tmp_path / "keys")
-    assert (report["finished"], report["copied"], report["warnings"]) == (1, 2, {})
+    [(warning, buckets)] = report["warnings"].items()
+    assert (report["finished"], report["copied"], buckets) == (1, 2, [name])
+    assert "unless that file is complete" in warning
     assert [node.get(key, name).decode() for key in keys] == keys
 
 

@@ -262,6 +262,9 @@ impl Session<'_> {
         if may_miss_keys && matches!(mode, Mode::Copy | Mode::ReadThrough) {
             self.progress.warn(&bucket.name, hidden::WARNING);
         }
+        if record.is_minio && !named.is_empty() && mode == Mode::Finish {
+            self.progress.warn(&bucket.name, hidden::KEY_LIST_WARNING);
+        }
         let has_settings = self
             .settings
             .carry_over(&mut record, mode != Mode::Check)

@@ -14,6 +14,9 @@ use std::collections::BTreeMap;
 
 pub(crate) const WARNING: &str = "MinIO does not list an object a/b while a exists or has a delete marker. Such objects cannot be found by listing, and are missing here if there are any. To copy them, add --keys to --finish: see docs/operations/import.md#objects-that-minio-does-not-list";
 
+/// Nothing can verify the file of `--keys`.
+pub(crate) const KEY_LIST_WARNING: &str = "Objects that MinIO does not list were copied only if the file of --keys names them. Keep the old store unless that file is complete";
+
 /// The file of `--keys`: the keys of each old bucket.
 #[derive(Debug, Default)]
 pub struct KeyList(BTreeMap<String, Vec<String>>);
