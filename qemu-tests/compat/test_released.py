@@ -71,7 +71,7 @@ def test_function_server_and_backup_from_release_0_2_work():
         assert (status, body) == (200, b"hello\n")
         wait_until(lambda: home.services()["count"]["state"] == "ready", 60, "the server is ready")
         assert [int(get(COUNTER_ADDRESS)), int(get(COUNTER_ADDRESS))] == [4, 5]
-        home.run_json("restore", "count", "--at", "now", "--yes")
+        home.run_json("restore", "count", "--at", "now", "--yes", "--watch", 0)
         assert int(get(COUNTER_ADDRESS)) == 4
 
 
@@ -113,7 +113,7 @@ def test_users_site_and_application_from_release_0_3_work(name):
         check_application(home, expected)
         check_users(home, expected)
         check_site(home)
-        run_command(home, "restore", "pair", "--at", "now", "--yes")
+        run_command(home, "restore", "pair", "--at", "now", "--yes", "--watch", 0)
         assert next_counts(home) == [3, 3]
 
 
@@ -121,7 +121,7 @@ def test_backup_of_release_0_3_restores_completely(tmp_path):
     backups, expected = unpacked_backups(RELEASE_0_3, f"{RELEASE_0_3}-cluster", tmp_path)
     with Home.start(web_domains=[], options=console_options()) as home:
         run_command(home, "restore", backups / "encrypted", "--passphrase-file", backups / "passphrase")
-        run_command(home, "restore", "pair", "--at", "latest", "--yes")
+        run_command(home, "restore", "pair", "--at", "latest", "--yes", "--watch", 0)
         check(home.client(expected), expected)
         check_application(home, expected)
         check_users(home, expected)

@@ -90,10 +90,26 @@ def test_installed_application_is_restored_and_its_data_kept(node, monday):
     assert "cancelled" in refusal(node, "app", "restore", "wiki", "--from", usb)
     assert run(node, "cat /srv/day") == "tuesday"
 
-    node.run_json("app", "restore", "wiki", "--from", usb, "--yes")
+    node.run_json("app", "restore", "wiki", "--from", usb, "--yes", "--watch", 0)
     assert state(node) == saved and not keys(node, ".staged/")
-    node.run_json("restore", "wiki", "--at", "previous", "--yes")
+    node.run_json("restore", "wiki", "--at", "previous", "--yes", "--watch", 0)
     assert run(node, "cat /srv/day") == "tuesday"
+
+
+@pytest.mark.parametrize("name, options", [("shaky", ["--replicated", "--disk", 128]), ("frail", ["--local"])])
+def test_crash_after_a_restore_is_reported_and_the_data_kept(node, tmp_path, name, options):
+    # The program dies once whenever it starts on the saved data.
+    script = "httpd -p 8080 -h /www; rm /srv/fail && sync && sleep 5 && exit 1; sleep 600"
+    install(node, name, shell_image(tmp_path / "a.tar", script, StopSignal="SIGKILL"), "--site", name, *options)
+    run(node, "touch /srv/fail; echo saved >/srv/day; sync", name)
+    node.run_json("backup", "--server", name)
+    node.run_json("backup", tmp_path / "usb")
+    write(node, "mistake", name)
+    report = refusal(node, "app", "restore", name, "--from", tmp_path / "usb", "--yes")
+    assert "is restored, but its program does not keep running" in report and "previous data is kept" in report
+    assert f"{name} is running" not in report
+    assert run(node, "cat /srv/day", name) == "saved"
+    node.run_json("uninstall", name)
 
 
 def test_install_does_not_erase_a_restored_volume(node, monday):
@@ -104,7 +120,7 @@ def test_install_does_not_erase_a_restored_volume(node, monday):
     chunks = keys(node, "data/")
     assert "app restore wiki" in install(node, "wiki", node.directory / "wiki.tar", *OPTIONS, fails=True)
     assert keys(node, "data/") == chunks
-    node.run_json("app", "restore", "wiki", "--from", usb, "--yes")
+    node.run_json("app", "restore", "wiki", "--from", usb, "--yes", "--watch", 0)
     assert state(node) == saved
 
 
@@ -126,9 +142,9 @@ def test_damaged_backup_starts_nothing_unless_accepted(node, monday, tmp_path):
         restored = keys(new, "")
         new.run_json("restore", tmp_path / "friday")
         assert keys(new, "") == restored, "two states of the volume are mixed"
-        new.run_json("restore", "wiki", "--at", "latest", "--yes")
+        new.run_json("restore", "wiki", "--at", "latest", "--yes", "--watch", 0)
         assert state(new) == saved
-    accepted = node.run_json("app", "restore", "wiki", "--from", damaged, "--accept-damage", "--yes")
+    accepted = node.run_json("app", "restore", "wiki", "--from", damaged, "--accept-damage", "--yes", "--watch", 0)
     assert "zeros" in str(accepted["warnings"]) and run(node, "cat /srv/day") == "monday"
 
 
@@ -141,7 +157,7 @@ def test_backup_during_an_update_has_the_previous_version(node, tmp_path):
         node.run_json("backup", tmp_path / "backup")
         update.result()
     with Home.start(web_domains=[]) as new:
-        new.run_json("app", "restore", "wiki", "--from", tmp_path / "backup", "--yes")
+        new.run_json("app", "restore", "wiki", "--from", tmp_path / "backup", "--yes", "--watch", 0)
         assert run(new, "cat /srv/day") == "sunday"
 
 
@@ -160,13 +176,14 @@ def test_both_kinds_return_from_an_encrypted_scheduled_backup(node, tmp_path, mo
         for name in "wiki", "notes":
             write(node, "mistake", name)
         node.run_json("backup", "--server", "notes", "--keep", 1)
-        node.run_json("app", "restore", "wiki", "--yes")
+        node.run_json("app", "restore", "wiki", "--yes", "--watch", 0)
         assert not node.services()["backup-writer"]["denied"]
 
         (passphrase := tmp_path / "passphrase").write_text(PASSPHRASE)
         for variable, value in store.aws_variables.items():
             monkeypatch.setenv(variable, value)
-        node.run_json("app", "restore", "notes", "--from", settings["target"], "--passphrase-file", passphrase, "--yes")
+        source = "--from", settings["target"], "--passphrase-file", passphrase
+        node.run_json("app", "restore", "notes", *source, "--yes", "--watch", 0)
     assert [run(node, "cat /srv/day", name) for name in ("wiki", "notes")] == ["saved"] * 2
     assert not keys(node, ".staged/", "trousseau-servers")
 
@@ -183,7 +200,7 @@ def test_backup_and_lifecycle_rule_of_release_0_3_lose_nothing(tmp_path):
         run_in(old, "echo monday | dd of=/srv/day conv=fsync")
         old.run_json("backup", tmp_path / "usb")
         run_in(old, "echo tuesday | dd of=/srv/day conv=fsync")
-        new.run_json("app", "restore", "wiki", "--from", tmp_path / "usb", "--yes")
+        new.run_json("app", "restore", "wiki", "--from", tmp_path / "usb", "--yes", "--watch", 0)
         owner(cluster, "wiki", 1)
         new.run_json("move", "wiki", old.name)
         assert run_in(old, "cat /srv/day") == "monday\n"

@@ -183,7 +183,7 @@ def test_compose_file_is_one_application(node, tmp_path):
 
     node.run_json("backup", "--server", "shop")
     shell(node, "shop", "rm /db/password", "--service", "db")
-    node.run_json("restore", "shop", "--at", "now", "--yes")
+    node.run_json("restore", "shop", "--at", "now", "--yes", "--watch", 0)
     assert get(address, "shared/password") == password
     assert "was installed from a Compose file" in install(node, "shop", images[1], fails=True)
 

@@ -43,7 +43,7 @@ def test_server_is_installed_updated_restored_and_removed(keys, user, tmp_path):
         server_command(node.ssh, "install --name box --watch 0 --yes", file)
         assert get(address, "note") == "12"
         assert "upload the new version" in server_command(node.ssh, "update box", fails=True)
-        server_command(node.ssh, "restore box --at now --yes")
+        server_command(node.ssh, "restore box --at now --yes --watch 0")
         assert get(address, "note") == "1"
         assert address not in node.ssh("logs debug-ssh --lines 1000", key="inspect").stdout, "it could be a password"
         assert re.search(rf"box +ready +\S+ +{address}", node.ssh("server apps").stdout)

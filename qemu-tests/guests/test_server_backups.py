@@ -41,13 +41,13 @@ def test_status_on_every_node_reports_the_local_server(nodes):
 def test_returning_node_keeps_the_backups_of_its_replacement(nodes):
     (returning, replacement), address = nodes, f"127.0.0.1:{free_port()}"
     old = returning.run_json("backup", "--server", "db", "--keep", 1)["backup"]
-    replacement.run_json("restore", "db", "--at", "now", "--listen", address, "--yes")
+    replacement.run_json("restore", "db", "--at", "now", "--listen", address, "--yes", "--watch", 0)
     starts = get(address, "starts")
     new = replacement.run_json("backup", "--server", "db")["backup"]
     returning.run_json("backup", "--server", "db", "--keep", 1)
     assert new not in returning.run_json("backup", "--server", "db", "--keep", 1, "--former-nodes")["removed"]
     assert "no backup at or before" in replacement.trousseau("restore", "db", "--at", old).stderr
-    replacement.run_json("restore", "db", "--at", new, "--yes")
+    replacement.run_json("restore", "db", "--at", new, "--yes", "--watch", 0)
     assert get(address, "starts") == starts + "x"
     returning.run_json("uninstall", "db")
     wait_until(lambda: "on n0 only" not in replacement.trousseau("status").stdout, 60, "n0 has no server")

@@ -122,7 +122,7 @@ def test_changes_affect_only_the_guest_concerned(node, tmp_path):
             ["update", "box", "--watch", "0"],
             ["withdraw", "box", "--site"],
             ["backup", "--server", "box"],
-            ["restore", "box", "--at", "now", "--yes"],
+            ["restore", "box", "--at", "now", "--yes", "--watch", "0"],
             ["stop", "counter"],
             ["uninstall", "box"],
         ]:

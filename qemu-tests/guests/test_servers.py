@@ -138,10 +138,10 @@ def test_point_in_time_backup_is_restored_on_another_node(tmp_path):
         assert backups[2]["written_bytes"] < 1000 < backups[0]["written_bytes"] and get(first, "starts") == "xxxx"
         for time_, error in [(backups[0]["backup"], "no backup at or before"), ("yesterday", "expected now")]:
             assert error in target.trousseau("restore", "box", "--at", time_).stderr
-        target.run_json("restore", "box", "--at", backups[1]["backup"], "--listen", second, "--yes")
+        target.run_json("restore", "box", "--at", backups[1]["backup"], "--listen", second, "--yes", "--watch", 0)
         assert get(second, "starts") == "xxx" and get(second, "key") not in ("", get(first, "key"))
         wait_until(lambda: target.trousseau("bucket", "info", "notes").returncode == 0, 60, target.log)
-        old_data = target.run_json("restore", "box", "--at", "now", "--yes")["former_data"]
+        old_data = target.run_json("restore", "box", "--at", "now", "--yes", "--watch", 0)["former_data"]
         assert get(second, "starts") == "xxxx" and Path(old_data, "srv/starts").read_text() == "xxx"
 
 

@@ -53,7 +53,7 @@ def test_update_with_a_dying_back_end_is_rolled_back(node, tmp_path):
     assert [row_of(node, "shop")[key] for key in ("state", "health")] == ["crashing", "back crashing"]
     status = node.trousseau("status").stdout
     assert "shop is in a crash loop" in status and "restore shop --at previous" in status
-    node.run_json("restore", "shop", "--at", "previous", "--yes")
+    node.run_json("restore", "shop", "--at", "previous", "--yes", "--watch", 0)
     assert (row_of(node, "shop")["state"], crash_loops(node)) == ("ready", [])
 
 
@@ -87,7 +87,7 @@ def test_one_previous_version_is_kept_and_can_be_restored(node, tmp_path, name, 
     assert sorted(path.name[-1] for path in kept) == ["2", "2", "3", "3"]
     for _ in range(2):  # An operator repeats the command.
         before = get(address, "starts")
-        replaced = node.run_json("restore", name, "--at", "previous", "--yes")["former_data"]
+        replaced = node.run_json("restore", name, "--at", "previous", "--yes", "--watch", 0)["former_data"]
         assert (get(address, "starts"), Path(replaced, "srv/starts").read_text()) == ("122", before)
 
 

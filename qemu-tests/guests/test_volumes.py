@@ -110,7 +110,7 @@ def test_failed_update_is_undone_and_snapshots_are_restored(cluster, tmp_path):
     assert "no snapshot at or before" in refusal(first, "restore", "wiki", "--at", "2020-01-01", "--yes")
     snapshot = first.run_json("snapshot", "list", BUCKET)[-1]["name"]
     assert "would damage the volume" in refusal(first, "snapshot", "restore", BUCKET, snapshot)
-    assert first.run_json("restore", "wiki", "--at", "now", "--yes")["backup"] == backup
+    assert first.run_json("restore", "wiki", "--at", "now", "--yes", "--watch", 0)["backup"] == backup
     assert run_on_site(second, "wiki", "cat /srv/page; ls /srv").split() == ["one", "page", "updated"]
     assert second.run_json("backup", "--server", "wiki", "--keep", 1)["removed"] == [backup]
 
@@ -253,7 +253,7 @@ def test_restored_application_starts_only_on_command(cluster, tmp_path):
         new.run_json("restore", tmp_path / "backup")
         wait_until(lambda: "restore diary --at latest" in new.trousseau("status").stdout, 60, new.log)
         assert "diary" not in new.services()
-        new.run_json("restore", "diary", "--at", "latest", "--yes")
+        new.run_json("restore", "diary", "--at", "latest", "--yes", "--watch", 0)
         assert run_on_site(new, "diary", "cat /srv/entries") == "kept"
         warning = install(new, "plain", image(tmp_path / "plain.tar", SERVE.replace("/www", "/srv")))
         assert "stays on this node only, because this node is not part of a cluster" in warning

@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use trial::Prepared;
+use trial::{Outcome, Prepared};
 
 /// An update must become ready within this time, so that the previous version is back within 10 s.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(7);
@@ -80,8 +80,8 @@ impl<'a> Installer<'a> {
         })
     }
 
-    /// Installs or updates a server. `watch_s` is the value of `--watch`.
-    pub(crate) fn install(&self, plan: Plan, watch_s: Option<u32>) -> Result<Output, String> {
+    /// Installs or updates a server.
+    pub(crate) fn install(&self, plan: Plan) -> Result<Output, String> {
         let Plan {
             mut installation,
             sources,
@@ -103,7 +103,7 @@ impl<'a> Installer<'a> {
             None => ImageFiles::new(),
         };
         let previous = self.previous(&installation.server.name);
-        let (text, fields) = self.replace(&installation, |server| {
+        let mut outcome = self.replace(&installation, |server| {
             let (tree, mut is_slow) = (self.change.tree(server), sources.compose.is_some());
             match blueprint {
                 None => *server = unpack::program(&files, &tree, server)?,
@@ -120,7 +120,11 @@ impl<'a> Installer<'a> {
             Ok(Prepared {
                 import: None,
                 is_update: true,
-                watch: watch::duration(watch_s, previous),
+                watch: match previous.map(|previous| previous.state) {
+                    Some(State::Serves) => watch::PERIOD,
+                    _ => Duration::ZERO,
+                },
+                is_restore: false,
                 _pause: previous
                     .filter(|one| one.volume.is_none())
                     .map_or(Ok(None), |previous| self.snapshot(previous))?,
@@ -132,7 +136,8 @@ impl<'a> Installer<'a> {
             })
         })?;
         let kept = previous.map(|previous| self.retire(previous, &installation.server));
-        Ok((text + &kept.transpose()?.unwrap_or_default(), fields))
+        outcome.text += &kept.transpose()?.unwrap_or_default();
+        outcome.into_output()
     }
 
     /// Shows the rights, asks the operator, and enables web sites if the server needs them.

@@ -27,7 +27,7 @@ column.works(Bucket, Site, Function, User, Group, Domain)(is_intact)
 
 @column.works(LocalApp, ReplicatedApp)
 def starts_with_its_data(app):
-    app.world.run("restore", app.name, "--at", "now" if isinstance(app, LocalApp) else "latest", "--yes")
+    app.world.run("restore", app.name, "--at", "now" if isinstance(app, LocalApp) else "latest", "--yes", "--watch", 0)
     is_intact(app)
 
 

@@ -110,7 +110,7 @@ def brings_back_its_data(app):
         delete_bucket(world, "trousseau-servers")
     else:
         world.run("volume", "delete", app.name, "--yes")
-    world.run("app", "restore", app.name, "--from", target, "--yes")
+    world.run("app", "restore", app.name, "--from", target, "--yes", "--watch", 0)
     app.expect(saved)
 
 

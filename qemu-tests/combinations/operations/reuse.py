@@ -114,7 +114,7 @@ def gets_no_right_on_a_namesake_of_its_bucket(app):
     world.run("backup", "--server", app.name)
     delete_bucket(world, app.bucket)
     Bucket(world, app.bucket)
-    for words in ["update", app.name], ["restore", app.name, "--at", "now", "--yes"]:
+    for words in ["update", app.name], ["restore", app.name, "--at", "now", "--yes", "--watch", 0]:
         world.attempt(*words)
         app.expect(app.text)
         assert read_object(world, app.key(), app.bucket) == 403

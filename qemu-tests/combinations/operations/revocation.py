@@ -31,7 +31,7 @@ column.works(Bucket, Site, Function, ReplicatedApp, User, Group, Domain)(is_inta
 
 @column.works(LocalApp)
 def starts_on_another_node(app):
-    app.world.run("restore", app.name, "--at", "now", "--yes")
+    app.world.run("restore", app.name, "--at", "now", "--yes", "--watch", 0)
     is_intact(app)
 
 

@@ -57,7 +57,7 @@ def resets_the_data_but_not_the_rights(app):
     world.run("backup", "--server", app.name)
     saved = app.change()
     world.run("withdraw", app.name, "--bucket", app.bucket)
-    world.run("restore", app.name, "--at", "now", "--yes")
+    world.run("restore", app.name, "--at", "now", "--yes", "--watch", 0)
     app.expect(saved)
     assert app.shell("echo $AWS_ACCESS_KEY_ID") == ""
 
@@ -68,7 +68,7 @@ def restores_a_snapshot_of_its_bucket(app):
     app.change()
     app.world.run("snapshot", "create", app.volume, "--name", "monday")
     saved = app.change()
-    app.world.run("restore", app.name, "--at", "now", "--yes")
+    app.world.run("restore", app.name, "--at", "now", "--yes", "--watch", 0)
     app.expect(saved)
 
 

@@ -41,7 +41,7 @@ column.works(*KINDS)(is_intact)
 @column.works(*APPLICATIONS)
 def returns_to_an_old_backup(app):
     app.change()
-    app.world.run("restore", app.name, "--at", "now", "--yes")
+    app.world.run("restore", app.name, "--at", "now", "--yes", "--watch", 0)
     app.expect(app.saved_text)
 
 

@@ -12,7 +12,8 @@ pub(super) enum Command {
     /// Replace an application's program and data with those in a backup of the store.
     ///
     /// It need not be installed. Its current data is kept, and if it fails to start, nothing
-    /// changes. See docs/operations/backup.md#one-application.
+    /// changes. If it starts and then crashes, the data stays restored, and the command fails. See
+    /// docs/operations/backup.md#one-application.
     #[command(add = local("app restore wiki --from /mnt/usb/trousseau\napp restore wiki --backup 2027-01-15"))]
     Restore(RestoreOptions),
 }

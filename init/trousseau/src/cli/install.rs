@@ -26,10 +26,6 @@ pub(super) struct InstallOptions {
     /// python or javascript.
     #[arg(long, value_name = "LANGUAGE")]
     runtime: Option<Language>,
-    /// How long an updated server must run without a crash before it is accepted. Its clients wait
-    /// meanwhile. The default is 15.
-    #[arg(long, value_name = "SECONDS", value_parser = number(0..=u32::MAX))]
-    watch: Option<u32>,
     /// Print its rights, and change nothing. This needs neither a running node nor the images.
     #[arg(long)]
     pub(super) dry_run: bool,
@@ -56,7 +52,7 @@ impl InstallOptions {
         }
         let installer = Installer::open(data)?;
         let plan = Plan::new(data, sources, self.name, self.server, &installer.servers)?;
-        Ok(installer.install(plan, self.watch)?)
+        Ok(installer.install(plan)?)
     }
 }
 
@@ -85,11 +81,11 @@ impl UpdateOptions {
             return Err(format!("the source of {name} was not recorded; {advice}").into());
         }
         let mut options = servers::Options::default();
-        (options.wait, options.yes) = (self.wait, self.yes);
+        (options.wait, options.watch, options.yes) = (self.wait, self.watch, self.yes);
         let sources = Sources::parse(&server.sources)?;
         let mut plan = Plan::new(data, sources, Some(self.name), options, &installer.servers)?;
         plan.installation.is_confirmed |= plan.installation.server.rights() == server.rights();
-        Ok(installer.install(plan, self.watch)?)
+        Ok(installer.install(plan)?)
     }
 }
 

@@ -129,7 +129,7 @@ impl Installer<'_> {
         self.check_policy(&options.server)?;
         notice(&format!("This copy of {name} was made at {time}.\n"));
         self.confirm(&options)?;
-        let (mut text, _) = self.replace(&options, |server| {
+        let mut outcome = self.replace(&options, |server| {
             backups.restore(
                 &backup,
                 &[self.change.tree(server), self.change.data(server)],
@@ -140,27 +140,26 @@ impl Installer<'_> {
                 timeout: server
                     .container_names()
                     .map_or(READY_TIMEOUT, |_| super::APPLICATION_TIMEOUT),
-                ..Prepared::slow()
+                ..Prepared::restored()
             })
         })?;
-        text += &format!("Restored its files and data from {time}.\n");
+        outcome.text += &format!("Restored its files and data from {time}.\n");
         if let Some(Origin { node, .. }) = note.origin {
-            text += &format!("The backup was made by node {}.\n", node.escape_debug());
+            outcome.text += &format!("The backup was made by node {}.\n", node.escape_debug());
         }
         let previous = self.previous(name);
         if let Some(previous) = previous {
             self.change.keep_passwords(previous)?;
             self.change.remove_tree(previous)?;
             self.change.remove_scratch(previous)?;
-            text += &format!(
+            outcome.text += &format!(
                 "The previous data is kept in {}.\n",
                 self.change.visible_data(previous).display()
             );
         }
-        Ok((
-            text,
-            json!({"name": name, "backup": time, "former_data": previous.map(|one| self.change.visible_data(one).display().to_string())}),
-        ))
+        let former = previous.map(|one| self.change.visible_data(one).display().to_string());
+        outcome.fields = json!({"name": name, "backup": time, "former_data": former});
+        outcome.into_output()
     }
 
     fn backups(

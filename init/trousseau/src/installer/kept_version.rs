@@ -105,7 +105,7 @@ impl Installer<'_> {
         let installation = options.restore(name, kept.clone(), &self.servers)?;
         self.check_policy(&installation.server)?;
         self.confirm(&installation)?;
-        let (mut text, _) = self.replace(&installation, |server| {
+        let mut outcome = self.replace(&installation, |server| {
             file_trees::copy(
                 &self.change.tree(kept),
                 &self.change.tree(server),
@@ -114,19 +114,17 @@ impl Installer<'_> {
             .map_err(|error| format!("cannot copy its files: {error}"))?;
             self.change.copy_data(kept, server)?;
             servers::update_access_key(&self.change.tree(server), server)?;
-            Ok(Prepared::slow())
+            Ok(Prepared::restored())
         })?;
         self.change.keep_passwords(&current)?;
         self.change.remove_tree(&current)?;
         self.change.retire(&current)?;
         let data = self.change.visible_data(&current).display().to_string();
-        text += &format!(
+        outcome.text += &format!(
             "Restored its files and data from before the last update. The replaced data is kept in {data}.\n"
         );
-        Ok((
-            text,
-            json!({"name": name, "backup": null, "former_data": data}),
-        ))
+        outcome.fields = json!({"name": name, "backup": null, "former_data": data});
+        outcome.into_output()
     }
 }
 

@@ -6,7 +6,7 @@ use crate::cli::services::report_running;
 use crate::output::Output;
 use crate::running_node::{field, query, reload, wait_ready_here};
 use crate::up;
-use serde_json::json;
+use serde_json::{Value, json};
 use servers::{Catalog, Installation, Server, State};
 use std::fs::File;
 use std::time::Duration;
@@ -17,8 +17,11 @@ pub(super) struct Prepared {
     pub(super) _pause: Option<File>,
     /// The readiness timeout, unless the operator overrides it.
     pub(super) timeout: Duration,
-    /// How long it must then run without a crash.
+    /// How long it must then run without a crash, unless the operator overrides it.
     pub(super) watch: Duration,
+    /// Whether it is committed even if it crashes during that time. The operator wants the data
+    /// back, and can still repair the program.
+    pub(super) is_restore: bool,
     /// Whether it brings another program, so that the version that it replaces is kept.
     pub(super) is_update: bool,
     /// Files for its replicated volume.
@@ -32,8 +35,35 @@ impl Prepared {
             _pause: None,
             timeout: APPLICATION_TIMEOUT,
             watch: Duration::ZERO,
+            is_restore: false,
             is_update: false,
             import: None,
+        }
+    }
+
+    /// The settings for a version with restored data.
+    pub(super) fn restored() -> Self {
+        Self {
+            watch: watch::PERIOD,
+            is_restore: true,
+            ..Self::slow()
+        }
+    }
+}
+
+/// The report on a committed version, which the command completes.
+pub(super) struct Outcome {
+    pub(super) text: String,
+    pub(super) fields: Value,
+    has_crashed: bool,
+}
+
+impl Outcome {
+    /// The command fails with the same text if the version does not keep running.
+    pub(super) fn into_output(self) -> Result<Output, String> {
+        match self.has_crashed {
+            true => Err(self.text.trim_end().into()),
+            false => Ok((self.text, self.fields)),
         }
     }
 }
@@ -45,16 +75,22 @@ impl Installer<'_> {
         &self,
         options: &Installation,
         make: impl FnOnce(&mut Server) -> Result<Prepared, String>,
-    ) -> Result<Output, String> {
+    ) -> Result<Outcome, String> {
         let mut server = options.server.clone();
         // Block signals: from here on, Ctrl-C would leave the previous version stopped.
         let _signals = up::catch_signals();
         self.change.discard(&server)?; // left by an interrupted command
-        let mut filled = None;
+        let (mut filled, mut crash) = (None, None);
         let result = self.create_key(&mut server).and_then(|()| {
             let prepared = make(&mut server)?;
             if server.runtime.is_none() {
-                filled = self.run_trial(&mut server, &prepared, options.wait)?;
+                let timeout = options.wait.unwrap_or(prepared.timeout);
+                filled = self.start_trial(&mut server, &prepared, timeout)?;
+                let period = options.watch.unwrap_or(prepared.watch);
+                match watch::until_stable(self.data, &server, period, timeout) {
+                    Err(why) if prepared.is_restore => crash = Some(why),
+                    watched => watched?,
+                }
                 server.kept_version = self.version_to_keep(&server, prepared.is_update)?;
             }
             self.check_site(&server)?;
@@ -82,16 +118,29 @@ impl Installer<'_> {
             .map_or(Ok(()), |previous| self.delete_key(previous))?;
         self.discard_old_versions(&server)?;
         filled.map_or(Ok(()), replicated::confirm_import)?;
-        Ok(self.report(&server))
+        let (name, has_crashed) = (&server.name, crash.is_some());
+        let (text, fields) = match crash {
+            Some(why) => {
+                let text = format!(
+                    "{why}\nThe data of {name} is restored, but its program does not keep running; see `trousseau logs {name}`.\n"
+                );
+                (text, Value::Null)
+            }
+            None => self.report(&server),
+        };
+        Ok(Outcome {
+            text,
+            fields,
+            has_crashed,
+        })
     }
 
-    /// Runs a new version until it is ready and stable. Returns the volume that it has imported
-    /// files into.
-    fn run_trial(
+    /// Runs a new version until it is ready. Returns the volume that it has imported files into.
+    fn start_trial(
         &self,
         server: &mut Server,
         prepared: &Prepared,
-        wait: Option<Duration>,
+        timeout: Duration,
     ) -> Result<Option<File>, String> {
         if server.volume.is_some() {
             self.upload_files(server)?;
@@ -111,10 +160,8 @@ impl Installer<'_> {
             .map(|import| self.fill_volume(server, import))
             .transpose()?;
         drop(pause);
-        let timeout = wait.unwrap_or(prepared.timeout);
         wait_ready_here(self.data, &services, &server.name, timeout)
             .map_err(|why| format!("{why}\nIf it needs more time to start, use --wait SECONDS."))?;
-        watch::until_stable(self.data, server, prepared.watch, timeout)?;
         Ok(filled)
     }
 

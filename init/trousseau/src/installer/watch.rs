@@ -1,4 +1,4 @@
-//! The last part of an update's trial: the new version is ready, and must now keep running.
+//! The last part of a trial: the new version is ready, and must now keep running.
 
 use crate::output::notice;
 use crate::running_node::{ServiceList, field, start_failure};
@@ -8,16 +8,9 @@ use servers::{Catalog, Server};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// The default of `--watch`.
-const WATCH_S: u32 = 15;
+/// The default of `--watch` for an update or a restore.
+pub(super) const PERIOD: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-/// By default, a version is watched only if a failure can be rolled back to a `previous` one.
-pub(super) fn duration(option_s: Option<u32>, previous: Option<&Server>) -> Duration {
-    let is_update = previous.is_some_and(|one| one.state == servers::State::Serves);
-    let default_s = if is_update { WATCH_S } else { 0 };
-    Duration::from_secs(option_s.unwrap_or(default_s).into())
-}
 
 /// Returns when the server and all its containers have run for `period` without a crash.
 ///

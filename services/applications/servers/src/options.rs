@@ -104,6 +104,10 @@ pub struct Options {
     /// Compose file or an image with a health check.
     #[arg(long, value_name = "SECONDS", value_parser = number(1..=u32::MAX))]
     pub wait: Option<u32>,
+    /// How long it must then run without a crash. Its clients wait meanwhile. The default is 15 for
+    /// an update or a restore, and otherwise 0.
+    #[arg(long, value_name = "SECONDS", value_parser = number(0..=u32::MAX))]
+    pub watch: Option<u32>,
     /// Skip the confirmation prompt.
     #[arg(long)]
     pub yes: bool,
@@ -121,6 +125,8 @@ pub struct Installation {
     pub is_confirmed: bool,
     /// `--wait`: the time in which the new version must become ready.
     pub wait: Option<Duration>,
+    /// `--watch`: how long it must then run without a crash.
+    pub watch: Option<Duration>,
     /// Where its data is to be stored.
     pub storage: StorageOptions,
     /// The values of `--bucket` in this command.
@@ -315,6 +321,9 @@ impl Options {
             server,
             is_confirmed: self.yes,
             wait: self.wait.map(|seconds| Duration::from_secs(seconds.into())),
+            watch: self
+                .watch
+                .map(|seconds| Duration::from_secs(seconds.into())),
         })
     }
 }

@@ -152,7 +152,8 @@ impl Installer<'_> {
                 import,
                 ..Prepared::slow()
             })
-        })
+        })?
+        .into_output()
     }
 
     /// Performs an import into a version that is paused. Returns the root directory of its volume.

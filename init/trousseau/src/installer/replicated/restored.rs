@@ -3,7 +3,7 @@
 use super::records::SignedRecord;
 use crate::control::connect_for_backup;
 use crate::installer::kept_version::PREVIOUS;
-use crate::installer::{Installer, Prepared};
+use crate::installer::{Installer, Outcome, Prepared};
 use crate::output::{Output, notice};
 use backup_repository::{Node, StagedVolume};
 use protocol::metadata::request::Snapshots;
@@ -31,7 +31,7 @@ impl Installer<'_> {
             warn_unsigned(name);
         }
         let saved = stored.open()?.server;
-        let mut text = self.run_saved(&saved, STAGED_PREFIX, Some(staged.snapshot), options)?;
+        let mut outcome = self.run_saved(&saved, STAGED_PREFIX, Some(staged.snapshot), options)?;
         let mut snapshots = self.snapshots(name)?.1.into_iter();
         let undo = snapshots
             .rfind(|one| one.name.starts_with(UNDO_SNAPSHOT) && one.number > staged.snapshot);
@@ -39,22 +39,22 @@ impl Installer<'_> {
         if let Some(time) = &time {
             // An installed application also keeps its previous program.
             let time = self.find(name).map_or(time.as_str(), |_| PREVIOUS);
-            text += &format!(
+            outcome.text += &format!(
                 "The previous data is kept as a snapshot; `trousseau restore {name} --at {time}` returns to it.\n"
             );
         }
-        Ok((text, json!({"former_snapshot": time})))
+        outcome.fields = json!({"former_snapshot": time});
+        outcome.into_output()
     }
 
     /// Deploys the definition `saved`, whose files are below `prefix`, on the data of a `snapshot`.
-    /// Returns the report.
     pub(super) fn run_saved(
         &self,
         saved: &Server,
         prefix: &str,
         snapshot: Option<u64>,
         options: Options,
-    ) -> Result<String, String> {
+    ) -> Result<Outcome, String> {
         let name = &saved.name;
         let stored = self.records().record(name)?;
         let current = stored
@@ -77,17 +77,17 @@ impl Installer<'_> {
         self.check_policy(&installation.server)?;
         self.confirm(&installation)?;
         self.begin_deployment(&mut installation.server)?;
-        let (text, _) = self.replace(&installation, |server| {
+        let outcome = self.replace(&installation, |server| {
             self.download_files(saved, prefix, &self.change.tree(server))?;
             servers::update_access_key(&self.change.tree(server), server)?;
             Ok(Prepared {
                 is_update: prefix == STAGED_PREFIX,
-                ..Prepared::slow()
+                ..Prepared::restored()
             })
         })?;
         self.previous(name)
             .map_or(Ok(()), |previous| self.change.discard(previous))?;
-        Ok(text)
+        Ok(outcome)
     }
 
     /// Refuses a deployment that would start on an incomplete volume, or erase a restored one.

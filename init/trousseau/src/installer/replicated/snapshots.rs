@@ -138,18 +138,16 @@ impl Installer<'_> {
         let last = stored.open()?.server;
         let (version, snapshot) = self.select(&last, time)?;
         let number = snapshot.as_ref().map(|one| one.number);
-        let mut text = self.run_saved(version, "", number, options)?;
+        let mut outcome = self.run_saved(version, "", number, options)?;
         let time = snapshot.map(|one| iso8601(one.at_ms));
         if let Some(time) = &time {
-            text += &format!(
+            outcome.text += &format!(
                 "Restored its data from {time}. The previous data is kept as a snapshot; see `trousseau snapshot list {}`.\n",
                 bucket_of(name)
             );
         }
-        Ok((
-            text,
-            json!({"name": name, "backup": time, "former_data": null}),
-        ))
+        outcome.fields = json!({"name": name, "backup": time, "former_data": null});
+        outcome.into_output()
     }
 
     /// Deletes the data, the snapshots and the files of an uninstalled application.
