@@ -1,8 +1,8 @@
 """Tries each operation on each kind of thing, because faults gather where two features meet.
 
-A check looks at the effect as a visitor, a client or a member sees it, never at a command's
-message. A new kind in `things.KINDS`, or a new module in `operations`, needs all of its cells.
-`-k snapshot-Site` runs one cell."""
+A check looks at the effect as a visitor, a client or a member sees it. It reads a command's
+message only for the reason of a refusal. A new kind in `things.KINDS`, or a new module in
+`operations`, needs all of its cells. `-k snapshot-Site` runs one cell."""
 
 import importlib
 import pkgutil

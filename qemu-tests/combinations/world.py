@@ -81,10 +81,11 @@ class World(ExitStack):
         result = self.attempt(*words, input=input)
         assert result.returncode == 0, result.stdout + result.stderr
 
-    def refuse(self, *words, input=""):
-        """Runs a command that must fail with a reason. A usage error has another exit status."""
+    def refuse(self, *words, because, input=""):
+        """Runs a command that must fail with the text `because`, so that another failure does not
+        pass as a refusal. A usage error has another exit status."""
         result = self.attempt(*words, input=input)
-        assert result.returncode == 1 and (result.stdout + result.stderr).strip(), result
+        assert result.returncode == 1 and because in result.stdout + result.stderr, result
 
     def back_up(self, *options):
         """Backs up the store to a new target, which it returns."""

@@ -56,7 +56,7 @@ def guards_the_files_but_not_the_function(function):
 
 @column.refused(Service)
 def has_no_site(service):
-    service.world.refuse("site", "password", "--site", service.name, input="correct horse")
+    service.world.refuse("site", "password", "--site", service.name, input="correct horse", because="no bucket")
     service.expect(service.text)
 
 

@@ -31,11 +31,11 @@ def browse_to(thing, path="/"):
     return status, body.decode()
 
 
-def stays_private(world, bucket):
+def stays_private(world, bucket, reason):
     """No command that opens a bucket opens this one."""
     name = object_names(world, bucket)[-1]
     for words in ["publish", bucket], ["bucket", "website", bucket, "--public"], ["bucket", "public", bucket, "on"]:
-        world.refuse(*words)
+        world.refuse(*words, because=reason)
         assert anonymous_status(world, bucket, name) in DENIED
         assert world.visit(f"{bucket}.{DOMAIN}", f"/{name}")[0] in DENIED
 
@@ -64,7 +64,7 @@ def keeps_the_error_page_and_the_password(bucket):
 def serves_the_function_but_not_its_program(function):
     function.world.run("publish", function.bucket)
     assert browse_to(function, "/probe") == (200, function.text)
-    stays_private(function.world, function.programs)
+    stays_private(function.world, function.programs, "holds programs")
 
 
 @column.works(*APPLICATIONS)
@@ -74,7 +74,10 @@ def serves_the_site_but_not_the_data(app):
     world.attempt("publish", app.site)
     assert browse_to(app, "/cgi-bin/sh")[0] == 200 and app.read() == app.text
     world.run("backup", "--server", app.name)
-    stays_private(world, "trousseau-servers" if isinstance(app, LocalApp) else app.volume)
-    world.refuse("unpublish", app.site)
+    if isinstance(app, LocalApp):
+        stays_private(world, "trousseau-servers", "holds programs")
+    else:
+        stays_private(world, app.volume, "holds the volume")
+    world.refuse("unpublish", app.site, because="no bucket")
     world.run("withdraw", app.name, "--site")
     assert app.visit("/cgi-bin/sh") in DENIED

@@ -67,7 +67,7 @@ def limits_writes_to_the_alias(domain):
 @column.works(Site)
 def limits_deploys_and_keeps_the_live_one(site):
     for _ in each_quota(site):
-        site.world.refuse(*site.deploy_command(secrets.token_hex(2 * QUOTA)))
+        site.world.refuse(*site.deploy_command(secrets.token_hex(2 * QUOTA)), because="may hold at most")
         assert site.read() == site.text
         site.change()
 
@@ -95,7 +95,7 @@ def limits_its_bucket_and_volume(app):
     limits_its_bucket(app)
     assert "No space left" in app.shell(f"fallocate -l {(app.disk_mib + 1) * MIB} /srv/large || rm /srv/large")
     # The volume never reports an error, so a quota on its bucket would block the program.
-    app.world.refuse("bucket", "quota", app.volume, "--max-objects", 1)
+    app.world.refuse("bucket", "quota", app.volume, "--max-objects", 1, because="holds the volume")
     app.change()
 
 

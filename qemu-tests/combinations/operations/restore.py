@@ -116,5 +116,5 @@ def brings_back_its_data(app):
 
 @column.refused(Service)
 def has_no_backup(service):
-    service.world.refuse("restore", service.name, "--at", "now", "--yes")
+    service.world.refuse("restore", service.name, "--at", "now", "--yes", because="no backup")
     service.expect(service.text)

@@ -35,7 +35,7 @@ def inherits_no_rights_and_no_backup(old):
     target = world.back_up("--bucket", old.name)
     old.delete()
     new = Bucket(world, old.name)
-    world.refuse("restore", target, "--bucket", old.name, "--with-keys")
+    world.refuse("restore", target, "--bucket", old.name, "--with-keys", because="another bucket has this name")
     assert (old.read(), anonymous_status(world, new.name), object_names(world, new.name)) == (403, 403, [PAGE])
 
 
@@ -73,7 +73,7 @@ def inherits_no_password_and_no_deploy(old):
     old.set_password()
     old.delete()
     new = Site(old.world, old.name)
-    new.world.refuse("site", "rollback", "--site", new.name)
+    new.world.refuse("site", "rollback", "--site", new.name, because="no earlier deploy")
     assert new.read() == new.text
 
 
@@ -85,7 +85,7 @@ def inherits_no_program_and_no_deployer(old):
     delete_bucket(world, old.bucket)
     new = Bucket(world, old.bucket)
     world.run("function", "allow", old.bucket)
-    world.refuse("restore", target, *both, "--with-keys")
+    world.refuse("restore", target, *both, "--with-keys", because="another bucket has this name")
     assert new.owner.read(old.programs, "programs/probe") == 404
     old.expect(*DENIED)
     old.change()
@@ -124,8 +124,9 @@ def gets_no_right_on_a_namesake_of_its_bucket(app):
 def does_not_take_the_name_of_a_site_or_a_service(app):
     world = app.world
     site, service = Site(world), Service(world)
-    world.refuse("install", world.image, "--yes", "--name", app.name, "--site", site.name)
-    world.refuse("install", world.image, "--yes", "--name", service.name)
+    install = "install", world.image, "--yes"
+    world.refuse(*install, "--name", app.name, "--site", site.name, because="belongs to the bucket")
+    world.refuse(*install, "--name", service.name, because="name of another service")
     for thing in app, site, service:
         thing.expect(thing.text)
 

@@ -74,7 +74,7 @@ def restores_a_snapshot_of_its_bucket(app):
 
 @column.refused(Service)
 def has_no_snapshots(service):
-    service.world.refuse("snapshot", "create", service.name)
+    service.world.refuse("snapshot", "create", service.name, because="no bucket")
     service.expect(service.text)
 
 
