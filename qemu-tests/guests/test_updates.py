@@ -72,7 +72,7 @@ def test_first_version_has_no_previous_one_to_advise(node, tmp_path):
     install(node, "first", image(tmp_path / "a.tar", "httpd -p 8080; sleep 1; exit 1"), "--single-user")
     wait_until(lambda: crash_loops(node) == ["first"], 30, node.log)
     status = node.trousseau("status").stdout
-    assert "trousseau logs first" in status and "--at previous" not in status
+    assert "logs first`" in status and "--at previous" not in status
     node.run_json("uninstall", "first")
 
 

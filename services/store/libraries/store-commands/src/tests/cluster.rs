@@ -64,7 +64,7 @@ fn long_domain_is_refused_while_a_member_runs_an_old_release() {
         let domain = format!("{}.example.net", "a".repeat(63));
         let add = ["domain", "add", &domain, "--site", "blog"];
         let (status, why) = run_command(&console, &add, false).await;
-        assert!(status == 1 && why.contains("node n2 serves only"), "{why}");
+        assert!(status == 1 && why.contains("to release 0.4 first"), "{why}");
     });
 }
 
