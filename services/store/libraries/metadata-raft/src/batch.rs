@@ -6,6 +6,7 @@
 //! start, in their order; only their sync and their replication wait. A single writer never waits.
 
 use super::shard::Shard;
+use super::spare::Spare;
 use super::types::{LogId, Types};
 use futures_util::stream::{self, Stream, StreamExt};
 use openraft::entry::RaftEntry;
@@ -13,7 +14,7 @@ use openraft::raft::AppendEntriesRequest;
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Poll, Waker, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 use tokio::task::AbortHandle;
 use tokio::time::{Sleep, sleep};
@@ -22,7 +23,8 @@ use tokio::time::{Sleep, sleep};
 const HOLD_TIMEOUT: Duration = Duration::from_millis(2);
 /// A batch of this many entries waits for no more.
 const ENTRIES_MAX: usize = 64;
-/// How long a new commit index waits for entries with which it can be sent.
+/// How long a new commit index waits for entries with which it can be sent, and how long entries
+/// for the [`Spare`] wait for further ones.
 const COMMIT_DELAY: Duration = Duration::from_millis(50);
 /// The same for shard 0. A change of the registry waits until the followers have applied it.
 const REGISTRY_COMMIT_DELAY: Duration = Duration::from_millis(2);
@@ -42,6 +44,7 @@ pub(crate) struct Batch {
     timer: Cell<Option<AbortHandle>>,
     /// The replication streams that wait for the next release.
     waiting: RefCell<Vec<Waker>>,
+    pub(crate) spare: Spare,
 }
 
 /// Counts a proposal until it is dropped.
@@ -103,6 +106,7 @@ impl Batch {
     /// The caller decrements `unanswered` for each response, and then polls again.
     pub(crate) fn pace(
         self: Rc<Self>,
+        follower: u64,
         requests: impl Stream<Item = Request> + Unpin,
         unanswered: Rc<Cell<usize>>,
     ) -> impl Stream<Item = Request> {
@@ -113,9 +117,14 @@ impl Batch {
             false => COMMIT_DELAY,
         };
         let mut announcement: Option<(Request, Pin<Box<Sleep>>)> = None;
+        let mut turn = Turn::default();
         stream::poll_fn(move |context| {
             let is_idle = self.held.get() == 0 && unanswered.get() == 0;
-            if self.released.get() <= last_sent && !is_idle {
+            let may_send = match self.released.get() > last_sent {
+                true => turn.has_come(&self, follower, last_sent, context),
+                false => is_idle,
+            };
+            if !may_send {
                 self.wake_at_release(context.waker());
                 return Poll::Pending;
             }
@@ -144,6 +153,42 @@ impl Batch {
             }
             Poll::Ready(next)
         })
+    }
+}
+
+/// The delay of one follower's entries while it is the [`Spare`].
+#[derive(Default)]
+struct Turn {
+    timer: Option<Pin<Box<Sleep>>>,
+    /// The entries up to this one have waited, even if they need several requests.
+    due: Option<LogId>,
+}
+
+impl Turn {
+    /// Whether the released entries after `last_sent` may be sent. If not, the task is woken when
+    /// the delay ends.
+    fn has_come(
+        &mut self,
+        batch: &Batch,
+        follower: u64,
+        last_sent: Option<LogId>,
+        context: &mut Context<'_>,
+    ) -> bool {
+        let released = batch.released.get();
+        let Some((sent, last)) = last_sent.zip(released).filter(|_| last_sent >= self.due) else {
+            return true;
+        };
+        if self.timer.is_none() && !batch.is_registry && batch.spare.delays(follower) {
+            self.timer = Some(Box::pin(sleep(COMMIT_DELAY)));
+        }
+        if let Some(timer) = &mut self.timer
+            && last.index < sent.index + ENTRIES_MAX as u64
+            && timer.as_mut().poll(context).is_pending()
+        {
+            return false;
+        }
+        (self.timer, self.due) = (None, released);
+        true
     }
 }
 
@@ -209,7 +254,7 @@ mod tests {
     ) -> (UnboundedSender<Request>, impl Stream<Item = u64> + use<>) {
         let (sender, mut receiver) = unbounded_channel();
         let requests = stream::poll_fn(move |context| receiver.poll_recv(context));
-        let requests = batch.clone().pace(requests, unanswered.clone());
+        let requests = batch.clone().pace(2, requests, unanswered.clone());
         (sender, requests.map(|one| one.leader_commit.unwrap().index))
     }
 

@@ -45,6 +45,7 @@ mod serving;
 mod shard;
 pub mod simulation;
 mod snapshot;
+mod spare;
 mod staged;
 mod state_machine;
 mod store;

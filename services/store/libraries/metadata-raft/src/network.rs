@@ -232,6 +232,22 @@ impl Connection {
         })
     }
 
+    /// Runs the append of the entries after `before` up to `last`, and notes whether their commit
+    /// has needed it.
+    async fn observe<T>(
+        &self,
+        before: Option<LogId>,
+        last: Option<LogId>,
+        append: impl Future<Output = T>,
+    ) -> T {
+        let Some(shard) = self.network.replica.upgrade().filter(|_| last > before) else {
+            return append.await;
+        };
+        let is_committed = || shard.raft_state().committed > before;
+        let spare = &self.network.batch.spare;
+        spare.observe(self.target, is_committed, append).await
+    }
+
     async fn send_snapshot(
         &mut self,
         vote: Vote,
@@ -288,7 +304,7 @@ impl RaftNetworkV2<Types> for Connection {
         let connection = &*self;
         let budget = Arc::new(Semaphore::new(WINDOW_SHARES as usize));
         let (batch, unanswered) = (connection.network.batch.clone(), Rc::new(Cell::new(0)));
-        let requests = batch.pace(requests, unanswered.clone());
+        let requests = batch.pace(connection.target, requests, unanswered.clone());
         let encoded = requests.then(move |request| {
             let (append, budget) = (connection.encode_append(request, &option), budget.clone());
             async move {
@@ -307,6 +323,7 @@ impl RaftNetworkV2<Types> for Connection {
             let (before, last, is_complete) = (append.before, append.last, append.is_complete);
             let bytes = append.bytes.len();
             let response = connection.window.measure(bytes, connection.append(append));
+            let response = connection.observe(before, last, response);
             let result = response.await?.into_stream_result(before, last);
             let continues = is_complete && result.is_ok();
             Ok((result, continues))

@@ -74,22 +74,54 @@ fn node_of_release_0_3_gets_only_full_calls() {
     });
 }
 
+/// Writes to a bucket through its leader, with short pauses. Returns the duration of each write.
+async fn write_steadily(world: &World, bucket: BucketId, count: u64) -> Vec<Duration> {
+    let leader = world.leader(world.shard_of(bucket)).unwrap();
+    let mut durations = Vec::new();
+    for value in 0..count {
+        let (write, start) = (
+            put(bucket, "key", value, Precondition::None),
+            Instant::now(),
+        );
+        world.call(&leader, write).await.unwrap();
+        durations.push(start.elapsed());
+        sleep(Duration::from_millis(5)).await;
+    }
+    durations
+}
+
 #[test]
-fn steady_writes_cost_one_call_to_each_follower() {
+fn steady_writes_cost_one_call_to_the_needed_follower() {
     World::run(3, 2, async |world| {
         settled_cluster(&world, 3).await;
         let bucket = world.bucket("n1", "first").await;
         assert_ne!(world.shard_of(bucket), 0);
-        let leader = world.leader(world.shard_of(bucket)).unwrap();
-        let writes = async {
-            for value in 0..100 {
-                let write = put(bucket, "key", value, Precondition::None);
-                world.call(&leader, write).await.unwrap();
-                sleep(Duration::from_millis(15)).await;
-            }
-        };
-        let (calls, _) = traffic_during(&world, writes).await;
-        // The rest are heartbeats, renewals and marks.
-        assert!((200..260).contains(&calls), "{calls} calls");
+        let (calls, _) = traffic_during(&world, write_steadily(&world, bucket, 100)).await;
+        // The rest are batches for the other follower, heartbeats, renewals and marks.
+        assert!((100..160).contains(&calls), "{calls} calls");
+    });
+}
+
+#[test]
+fn loss_of_either_follower_delays_at_most_two_writes() {
+    World::run(4, 2, async |world| {
+        settled_cluster(&world, 3).await;
+        let bucket = world.bucket("n1", "first").await;
+        let (leader, voters) = world.voters(world.shard_of(bucket)).unwrap();
+        for follower in voters.iter().filter(|voter| **voter != leader) {
+            let usual = write_steadily(&world, bucket, 20).await.into_iter().max();
+            let limit = 2 * usual.unwrap();
+            world.cut(&leader, follower);
+            let mut durations = write_steadily(&world, bucket, 20).await;
+            durations.retain(|duration| *duration > limit);
+            let delay_max = limit + Duration::from_millis(50);
+            assert!(durations.len() <= 2, "{durations:?}");
+            assert!(
+                durations.iter().all(|one| *one < delay_max),
+                "{durations:?}"
+            );
+            world.heal();
+            sleep(Duration::from_secs(5)).await;
+        }
     });
 }
