@@ -17,7 +17,7 @@ const MODES: [&str; 9] = [
     "volumes",
 ];
 
-/// The number of metadata shards. As many consecutive buckets use all of them.
+/// The number of metadata shards. As many consecutive buckets use all that take new buckets.
 pub(crate) const SHARDS: usize = 8;
 
 /// Measures CPU time, memory and latency of a whole node or cluster per S3 operation.
@@ -77,7 +77,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "N", requires = "nodes", conflicts_with_all = MODES)]
     #[arg(value_parser = value_parser!(u16).range(3..))]
     zones: Option<u16>,
-    /// Spread the objects over N buckets [default: 1; with more than 3 nodes 8, one per shard]
+    /// Spread the objects over N buckets [default: 1; with more than 3 nodes 8]
     #[arg(long, value_name = "N", value_parser = at_least_one)]
     buckets: Option<usize>,
     /// Read for this long before each "mostly read" case; 0 omits these cases. The other reads

@@ -41,6 +41,9 @@ use tokio::time::Instant;
 const REPAIR_INTERVAL: Duration = Duration::from_secs(60);
 /// Without interruptions, repairs list one bucket in this time on average.
 const PAUSE_PER_BUCKET: Duration = Duration::from_secs(5);
+/// Every storage node has a replica of shard 0. If there are more than this, it gets no new buckets,
+/// because each of their writes would travel to all nodes.
+const REGISTRY_REPLICAS_MAX: usize = 3;
 
 /// Creates and deletes buckets, one at a time.
 pub(crate) struct Buckets {
@@ -107,16 +110,22 @@ impl Buckets {
         registered
     }
 
-    /// The ID of a new bucket. A user's buckets share the shard of the oldest one, because a quota
-    /// is exact within a shard. The IDs in between stay unused.
+    /// The ID of a new bucket: the next one in a suitable shard. The IDs in between stay unused.
     fn next_id(&self, registry: &Shard, owner: &str) -> Result<BucketId, metadata_state::Error> {
         let mut id = metadata_state::next_bucket(registry)?;
         let owned = user_of_id(owner).map(|user| metadata_state::owned_buckets(registry, user));
         let owned = owned.transpose()?.unwrap_or_default();
-        if let Some(oldest) = owned.into_iter().map(|(_, id)| id).min() {
-            while self.proposer.shard(id).number() != self.proposer.shard(oldest).number() {
-                id.0 += 1;
-            }
+        let oldest = owned.into_iter().map(|(_, id)| id).min();
+        let shard_of = |id| self.proposer.shard(id).number();
+        let avoids_registry = self.proposer.groups().len() > 1
+            && self.proposer.registry().peers().len() > REGISTRY_REPLICAS_MAX;
+        let is_suitable = |shard| match oldest {
+            // A user's quota is exact only within a shard.
+            Some(oldest) => shard == shard_of(oldest),
+            None => shard != 0 || !avoids_registry,
+        };
+        while !is_suitable(shard_of(id)) {
+            id.0 += 1;
         }
         Ok(id)
     }

@@ -125,3 +125,17 @@ fn loss_of_either_follower_delays_at_most_two_writes() {
         }
     });
 }
+
+#[test]
+fn large_cluster_puts_no_new_bucket_into_shard_0() {
+    for (nodes, shards, expected) in [(3, 4, 0..4), (5, 4, 1..4), (5, 1, 0..1)] {
+        World::run(5, shards, async |world| {
+            settled_cluster(&world, nodes).await;
+            let mut used = BTreeSet::new();
+            for number in 0..8 {
+                used.insert(world.shard_of(world.bucket("n1", &format!("site-{number}")).await));
+            }
+            assert_eq!(used, expected.collect());
+        });
+    }
+}
