@@ -103,7 +103,11 @@ pub(crate) fn expired(
         };
         expired.previous_ms = expired.previous_ms.max(old.at_ms);
         let is_complete = old.unsaved() == 0;
-        if kept < keep || is_complete && !has_complete {
+        let is_last_resort = is_complete && !has_complete;
+        if is_last_resort && read(repository, &name, Detail::All)?.is_none() {
+            continue;
+        }
+        if kept < keep || is_last_resort {
             kept += 1;
             // A backup written by release 0.2 may cover only some of the buckets.
             has_complete |=

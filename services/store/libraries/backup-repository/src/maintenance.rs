@@ -124,7 +124,7 @@ pub(crate) fn remove_with(
     if names.is_empty() {
         return Ok(Some(0));
     }
-    let mut needed = Needed::new(repository);
+    let mut needed = Needed::new(repository)?;
     let mut kept = repository.backups();
     kept.retain(|name| !names.contains(name));
     let read = kept

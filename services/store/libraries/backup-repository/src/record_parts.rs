@@ -175,7 +175,7 @@ struct Splitter<'a> {
 impl Splitter<'_> {
     fn store_part(&mut self) -> postcard::Result<()> {
         let id = self.repository.id_of(&self.open);
-        if let Err(failure) = self.repository.add_redundant(id, &self.open) {
+        if let Err(failure) = self.repository.add_verified(id, &self.open) {
             self.failure = Some(failure);
             return Err(postcard::Error::SerializeBufferFull);
         }

@@ -138,6 +138,15 @@ impl Repository {
         self.add_copies(id, bytes, Class::Doubled, &HashSet::new())
     }
 
+    /// Like [`Repository::add_redundant`], but first reads a stored copy, and replaces it if it is
+    /// damaged. For pieces without which nothing can be restored.
+    pub(crate) fn add_verified(&mut self, id: Id, bytes: &[u8]) -> Result<()> {
+        if self.has_twice(&id)? {
+            self.find(&id)?;
+        }
+        self.add_redundant(id, bytes)
+    }
+
     /// Adds the missing copies of a piece. Copies in `excluded_packs` do not count.
     fn add_copies(
         &mut self,

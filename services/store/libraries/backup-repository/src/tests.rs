@@ -272,7 +272,7 @@ fn pruning_keeps_live_pieces_and_unrelated_files() {
     // Keep all of the first pack, a few pieces of the second, and only the list from the third.
     let needed = [&blocks[..36], &lists].concat();
     let mut repository = writer(home);
-    let mut ids = Needed::new(&repository);
+    let mut ids = Needed::new(&mut repository).unwrap();
     for (id, _) in &needed {
         ids.insert(&mut repository, id).unwrap();
     }
@@ -309,7 +309,7 @@ fn nothing_is_removed_while_a_reader_runs() {
     let blocks = pieces(0..3, 100);
     back_up(home.path(), "1", &blocks, &[]);
     let (mut reading, mut writing) = (reader(home.path()), writer(home.path()));
-    let nothing = Needed::new(&writing);
+    let nothing = Needed::new(&mut writing).unwrap();
     let mut prune = || writing.prune(&["1".into()], Some(&nothing)).unwrap();
     assert_eq!(prune(), None);
     assert!(lost_pieces(&mut reading, &blocks).is_empty());

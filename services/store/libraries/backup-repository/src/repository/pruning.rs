@@ -16,6 +16,8 @@ const BITS_MAX: u64 = 1 << 32;
 /// The pieces that backups refer to, as a Bloom filter: it contains all of them, and a few others.
 pub(crate) struct Needed {
     bits: Vec<u8>,
+    /// The pieces of damaged packs that are not needed. A false match would keep such a pack forever.
+    unneeded: HashSet<Id>,
     /// Whether a needed piece is missing. Tracked only if there are unknown packs.
     has_missing: bool,
     /// The index's count of losses at the start.
@@ -24,16 +26,23 @@ pub(crate) struct Needed {
 
 impl Needed {
     /// The empty set.
-    pub(crate) fn new(repository: &Repository) -> Self {
+    pub(crate) fn new(repository: &mut Repository) -> Result<Self> {
+        let mut unneeded = HashSet::new();
+        for (position, _) in repository.damaged_packs() {
+            let list = repository.index.list(&repository.files, position)?;
+            unneeded.extend(list.unwrap_or_default().iter().map(|piece| piece.id));
+        }
         let bits = repository.index.count() as u64 * BITS_PER_PIECE;
-        Self {
+        Ok(Self {
+            unneeded,
             bits: vec![0; (bits.clamp(BITS_MIN, BITS_MAX) / 8) as usize],
             has_missing: false,
             losses: repository.index.count_losses(),
-        }
+        })
     }
 
     pub(crate) fn insert(&mut self, repository: &mut Repository, id: &Id) -> Result<()> {
+        self.unneeded.remove(id);
         for (position, mask) in bits_of(id, self.bits.len()) {
             if let Some(byte) = self.bits.get_mut(position) {
                 *byte |= mask;
@@ -46,8 +55,9 @@ impl Needed {
     }
 
     fn contains(&self, id: &Id) -> bool {
-        bits_of(id, self.bits.len())
-            .all(|(position, mask)| self.bits.get(position).is_none_or(|byte| byte & mask != 0))
+        !self.unneeded.contains(id)
+            && bits_of(id, self.bits.len())
+                .all(|(position, mask)| self.bits.get(position).is_none_or(|byte| byte & mask != 0))
     }
 
     /// Whether no needed piece was missing, and none has been lost since.
@@ -93,15 +103,16 @@ impl Repository {
         self.repack(Some(needed)).map(Some)
     }
 
-    /// Replaces damaged packs, and damaged or outdated index files, unless another command is
-    /// reading the repository.
+    /// Replaces damaged packs, and damaged or outdated index files. While another command is reading
+    /// the repository, it only finds the lost pieces.
     pub(crate) fn replace_damaged(&mut self) -> Result<()> {
-        if (!self.files.damage().is_empty() || self.index.has_outdated_files())
-            && let Some(_lock) = self.exclude_readers()?
-        {
-            self.repack(None)?;
+        if self.files.damage().is_empty() && !self.index.has_outdated_files() {
+            return Ok(());
         }
-        Ok(())
+        match self.exclude_readers()? {
+            Some(_lock) => self.repack(None).map(drop),
+            None => self.verify_damaged(),
+        }
     }
 
     /// Moves the needed pieces out of the packs that are damaged or more than half unused, and

@@ -55,6 +55,21 @@ impl Repository {
         Ok(())
     }
 
+    /// The packs in which this command has found damage, with their positions.
+    pub(super) fn damaged_packs(&self) -> Vec<(usize, PackSummary)> {
+        let is_damaged = |(_, pack): &(usize, PackSummary)| self.files.is_damaged(&pack.file());
+        self.index.packs().filter(is_damaged).collect()
+    }
+
+    /// Finds the lost pieces of the damaged packs, and marks these for the next backup.
+    pub(super) fn verify_damaged(&mut self) -> Result<()> {
+        for (position, pack) in self.damaged_packs() {
+            self.verify(position, pack)?;
+        }
+        self.mark_damaged_files();
+        Ok(())
+    }
+
     /// Checks a pack's hash against its name, and on a mismatch finds the lost pieces.
     fn verify(&mut self, position: usize, pack: PackSummary) -> Result<()> {
         let bytes = self.files.read_part(&pack.file(), 0, pack.bytes)?;

@@ -226,6 +226,10 @@ impl Restore<'_> {
                 Err(MetadataError::BucketExists { .. }) => self.result.notes.push(format!(
                     "Skipped alias {alias} of bucket {name}: another bucket uses it."
                 )),
+                Err(MetadataError::Refused(why)) => self
+                    .result
+                    .notes
+                    .push(format!("Skipped alias {alias} of bucket {name}: {why}.")),
                 Err(error) => return Err(with_context(format!("bucket {name}"))(error)),
             }
         }

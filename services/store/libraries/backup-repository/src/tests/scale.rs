@@ -2,11 +2,11 @@
 
 use super::{Fault, Piece, back_up, damage, files, lost_pieces, pieces, reader, writer};
 use crate::files::encode;
-use crate::maintenance;
 use crate::record_parts::{self, Detail};
 use crate::records::{Backup, BucketCopy, Scope};
 use crate::repository::Needed;
 use crate::secret::Format;
+use crate::{catalog, maintenance};
 use protocol::block::HashKey;
 use protocol::metadata::{Bucket, BucketId, VaultEntry, VaultSecret};
 use std::fs;
@@ -173,7 +173,7 @@ fn pruning_merges_small_index_files_and_keeps_large_ones() {
     let (home, blocks) = (home.path(), pieces(0..60, 100));
     let prune = |kept: &[Piece]| {
         let mut repository = writer(home);
-        let mut needed = Needed::new(&repository);
+        let mut needed = Needed::new(&mut repository).unwrap();
         for (id, _) in kept {
             needed.insert(&mut repository, id).unwrap();
         }
@@ -264,4 +264,63 @@ fn large_file_is_readable_in_a_small_target() {
         .unwrap()
         .unwrap();
     assert!(found == content);
+}
+
+#[test]
+fn new_record_does_not_reuse_a_damaged_part() {
+    let home = tempfile::tempdir().unwrap();
+    let (home, record) = (home.path(), record_of_sites(0..400));
+    record_parts::commit(&mut writer(home), "1", &record).unwrap();
+    // The damage follows the opening, as if the sample had missed it.
+    let mut repository = writer(home);
+    for pack in files(&home.join("packs")) {
+        Fault::FlipBit(200).apply(&pack);
+    }
+    record_parts::commit(&mut repository, "2", &record).unwrap();
+    assert!(is_restored(home, "2", &record));
+}
+
+#[test]
+fn record_with_lost_parts_is_not_the_last_complete_one() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    record_parts::commit(&mut writer(home), "1", &record_of_sites(0..1)).unwrap();
+    record_parts::commit(&mut writer(home), "2", &record_of_sites(0..400)).unwrap();
+    fs::remove_dir_all(home.join("packs")).unwrap();
+    let mut incomplete = record_of_sites(0..1);
+    incomplete.scope.as_mut().unwrap().unsaved = 1;
+    let expired = catalog::expired(&mut writer(home), "3", &incomplete, 1).unwrap();
+    assert_eq!(expired.names, Vec::<String>::new());
+}
+
+#[test]
+fn block_in_a_zeroed_pack_is_found_lost_beside_a_reader() {
+    let home = tempfile::tempdir().unwrap();
+    let (home, blocks) = (home.path(), pieces(0..1, 100));
+    add_index_files(home, &blocks, 1);
+    let (mut repository, _reader) = (writer(home), reader(home));
+    for pack in files(&home.join("packs")) {
+        fs::write(&pack, vec![0; pack.metadata().unwrap().len() as usize]).unwrap();
+    }
+    repository.has(&blocks[0].0).unwrap();
+    repository.replace_damaged().unwrap();
+    assert!(!repository.has(&blocks[0].0).unwrap());
+    assert_eq!(files(&home.join("damaged")).len(), 1);
+}
+
+#[test]
+fn false_match_does_not_keep_a_lost_pack() {
+    let home = tempfile::tempdir().unwrap();
+    let (home, blocks) = (home.path(), pieces(0..1, 100));
+    add_index_files(home, &blocks, 1);
+    Fault::Delete.apply(&files(&home.join("packs"))[0]);
+    let mut repository = writer(home);
+    let mut needed = Needed::new(&mut repository).unwrap();
+    // The filter of a small target ignores the low bits of each word.
+    let mut similar = blocks[0].0;
+    similar[0] ^= 1;
+    needed.insert(&mut repository, &similar).unwrap();
+    repository.prune(&[], Some(&needed)).unwrap().unwrap();
+    drop(repository);
+    assert_eq!(damage(home), Vec::<String>::new());
 }
