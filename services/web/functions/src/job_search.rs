@@ -51,6 +51,8 @@ pub(crate) struct JobSearch {
     buckets: RefCell<Option<(u64, Rc<Buckets>)>>,
     cache: RefCell<BTreeMap<BucketId, CachedSchedules>>,
     is_running: Cell<bool>,
+    /// The minute of the last call of [`Self::run`].
+    latest_minute: Cell<u64>,
 }
 
 struct CachedSchedules {
@@ -61,18 +63,19 @@ struct CachedSchedules {
 }
 
 impl JobSearch {
-    /// Adds the jobs of `minute`, counted since 1970. If an earlier search is still running, only
-    /// the cached schedules count.
+    /// Adds the jobs of `minute`, counted since 1970. If an earlier search is still running, or the
+    /// buckets cannot be listed, only the cached schedules count.
     pub(crate) async fn run(&self, source: &impl Source, minute: u64) {
+        self.latest_minute.set(minute);
         if self.is_running.replace(true) {
-            for cached in self.cache.borrow().values() {
-                self.add_due(cached, minute);
-            }
-            return;
+            return self.add_cached(minute);
         }
         match self.read_buckets(source).await {
             Ok(buckets) => self.search(source, &buckets, minute).await,
-            Err(why) => runtime::warn!("cannot list the buckets with functions: {why}"),
+            Err(why) => {
+                runtime::warn!("cannot list the buckets with functions: {why}");
+                self.add_cached(minute);
+            }
         }
         self.is_running.set(false);
     }
@@ -134,7 +137,12 @@ impl JobSearch {
                     hash,
                     schedules,
                 };
-                self.add_due(&cached, minute);
+                // The later minutes of a slow search have seen only the cached buckets.
+                let last = match self.cache.borrow().contains_key(&id) {
+                    true => minute,
+                    false => self.latest_minute.get().max(minute),
+                };
+                (minute..=last).for_each(|minute| self.add_due(&cached, minute));
                 self.cache.borrow_mut().insert(id, cached);
             }
             // Not cached, because a new grant does not change the hash.
@@ -151,6 +159,12 @@ impl JobSearch {
         }
     }
 
+    fn add_cached(&self, minute: u64) {
+        for cached in self.cache.borrow().values() {
+            self.add_due(cached, minute);
+        }
+    }
+
     fn add_due(&self, cached: &CachedSchedules, minute: u64) {
         for (name, every_ms) in &cached.schedules {
             if (minute * MINUTE_MS).is_multiple_of(*every_ms) {
@@ -161,7 +175,8 @@ impl JobSearch {
     }
 }
 
-/// The buckets that may have jobs. Their state is `None` while a member runs a release before 0.4.
+/// The buckets that may have jobs. Their state is `None` if it cannot be read, as while a member
+/// runs a release before 0.4.
 async fn read_states(
     source: &impl Source,
     buckets: &Buckets,
@@ -171,10 +186,12 @@ async fn read_states(
     let pages = pages.map(|page| async move { (page, source.states(page.into()).await) });
     let (mut pages, mut all) = (pages.buffer_unordered(READS_MAX), BTreeMap::new());
     while let Some((page, states)) = pages.next().await {
-        match states {
-            Ok(Some(states)) => all.extend(states.into_iter().map(|(id, state)| (id, Some(state)))),
-            Ok(None) => all.extend(page.iter().map(|id| (*id, None))),
-            Err(why) => runtime::warn!("cannot look for schedules and events: {why}"),
+        if let Err(why) = &states {
+            runtime::warn!("cannot look for schedules and events: {why}");
+        }
+        match states.ok().flatten() {
+            Some(states) => all.extend(states.into_iter().map(|(id, state)| (id, Some(state)))),
+            None => all.extend(page.iter().map(|id| (*id, None))),
         }
     }
     all
@@ -246,7 +263,9 @@ mod tests {
         /// Whether bucket 0 has events.
         has_events: Cell<bool>,
         is_before_0_4: Cell<bool>,
-        /// Reads of schedules never end.
+        /// The call that fails.
+        fails: Cell<&'static str>,
+        /// Reads of schedules wait while this is set.
         hangs: Cell<bool>,
         calls: RefCell<BTreeMap<&'static str, u64>>,
     }
@@ -255,11 +274,18 @@ mod tests {
         fn count(&self, call: &'static str) {
             *self.calls.borrow_mut().entry(call).or_default() += 1;
         }
+
+        fn try_call(&self, call: &str) -> Result<()> {
+            match self.fails.get() == call {
+                true => Err("no leader".into()),
+                false => Ok(()),
+            }
+        }
     }
 
     impl Source for Mock {
         async fn revision(&self) -> Result<u64> {
-            Ok(1)
+            self.try_call("revision").map(|()| 1)
         }
 
         async fn buckets(&self) -> Result<Buckets> {
@@ -274,6 +300,7 @@ mod tests {
             buckets: Vec<BucketId>,
         ) -> Result<Option<Vec<(BucketId, TriggerState)>>> {
             self.count("states");
+            self.try_call("states")?;
             let state = |id: BucketId| TriggerState {
                 schedules_hash: if id.0 == 0 { self.hash.get() } else { 0 },
                 has_events: id.0 == 0 && self.has_events.get(),
@@ -285,8 +312,8 @@ mod tests {
 
         async fn schedules(&self, bucket: &str) -> Result<Option<Vec<Schedule>>> {
             self.count("schedules");
-            if self.hangs.get() {
-                std::future::pending::<()>().await;
+            while self.hangs.get() {
+                tokio::task::yield_now().await;
             }
             let schedule = bucket.ends_with('0').then(|| ("job".into(), 2 * MINUTE_MS));
             Ok(Some(Vec::from_iter(schedule)))
@@ -338,6 +365,29 @@ mod tests {
         mock.calls.take();
         let calls = [("schedules", BUCKETS), ("states", 3), ("waiting", BUCKETS)];
         check(&search, &mock, 2, 250, &calls);
+    }
+
+    #[test]
+    fn failed_read_loses_no_schedule() {
+        let (search, mock) = (JobSearch::default(), Mock::default());
+        complete(search.run(&mock, 1));
+        for (minute, call) in [(2, "revision"), (4, "states")] {
+            mock.fails.set(call);
+            complete(search.run(&mock, minute));
+            assert_eq!(search.due.take().len(), 250, "{call}");
+        }
+    }
+
+    #[test]
+    fn slow_first_search_covers_the_next_minute() {
+        let (search, mock) = (JobSearch::default(), Mock::default());
+        mock.hangs.set(true);
+        let mut slow = std::pin::pin!(search.run(&mock, 1));
+        assert!(slow.as_mut().now_or_never().is_none());
+        complete(search.run(&mock, 2));
+        mock.hangs.set(false);
+        complete(slow);
+        assert_eq!(search.due.take().len(), 250);
     }
 
     #[test]
