@@ -42,9 +42,9 @@ impl Survey {
         scan.map(|scan| scan.findings.clone()).unwrap_or_default()
     }
 
-    /// Whether the first scan has begun, but has not seen all policies yet.
+    /// Whether no scan has seen all policies yet.
     pub(crate) fn is_partial(&self) -> bool {
-        self.complete.is_none() && self.running.is_some()
+        self.complete.is_none()
     }
 
     async fn update(

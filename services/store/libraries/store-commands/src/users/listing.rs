@@ -12,7 +12,7 @@ use protocol::roles::Role;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// The number of users whose usage is read at the same time from a release before 0.4.
+/// The number of users whose usage is read at the same time if one batch cannot be used.
 const CONCURRENCY: usize = 50;
 /// How long to wait for the usage of users. A shard without a leader must not prevent a login.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,6 +48,11 @@ async fn footprints(console: &Console, users: &[User]) -> Vec<Option<Footprint>>
         Ok(Ok(found)) => Some(found),
         Ok(Err(CommandError::Metadata(MetadataError::Refused(_)))) => {
             let reads = stream::iter(users).map(|user| footprint_before_0_4(console, user));
+            return reads.buffered(CONCURRENCY).collect().await;
+        }
+        // The users of the other shards keep their usage.
+        _ if users.len() > 1 => {
+            let reads = stream::iter(users).map(|user| Box::pin(footprint(console, user)));
             return reads.buffered(CONCURRENCY).collect().await;
         }
         _ => None,
