@@ -12,8 +12,9 @@ use std::time::Duration;
 /// A member that has not responded to the leader for this long is unreachable.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A member whose log lags by at most this many entries has caught up.
-const CAUGHT_UP_LAG_MAX: u64 = 64;
+/// A member whose log lags by at most this many entries has caught up. The spare follower lags by
+/// up to half of that on purpose.
+const CAUGHT_UP_LAG_MAX: u64 = 128;
 
 /// The members of a group, as its leader sees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -108,7 +108,10 @@ fn loss_of_either_follower_delays_at_most_two_writes() {
         settled_cluster(&world, 3).await;
         let bucket = world.bucket("n1", "first").await;
         let (leader, voters) = world.voters(world.shard_of(bucket)).unwrap();
-        for follower in voters.iter().filter(|voter| **voter != leader) {
+        let followers = Vec::from_iter(voters.iter().filter(|voter| **voter != leader));
+        let mut delayed = 0;
+        // Either follower can be the spare in each round.
+        for follower in followers.iter().cycle().take(10) {
             let usual = write_steadily(&world, bucket, 20).await.into_iter().max();
             let limit = 2 * usual.unwrap();
             world.cut(&leader, follower);
@@ -120,9 +123,11 @@ fn loss_of_either_follower_delays_at_most_two_writes() {
                 durations.iter().all(|one| *one < delay_max),
                 "{durations:?}"
             );
+            delayed += durations.len();
             world.heal();
             sleep(Duration::from_secs(5)).await;
         }
+        assert!(delayed > 0, "only the spare was cut off");
     });
 }
 
