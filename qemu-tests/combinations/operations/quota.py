@@ -66,8 +66,8 @@ def limits_writes_to_the_alias(domain):
 
 @column.works(Site)
 def limits_deploys_and_keeps_the_live_one(site):
-    for _ in each_quota(site):
-        site.world.refuse(*site.deploy_command(secrets.token_hex(2 * QUOTA)), because="may hold at most")
+    for _, reason in zip(each_quota(site), ["bucket may hold at most", "owner may store"], strict=True):
+        site.world.refuse(*site.deploy_command(secrets.token_hex(2 * QUOTA)), because=reason)
         assert site.read() == site.text
         site.change()
 
