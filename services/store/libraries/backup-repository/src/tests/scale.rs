@@ -305,7 +305,7 @@ fn block_in_a_zeroed_pack_is_found_lost_beside_a_reader() {
     repository.has(&blocks[0].0).unwrap();
     repository.replace_damaged().unwrap();
     assert!(!repository.has(&blocks[0].0).unwrap());
-    assert_eq!(files(&home.join("damaged")).len(), 1);
+    assert_eq!(fs::read_dir(home.join("damaged")).unwrap().count(), 1);
 }
 
 #[test]
