@@ -10,7 +10,7 @@ import time
 import pytest
 
 from cluster import Cluster, Writers
-from home import hostile_manifest, wait_until
+from home import Home, hostile_manifest, wait_until
 from samples import bytes_of
 from variants import PAUSES
 
@@ -89,6 +89,14 @@ def wait_for_placement(cluster, nodes=None, within=MOVE_TIMEOUT):
 
 def led_shards(home):
     return sum(shard["leader"] for shard in home.run_json("shards"))
+
+
+def test_placed_service_starts_on_a_running_node_that_had_none(tmp_path):
+    path = hostile_manifest(tmp_path, "late", 0, "", "membership", top='placement = { count = 1, zones = "any" }')
+    with Home.start() as home:
+        time.sleep(3)  # the node has reported that it offers nothing
+        home.run_json("run", path)
+        assert home.services()["late"]["state"] == "running"
 
 
 def test_service_with_a_count_of_one_runs_on_one_node(cluster):

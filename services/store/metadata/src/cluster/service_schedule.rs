@@ -19,14 +19,15 @@ use metadata_raft::Error;
 use metadata_raft::{Consensus, Group, raft_id_of};
 use metadata_state::{ABORT_REASON_BYTES_MAX, AnyChange, RollingRestart, ScheduleChange};
 use node_table::NodeTable;
+use orchestrator::Orchestrator;
 use protocol::applications::{Assignment, LocalApplications};
 use protocol::block::Blocks;
 use protocol::cluster::{NodeKey, Roster};
 use protocol::metadata::{MetadataError, Reply};
 use protocol::peers::PeersAnswer;
 use protocol::schedule::{
-    LEASE_MS, LedShard, LocalServices, REPORT_INTERVAL_MS, Report, RollingReport, ScheduleAnswer,
-    ScheduleCall, ScheduleReport, ServiceAssignment,
+    LEASE_MS, LedShard, LocalServices, REPORT_INTERVAL_MS, Report, RollingReport, ScheduleReport,
+    ServiceAssignment,
 };
 use runtime::Link;
 use std::cell::{Cell, RefCell};
@@ -37,6 +38,7 @@ use tokio::time::{Instant, timeout};
 
 mod applications;
 mod node_table;
+mod orchestrator;
 
 pub(crate) use applications::AppSpawner;
 
@@ -65,7 +67,7 @@ type StoredSchedule = metadata_state::Schedule;
 /// This node's part of the scheduler.
 pub(crate) struct ServiceSchedule {
     proposer: Rc<Proposer>,
-    orchestrator: Link<protocol::schedule::Schedule>,
+    orchestrator: Orchestrator,
     pub(crate) app_spawner: AppSpawner,
     blocks: Link<Blocks>,
     /// The last assignment, and when it changed.
@@ -88,7 +90,7 @@ impl ServiceSchedule {
     ) -> Result<Self, Error> {
         Ok(Self {
             proposer,
-            orchestrator,
+            orchestrator: Orchestrator::new(orchestrator),
             app_spawner,
             blocks,
             assignment: RefCell::default(),
@@ -102,11 +104,13 @@ impl ServiceSchedule {
     /// Reports and plans until the service ends.
     pub(crate) async fn run(&self) {
         let mut failures = 0_u32;
-        // The orchestrator's offers are fixed for its lifetime, and this process exits with it.
         let mut has_no_offers = false;
         loop {
             self.proposer.tick(self.interval()).await;
-            if has_no_offers && self.proposer.is_only_node() && !self.app_spawner.has_offers().await
+            if has_no_offers
+                && self.proposer.is_only_node()
+                && !self.orchestrator.has_offers().await
+                && !self.app_spawner.has_offers().await
             {
                 continue;
             }
@@ -148,8 +152,8 @@ impl ServiceSchedule {
 
     /// Sends one report, and passes the response to the orchestrator and to `app-spawner`.
     async fn report(&self) -> Result<LocalServices, String> {
-        let requested_ms = runtime::since_boot_ms();
-        let here = self.call_orchestrator(&ScheduleCall::GetState).await?;
+        let until_ms = runtime::since_boot_ms() + LEASE_MS;
+        let here = self.orchestrator.state().await?;
         let mut report = Report {
             life: self.life,
             number: self.reports.get(),
@@ -171,28 +175,11 @@ impl ServiceSchedule {
             .call(Some(Assignment {
                 here: assignment.services.clone(),
                 elsewhere: assignment.elsewhere.clone(),
-                until_ms: requested_ms + LEASE_MS,
+                until_ms,
             }))
             .await?;
-        let call = ScheduleCall::Run {
-            services: assignment.services,
-            elsewhere: assignment.elsewhere,
-            until_ms: requested_ms + LEASE_MS,
-        };
-        self.call_orchestrator(&call).await?;
-        if let Some(number) = assignment.restart {
-            self.call_orchestrator(&ScheduleCall::Restart { number })
-                .await?;
-        }
+        self.orchestrator.assign(assignment, until_ms).await?;
         Ok(here)
-    }
-
-    async fn call_orchestrator(&self, call: &ScheduleCall) -> Result<LocalServices, String> {
-        match timeout(LOCAL_TIMEOUT, self.orchestrator.repeat(call)).await {
-            Ok(Ok((ScheduleAnswer::Here(here), _))) => Ok(here),
-            Ok(Err(error)) => Err(format!("orchestrator: {error}")),
-            Err(_) => Err("the orchestrator is not responding".into()),
-        }
     }
 
     async fn ask(
