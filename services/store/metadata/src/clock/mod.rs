@@ -172,7 +172,7 @@ impl StoreClock {
             if age_ms >= COMPARE_INTERVAL_MS || !report.is_confirmed || !report.is_steady() {
                 self.compare(proposer).await;
             }
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            proposer.tick(CHECK_INTERVAL).await;
         }
     }
 }

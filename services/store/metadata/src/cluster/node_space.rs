@@ -14,7 +14,7 @@ use std::cell::{Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 
 /// The interval at which this node checks its disk while nothing is written.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -95,7 +95,8 @@ impl NodeSpace {
             let call = PeersCall::Space(report);
             let sent = join_all(others.iter().map(|(id, name)| self.send(*id, name, &call))).await;
             informed_at.extend(sent.into_iter().flatten().map(|id| (id, Instant::now())));
-            let _ = timeout(CHECK_INTERVAL, self.space.level_changed.notified()).await;
+            let next = self.proposer.tick(CHECK_INTERVAL).deadline();
+            let _ = timeout_at(next, self.space.level_changed.notified()).await;
         }
     }
 
