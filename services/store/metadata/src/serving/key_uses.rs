@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 const FILE: &str = "key-uses";
 /// The maximum number of keys. Beyond it, new ones are ignored until deleted keys are removed.
@@ -26,8 +27,11 @@ const KEYS_MAX: usize = 100_000;
 const FILE_BYTES_MAX: u64 = 16 << 20;
 /// Deleted keys are removed each time this many keys have been added.
 const PRUNE_KEYS: usize = 1_000;
-/// The minimum time between two writes of the file.
-const SAVE_INTERVAL: Duration = Duration::from_secs(5);
+/// The minimum time between two messages to a node, and between two writes of the file.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// A write replaces the whole file, so a large one is written less often: every ten minutes with
+/// 50,000 keys. After a crash, the other nodes still have the newer times.
+const SAVE_DELAY_PER_KEY: Duration = Duration::from_millis(12);
 /// The timeout for a call to another node.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -91,19 +95,26 @@ impl KeyUses {
     /// Stores and sends new uses until the service ends.
     pub(crate) async fn run(&self, proposer: &Proposer) {
         let mut pruned_at = self.times.borrow().len().saturating_sub(PRUNE_KEYS);
+        let mut save_at = Instant::now();
         loop {
             self.changed.notified().await;
             if self.times.borrow().len() >= KEYS_MAX.min(pruned_at + PRUNE_KEYS) {
                 self.prune(proposer).await;
                 pruned_at = self.times.borrow().len();
             }
-            self.save().await;
+            if Instant::now() < save_at {
+                self.changed.notify_one();
+            } else {
+                self.save().await;
+                let keys = u32::try_from(self.times.borrow().len()).unwrap_or(u32::MAX);
+                save_at = Instant::now() + SAVE_DELAY_PER_KEY * keys;
+            }
             let unsent = Vec::from_iter(self.unsent.take());
             for page in unsent.chunks(KEY_USES_PAGE_MAX) {
                 let access_keys = page.to_vec();
                 ask_peers(proposer, NoteKeyUses { access_keys }.into()).await;
             }
-            tokio::time::sleep(SAVE_INTERVAL).await;
+            tokio::time::sleep(INTERVAL).await;
         }
     }
 

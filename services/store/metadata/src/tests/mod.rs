@@ -17,6 +17,7 @@ mod clock;
 mod disk_rollback;
 mod faults;
 mod guarantees;
+mod key_uses;
 mod leaders;
 mod lifecycle;
 mod linearizability;
