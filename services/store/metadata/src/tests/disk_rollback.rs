@@ -209,15 +209,10 @@ fn followers_know_the_latest_progress_of_their_leader() {
 fn rollback_is_no_longer_reported_when_another_node_has_taken_the_vote() {
     World::run(6, 4, |world| async move {
         world.create_cluster(4).await;
-        // Shard 0 would readmit the node, because all storage nodes replicate it.
-        let mut bucket = world.bucket("n1", "home").await;
-        for number in 0..20 {
-            if world.shard_of(bucket) != 0 {
-                break;
-            }
-            bucket = world.bucket("n1", &format!("other{number}")).await;
-        }
+        let bucket = world.bucket("n1", "home").await;
         let shard = world.shard_of(bucket);
+        // Shard 0 would readmit the node, because all storage nodes replicate it.
+        assert_ne!(shard, 0);
         wait_until_idle().await;
         let (leader, voters) = world.voters(shard).unwrap();
         let victim = voters.into_iter().find(|name| *name != leader).unwrap();

@@ -257,10 +257,8 @@ fn buckets_match_after_shards_continue_from_different_times() {
 fn shard_starts_empty_if_only_discarded_replicas_survive() {
     World::run(7, 2, async |world| {
         world.create_cluster(5).await;
-        let mut bucket = world.bucket("n1", "home").await;
-        if world.shard_of(bucket) == 0 {
-            bucket = world.bucket("n1", "other").await;
-        }
+        let bucket = world.bucket("n1", "home").await;
+        assert_eq!(world.shard_of(bucket), 1);
         world.store("n1", bucket, 1).await;
         let (_, voters) = world.voters(1).unwrap();
         let survivors = &voters[..2];
