@@ -157,3 +157,21 @@ fn copy_is_refused_if_a_block_of_its_source_has_no_reference() {
     // from the deletion.
     assert_eq!(garbage_numbers(&store), [1]);
 }
+
+#[test]
+fn last_changes_of_one_call_read_a_bounded_number_of_objects() {
+    let mut store = store_with_bucket();
+    run(&mut store, put("a", inline("text"))).unwrap();
+    let buckets = [BUCKET; 30];
+    let detail = protocol::metadata::StateDetail::LastChange;
+    let mut states = bucket_states(&store, &buckets, detail).unwrap();
+    for (at, state) in states.iter_mut().flatten().enumerate() {
+        state.usage.objects = if at == 0 { 10_001 } else { 10_000 };
+    }
+    estimate_last_changes(&store, &buckets, &mut states).unwrap();
+    let times = Vec::from_iter(states.iter().flatten().map(|state| state.changed_ms));
+    assert_eq!(
+        times,
+        [&[None][..], &[Some(1_000); 25], &[None; 4]].concat()
+    );
+}
