@@ -2,7 +2,7 @@
 
 use super::Repository;
 use crate::Result;
-use crate::files::{BACKUPS, DAMAGED, Files, list_repository_files};
+use crate::files::{BACKUPS, DAMAGED, list_repository_files};
 use crate::index::Class;
 use crate::packs::Piece;
 use crate::secret::Id;
@@ -124,16 +124,18 @@ impl Repository {
         let is_needed = |piece: &&Piece| needed.is_none_or(|all| all.contains(&piece.id));
         let size = |piece: &Piece| u64::from(piece.bytes);
         let mut candidates = Vec::new();
-        for (position, pack) in Vec::from_iter(self.index.packs()) {
-            let is_damaged = |files: &Files| files.is_damaged(&pack.file());
-            if (needed.is_some() || is_damaged(&self.files))
-                && let Some(list) = self.index.list(&self.files, position)?
-            {
-                let all: u64 = list.iter().map(size).sum();
-                let used: u64 = list.iter().filter(is_needed).map(size).sum();
-                if used * 2 < all || is_damaged(&self.files) {
-                    candidates.push((position, pack.file(), all - used));
-                }
+        let packs = match needed {
+            Some(_) => Vec::from_iter(self.index.packs()),
+            None => self.damaged_packs(),
+        };
+        for (position, pack) in packs {
+            let Some(list) = self.index.list(&self.files, position)? else {
+                continue;
+            };
+            let all: u64 = list.iter().map(size).sum();
+            let used: u64 = list.iter().filter(is_needed).map(size).sum();
+            if used * 2 < all || self.files.is_damaged(&pack.file()) {
+                candidates.push((position, pack.file(), all - used));
             }
         }
         let positions = candidates.iter().map(|(position, ..)| *position).collect();
