@@ -1,7 +1,7 @@
 //! `alerts`, and `findings`, from which the notifier sends them.
 
 use crate::safety::{Assessment, Finding, Kind, Level};
-use crate::status::{self, finding_json};
+use crate::status::{self, Freshness, finding_json};
 use crate::{QUERY_TIMEOUT, vault};
 use command_syntax::{admin, inspect};
 use console::report::{Answer, CommandError, Report, done};
@@ -59,7 +59,7 @@ impl Command {
 }
 
 async fn show(console: &Console, receivers: Vec<String>) -> Answer {
-    let (_, assessment) = open_alerts(console).await?;
+    let (_, assessment) = open_alerts(console, Freshness::Current).await?;
     let call = InspectCall::Logs {
         service: Some("notifier".into()),
         lines: LOG_LINES,
@@ -82,7 +82,7 @@ async fn show(console: &Console, receivers: Vec<String>) -> Answer {
 
 /// `findings`: the findings that trigger alerts.
 pub(crate) async fn findings(console: &Console) -> Answer {
-    let (node, assessment) = open_alerts(console).await?;
+    let (node, assessment) = open_alerts(console, Freshness::Periodic).await?;
     let alerts = assessment.findings.iter().map(|Finding { level, subject, message, remedy, .. }| {
         json!({"level": status::level_name(*level), "what": message, "do": remedy, "subject": subject})
     });
@@ -92,8 +92,12 @@ pub(crate) async fn findings(console: &Console) -> Answer {
 }
 
 /// This node's name, and its assessment with only the findings that trigger alerts.
-async fn open_alerts(console: &Console) -> Result<(String, Assessment), CommandError> {
-    let (collected, test) = tokio::join!(status::collect(console), test_finding(console));
+async fn open_alerts(
+    console: &Console,
+    freshness: Freshness,
+) -> Result<(String, Assessment), CommandError> {
+    let (collected, test) =
+        tokio::join!(status::collect(console, freshness), test_finding(console));
     let status::Collected {
         node,
         mut assessment,

@@ -235,7 +235,7 @@ impl Command {
                     serde_json::json!({"application": application}),
                 ))
             }
-            Self::Status if call.json => status::status(console).await,
+            Self::Status if call.json => status::status(console, status::Freshness::Current).await,
             Self::Status => status::with_usage(console).await,
             Self::Overview => crate::overview::overview(console).await,
             Self::Alerts(command) => command.run(console).await,

@@ -5,7 +5,7 @@ mod failures;
 mod risks;
 
 use crate::safety::Level;
-use crate::status::{self, Collected, Membership, finding_json};
+use crate::status::{self, Collected, Freshness, Membership, finding_json};
 use crate::{QUERY_TIMEOUT, buckets};
 use console::report::{Answer, Report, insert};
 use console::{Console, optional_with_timeout};
@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// `overview`.
 pub(crate) async fn overview(console: &Console) -> Answer {
     let (collected, lacks_backup, stored, public) = tokio::join!(
-        status::collect(console),
+        status::collect(console, Freshness::Current),
         risks::lacks_backup(console),
         stored(console),
         risks::public_buckets(console)

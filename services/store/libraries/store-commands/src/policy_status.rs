@@ -1,8 +1,9 @@
 //! Findings about stored policies that would fail validation if submitted now.
 
-use crate::key_policy;
 use crate::policy_survey::Survey;
 use crate::safety::{Finding, Kind, Level};
+use crate::status::Freshness;
+use crate::{access_keys, key_policy};
 use console::Console;
 use console::report::CommandError;
 use protocol::metadata::{PolicyHolder, request};
@@ -15,10 +16,30 @@ const ERROR_CHARS_MAX: usize = 300;
 
 static SURVEY: LazyLock<Mutex<Survey>> = LazyLock::new(Mutex::default);
 
-pub(crate) async fn findings(console: &Console) -> Vec<Finding> {
+pub(crate) async fn findings(console: &Console, freshness: Freshness) -> Vec<Finding> {
     let read_page = async |after| console.read(request::ListPolicies { after }).await;
     let check = async |holder: &PolicyHolder, text: &str| check(console, holder, text).await;
-    SURVEY.lock().await.findings(read_page, check).await
+    let read_one = async |holder: &PolicyHolder| read_policy(console, holder).await;
+    let mut survey = SURVEY.lock().await;
+    match freshness {
+        Freshness::Current => survey.findings(read_page, check).await,
+        Freshness::Periodic => survey.periodic_findings(read_page, read_one, check).await,
+    }
+}
+
+/// `None` if the holder has no policy, or if it cannot be read.
+async fn read_policy(console: &Console, holder: &PolicyHolder) -> Option<String> {
+    match holder {
+        PolicyHolder::Bucket(name) => {
+            let found = access_keys::authorize(console, None, Some(name)).await;
+            found.ok()?.documents.bucket_policy
+        }
+        PolicyHolder::Key(key) => {
+            let access_key = key.clone();
+            let policy = console.read(request::GetKeyPolicy { access_key }).await;
+            String::from_utf8(policy.ok()??).ok()
+        }
+    }
 }
 
 async fn check(

@@ -212,7 +212,7 @@ pub(crate) async fn metrics(console: &Console) -> Answer {
     let (rows, counts, status, shards, leased_reads, schedule) = tokio::join!(
         disk::metric_rows(console),
         requests::counts(console),
-        status::status(console),
+        status::status(console, status::Freshness::Periodic),
         optional_with_timeout(METRICS_TIMEOUT, console.read(request::Shards)),
         optional_with_timeout(METRICS_TIMEOUT, console.read(request::CountLeasedReads)),
         optional_with_timeout(METRICS_TIMEOUT, console.read(request::Schedule)),

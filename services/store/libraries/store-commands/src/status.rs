@@ -52,6 +52,15 @@ const COLUMNS: &[&str] = &[
     "last_seen",
 ];
 
+/// How current the slow checks must be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    /// For an operator.
+    Current,
+    /// For alerts and metrics, which ask every few seconds. Earlier results may be reused.
+    Periodic,
+}
+
 /// This node's membership status, with what is known about its cluster.
 pub(crate) enum Membership {
     /// The node is standalone, or the membership service does not respond.
@@ -174,15 +183,18 @@ pub(crate) struct Collected {
     pub(crate) routes: BTreeMap<NodeKey, Route>,
 }
 
-/// Collects and assesses the state for `status` and for alerts, so that both always agree.
-pub(crate) async fn collect(console: &Console) -> Result<Collected, CommandError> {
+/// Collects and assesses the state for `status` and for alerts, so that both agree.
+pub(crate) async fn collect(
+    console: &Console,
+    freshness: Freshness,
+) -> Result<Collected, CommandError> {
     let store = async {
         let node = console::status::of_node(console).await?;
         Ok::<_, CommandError>((Membership::read(console, &node).await, node))
     };
     let (store, (fields, notes), servers, applications, crash_loops, paths, disks, hidden_sites) = tokio::join!(
         store,
-        auxiliary_checks(console),
+        auxiliary_checks(console, freshness),
         Servers::read(console),
         Applications::read(console),
         CrashLoops::read(console),
@@ -228,7 +240,10 @@ pub(crate) async fn collect(console: &Console) -> Result<Collected, CommandError
 
 /// Output fields and notes that are unrelated to replication: drives, backups, certificates, port
 /// forwarding, reachability, clocks and policies.
-async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec<Finding>) {
+async fn auxiliary_checks(
+    console: &Console,
+    freshness: Freshness,
+) -> (Vec<(&'static str, Value)>, Vec<Finding>) {
     let (
         clocks,
         policies,
@@ -241,7 +256,7 @@ async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec
         (drive_health, drives),
     ) = tokio::join!(
         crate::clock::findings(console),
-        crate::policy_status::findings(console),
+        crate::policy_status::findings(console, freshness),
         optional_with_timeout(QUERY_TIMEOUT, console.read(request::BackupTimes)),
         crate::scheduled_backups::status(console),
         optional_with_timeout(QUERY_TIMEOUT, crate::imports::findings(console)),
@@ -281,14 +296,14 @@ async fn auxiliary_checks(console: &Console) -> (Vec<(&'static str, Value)>, Vec
 }
 
 /// `status`.
-pub(crate) async fn status(console: &Console) -> Answer {
+pub(crate) async fn status(console: &Console, freshness: Freshness) -> Answer {
     let Collected {
         mut node,
         membership,
         replicas,
         assessment,
         ..
-    } = collect(console).await?;
+    } = collect(console, freshness).await?;
     let disk = match &membership {
         Membership::Alone { disk, .. } => disk::to_json(disk),
         _ => disk::to_json(&disk::read(console).await),
@@ -328,8 +343,10 @@ pub(crate) async fn status(console: &Console) -> Answer {
 /// out if a shard does not respond in time.
 pub(crate) async fn with_usage(console: &Console) -> Answer {
     let sum = buckets::listing::totals(console);
-    let (mut report, sum) =
-        tokio::join!(status(console), optional_with_timeout(QUERY_TIMEOUT, sum));
+    let (mut report, sum) = tokio::join!(
+        status(console, Freshness::Current),
+        optional_with_timeout(QUERY_TIMEOUT, sum)
+    );
     if let (Ok(Report::Page(parts, _)), Some(sum)) = (&mut report, sum)
         && let Some(Report::Lines(verdict)) = parts.first_mut()
     {
