@@ -4,16 +4,12 @@ pub(crate) mod inventory;
 
 use crate::safety::{Assessment, Finding, Kind, Level};
 use crate::server_backups::{self, BUCKET, LastBackup};
+use crate::status::Freshness;
 use console::Console;
 use console::report::format_duration;
 use inventory::Installed;
 
 use protocol::membership::MemberState;
-use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
-
-/// The time limit for reading the backups of all servers.
-const BACKUPS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The servers installed on this node, and on all other members that run release 0.3 or later.
 pub(crate) struct Servers {
@@ -32,13 +28,13 @@ struct Server {
 
 impl Servers {
     /// Collects the server list within a bounded time.
-    pub(crate) async fn read(console: &Console) -> Self {
+    pub(crate) async fn read(console: &Console, freshness: Freshness) -> Self {
         let (mut members, _) = tokio::join!(
             console::status::members(console),
             inventory::refresh(console)
         );
         members.retain(|member| member.state != MemberState::Left);
-        let (mut all, until) = (Vec::new(), Instant::now() + BACKUPS_TIMEOUT);
+        let (mut all, mut places) = (Vec::new(), Vec::new());
         for (position, member) in members.iter().enumerate() {
             let key = member.key.to_string();
             let servers = match position {
@@ -46,14 +42,18 @@ impl Servers {
                 _ => inventory::list_for_node(&key),
             };
             for installed in servers {
-                let read = timeout_at(until, server_backups::last(console, &installed.name, &key));
+                places.push((installed.name.clone(), key.clone()));
                 all.push(Server {
-                    backup: read.await.ok().flatten().unwrap_or(LastBackup::Unknown),
+                    backup: LastBackup::Unknown,
                     installed,
                     node: member.name.clone(),
                     zone: member.zone.clone(),
                 });
             }
+        }
+        let backups = server_backups::last(console, &places, freshness).await;
+        for (server, place) in all.iter_mut().zip(&places) {
+            server.backup = backups.get(place).copied().unwrap_or(LastBackup::Unknown);
         }
         Self {
             all,

@@ -195,7 +195,7 @@ pub(crate) async fn collect(
     let (store, (fields, notes), servers, applications, crash_loops, paths, disks, hidden_sites) = tokio::join!(
         store,
         auxiliary_checks(console, freshness),
-        Servers::read(console),
+        Servers::read(console, freshness),
         Applications::read(console),
         CrashLoops::read(console),
         console::status::paths(console),
