@@ -35,41 +35,47 @@ pub(crate) struct Options {
 
 /// What counts against a user's quota; `None` if a shard does not respond.
 pub(super) async fn footprint(console: &Console, user: &User) -> Option<Footprint> {
-    footprints(console, std::slice::from_ref(user))
-        .await
-        .pop()?
+    footprints(console, std::slice::from_ref(user)).await?.pop()
 }
 
-/// The [`footprint`] of each of these users.
-async fn footprints(console: &Console, users: &[User]) -> Vec<Option<Footprint>> {
+/// The [`footprint`] of each of these users; `None` if they cannot be read together.
+async fn footprints(console: &Console, users: &[User]) -> Option<Vec<Footprint>> {
     let buckets = Vec::from_iter(users.iter().flat_map(bucket_ids));
     let read = crate::buckets::listing::footprints(console, &buckets);
-    let found = match tokio::time::timeout(USAGE_TIMEOUT, read).await {
-        Ok(Ok(found)) => Some(found),
-        Ok(Err(CommandError::Metadata(MetadataError::Refused(_)))) => {
-            let reads = stream::iter(users).map(|user| footprint_before_0_4(console, user));
-            return reads.buffered(CONCURRENCY).collect().await;
+    let found = match (tokio::time::timeout(USAGE_TIMEOUT, read).await.ok()?, users) {
+        (Ok(found), _) => found,
+        (Err(CommandError::Metadata(MetadataError::Refused(_))), [user]) => {
+            return Some(vec![footprint_before_0_4(console, user).await?]);
         }
-        // The users of the other shards keep their usage.
-        _ if users.len() > 1 => {
-            let reads = stream::iter(users).map(|user| Box::pin(footprint(console, user)));
-            return reads.buffered(CONCURRENCY).collect().await;
-        }
-        _ => None,
+        (Err(_), _) => return None,
     };
     let sum = |user: &User| {
-        bucket_ids(user).try_fold(Footprint::default(), |sum, id| {
-            Some(sum.plus(found.as_ref()?.get(&id).copied().unwrap_or_default()))
-        })
+        let parts = bucket_ids(user).filter_map(|id| found.get(&id).copied());
+        parts.fold(Footprint::default(), Footprint::plus)
     };
-    users.iter().map(sum).collect()
+    Some(users.iter().map(sum).collect())
+}
+
+/// Reads all users together, and each separately if that fails. So a shard that does not respond
+/// hides the usage of its own users only.
+async fn read_with_fallback<'a, F: Future<Output = Option<Vec<Footprint>>>>(
+    users: &'a [User],
+    read: impl Fn(&'a [User]) -> F,
+) -> Vec<Option<Footprint>> {
+    match read(users).await {
+        Some(all) => all.into_iter().map(Some).collect(),
+        None if users.len() == 1 => vec![None],
+        None => {
+            let reads = stream::iter(users.chunks(1))
+                .map(read)
+                .buffered(CONCURRENCY);
+            reads.map(|found| found?.pop()).collect().await
+        }
+    }
 }
 
 /// While a member runs a release before 0.4, functions do not count against the quota.
 async fn footprint_before_0_4(console: &Console, user: &User) -> Option<Footprint> {
-    if user.buckets.is_empty() {
-        return Some(Footprint::default());
-    }
     let buckets = bucket_ids(user).collect();
     optional_with_timeout(
         USAGE_TIMEOUT,
@@ -122,7 +128,8 @@ pub(super) async fn list(console: &Console, options: Options) -> Answer {
     };
     let page = console.read(page).await;
     let Users { users, next, total } = page.map_err(|error| with_group_name(&group, error))?;
-    let rows = users.iter().zip(footprints(console, &users).await);
+    let used = read_with_fallback(&users, |users| footprints(console, users)).await;
+    let rows = users.iter().zip(used);
     let rows = Vec::from_iter(rows.map(|(user, used)| row(user, used)));
     let columns = &[
         "name",
@@ -170,5 +177,36 @@ pub(crate) async fn each(
         if after.is_none() {
             return Ok(());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn users_of_other_shards_keep_their_usage() {
+        let user = |bucket: u64| User {
+            name: format!("user-{bucket}"),
+            quota_bytes: None,
+            role: None,
+            suspended: false,
+            created_ms: 1,
+            last_login_ms: None,
+            invited_until_ms: None,
+            groups: Vec::new(),
+            buckets: vec![(String::new(), BucketId(bucket))],
+        };
+        let used = |bytes: u64| Footprint { bytes, objects: 1 };
+        // The shard of bucket 2 does not respond.
+        let read = |users: &[User]| {
+            let buckets = users.iter().flat_map(bucket_ids);
+            let found = buckets.map(|BucketId(id)| (id != 2).then_some(used(id)));
+            std::future::ready(found.collect::<Option<Vec<_>>>())
+        };
+        console::testing::run(async {
+            let found = read_with_fallback(&[1, 2, 3].map(user), read).await;
+            assert_eq!(found, [Some(used(1)), None, Some(used(3))]);
+        });
     }
 }
