@@ -42,9 +42,13 @@ pub(super) fn no_backup(is_standalone: bool) -> Finding {
 
 /// The public buckets that are not web sites.
 pub(super) async fn public_buckets(console: &Console) -> Vec<Finding> {
+    let mut survey = SURVEY.lock().await;
+    continue_search(console, &mut survey).await
+}
+
+async fn continue_search(console: &Console, survey: &mut Survey) -> Vec<Finding> {
     let read_page = async |after| console.read(request::ListNonSitePolicies { after }).await;
     let check = async |holder: &PolicyHolder, text: &str| check(console, holder, text).await;
-    let mut survey = SURVEY.lock().await;
     let mut found = survey.findings(read_page, check).await;
     found.extend(survey.is_partial().then(partial_search));
     found
@@ -87,5 +91,26 @@ fn public_bucket(name: &str) -> Finding {
         subject: String::new(),
         message: format!("The bucket {name} is open to everybody, without a key."),
         remedy: format!("If that is not intended: `trousseau bucket public {name} off`."),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use console::testing::{self, MockNode};
+
+    #[test]
+    fn failed_first_page_is_noted_until_a_search_completes() {
+        testing::run(async {
+            let (mock, mut survey) = (MockNode::new(), Survey::default());
+            let console = testing::console(&mock, crate::APPLICATION);
+            mock.missing.replace(Some("metadata"));
+            let found = continue_search(&console, &mut survey).await;
+            assert_eq!(found, [partial_search()]);
+
+            mock.missing.replace(None);
+            let console = testing::console(&mock, crate::APPLICATION);
+            assert!(continue_search(&console, &mut survey).await.is_empty());
+        });
     }
 }
