@@ -4,8 +4,10 @@ The node runs in its own network namespace, and the clients' addresses are in th
 import hashlib
 import io
 import json
+import re
 import socket
 import tarfile
+import time
 from pathlib import Path
 
 import pytest
@@ -112,6 +114,22 @@ def test_unreadable_rights_file_closes_all_connections(node):
         finally:
             rights_file.write_text(rights)
     assert source_seen_by_server(REMOTE, 8001) == REMOTE
+
+
+def wake_ups(pid):
+    threads = [path.read_text() for path in Path(f"/proc/{pid}/task").glob("*/status")]
+    return sum(int(re.search(r"^voluntary_ctxt_switches:\s+(\d+)", text, re.MULTILINE)[1]) for text in threads)
+
+
+@pytest.mark.parametrize("name, options", [("contained", []), ("single", ["--single-user"])])
+def test_init_of_an_idle_server_does_not_poll(node, tmp_path, name, options):
+    install(node, name, image(tmp_path / "box.tar", HTTPD), *options)
+    pid = node.pid(name)
+    start, before = time.monotonic(), wake_ups(pid)
+    time.sleep(6)
+    # Its heartbeats wake it every 3 s.
+    assert wake_ups(pid) - before < 3 * (time.monotonic() - start)
+    node.run_json("uninstall", name)
 
 
 def test_memory_limit_includes_swap(node):

@@ -3,10 +3,15 @@
 //! upper bound.
 
 use crate::POLL_INTERVAL;
+use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
+use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::os::fd::OwnedFd;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use tokio::sync::watch;
 
 /// The control file directory, relative to the server's root filesystem.
@@ -29,7 +34,7 @@ pub enum Right {
     Connect(String),
 }
 
-/// The current rights, polled from [`RIGHTS_FILE`].
+/// The current rights, read from [`RIGHTS_FILE`] after each change.
 pub(crate) struct LiveRights(watch::Sender<Rights>);
 
 /// The result of the last read.
@@ -72,12 +77,21 @@ impl LiveRights {
         let sender = watch::Sender::new(Rights::Unrestricted.after_read(fs::read(RIGHTS_FILE)));
         let live = Self(sender.clone());
         tokio::task::spawn_local(async move {
+            let changes = Changes::new().ok();
             loop {
-                tokio::time::sleep(POLL_INTERVAL).await;
+                // Before the read, so that no change is missed.
+                let watched = changes.as_ref().filter(|changes| changes.watch().is_ok());
                 let now = sender.borrow().after_read(fs::read(RIGHTS_FILE));
+                let is_readable = now != Rights::Unreadable;
                 if now != *sender.borrow() {
                     sender.send_replace(now);
                 }
+                // Polls if the host has no watch left, or if the read must be repeated.
+                if let Some(changes) = watched.filter(|_| is_readable) {
+                    changes.wait().await;
+                }
+                // Also lets the writer set the permissions of a new directory.
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         });
         live
@@ -111,6 +125,36 @@ impl LiveRights {
     pub(crate) async fn wait_committed(&self) {
         let is_listed = |rights: &Rights| matches!(rights, Rights::Listed(_));
         let _ = self.0.subscribe().wait_for(is_listed).await;
+    }
+}
+
+/// Reports changes of the control files (inotify(7)).
+struct Changes(AsyncFd<OwnedFd>);
+
+impl Changes {
+    fn new() -> io::Result<Self> {
+        let events = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
+        crate::sys::register(events).map(Self)
+    }
+
+    /// Watches [`CONTROL_DIR`], and also its parent, because the first commit creates it.
+    fn watch(&self) -> Result<(), Errno> {
+        let names = WatchFlags::CREATE | WatchFlags::DELETE | WatchFlags::MOVE;
+        inotify::add_watch(self.0.get_ref(), ".", names)?;
+        let contents = names | WatchFlags::MODIFY | WatchFlags::ATTRIB;
+        match inotify::add_watch(self.0.get_ref(), CONTROL_DIR, contents) {
+            Ok(_) | Err(Errno::NOENT) => Ok(()),
+            Err(errno) => Err(errno),
+        }
+    }
+
+    /// Returns after a change or an error.
+    async fn wait(&self) {
+        let discard = |events: &OwnedFd| {
+            let mut buffer = [0_u8; 4_096];
+            rustix::io::read(events, &mut buffer).map_err(io::Error::from)
+        };
+        let _ = self.0.async_io(Interest::READABLE, discard).await;
     }
 }
 

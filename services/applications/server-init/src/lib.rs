@@ -62,7 +62,7 @@ pub type Error = Box<dyn std::error::Error>;
 /// The name prefix of listener grants.
 pub const LISTENER_PREFIX: &str = "clients";
 
-/// The interval between polls of the program and the control files.
+/// The interval between retries, and the delay before a changed control file is read.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs the program until it exits, is idle, or is stopped by the supervisor. The kernel kills all

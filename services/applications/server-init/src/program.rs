@@ -1,7 +1,8 @@
 //! The unmodified program: its start, its output and its exit.
 
 use crate::{Error, POLL_INTERVAL};
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, wait};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use tokio::net::UnixDatagram;
+use tokio::sync::{oneshot, watch};
 
 /// The file in the root filesystem that holds a [`Start`] as JSON.
 pub const START_FILE: &str = "/.start.json";
@@ -51,7 +53,8 @@ pub(crate) struct Program {
     pid: Pid,
     stop: Signal,
     is_activated: bool,
-    ready: Option<tokio::sync::watch::Receiver<()>>,
+    ready: Option<watch::Receiver<()>>,
+    status: watch::Receiver<Option<WaitStatus>>,
 }
 
 impl Program {
@@ -80,6 +83,8 @@ impl Program {
                 .stdin(OwnedFd::from(listener));
         }
         let ready = start.notify.then(notifications).transpose()?;
+        // Before the program starts, because it may use up the process limit.
+        let (started, status) = start_reaper()?;
         let child = command
             .envs(start.notify.then_some(("NOTIFY_SOCKET", NOTIFY_SOCKET)))
             .args(arguments)
@@ -92,11 +97,14 @@ impl Program {
             format!("cannot start {program} (check its loader and working directory): {error}")
         })?;
         let stop = start.stop.and_then(Signal::from_named_raw);
+        let pid = Pid::from_child(&child);
+        let _ = started.send(pid);
         Ok(Self {
-            pid: Pid::from_child(&child),
+            pid,
             stop: stop.unwrap_or(Signal::TERM),
             is_activated: start.activate,
             ready,
+            status,
         })
     }
 
@@ -110,25 +118,22 @@ impl Program {
         Ok(())
     }
 
-    /// Reaps all processes, as PID 1 must, until the program exits. Returns a message that
-    /// describes the exit.
+    /// Waits until the program exits. Returns a message that describes the exit.
     pub(crate) async fn wait_exit(&self) -> String {
-        let mut ended = None;
-        loop {
-            while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
-                ended = ended.or((pid == self.pid).then_some(status));
+        let mut status = self.status.clone();
+        let ended = status
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|status| *status);
+        tokio::time::sleep(POLL_INTERVAL).await; // lets its last lines reach the log
+        match ended.and_then(|status| status.exit_status()) {
+            Some(0) => "the program exited; a server must stay in the foreground".into(),
+            Some(status) => format!("the program exited with status {status}"),
+            None => {
+                let signal = ended.and_then(|status| status.terminating_signal());
+                format!("the program was killed by signal {}", signal.unwrap_or(0))
             }
-            tokio::time::sleep(POLL_INTERVAL).await; // also lets its last lines reach the log
-            return match ended.map(|status| (status.exit_status(), status.terminating_signal())) {
-                None => continue,
-                Some((Some(0), _)) => {
-                    "the program exited; a server must stay in the foreground".into()
-                }
-                Some((Some(status), _)) => format!("the program exited with status {status}"),
-                Some((None, signal)) => {
-                    format!("the program was killed by signal {}", signal.unwrap_or(0))
-                }
-            };
         }
     }
 
@@ -140,13 +145,32 @@ impl Program {
     }
 }
 
+/// Starts a thread that reaps all processes, as PID 1 must. It begins when it gets the program's
+/// PID, and reports the program's exit status.
+fn start_reaper() -> io::Result<(oneshot::Sender<Pid>, watch::Receiver<Option<WaitStatus>>)> {
+    let (started, program) = oneshot::channel::<Pid>();
+    let (exited, status) = watch::channel(None);
+    std::thread::Builder::new().spawn(move || {
+        let Ok(program) = program.blocking_recv() else {
+            return;
+        };
+        loop {
+            match wait(WaitOptions::empty()) {
+                Ok(Some((pid, status))) if pid == program => {
+                    exited.send_replace(Some(status));
+                }
+                Ok(_) | Err(Errno::INTR) => {}
+                Err(_) => return, // no process is left
+            }
+        }
+    })?;
+    Ok((started, status))
+}
+
 /// Returns a receiver that is notified on `READY=1`. All later messages are read, too, so that the
 /// program never blocks.
-fn notifications() -> io::Result<tokio::sync::watch::Receiver<()>> {
-    let (socket, (sender, ready)) = (
-        UnixDatagram::bind(NOTIFY_SOCKET)?,
-        tokio::sync::watch::channel(()),
-    );
+fn notifications() -> io::Result<watch::Receiver<()>> {
+    let (socket, (sender, ready)) = (UnixDatagram::bind(NOTIFY_SOCKET)?, watch::channel(()));
     tokio::task::spawn_local(async move {
         let mut message = [0; 1_024];
         while let Ok(count) = socket.recv(&mut message).await {

@@ -1,7 +1,10 @@
-//! sigaction(2), behind a safe signature.
-#![allow(unsafe_code, reason = "sigaction(2)")]
+//! sigaction(2) and the registration of a descriptor with tokio, behind safe signatures.
+#![allow(unsafe_code, reason = "neither has a safe wrapper")]
 
 use nix::sys::signal::{SigHandler, Signal, signal};
+use std::os::fd::OwnedFd;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
 /// Restores the default action of all signals but SIGPIPE, which Rust resets for each child.
 ///
@@ -15,4 +18,11 @@ pub(crate) fn reset_signals() -> nix::Result<()> {
         unsafe { signal(one, SigHandler::SigDfl) }?;
     }
     Ok(())
+}
+
+/// Registers a non-blocking descriptor with the event loop, for reading.
+pub(crate) fn register(descriptor: OwnedFd) -> std::io::Result<AsyncFd<OwnedFd>> {
+    // SAFETY: the descriptor must stay open and the same until the registration ends. The
+    // registration owns it, and no caller replaces it.
+    unsafe { AsyncFd::register_with_interest(descriptor, Interest::READABLE) }.map_err(Into::into)
 }

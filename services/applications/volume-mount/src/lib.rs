@@ -24,7 +24,7 @@ use rustix::net::SendFlags;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// The process's manifest.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
@@ -140,7 +140,7 @@ fn serve(
         }
         supervisor.alive()?;
         if bytes >= wanted {
-            let until = Instant::now() + Duration::from_millis(HEARTBEAT_MS);
+            let until = Instant::now() + runtime::until_tick(3 * HEARTBEAT_MS);
             runtime::wait([supervisor.as_fd()], until).map_err(step("wait"))?;
             continue;
         }

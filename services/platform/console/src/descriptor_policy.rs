@@ -50,6 +50,8 @@ pub(crate) fn is_declared(
             end.is_some_and(|(_, end)| may_have_peer(policy, known, manifest, number, end))
         }
         (_, "anon_inode:[eventpoll]" | "anon_inode:[eventfd]") => true,
+        // A server's init process watches its control files.
+        (_, "anon_inode:inotify") => manifest.tree.is_some() && !manifest.on_demand,
         (_, "anon_inode:[io_uring]") => profile.is_some_and(|profile| profile.ring.is_some()),
         (_, "/memfd:health-check (deleted)" | "/dev/null") => manifest.has_containers(),
         (_, "/dev/fuse") => manifest.grants.iter().any(|one| one.kind == Kind::Device),
@@ -292,6 +294,7 @@ mod tests {
             "pipe:[1]",
             "anon_inode:[io_uring]",
             "anon_inode:[pidfd]",
+            "anon_inode:inotify",
         ] {
             assert!(!declared("metadata", 9, link_target, None), "{link_target}");
         }
