@@ -5,12 +5,16 @@ use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, fstatfs, openat, statat};
 use rustix::io::Errno;
 use std::ffi::CStr;
 use std::os::fd::{AsFd, OwnedFd};
-use std::time::{Duration, Instant};
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Checks are due at multiples of their interval since boot, so that all services share a wake-up.
+const CHECK_INTERVAL_MS: u64 = 250;
+/// The interval while the service is at least [`DISTANT_BYTES`] below its limit.
+const DISTANT_CHECK_INTERVAL_MS: u64 = 1_000;
+/// More than a disk writes in that interval.
+const DISTANT_BYTES: u64 = 4 << 30;
 /// The files are scanned this often, and whenever the disk's free space has dropped by the
 /// service's remaining allowance.
-const SCAN_INTERVAL: Duration = Duration::from_secs(600);
+const SCAN_INTERVAL_MS: u64 = 600_000;
 const FILES_PER_ITERATION: usize = 200;
 /// Every file counts as at least this size, because even an empty one uses an inode.
 const FILE_BYTES_MIN: u64 = 4_096;
@@ -25,41 +29,43 @@ pub(crate) struct DiskUse {
     used_bytes: u64,
     /// The highest free disk space since the last scan began.
     free_bytes: u64,
-    next_scan: Instant,
-    /// When the next check is due.
-    pub(crate) deadline: Instant,
+    next_scan_ms: u64,
+    /// When the next check is due, in milliseconds since boot.
+    pub(crate) deadline_ms: u64,
 }
 
 impl DiskUse {
     pub(crate) fn new(root: OwnedFd, mb_max: u32) -> Self {
-        let now = Instant::now();
         Self {
             root,
             mb_max,
             open: Vec::new(),
             used_bytes: 0,
             free_bytes: 0,
-            next_scan: now,
-            deadline: now,
+            next_scan_ms: 0,
+            deadline_ms: 0,
         }
     }
 
     /// Continues the scan. Returns whether the limit is exceeded.
-    pub(crate) fn is_exceeded(&mut self, now: Instant) -> bool {
+    pub(crate) fn is_exceeded(&mut self, now_ms: u64) -> bool {
         let bytes_max = u64::from(self.mb_max) << 20;
-        if now < self.deadline {
+        if now_ms < self.deadline_ms {
             return false;
         }
+        let mut allocated_bytes = 0;
         if self.open.is_empty() {
             let free = fstatfs(&self.root).map_or(0, |disk| {
                 (disk.f_bfree * disk.f_bsize.unsigned_abs())
                     .saturating_add(disk.f_ffree.saturating_mul(FILE_BYTES_MIN))
             });
             self.free_bytes = self.free_bytes.max(free);
-            if self.next_scan <= now
-                || self.free_bytes - free > bytes_max.saturating_sub(self.used_bytes)
+            allocated_bytes = self.free_bytes - free;
+            if self.next_scan_ms <= now_ms
+                || allocated_bytes > bytes_max.saturating_sub(self.used_bytes)
             {
-                (self.used_bytes, self.free_bytes, self.next_scan) = (0, free, now + SCAN_INTERVAL);
+                (self.used_bytes, self.free_bytes) = (0, free);
+                self.next_scan_ms = now_ms + SCAN_INTERVAL_MS;
                 self.open.extend(directory(&self.root, c"."));
             }
         }
@@ -67,7 +73,12 @@ impl DiskUse {
             let _ = self.count_next(); // the service may have removed the file meanwhile
         }
         if self.open.is_empty() {
-            self.deadline = now + CHECK_INTERVAL;
+            let left_bytes = bytes_max.saturating_sub(self.used_bytes);
+            let interval_ms = match left_bytes.saturating_sub(allocated_bytes) >= DISTANT_BYTES {
+                true => DISTANT_CHECK_INTERVAL_MS,
+                false => CHECK_INTERVAL_MS,
+            };
+            self.deadline_ms = (now_ms + 1).next_multiple_of(interval_ms);
         }
         self.used_bytes > bytes_max || self.open.len() > DEPTH_MAX
     }
@@ -97,4 +108,24 @@ impl DiskUse {
 fn directory(parent: impl AsFd, name: &CStr) -> Result<Dir, Errno> {
     let flags = OFlags::DIRECTORY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
     Dir::new(openat(parent, name, flags, Mode::empty())?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn checks_share_ticks_and_are_rare_far_from_the_limit() {
+        for (mb_max, now_ms, expected_ms) in [
+            (100, 7_010, 7_250),
+            (100, 7_249, 7_250),
+            (100, 7_250, 7_500),
+            (10_240, 7_010, 8_000),
+        ] {
+            let root = std::fs::File::open(concat!(env!("CARGO_MANIFEST_DIR"), "/src")).unwrap();
+            let mut disk = DiskUse::new(root.into(), mb_max);
+            assert!(!disk.is_exceeded(now_ms));
+            assert_eq!(disk.deadline_ms, expected_ms);
+        }
+    }
 }

@@ -9,7 +9,7 @@ use manifests::Manifest;
 use protocol::channel::ReceiveBuffer;
 use protocol::inspect::{ELSEWHERE, NOT_PLACED, STOPPING, Service};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use supervision::{Event, Reason, STOP_TIMEOUT, SupervisedProcess, is_readable};
 
 /// The relay carries all other services' connections to other nodes, so it stops last.
@@ -201,7 +201,8 @@ impl ManagedService {
             .as_ref()
             .and_then(|lease| lease.time_to_expiry(now_ms));
         let lease = lease.map(|left| now + left);
-        let disk = self.disk.as_ref().map(|disk| disk.deadline);
+        let disk = self.disk.as_ref().map(|disk| disk.deadline_ms);
+        let disk = disk.map(|at_ms| now + Duration::from_millis(at_ms.saturating_sub(now_ms)));
         let is_waiting = !self.process.is_running() && self.next_step() == NextStep::Wait;
         let replica = self
             .replica
@@ -222,8 +223,9 @@ impl ManagedService {
             self.process.wake();
         }
         let name = &self.definition.manifest.name;
-        if let Some(DiskUse { mb_max, .. }) =
-            self.disk.take_if(|disk| disk.is_exceeded(Instant::now()))
+        if let Some(DiskUse { mb_max, .. }) = self
+            .disk
+            .take_if(|disk| disk.is_exceeded(runtime::since_boot_ms()))
         {
             self.process.kill(Reason::Failed(format!(
                 "it stores more than {mb_max} MiB: raise the limit with --disk or disk_mb"
