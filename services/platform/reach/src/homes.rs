@@ -56,10 +56,44 @@ impl Homes {
     /// Whether this node updates a domain's records: of all candidates, only the one whose name
     /// sorts first does.
     pub(crate) fn is_updater(&self, domain: &String) -> bool {
+        self.is_majority && self.first_candidate(domain) == Some(&self.own.name)
+    }
+
+    fn first_candidate(&self, domain: &String) -> Option<&String> {
         let candidates = self
             .all()
             .filter(|node| node.home.updates_records && node.home.domains.contains(domain));
-        self.is_majority && candidates.map(|node| &node.name).min() == Some(&self.own.name)
+        candidates.map(|node| &node.name).min()
+    }
+
+    /// Whether this node has to act when `other` fails or its addresses change.
+    pub(crate) fn depends_on(&self, other: &Node) -> bool {
+        let (own, theirs) = (&self.own.home.domains, &other.home.domains);
+        own.iter()
+            .any(|domain| self.records_depend_on(other, domain))
+            || theirs
+                .iter()
+                .any(|domain| self.route_depends_on(other, domain))
+    }
+
+    /// The updater depends on the nodes whose addresses [`Homes::records`] considers. The other
+    /// candidates depend on the updater, because one of them replaces it.
+    fn records_depend_on(&self, other: &Node, domain: &String) -> bool {
+        if !self.is_updater(domain) {
+            return self.own.home.updates_records
+                && self.first_candidate(domain) == Some(&other.name);
+        }
+        let serving = self.all().filter(|node| node.home.domains.contains(domain));
+        let has_ipv4 = serving.flat_map(Node::reachable).any(|one| one.is_ipv4());
+        other.home.domains.contains(domain) || !has_ipv4
+    }
+
+    /// Whether `https` forwards the domain's visitors to `other`, and another node can replace it.
+    fn route_depends_on(&self, other: &Node, domain: &String) -> bool {
+        let serving = self.all().filter(|node| node.home.domains.contains(domain));
+        !self.own.home.domains.contains(domain)
+            && serving.clone().count() > 1
+            && serving.map(|node| &node.name).min() == Some(&other.name)
     }
 
     /// The addresses that a domain should resolve to: the reachable addresses of its nodes. If none
@@ -195,6 +229,24 @@ mod tests {
         );
         homes.own.name = "2".into();
         assert!(!homes.is_updater(&domain));
+    }
+
+    #[test]
+    fn node_depends_only_on_those_that_cause_a_failover() {
+        let check = |own: &str, nodes: &[&str], expected: &str| {
+            let mut homes = homes(nodes);
+            homes.own.name = own.into();
+            let watched = homes.others.iter().filter(|node| homes.depends_on(node));
+            let names: Vec<_> = watched.map(|node| node.name.as_str()).collect();
+            assert_eq!(names.join(" "), expected, "{own} in {nodes:?}");
+        };
+        let shared = ["a 9.0.0.1", "a 9.0.0.2", "a 9.0.0.3", "b 9.0.0.4"];
+        check("0", &shared, "1 2");
+        check("9", &shared, "1");
+        // Without a reachable IPv4 address, the records point to the other sites.
+        check("0", &["a -9.0.0.1 2a01::1", "b 9.0.0.2", "c"], "1 2");
+        // Visitors of another domain are forwarded to its first node.
+        check("0", &["a 9.0.0.1", "b 9.0.0.2", "b 9.0.0.3"], "1");
     }
 
     #[test]

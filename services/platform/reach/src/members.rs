@@ -2,24 +2,30 @@
 
 use crate::homes::{Homes, Node};
 use crate::visitor::Prober;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use protocol::bus::Accept;
 use protocol::membership::{
     Member, MemberState, Membership, MembershipAnswer, MembershipCall, scope,
 };
 use protocol::reach::{Home, Visit, Visits, VisitsAnswer, VisitsCall};
 use protocol::resolver::{Names, Resolve, Source};
-use runtime::{Bus, Link, Serve};
+use runtime::{Bus, Client, Link, Serve};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 const SERVICE: &str = "reach";
 const HOME_TIMEOUT: Duration = Duration::from_secs(4);
+/// If a node takes longer to respond, all others are asked meanwhile, so that the timeouts of nodes
+/// that have failed together do not add up.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
+/// All nodes are asked this often while nothing changes.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
 /// The timeout for a call to another node. Must exceed the duration of a reachability test.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// The maximum number of nodes that probe one address. A single node may have trouble with its own
@@ -27,6 +33,22 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 const PROBERS_MAX: usize = 2;
 /// The maximum number of nodes that take part, so that the bus has connections left for the tests.
 const NODES_MAX: usize = 32;
+
+/// Which nodes [`Members::homes`] asks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Asked {
+    All,
+    /// Those that this node depends on ([`Homes::depends_on`]), and all after any change.
+    Needed,
+}
+
+/// The result of asking all nodes.
+struct Survey {
+    /// The list from membership at that time.
+    members: Vec<Member>,
+    homes: Homes,
+    at: Instant,
+}
 
 pub(crate) struct Members {
     /// This node, as reported to the others.
@@ -36,6 +58,9 @@ pub(crate) struct Members {
     resolver: Link<Names>,
     /// Links to the other nodes, keyed by node name.
     links: RefCell<BTreeMap<String, Rc<Link<Visits>>>>,
+    /// The connection on which each node was last asked for its [`Home`].
+    connections: RefCell<BTreeMap<String, Client<Visits>>>,
+    last: RefCell<Option<Survey>>,
     visitor: Prober,
 }
 
@@ -47,17 +72,20 @@ impl Members {
             membership: Link::in_scope(bus.clone(), "membership", scope::MEMBERS),
             resolver: Link::new(bus.clone(), "resolver"),
             links: RefCell::default(),
+            connections: RefCell::default(),
+            last: RefCell::default(),
             visitor,
         }
     }
 
     /// Collects the site information of all nodes that run this service. `None` if membership does
     /// not respond.
-    pub(crate) async fn homes(&self) -> Option<Homes> {
+    pub(crate) async fn homes(&self, asked: Asked) -> Option<Homes> {
         let answer = self.membership.repeat(&MembershipCall::Members).await;
         let Ok((MembershipAnswer::Members(mut members), _)) = answer else {
             return None;
         };
+        let all = members.clone();
         let current = members.iter().filter(|one| one.state != MemberState::Left);
         let count = current.count();
         let own = members.first()?.clone();
@@ -70,21 +98,97 @@ impl Members {
         self.links
             .borrow_mut()
             .retain(|name, _| members.iter().any(|one| one.name == *name));
-        let others = join_all(members.into_iter().map(async |Member { name, zone, .. }| {
-            match timeout(HOME_TIMEOUT, self.ask(&name, VisitsCall::Home)).await {
-                Ok(Some(VisitsAnswer::Home(home))) => Some(Node { name, zone, home }),
-                _ => None,
-            }
-        }));
-        Some(Homes {
-            others: others.await.into_iter().flatten().collect(),
-            own: Node {
-                name: own.name,
-                zone: own.zone,
-                home: self.own.borrow().clone(),
+        self.connections
+            .borrow_mut()
+            .retain(|name, _| members.iter().any(|one| one.name == *name));
+        let own = Node {
+            name: own.name,
+            zone: own.zone,
+            home: self.own.borrow().clone(),
+        };
+        let last = self.last.take().filter(|last| {
+            let is_recent = asked == Asked::Needed && last.at.elapsed() < SURVEY_INTERVAL;
+            is_recent && last.members == all && last.homes.own == own
+        });
+        let known = last.as_ref().map(|last| &last.homes);
+        let survey = match self.ask_for_changes(&members, known).await {
+            None => last?,
+            Some(others) => Survey {
+                members: all,
+                homes: Homes {
+                    own,
+                    others,
+                    is_majority,
+                },
+                at: Instant::now(),
             },
-            is_majority,
-        })
+        };
+        let homes = survey.homes.clone();
+        self.last.replace(Some(survey));
+        Some(homes)
+    }
+
+    /// Asks the members that are due. Returns `None` if they confirm `known`. Otherwise asks the
+    /// rest, too, and returns all that respond, in the order of `members`.
+    async fn ask_for_changes(
+        &self,
+        members: &[Member],
+        known: Option<&Homes>,
+    ) -> Option<Vec<Node>> {
+        let (due, rest): (Vec<&Member>, Vec<&Member>) = members
+            .iter()
+            .partition(|one| known.is_none_or(|known| self.is_due(known, &one.name)));
+        let is_confirmed = |answers: &[Node]| {
+            let was_asked = |node: &&Node| due.iter().any(|one| one.name == node.name);
+            known.is_some_and(|known| known.others.iter().filter(was_asked).eq(answers))
+        };
+        let deadline = Instant::now() + HOME_TIMEOUT;
+        let mut asking = pin!(self.ask_for_homes(&due, deadline));
+        let early = timeout(CONFIRMATION_TIMEOUT, &mut asking).await;
+        let (mut nodes, more) = match early {
+            Ok(answers) if is_confirmed(&answers) => return None,
+            Ok(answers) => (answers, self.ask_for_homes(&rest, deadline).await),
+            Err(_) => join(asking, self.ask_for_homes(&rest, deadline)).await,
+        };
+        nodes.extend(more);
+        nodes.sort_by_key(|node| members.iter().position(|one| one.name == node.name));
+        Some(nodes)
+    }
+
+    /// Whether a member must be asked now: it did not respond, it may have restarted with other
+    /// settings, or this node depends on it.
+    fn is_due(&self, known: &Homes, name: &str) -> bool {
+        let has_ended = self
+            .connections
+            .borrow()
+            .get(name)
+            .is_none_or(Client::ended);
+        let node = known.others.iter().find(|node| node.name == name);
+        has_ended || node.is_none_or(|node| known.depends_on(node))
+    }
+
+    /// The members that respond before `deadline`.
+    async fn ask_for_homes(&self, members: &[&Member], deadline: Instant) -> Vec<Node> {
+        let nodes = members.iter().map(async |member| {
+            let home = timeout_at(deadline, self.ask_for_home(&member.name)).await;
+            Some(Node {
+                name: member.name.clone(),
+                zone: member.zone.clone(),
+                home: home.ok()??,
+            })
+        });
+        join_all(nodes).await.into_iter().flatten().collect()
+    }
+
+    async fn ask_for_home(&self, node: &str) -> Option<Home> {
+        let connection = self.link(node).client().await.ok()?;
+        self.connections
+            .borrow_mut()
+            .insert(node.into(), connection);
+        match self.ask(node, VisitsCall::Home).await? {
+            VisitsAnswer::Home(home) => Some(home),
+            _ => None,
+        }
     }
 
     /// The addresses of a host, and whether a node in another zone resolved them. A site's local
@@ -139,12 +243,14 @@ impl Members {
         answered.map_err(|error| format!("resolver: {error}"))?.0
     }
 
-    async fn ask(&self, node: &str, call: VisitsCall) -> Option<VisitsAnswer> {
+    fn link(&self, node: &str) -> Rc<Link<Visits>> {
         let new = || Rc::new(Link::on(self.bus.clone(), SERVICE, node));
-        let link = {
-            let mut links = self.links.borrow_mut();
-            links.entry(node.into()).or_insert_with(new).clone()
-        };
+        let mut links = self.links.borrow_mut();
+        links.entry(node.into()).or_insert_with(new).clone()
+    }
+
+    async fn ask(&self, node: &str, call: VisitsCall) -> Option<VisitsAnswer> {
+        let link = self.link(node);
         let answer = timeout(CALL_TIMEOUT, link.repeat(&call)).await.ok()?;
         Some(answer.ok()?.0)
     }

@@ -3,7 +3,7 @@
 
 use crate::Settings;
 use crate::homes::Homes;
-use crate::members::Members;
+use crate::members::{Asked, Members};
 use crate::visitor::KIND;
 use futures_util::future::join_all;
 use outside::OutsideDatagrams;
@@ -71,12 +71,18 @@ impl Watch {
     }
 
     pub(crate) async fn run(self: Rc<Self>) {
-        self.refresh(ListPorts::Fresh).await;
+        self.refresh(ListPorts::Fresh, Asked::All).await;
         let (mut tested, mut next) = (Homes::default(), Instant::now());
         loop {
             tokio::time::sleep(REFRESH_INTERVAL).await;
-            let homes = self.refresh(ListPorts::Last).await;
-            if homes != tested || next <= Instant::now() {
+            // A test needs the current addresses of all nodes.
+            let is_test_due = next <= Instant::now();
+            let asked = match is_test_due {
+                true => Asked::All,
+                false => Asked::Needed,
+            };
+            let homes = self.refresh(ListPorts::Last, asked).await;
+            if homes != tested || is_test_due {
                 let tests = self.test_own(&homes).await;
                 next = match tests.iter().all(|test| test.obstacles.is_empty()) {
                     true => Instant::now() + TEST_INTERVAL,
@@ -88,10 +94,10 @@ impl Watch {
     }
 
     /// Discovers the sites, and updates the DNS records to point to them.
-    async fn refresh(&self, ports: ListPorts) -> Homes {
+    async fn refresh(&self, ports: ListPorts, asked: Asked) -> Homes {
         let mut updates = self.updates.lock().await;
         self.find_own_addresses(ports).await;
-        let Some(homes) = self.members.homes().await else {
+        let Some(homes) = self.members.homes(asked).await else {
             return self.homes.borrow().clone();
         };
         self.homes.replace(homes.clone());
@@ -292,7 +298,7 @@ impl Watch {
     }
 
     async fn check_records(&self, host: &str) -> Result<(), String> {
-        let homes = self.refresh(ListPorts::Last).await;
+        let homes = self.refresh(ListPorts::Last, Asked::All).await;
         if let Ok(address) = host.parse() {
             let is_own = homes.own.home.addresses.contains(&address);
             return is_own
@@ -325,7 +331,7 @@ impl Serve<Reach> for Watch {
             ReachCall::CheckHost(host) => ReachAnswer::HostChecked(self.check_records(&host).await),
             ReachCall::Last => ReachAnswer::Tests(self.last.borrow().clone()),
             ReachCall::Test(host) => {
-                let homes = self.refresh(ListPorts::Fresh).await;
+                let homes = self.refresh(ListPorts::Fresh, Asked::All).await;
                 ReachAnswer::Tests(match host {
                     Some(host) => vec![self.test(&homes, host).await],
                     None => self.test_own(&homes).await,
