@@ -10,6 +10,10 @@ use std::time::{Duration, Instant};
 
 /// The ping interval. Pings also keep NAT mappings alive.
 pub(super) const PING_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval of pings that only measure the round trip, because the peer pings the link, too.
+const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(60);
+/// A younger link is measured at the ping interval, because a node that starts responds slowly.
+const MEASURED_AGE_MIN: Duration = Duration::from_secs(30);
 /// A link is closed after this time without a message.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum age at which a link may be used for relaying.
@@ -26,6 +30,7 @@ pub(super) struct Link {
     pub(super) last_received: Instant,
     /// When the outstanding ping was sent.
     ping: Option<Instant>,
+    last_ping: Instant,
     pub(super) round_trip: Duration,
     /// Whether this node's view was sent on the link.
     pub(super) has_sent_view: bool,
@@ -42,6 +47,7 @@ impl Link {
             opened: now,
             last_received: now,
             ping: None,
+            last_ping: now,
             round_trip: Duration::ZERO,
             has_sent_view: false,
             failure: None,
@@ -54,10 +60,15 @@ impl Link {
         now >= self.opened + RELAY_AGE_MIN
     }
 
+    /// Whether the round trip should be measured again.
+    pub(super) fn needs_measurement(&self, now: Instant) -> bool {
+        now < self.opened + MEASURED_AGE_MIN || now >= self.last_ping + MEASUREMENT_INTERVAL
+    }
+
     /// Sends a ping, unless one is pending.
     pub(super) fn ping(&mut self, now: Instant) {
         if self.ping.is_none() {
-            self.ping = Some(now);
+            (self.ping, self.last_ping) = (Some(now), now);
             self.send(&LinkMessage::Ping);
         }
     }
@@ -97,5 +108,34 @@ impl Link {
 
     pub(super) fn poll_fd(&self) -> PollFd<'_> {
         PollFd::from_borrowed_fd(self.session.as_fd(), self.session.poll_flags())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mesh::Identity;
+    use crate::mesh::peer::Peer;
+    use std::os::unix::net::UnixStream;
+
+    #[test]
+    fn incoming_link_is_rarely_pinged() {
+        let pings_in_ten_minutes = |add: fn(&mut Peer, Link)| {
+            let (socket, _other_end) = UnixStream::pair().unwrap();
+            let identity = Identity::from_seed(&[1; 32]).unwrap();
+            let session = Session::new(socket.into(), identity.dial(identity.key()).unwrap());
+            let (mut peer, start) = (Peer::default(), Instant::now());
+            let remote = SocketAddr::from(([127, 0, 0, 1], 3901));
+            add(&mut peer, Link::new(session, remote, start));
+            let mut pings = 0;
+            for tick in 1..=120_u32 {
+                peer.links_mut().for_each(|link| link.ping = None);
+                peer.ping(start + PING_INTERVAL * tick);
+                pings += peer.links().filter(|link| link.ping.is_some()).count();
+            }
+            pings
+        };
+        assert_eq!(pings_in_ten_minutes(Peer::add_outgoing), 120);
+        assert_eq!(pings_in_ten_minutes(Peer::add_incoming), 14);
     }
 }

@@ -124,7 +124,7 @@ impl Peer {
         let incoming = self
             .incoming
             .last_mut()
-            .filter(|_| self.outgoing.is_empty());
+            .filter(|link| self.outgoing.is_empty() && link.needs_measurement(now));
         for link in self.outgoing.iter_mut().chain(incoming) {
             link.ping(now);
         }
