@@ -41,6 +41,9 @@ pub(crate) struct Index<D: Disk> {
     flushing: RefCell<Rc<Memtable>>,
     /// The sorted files, the oldest first.
     runs: RefCell<Vec<Rc<Run<D::File>>>>,
+    /// For each partition, the last id that the files did not locate. A new block is looked up
+    /// three times while it is stored, and each lookup would read pages of every file.
+    not_in_runs: RefCell<BTreeMap<u8, BlockId>>,
     flush_lock: Semaphore,
     is_compacting: Cell<bool>,
 }
@@ -85,6 +88,7 @@ impl<D: Disk> Index<D> {
             memtable: RefCell::default(),
             flushing: RefCell::default(),
             runs: RefCell::new(runs),
+            not_in_runs: RefCell::default(),
             flush_lock: Semaphore::new(1),
             is_compacting: Cell::new(false),
         };
@@ -99,6 +103,9 @@ impl<D: Disk> Index<D> {
         if let Some(location) = self.flushing.borrow().get(id) {
             return Ok(*location);
         }
+        if self.not_in_runs.borrow().get(&id.partition()) == Some(id) {
+            return Ok(None);
+        }
         for run in self.runs.borrow().iter().rev() {
             match run.find(id) {
                 Ok(None) => {}
@@ -106,6 +113,7 @@ impl<D: Disk> Index<D> {
                 Err(error) => return Err(self.discard(error)),
             }
         }
+        self.not_in_runs.borrow_mut().insert(id.partition(), *id);
         Ok(None)
     }
 
@@ -188,6 +196,7 @@ impl<D: Disk> Index<D> {
         let result = match written.await {
             Ok(run) => {
                 self.runs.borrow_mut().push(Rc::new(run));
+                self.not_in_runs.take();
                 Ok(())
             }
             Err(errno) => {
