@@ -70,6 +70,8 @@ class Authority:
         """Maps the first part of a path to the number of requests whose nonce will be rejected."""
         self.renew_now = 0
         """How many more times the CA will suggest an immediate renewal."""
+        self.ari_requests = 0
+        """The number of requests for renewal information."""
         self.root = directory / "root.pem"
         """The root certificate to which every issued certificate chains."""
 
@@ -103,6 +105,7 @@ class Authority:
 
     def _respond(self, request, body):
         if request.path.startswith("/ari/"):
+            self.ari_requests += 1
             if not self.renew_now:
                 return 404, {}, b"{}"
             self.renew_now -= 1

@@ -5,6 +5,7 @@ import http.client
 import json
 import socket
 import ssl
+import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
@@ -359,6 +360,26 @@ def test_renewal_follows_ari_and_survives_a_conflict():
         home.run()
         wait_until(lambda: authority.orders() == 2, 90, home.log)
         assert ["replaces" in order for order in authority.order_requests].count(True) == 1
+
+
+def test_daily_check_changes_only_what_the_ca_wants_renewed():
+    with node_with_authority() as (home, authority, _):
+        home.run()
+        home.publish("photos")
+        early, other = f"photos.{DOMAIN}", f"s3.{DOMAIN}"
+        home.run_json("certificate", "renew", early)
+        wait_until(lambda: home.log().count(" is valid until") == 2, 90, home.log)
+        before, requests = listed(home), authority.ari_requests
+        assert datetime.fromisoformat(before[other]["next_order"]) > datetime.now(UTC) + timedelta(days=50)
+        # The first round starts with the service. Only its first request gets a suggestion.
+        authority.renew_now = 1
+        home.restart_service("certificates")
+        wait_until(lambda: listed(home)[early]["until_ms"] > before[early]["until_ms"], 90, home.log)
+        assert listed(home)[other] == before[other] and authority.orders() == 3
+        # The next round is a day later, also after a restart.
+        home.restart_service("certificates")
+        time.sleep(2)
+        assert authority.ari_requests == requests + 3  # two checks, and one after the order
 
 
 def test_handshake_orders_no_certificate_for_a_private_bucket():

@@ -139,6 +139,16 @@ impl Authority {
         String::from_utf8(entry.value).map_err(|_| "the ACME account is damaged".into())
     }
 
+    /// The URL that identifies the CA.
+    pub(crate) fn directory(&self) -> &str {
+        &self.settings.directory
+    }
+
+    /// Whether any node has created the cluster's account at this CA.
+    pub(crate) async fn has_account(&self) -> Result<bool, String> {
+        Ok(self.account.initialized() || self.vault.get(&self.account_entry()).await?.is_some())
+    }
+
     fn account_entry(&self) -> String {
         format!("{ACCOUNT}{}", self.settings.directory)
     }
@@ -375,28 +385,28 @@ impl Authority {
     pub(crate) async fn renew_at_ms(&self, certificate: &StoredCertificate) -> u64 {
         let valid_ms = certificate.until_ms.saturating_sub(certificate.from_ms);
         let default_ms = certificate.from_ms + valid_ms / 3 * 2;
-        let Some(leaf) = certificate.chain.first() else {
-            return 0;
-        };
+        let suggested_ms = self.suggested_renewal_ms(certificate).await;
+        suggested_ms.unwrap_or(default_ms)
+    }
+
+    /// A time in the renewal window that the CA suggests. `None` if it suggests none, or cannot be
+    /// asked.
+    pub(crate) async fn suggested_renewal_ms(
+        &self,
+        certificate: &StoredCertificate,
+    ) -> Option<u64> {
+        let leaf = certificate.chain.first()?;
         let der = CertificateDer::from(leaf.as_slice());
-        let (Ok(account), Ok(id)) = (self.account().await, CertificateIdentifier::try_from(&der))
-        else {
-            return default_ms;
-        };
-        match account.renewal_info(&id).await {
-            Ok((info, _)) => {
-                let window = info.suggested_window;
-                let ms = |time: time::OffsetDateTime| {
-                    u64::try_from(time.unix_timestamp()).unwrap_or(0) * 1_000
-                };
-                let (start, end) = (ms(window.start), ms(window.end));
-                // Deterministic jitter: it differs per certificate, but is the same on every node.
-                let jitter = leaf.iter().rev().take(4);
-                let jitter = jitter.fold(0, |all, byte| all << 8 | u64::from(*byte));
-                start + end.saturating_sub(start) * (jitter >> 16) / (1 << 16)
-            }
-            Err(_) => default_ms,
-        }
+        let id = CertificateIdentifier::try_from(&der).ok()?;
+        let account = self.account().await.ok()?;
+        let window = account.renewal_info(&id).await.ok()?.0.suggested_window;
+        let ms =
+            |time: time::OffsetDateTime| u64::try_from(time.unix_timestamp()).unwrap_or(0) * 1_000;
+        let (start, end) = (ms(window.start), ms(window.end));
+        // Deterministic jitter: it differs per certificate, but is the same on every node.
+        let jitter = leaf.iter().rev().take(4);
+        let jitter = jitter.fold(0, |all, byte| all << 8 | u64::from(*byte));
+        Some(start + end.saturating_sub(start) * (jitter >> 16) / (1 << 16))
     }
 }
 

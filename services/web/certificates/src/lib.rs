@@ -7,9 +7,9 @@
 //! access to client sockets or objects.
 //!
 //! Modules: [`service`] handles calls from `https`, [`orders`] decides which node orders which
-//! certificate and when, [`acme`] carries out one order over [`http_client`], [`local_authority`]
-//! signs certificates for names that no public CA certifies, [`vault`] reads and writes the state
-//! that all nodes share.
+//! certificate and when, [`renewal_checks`] asks the CA for early renewals, [`acme`] carries out
+//! one order over [`http_client`], [`local_authority`] signs certificates for names that no public
+//! CA certifies, [`vault`] reads and writes the state that all nodes share.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -19,6 +19,8 @@ mod http_client;
 mod local_authority;
 mod order_error;
 mod orders;
+mod renewal_checks;
+mod retries;
 mod service;
 mod vault;
 
@@ -132,7 +134,11 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
         });
         if let Some(orders) = orders {
             tokio::task::spawn_local(orders.clone().renew());
-            tokio::task::spawn_local(orders.process_operator_requests());
+            tokio::task::spawn_local(orders.clone().process_operator_requests());
+            let vault = service.vault.clone();
+            tokio::task::spawn_local(async move {
+                renewal_checks::repeat(&orders.authority, &vault).await;
+            });
         }
         let apply_settings = |mut given: Given| {
             let settings: Settings =

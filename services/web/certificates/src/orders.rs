@@ -1,16 +1,19 @@
 //! Decides which certificates are ordered, when, and by which node.
 //!
-//! Each host has one entry in the vault. A node that wants to order claims the entry first, with a
-//! compare-and-swap. If that node stops, the claim expires after [`CLAIM_MS`].
+//! Each host has one entry in the vault, which is due at its next order. A node that wants to order
+//! claims the entry first, with a compare-and-swap. If that node stops, the claim expires after
+//! [`CLAIM_MS`].
 
 use crate::acme::Authority;
 use crate::hosts::{Audience, Hosts};
+use crate::retries::Retries;
 use crate::vault::Vault;
 use protocol::certificates::CertifiedKey;
 use protocol::metadata::{VaultEntry, VaultSecret};
 use protocol::reach::{LEADS, Reach, ReachAnswer, ReachCall};
 use runtime::{Bus, Link, unix_ms};
 use s3_wire::dates::LogDate;
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 use stored_certificates::{
@@ -20,23 +23,21 @@ use tokio::time::{Instant, sleep};
 
 const MINUTE_MS: u64 = 60_000;
 /// How long a claim lasts: longer than an order takes.
-const CLAIM_MS: u64 = 10 * MINUTE_MS;
+pub(crate) const CLAIM_MS: u64 = 10 * MINUTE_MS;
 /// The delay before the second attempt. It doubles with each failure, to stay within the CA's rate
 /// limits (Let's Encrypt: 5 failures per host per hour).
 const RETRY_MS: u64 = 15 * MINUTE_MS;
 /// The longest time between two attempts.
 const RETRY_MS_MAX: u64 = 12 * 60 * MINUTE_MS;
-/// How often a certificate is checked, because the CA may request an early renewal.
-const CHECK_MS: u64 = 24 * 60 * MINUTE_MS;
+/// The delay before an entry is due again if no node serves its host.
+const ABANDONED_MS: u64 = 24 * 60 * MINUTE_MS;
 /// The delay before rechecking a name that points elsewhere. The CA is not contacted.
 const DNS_RECHECK_MS: u64 = 5 * MINUTE_MS;
-/// The minimum interval between scans for due entries.
+/// The pause after each page of the scan for due entries. It keeps the scan's load independent of
+/// the number of certificates.
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 /// The polling interval for operator requests.
 const REQUESTS_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after a scan, as a multiple of its duration. Scanning thousands of entries is
-/// expensive.
-const SCAN_PAUSE_FACTOR: u32 = 200;
 /// How long the first client of a host waits for the certificate.
 const FIRST_ORDER_TIMEOUT: Duration = Duration::from_secs(25);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -49,6 +50,7 @@ pub(crate) struct OrderScheduler {
     reach: Link<Reach>,
     /// The hosts and wildcards whose certificates are ordered before any client connects.
     eager_hosts: Vec<String>,
+    retries: RefCell<Retries>,
 }
 
 impl OrderScheduler {
@@ -65,6 +67,7 @@ impl OrderScheduler {
             hosts,
             reach: Link::in_scope(bus, "reach", LEADS),
             eager_hosts,
+            retries: RefCell::default(),
         }
     }
 
@@ -120,25 +123,23 @@ impl OrderScheduler {
 
     /// Orders the certificates for `eager_hosts`, and renews all certificates before they expire.
     pub(crate) async fn renew(self: Rc<Self>) {
+        let mut after = None;
         loop {
-            let scan_time = match self.due().await {
-                Ok((due, scan_time)) => {
-                    for host in due {
-                        self.order(&host, false).await;
-                    }
-                    scan_time
-                }
-                Err(why) => {
-                    runtime::warn!("cannot list certificates to renew: {why}");
-                    Duration::ZERO
-                }
-            };
-            sleep(SCAN_INTERVAL.max(scan_time * SCAN_PAUSE_FACTOR)).await;
+            let mut due = self.due(&mut after).await.unwrap_or_else(|why| {
+                runtime::warn!("cannot list certificates to renew: {why}");
+                Vec::new()
+            });
+            due.extend(self.retries.borrow_mut().take_due(unix_ms()));
+            for host in due {
+                self.order(&host, false).await;
+            }
+            sleep(SCAN_INTERVAL).await;
         }
     }
 
-    /// The hosts whose certificates are to be ordered now, and how long the scan took.
-    async fn due(&self) -> Result<(Vec<String>, Duration), String> {
+    /// The eager hosts without an entry, and the due hosts on the page at `after`. Moves `after` to
+    /// the next page, or back to the start.
+    async fn due(&self, after: &mut Option<String>) -> Result<Vec<String>, String> {
         let mut due = Vec::new();
         for host in &self.eager_hosts {
             let mut has_entry = false;
@@ -149,11 +150,18 @@ impl OrderScheduler {
                 due.push(host.clone());
             }
         }
-        let scan_start = Instant::now();
-        let entries = self.vault.due(PREFIX, unix_ms()).await?;
-        let hosts = entries.iter().flat_map(|one| one.name.strip_prefix(PREFIX));
-        due.extend(hosts.map(str::to_owned));
-        Ok((due, scan_start.elapsed()))
+        let page = self
+            .vault
+            .page(PREFIX, after.clone(), Some(unix_ms()))
+            .await?;
+        let names = page.entries.iter().map(|entry| &entry.name);
+        due.extend(
+            names
+                .flat_map(|name| name.strip_prefix(PREFIX))
+                .map(str::to_owned),
+        );
+        *after = page.next;
+        Ok(due)
     }
 
     /// Orders the certificate of a host, unless another node is ordering it or it is too early.
@@ -199,27 +207,28 @@ impl OrderScheduler {
             if stored.until_ms < now_ms {
                 return self.vault.delete(entry.name, revision).await.map(drop);
             }
-            let postponed = write(&stored, revision, Some(now_ms + CHECK_MS), key)?;
+            let postponed = write(&stored, revision, Some(now_ms + ABANDONED_MS), key)?;
             return self.vault.put(postponed).await.map(drop);
         }
-        let claim = write(&stored, revision, Some(now_ms + CLAIM_MS), key.clone())?;
-        if !self.vault.put(claim).await? {
-            return Ok(());
-        }
-        let revision = revision + 1;
+        // The CA may suggest a later time by now, and release 0.3 makes an entry due every day.
         if !stored.chain.is_empty() && stored.failure.is_none() && !stored.is_renewal_forced {
             let at_ms = self.authority.renew_at_ms(&stored).await;
             if at_ms > now_ms {
-                let due_ms = at_ms.min(now_ms + CHECK_MS);
-                let unchanged = write(&stored, revision, Some(due_ms), key)?;
-                return self.vault.put(unchanged).await.map(drop);
+                let postponed = write(&stored, revision, Some(at_ms), key)?;
+                return self.vault.put(postponed).await.map(drop);
             }
         }
+        let claim_end_ms = Some(unix_ms() + CLAIM_MS);
+        let claim = write(&stored, revision, claim_end_ms, key.clone())?;
+        if !self.vault.put(claim).await? {
+            return Ok(());
+        }
+        self.retries.borrow_mut().set(host, claim_end_ms);
+        let revision = revision + 1;
         let ordered = self.order_from_ca(host, &stored).await;
         let done = match &ordered {
             Ok((new, key)) => {
-                let renew_ms = self.authority.renew_at_ms(new).await;
-                let due_ms = renew_ms.min(now_ms + CHECK_MS);
+                let due_ms = self.authority.renew_at_ms(new).await.max(now_ms);
                 write(new, revision, Some(due_ms), key.clone())?
             }
             Err((failure, due_ms)) => {
@@ -231,7 +240,9 @@ impl OrderScheduler {
                 write(&failed, revision, Some(*due_ms), key)?
             }
         };
+        let retry_ms = done.due_ms.filter(|_| ordered.is_err());
         self.save_result(done).await?;
+        self.retries.borrow_mut().set(host, retry_ms);
         let (new, _) = ordered.map_err(|(failure, _)| failure.why)?;
         let until = LogDate::of(new.until_ms / 1000).day("-");
         runtime::info!("the certificate for {host} is valid until {until}");

@@ -29,16 +29,32 @@ impl Vault {
         }))
     }
 
+    /// One page of the entries with a prefix, without their secrets. With `due_ms`, it has only
+    /// those that are due before that time, among at most 1,000.
+    pub(crate) async fn page(
+        &self,
+        prefix: &str,
+        after: Option<String>,
+        due_ms: Option<u64>,
+    ) -> Result<reply::VaultEntries, String> {
+        let prefix = prefix.into();
+        read(
+            &self.0,
+            ListVault {
+                prefix,
+                after,
+                due_ms,
+            },
+        )
+        .await
+    }
+
     /// The entries with a prefix that are due at this time, without their values.
     pub(crate) async fn due(&self, prefix: &str, now_ms: u64) -> Result<Vec<VaultEntry>, String> {
         let (mut due, mut after) = (Vec::new(), None);
         loop {
-            let page = ListVault {
-                prefix: prefix.into(),
-                after,
-                due_ms: Some(now_ms),
-            };
-            let reply::VaultEntries { entries, next } = read(&self.0, page).await?;
+            let reply::VaultEntries { entries, next } =
+                self.page(prefix, after, Some(now_ms)).await?;
             due.extend(entries.into_iter().map(|entry| VaultEntry {
                 value: Vec::new(),
                 ..entry

@@ -44,7 +44,7 @@ pub struct StoredCertificate {
     pub from_ms: u64,
     /// When it expires, in milliseconds since 1970.
     pub until_ms: u64,
-    /// The operator has requested a renewal, although this certificate is still valid.
+    /// The operator or the CA has requested an early renewal, so it is ordered when it is due.
     pub is_renewal_forced: bool,
     /// The last ACME order, if it failed.
     pub failure: Option<Failure>,
