@@ -490,7 +490,11 @@ impl MockNode {
             Operation::VaultEntry { name } => {
                 Ok(Reply::VaultEntry(self.vault.borrow().get(&name).cloned()))
             }
-            Operation::ListVault { prefix, after, .. } => Ok(self.list_vault(&prefix, after)),
+            Operation::ListVault {
+                prefix,
+                after,
+                due_ms,
+            } => Ok(self.list_vault(&prefix, after, due_ms)),
             Operation::GetReplicaProgress { .. } => Ok(Reply::ReplicaProgress(Vec::new())),
             Operation::Clocks => Ok(Reply::Clocks(Vec::new())),
             Operation::CountLeasedReads => Ok(Reply::LeasedReads { count: 0 }),
@@ -614,11 +618,12 @@ impl MockNode {
         }
     }
 
-    fn list_vault(&self, prefix: &str, after: Option<String>) -> Reply {
+    fn list_vault(&self, prefix: &str, after: Option<String>, due_ms: Option<u64>) -> Reply {
         let (vault, after) = (self.vault.borrow(), after.unwrap_or_default());
         let listed = vault
             .values()
-            .filter(|one| one.name > after && one.name.starts_with(prefix));
+            .filter(|one| one.name > after && one.name.starts_with(prefix))
+            .filter(|one| due_ms.is_none_or(|due_ms| one.due_ms.is_some_and(|at| at < due_ms)));
         let entries = Vec::from_iter(listed.take(VAULT_PAGE).cloned());
         let last = entries.get(VAULT_PAGE - 1);
         let next = last.map(|last| last.name.clone());

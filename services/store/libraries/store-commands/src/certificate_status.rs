@@ -1,35 +1,19 @@
 //! Certificate statistics and findings for `status` and the metrics.
 
-use crate::certificates::{Certificate, host_of, read};
+use crate::certificates::{Certificate, host_of};
 use crate::safety::{Finding, Kind, Level};
-use crate::{QUERY_TIMEOUT, vault};
-use console::Console;
 use console::report::format_duration;
 use serde_json::Value;
-use std::cell::RefCell;
-use std::rc::Rc;
-use std::time::Duration;
-use stored_certificates::{PREFIX, Source};
-use tokio::time::{sleep, timeout};
+use stored_certificates::Source;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 /// `status` warns this long before a certificate expires if it has not been replaced.
-const EXPIRY_WARNING_MS: u64 = 10 * DAY_MS;
-
-/// Above this many certificates, `status` uses the cached survey instead of running a new one.
-const INLINE_SURVEY_MAX: usize = 1_000;
-const SURVEY_INTERVAL: Duration = Duration::from_secs(600);
-/// The delay before the first survey, and after a failed one.
-const SURVEY_DELAY: Duration = Duration::from_secs(5);
-const FINDINGS_MAX: usize = 20;
-
-thread_local! {
-static LAST: RefCell<Survey> = RefCell::default();
-}
+pub(crate) const EXPIRY_WARNING_MS: u64 = 10 * DAY_MS;
+pub(crate) const FINDINGS_MAX: usize = 20;
 
 /// A summary of all certificates.
-#[derive(Default, Clone)]
-pub(crate) struct Survey {
+#[derive(Default)]
+pub(crate) struct Summary {
     count: usize,
     failing: usize,
     earliest_expiry_ms: Option<u64>,
@@ -39,38 +23,26 @@ pub(crate) struct Survey {
     pub(crate) findings: Vec<Finding>,
 }
 
-impl Survey {
-    /// Returns a new survey if that is cheap and metadata responds, otherwise the last one.
-    pub(crate) async fn recent(console: &Console) -> Self {
-        if LAST.with_borrow(|last| last.count <= INLINE_SURVEY_MAX) {
-            let _ = timeout(QUERY_TIMEOUT, Self::refresh(console)).await;
-        }
-        LAST.with_borrow(Clone::clone)
-    }
-
-    /// Refreshes the cached survey periodically.
-    pub(crate) async fn repeat(console: Rc<Console>) {
-        loop {
-            sleep(SURVEY_DELAY).await;
-            if Self::refresh(&console).await {
-                sleep(SURVEY_INTERVAL).await;
-            }
-        }
-    }
-
-    async fn refresh(console: &Console) -> bool {
-        let (mut survey, now_ms) = (Self::default(), runtime::unix_ms());
-        let listed = vault::each(console, PREFIX, |entry| {
-            if let Some(one) = read(entry) {
-                survey.add(&one, now_ms);
-            }
-        });
-        listed.await.map(|()| LAST.set(survey)).is_ok()
+impl Summary {
+    /// Summarizes `count` certificates. Only the `watched` ones can have problems, and
+    /// `earliest_expiry_ms` covers the others.
+    pub(crate) fn new<'a>(
+        count: usize,
+        earliest_expiry_ms: Option<u64>,
+        watched: impl Iterator<Item = &'a Certificate>,
+        now_ms: u64,
+    ) -> Self {
+        let mut summary = Self {
+            count,
+            earliest_expiry_ms,
+            ..Self::default()
+        };
+        watched.for_each(|one| summary.add(one, now_ms));
+        summary
     }
 
     fn add(&mut self, certificate @ (entry, stored): &Certificate, now_ms: u64) {
         let earlier = |known: Option<u64>, other| known.into_iter().chain(other).min();
-        self.count += 1;
         let until_ms = Some(stored.until_ms).filter(|at_ms| *at_ms > 0);
         self.earliest_expiry_ms = earlier(self.earliest_expiry_ms, until_ms);
         if let Some(failure) = &stored.failure {
@@ -99,7 +71,7 @@ impl Survey {
     }
 }
 
-fn finding((entry, stored): &Certificate, now_ms: u64) -> Option<Finding> {
+pub(crate) fn finding((entry, stored): &Certificate, now_ms: u64) -> Option<Finding> {
     let host = host_of(entry);
     // A certificate for several hosts is reported once.
     if stored.names.first().is_some_and(|first| first != host) {

@@ -14,6 +14,7 @@ mod backup_times;
 mod buckets;
 mod caller;
 mod certificate_status;
+mod certificate_survey;
 mod certificates;
 mod clock;
 mod commands;
@@ -124,9 +125,7 @@ pub fn run(
         tokio::task::spawn_local(scheduled_backups::target::follow(console.clone()));
         tokio::task::spawn_local(applications::crash_loops::publish(console.clone()));
         tokio::task::spawn_local(drives::publish(console.clone()));
-        if has_https {
-            tokio::task::spawn_local(certificate_status::Survey::repeat(console.clone()));
-        }
+        tokio::task::spawn_local(certificate_survey::repeat(console.clone(), has_https));
         let Some((access_key, secret_key)) = settings.root_key else {
             let console = console.clone();
             tokio::task::spawn_local(async move { access_keys::create_first(&console).await });

@@ -5,7 +5,6 @@ use crate::applications::crash_loops::CrashLoops;
 use crate::applications::findings::Applications;
 use crate::backup_times;
 use crate::buckets;
-use crate::certificate_status::Survey;
 use crate::disk;
 use crate::disks::state::Disks;
 use crate::progress::Progress;
@@ -260,7 +259,7 @@ async fn auxiliary_checks(
         optional_with_timeout(QUERY_TIMEOUT, console.read(request::BackupTimes)),
         crate::scheduled_backups::status(console),
         optional_with_timeout(QUERY_TIMEOUT, crate::imports::findings(console)),
-        Survey::recent(console),
+        Box::pin(crate::certificate_survey::summary(console)),
         router::ports(console),
         reach::recent(console),
         crate::drives::status(console)

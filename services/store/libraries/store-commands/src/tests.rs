@@ -5,6 +5,7 @@
     reason = "a panic is how a test fails"
 )]
 
+mod certificates;
 mod cluster;
 mod domains;
 mod round_trips;

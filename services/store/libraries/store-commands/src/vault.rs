@@ -41,6 +41,16 @@ pub(crate) async fn list(console: &Console, prefix: &str) -> Result<Vec<VaultEnt
 pub(crate) async fn each(
     console: &Console,
     prefix: &str,
+    visit: impl FnMut(VaultEntry),
+) -> Result<(), CommandError> {
+    each_due(console, prefix, None, visit).await
+}
+
+/// Like [`each`]. With `due_ms`, it visits only the entries that are due before that time.
+pub(crate) async fn each_due(
+    console: &Console,
+    prefix: &str,
+    due_ms: Option<u64>,
     mut visit: impl FnMut(VaultEntry),
 ) -> Result<(), CommandError> {
     let mut after = None;
@@ -48,7 +58,7 @@ pub(crate) async fn each(
         let page = request::ListVault {
             prefix: prefix.into(),
             after,
-            due_ms: None,
+            due_ms,
         };
         let VaultEntries { entries, next } = console.read(page).await?;
         entries.into_iter().for_each(&mut visit);
