@@ -31,7 +31,7 @@ const RETRY_MS: u64 = 15 * MINUTE_MS;
 const RETRY_MS_MAX: u64 = 12 * 60 * MINUTE_MS;
 /// The delay before an entry is due again if no node serves its host.
 const ABANDONED_MS: u64 = 24 * 60 * MINUTE_MS;
-/// The delay before rechecking a name that points elsewhere. The CA is not contacted.
+/// The first delay before rechecking a name that points elsewhere. The CA is not contacted.
 const DNS_RECHECK_MS: u64 = 5 * MINUTE_MS;
 /// The pause after each page of the scan for due entries. It keeps the scan's load independent of
 /// the number of certificates.
@@ -282,7 +282,11 @@ impl OrderScheduler {
         };
         if !host.starts_with("*.") {
             let resolved = self.check_records(host).await;
-            resolved.map_err(|why| failed(why, attempts, DNS_RECHECK_MS))?;
+            resolved.map_err(|why| {
+                let same = stored.failure.as_ref().filter(|last| last.why == why);
+                let waited_ms = same.map_or(0, |last| unix_ms().saturating_sub(last.at_ms));
+                failed(why, attempts, dns_recheck_ms(waited_ms))
+            })?;
         }
         let wait_ms = (RETRY_MS << attempts.min(10)).min(RETRY_MS_MAX);
         let previous = stored.chain.first().map(Vec::as_slice);
@@ -305,5 +309,30 @@ impl OrderScheduler {
             // Without a result, leave the check to the CA.
             _ => Ok(()),
         }
+    }
+}
+
+/// The delay after a name still points elsewhere, `waited_ms` after the previous check. It grows by
+/// an hour each day, because each check writes the entry, and abandoned names accumulate.
+fn dns_recheck_ms(waited_ms: u64) -> u64 {
+    (waited_ms + waited_ms / 24).clamp(DNS_RECHECK_MS, RETRY_MS_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_that_points_elsewhere_is_checked_less_and_less_often() {
+        let minutes_after = |hours: u64| {
+            let (mut elapsed_ms, mut wait_ms) = (0, dns_recheck_ms(0));
+            while elapsed_ms < hours * 60 * MINUTE_MS {
+                elapsed_ms += wait_ms;
+                wait_ms = dns_recheck_ms(wait_ms);
+            }
+            wait_ms / MINUTE_MS
+        };
+        assert_eq!([0, 1, 24 * 30].map(minutes_after), [5, 7, 720]);
+        assert!((60..70).contains(&minutes_after(24)));
     }
 }
