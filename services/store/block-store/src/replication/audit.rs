@@ -189,6 +189,9 @@ impl<D: Disk> Replication<D> {
                 false => None,
             });
         let sums = futures_util::future::join_all(sums).await;
+        // Replicas repair each other, so strays are needed again only if all have lost their blocks.
+        let are_replicas_intact =
+            others.len() > 1 && sums.iter().flatten().any(|(count, _)| *count >= blocks);
         let mut differing = Vec::new();
         for (node, sum) in others.into_iter().zip(sums) {
             match sum {
@@ -200,7 +203,12 @@ impl<D: Disk> Replication<D> {
         let mut candidates = Vec::new();
         if replicas.own_node().is_none() {
             if !self.are_strays_waiting(partition, replicas, &result) {
-                candidates = self.track_strays(partition)?;
+                candidates = self.files.list_ids(partition)?;
+                if are_replicas_intact && !self.pending.summaries.borrow().contains(partition) {
+                    let strays = self.strays.borrow();
+                    candidates.retain(|id| !strays.is_confirmed(id, replicas));
+                }
+                self.track_strays(&candidates)?;
             }
         } else if !differing.is_empty() {
             let ids = self.files.list_ids(partition)?;
@@ -219,6 +227,11 @@ impl<D: Disk> Replication<D> {
         for page in candidates.chunks(IDS_MAX) {
             let remaining = self.reconcile(page, |id| self.local_block(id)).await;
             result.missing = blocks.min(result.missing + remaining.missing.len() as u64);
+            for id in page {
+                if !remaining.missing.contains(id) && !remaining.unreferenced.contains(id) {
+                    self.strays.borrow_mut().confirm(*id, replicas);
+                }
+            }
             // A node that was not compared keeps the copies that it has confirmed.
             for node in &differing {
                 if remaining.nodes.contains(*node)
@@ -253,15 +266,14 @@ impl<D: Disk> Replication<D> {
                 .all(|(_, holders, _)| holders.is_some_and(|holders| available & !holders == 0))
     }
 
-    /// Lists a partition that belongs to other nodes only, and records its blocks as strays.
-    fn track_strays(&self, partition: u8) -> Result<Vec<BlockId>, BlockError> {
-        let ids = self.files.list_ids(partition)?;
-        for id in &ids {
+    /// Records blocks of a partition that belongs to other nodes only.
+    fn track_strays(&self, ids: &[BlockId]) -> Result<(), BlockError> {
+        for id in ids {
             if let Some(length) = self.files.length(id)? {
                 self.strays.borrow_mut().add(*id, length);
             }
         }
-        Ok(ids)
+        Ok(())
     }
 
     /// Audits records from before the node joined the cluster. Other nodes address these blocks by

@@ -223,7 +223,9 @@ impl<D: Disk> Replication<D> {
             .set_confirmed(LocalId::from(block), epochs);
         if is_everywhere {
             if replicas.own_node().is_none() {
-                self.strays.borrow_mut().add(block.id, block.length);
+                let mut strays = self.strays.borrow_mut();
+                strays.add(block.id, block.length);
+                strays.confirm(block.id, replicas);
             }
             return Ok(());
         }

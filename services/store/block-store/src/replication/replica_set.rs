@@ -24,6 +24,11 @@ impl ReplicaSet {
         }
     }
 
+    /// The version of the placement.
+    pub(crate) fn version(&self) -> u64 {
+        self.placement.version
+    }
+
     /// The node lists that count toward a quorum: the current one and, while blocks move, the next
     /// one.
     fn node_lists(&self) -> impl Iterator<Item = &[u8]> {

@@ -13,7 +13,7 @@
 //! So a stray is removed only after every replica has it, and only when no later write can rely on
 //! the copy here.
 
-use super::{Replication, block_ref};
+use super::{ReplicaSet, Replication, block_ref};
 use crate::disk::Disk;
 use crate::pins::{LocalId, SessionId};
 use protocol::block::{BlockId, BlockRef, LIST_MAX};
@@ -33,6 +33,8 @@ pub(crate) struct Strays {
     /// May still include strays that have been removed.
     order: VecDeque<BlockId>,
     lengths: HashMap<BlockId, u32>,
+    /// The version of the placement under which all replicas have confirmed a tracked stray.
+    confirmed: HashMap<BlockId, u64>,
     bytes: u64,
 }
 
@@ -47,8 +49,20 @@ impl Strays {
         self.bytes += u64::from(length);
     }
 
+    /// Records that all `replicas` have a block. Does nothing unless it is a tracked stray.
+    pub(super) fn confirm(&mut self, id: BlockId, replicas: &ReplicaSet) {
+        if self.lengths.contains_key(&id) {
+            self.confirmed.insert(id, replicas.version());
+        }
+    }
+
+    pub(super) fn is_confirmed(&self, id: &BlockId, replicas: &ReplicaSet) -> bool {
+        self.confirmed.get(id) == Some(&replicas.version())
+    }
+
     /// Removes a block that is no longer here.
     pub(crate) fn remove(&mut self, id: &BlockId) {
+        self.confirmed.remove(id);
         if let Some(length) = self.lengths.remove(id) {
             self.bytes -= u64::from(length);
         }
@@ -65,6 +79,7 @@ impl Strays {
             let Some(id) = self.order.pop_front() else {
                 break;
             };
+            self.confirmed.remove(&id);
             if let Some(length) = self.lengths.remove(&id) {
                 self.bytes -= u64::from(length);
                 surplus.push((id, length));

@@ -198,6 +198,38 @@ fn audit_cost_follows_the_differences() {
 }
 
 #[test]
+fn audit_compares_cached_strays_once_unless_all_replicas_lose_them() {
+    run(async {
+        let mut cluster = Cluster::counted().await;
+        let audit_bytes = async |cluster: &Cluster| {
+            let gateway = cluster.replication(3);
+            let audit = async { assert_eq!(gateway.audit().await, Ok(0)) };
+            cluster.traffic(audit).await
+        };
+        cluster.write_all(3, contents().take(200)).await;
+        // So that the sums of the replicas differ from those of the gateway.
+        cluster.write_all(0, contents().skip(200).take(40)).await;
+        let names_bytes = 3 * 200 * size_of::<BlockId>();
+        assert!(audit_bytes(&cluster).await < names_bytes / 10);
+
+        cluster.crash(3).await;
+        cluster.start(3).await;
+        assert!(audit_bytes(&cluster).await > names_bytes);
+        assert!(audit_bytes(&cluster).await < names_bytes / 10);
+        cluster.set_placement(2, THREE, None).await;
+        assert!(audit_bytes(&cluster).await > names_bytes);
+
+        for node in 0..3 {
+            for id in cluster.blocks(node) {
+                assert!(cluster.replication(node).files.remove(&id));
+            }
+        }
+        audit_bytes(&cluster).await;
+        assert!((0..3).all(|node| cluster.blocks(node).len() == 200));
+    });
+}
+
+#[test]
 fn hourly_sweep_lists_only_new_copies() {
     run(async {
         let (cluster, mut contents) = (Cluster::counted().await, contents());
