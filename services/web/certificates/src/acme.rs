@@ -381,12 +381,15 @@ impl Authority {
     }
 
     /// When a certificate should be replaced, in milliseconds since 1970: as the CA suggests (RFC
-    /// 9773), otherwise after two thirds of its lifetime.
+    /// 9773), otherwise after two thirds of its lifetime. At least a tenth of the lifetime remains.
     pub(crate) async fn renew_at_ms(&self, certificate: &StoredCertificate) -> u64 {
         let valid_ms = certificate.until_ms.saturating_sub(certificate.from_ms);
         let default_ms = certificate.from_ms + valid_ms / 3 * 2;
         let suggested_ms = self.suggested_renewal_ms(certificate).await;
-        suggested_ms.unwrap_or(default_ms)
+        let latest_ms = certificate.until_ms - valid_ms / 10;
+        suggested_ms
+            .unwrap_or(default_ms)
+            .clamp(certificate.from_ms.min(latest_ms), latest_ms)
     }
 
     /// A time in the renewal window that the CA suggests. `None` if it suggests none, or cannot be

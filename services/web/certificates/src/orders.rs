@@ -228,7 +228,7 @@ impl OrderScheduler {
         let ordered = self.order_from_ca(host, &stored).await;
         let done = match &ordered {
             Ok((new, key)) => {
-                let due_ms = self.authority.renew_at_ms(new).await.max(now_ms);
+                let due_ms = self.authority.renew_at_ms(new).await;
                 write(new, revision, Some(due_ms), key.clone())?
             }
             Err((failure, due_ms)) => {
@@ -283,7 +283,9 @@ impl OrderScheduler {
         if !host.starts_with("*.") {
             let resolved = self.check_records(host).await;
             resolved.map_err(|why| {
-                let same = stored.failure.as_ref().filter(|last| last.why == why);
+                // The addresses after the colon can change with each lookup.
+                let is_same = |last: &&Failure| last.why.split(':').next() == why.split(':').next();
+                let same = stored.failure.as_ref().filter(is_same);
                 let waited_ms = same.map_or(0, |last| unix_ms().saturating_sub(last.at_ms));
                 failed(why, attempts, dns_recheck_ms(waited_ms))
             })?;
