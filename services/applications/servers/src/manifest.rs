@@ -207,6 +207,11 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
         Some(Err(why)) => (None, Some(why)),
         checked => (checked.and_then(Result::ok), None),
     };
+    // The thread in which init reaps a single program does not count against the operator's limit.
+    let reaper = u32::from(containers.is_none());
+    let processes = server
+        .processes
+        .map_or(PROCESSES, |count| count.saturating_add(reaper));
     Ok(json!({
         "name": server.name, "about": "An installed server.",
         "profile": containers.map_or("server", |_| CONTAINER_PROFILE),
@@ -215,7 +220,7 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
         "volume": server.volume, "site": server.site, "tls_site": server.tls_site(),
         "stops_when_idle": (server.idle_s > 0).then_some(true),
         "limits": {
-            "memory_mb": server.memory_mb, "processes": server.processes.unwrap_or(PROCESSES),
+            "memory_mb": server.memory_mb, "processes": processes,
             "open_files": OPEN_FILES, "open_files_max": OPEN_FILES_MAX,
             "cpu_weight": server.cpu_weight,
             "disk_mb": server.disk_mb, "disk_mb_per_s": server.disk_mb_per_s,
