@@ -96,7 +96,7 @@ def test_placed_service_starts_on_a_running_node_that_had_none(tmp_path):
     with Home.start() as home:
         time.sleep(3)  # the node has reported that it offers nothing
         home.run_json("run", path)
-        assert home.services()["late"]["state"] == "running"
+        assert home.services()["late"]["state"] == "ready"
 
 
 def test_service_with_a_count_of_one_runs_on_one_node(cluster):

@@ -22,8 +22,8 @@ use timeline::{Record, SAVE_INTERVAL_MS, Timeline};
 /// The interval between clock checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval between comparisons with peers while this node's clock is steady and confirmed, in
-/// milliseconds.
-const COMPARE_INTERVAL_MS: u64 = 30_000;
+/// milliseconds. They are due at the first check after this time, so every 30 s.
+const COMPARE_INTERVAL_MS: u64 = 27_000;
 /// The timeout for another node's response.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
