@@ -40,7 +40,7 @@ pub(crate) struct Gate {
     min_vote: Cell<Option<Vote>>,
     /// Set when this node rejoins with its vote: it rejects candidates whose log ends earlier.
     min_log: Cell<Option<LogId>>,
-    /// When the current rejoin began, or last admitted a message.
+    /// When the current rejoin began, or last admitted a message from a leader.
     rejoin_active_at: Cell<Instant>,
 }
 
@@ -74,7 +74,7 @@ impl Gate {
         self.set(PromiseState::Intact);
     }
 
-    /// How long the current rejoin has received no message; `None` if this node is not rejoining.
+    /// How long the current rejoin has received nothing from a leader; `None` if this node is not rejoining.
     pub(crate) fn rejoin_idle_time(&self) -> Option<Duration> {
         let is_intact = self.promise_state() == PromiseState::Intact;
         (is_intact && self.min_vote.get().is_some()).then(|| self.rejoin_active_at.get().elapsed())
@@ -116,7 +116,7 @@ impl Gate {
                 refuse("the request is from a former leader")
             }
             PromiseState::Intact => {
-                if self.min_vote.get().is_some() {
+                if self.min_vote.get().is_some() && vote.committed {
                     self.rejoin_active_at.set(Instant::now());
                 }
                 Ok(())
@@ -154,4 +154,31 @@ impl Gate {
 
 fn refuse(why: &str) -> Result<(), Error> {
     Err(Error::Raft(why.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_leaders_keep_a_rejoin_active() -> Result<(), Box<dyn std::error::Error>> {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime
+            .enable_time()
+            .start_paused(true)
+            .build()?
+            .block_on(async {
+                let (gate, pause) = (
+                    Gate::new(PromiseState::PromisesLost, Duration::ZERO),
+                    Duration::from_secs(5),
+                );
+                gate.rejoin(Vote::new_committed(1, 1), None);
+                tokio::time::sleep(pause).await;
+                gate.admit_candidate(&Vote::new(2, 3)).await?;
+                assert!(gate.rejoin_idle_time() >= Some(pause));
+                gate.admit(&Vote::new_committed(2, 3)).await?;
+                assert_eq!(gate.rejoin_idle_time(), Some(Duration::ZERO));
+                Ok(())
+            })
+    }
 }

@@ -57,10 +57,11 @@ impl Group {
             || self.grants.has_valid_lease()
     }
 
-    /// Whether this node is a voter whose leader is silent.
+    /// Whether this node is a voter whose leader is silent. A discarded replica was removed, even
+    /// if its log does not say so.
     fn may_need_election(&self) -> bool {
         let last_accepted = self.last_accepted.get();
-        if last_accepted.is_some_and(|time| time.elapsed() < SILENCE_MAX) {
+        if self.is_discarded() || last_accepted.is_some_and(|time| time.elapsed() < SILENCE_MAX) {
             return false;
         }
         let sets = voter_sets(&self.raft.metrics().borrow_watched());
