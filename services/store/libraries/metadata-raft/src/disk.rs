@@ -81,6 +81,9 @@ pub(crate) struct Disk {
     pub(super) activity: Activity,
     #[cfg(any(test, feature = "testing"))]
     abandoned: Cell<bool>,
+    /// No further log job is written or completed.
+    #[cfg(any(test, feature = "testing"))]
+    pub(super) is_log_hung: Cell<bool>,
 }
 
 /// The jobs that the writer thread has not confirmed yet.
@@ -159,6 +162,8 @@ impl Disk {
             activity: Activity::default(),
             #[cfg(any(test, feature = "testing"))]
             abandoned: Cell::new(false),
+            #[cfg(any(test, feature = "testing"))]
+            is_log_hung: Cell::new(false),
         });
         tokio::task::spawn_local(disk.clone().handle_progress(progress));
         Ok(disk)
@@ -191,6 +196,11 @@ impl Disk {
             return;
         }
         let number = self.next_job_number();
+        #[cfg(any(test, feature = "testing"))]
+        let (records, writers) = match self.is_log_hung.get() {
+            true => (Vec::new(), 0),
+            false => (records, writers),
+        };
         self.pending.borrow_mut().log_jobs.push_back(Job {
             number,
             done,

@@ -189,25 +189,38 @@ impl Group {
         })
     }
 
-    /// Completes this node's rejoin once it has applied the log up to its removal from the group.
+    /// Completes this node's rejoin once it has stored the log up to its removal from the group.
     /// From then on its own membership information is newer than the removal, and its promises
     /// count as complete. Returns true if this call has completed the rejoin, which is durable on
     /// return.
-    pub fn try_finish_rejoin(&self) -> Result<bool, Error> {
-        let Some((min_vote, rejoin_point)) = self.gate.min_vote().zip(self.rejoin_point.get())
-        else {
-            return Ok(false);
-        };
-        let raft_state = self.shard.raft_state();
-        let follows = raft_state.vote.is_some_and(|vote| vote >= min_vote);
-        if !(follows && raft_state.applied >= rejoin_point) {
+    pub async fn try_finish_rejoin(&self) -> Result<bool, Error> {
+        if !self.has_reached_rejoin_point() {
             return Ok(false);
         }
-        drop(raft_state);
+        // A follower applies entries before it has stored them. After a power cut, the founder of
+        // the cluster could be left with only the first ones, in which it is the only voter.
+        self.shard
+            .disk
+            .log_and_wait(self.number(), Vec::new())
+            .await?;
+        if !self.has_reached_rejoin_point() {
+            return Ok(false);
+        }
         self.superblock.clear_lost_shard(self.number())?;
         self.gate.clear_min_vote();
         self.enable_elections();
         Ok(true)
+    }
+
+    fn has_reached_rejoin_point(&self) -> bool {
+        let Some((min_vote, rejoin_point)) = self.gate.min_vote().zip(self.rejoin_point.get())
+        else {
+            return false;
+        };
+        let raft_state = self.shard.raft_state();
+        self.promise_state() == PromiseState::Intact
+            && raft_state.vote.is_some_and(|vote| vote >= min_vote)
+            && raft_state.applied >= rejoin_point
     }
 
     /// Handles a node's report that it has lost its promises to this group. Returns `None` while

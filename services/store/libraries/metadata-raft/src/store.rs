@@ -269,6 +269,12 @@ impl Store {
         self.disk.close();
     }
 
+    /// Makes all further writes of the log hang.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn hang_log(&self) {
+        self.disk.is_log_hung.set(true);
+    }
+
     /// Stops this store as if the process were killed: all queued writes are lost.
     #[cfg(any(test, feature = "testing"))]
     pub fn kill(&self) {

@@ -216,7 +216,7 @@ impl RollbackDetector {
     /// Takes the next step in rejoining a shard whose Raft state this node has lost.
     async fn rejoin(&self, group: &Rc<Group>, others: &BTreeMap<u64, String>) {
         let shard = group.number();
-        match group.try_finish_rejoin() {
+        match group.try_finish_rejoin().await {
             Ok(false) => {}
             Ok(true) => runtime::info!("shard {shard}: this node has rejoined and caught up"),
             Err(error) => self.proposer.store().abort(error),

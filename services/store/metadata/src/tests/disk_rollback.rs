@@ -2,7 +2,7 @@
 //! majority that would lose a write or allow a stale read.
 
 use super::*;
-use metadata_raft::PromiseState;
+use metadata_raft::{Consensus, PromiseState};
 
 const ALL: [&str; 3] = ["n1", "n2", "n3"];
 
@@ -226,6 +226,40 @@ fn rollback_is_no_longer_reported_when_another_node_has_taken_the_vote() {
         world.wait_until("it is reported", is_reported).await;
         world.wait_until("it has ended", || !is_reported()).await;
         assert!(world.node(&victim).parts.store.groups()[shard].is_left_out());
+    });
+}
+
+#[test]
+fn founder_with_only_its_first_entries_on_disk_does_not_lead_alone() {
+    World::run(8, 1, |world| async move {
+        world.create_cluster(1).await;
+        let bucket = world.bucket("n1", "home").await;
+        for value in 0..20 {
+            write(&world, "n1", bucket, value).await;
+        }
+        for name in ["n2", "n3"] {
+            world.join(name, name, 1).await;
+        }
+        world.wait_until("all vote", || world.voters_are(3)).await;
+        write(&world, "n2", bucket, 99).await;
+        wait_until_idle().await;
+        world.kill("n1");
+        world.delete_database("n1");
+        world.use_wan_delays();
+        world.start("n1").await;
+        let applied = |name| world.node(name).parts.store.registry().status().applied;
+        world.wait_until("it has begun", || applied("n1") > 0).await;
+        assert!(applied("n1") < 20);
+        world.node("n1").parts.store.hang_log();
+        let is_in_memory = || applied("n1") >= applied("n2").max(applied("n3"));
+        world.wait_until("it has applied all", is_in_memory).await;
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        world.kill("n1");
+        world.start("n1").await;
+        assert!(!world.node("n1").parts.store.is_alone());
+        for name in ALL {
+            assert_eq!(read_with_retries(&world, name, bucket).await, 99);
+        }
     });
 }
 
