@@ -248,10 +248,17 @@ fn founder_with_only_its_first_entries_on_disk_does_not_lead_alone() {
         world.use_wan_delays();
         world.start("n1").await;
         let applied = |name| world.node(name).parts.store.registry().status().applied;
-        world.wait_until("it has begun", || applied("n1") > 0).await;
+        let is_removed = || {
+            let node = world.node("n1");
+            node.parts.store.registry().promise_state() == PromiseState::Intact
+        };
+        world.wait_until("it rejoins", is_removed).await;
+        let removal = applied("n2").max(applied("n3"));
+        // After two short appends, the leader sends the rest at once.
+        world.wait_until("it has begun", || applied("n1") > 8).await;
         assert!(applied("n1") < 20);
         world.node("n1").parts.store.hang_log();
-        let is_in_memory = || applied("n1") >= applied("n2").max(applied("n3"));
+        let is_in_memory = || applied("n1") >= removal;
         world.wait_until("it has applied all", is_in_memory).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
         world.kill("n1");
