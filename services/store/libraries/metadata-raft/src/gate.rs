@@ -38,7 +38,7 @@ pub(crate) struct Gate {
     /// Set when this node rejoins the group: the vote of the leader that removed this node's vote.
     /// The node rejects earlier leaders.
     min_vote: Cell<Option<Vote>>,
-    /// Set when this node rejoins with its vote: it rejects candidates whose log ends earlier.
+    /// Set when this node rejoins the group: it rejects candidates whose log ends earlier.
     min_log: Cell<Option<LogId>>,
     /// When the current rejoin began, or last admitted a message from a leader.
     rejoin_active_at: Cell<Instant>,

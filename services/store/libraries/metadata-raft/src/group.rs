@@ -60,8 +60,8 @@ pub struct Group {
     /// have written, so reads need no check of the lease.
     ///
     /// Set to false before another node becomes a member. Only a restart can set it to true again,
-    /// if this node is the only member in the newest membership in its log. That membership is
-    /// current: its only voter is this node, so no other node can have changed it.
+    /// if this node is the only member of every group. A node of a cluster must first ask the
+    /// others, because its disk could be a copy from before they joined this group.
     pub(super) alone: Rc<Cell<bool>>,
     pub(super) others: Rc<OtherMembers>,
     pub(super) superblock: Rc<Superblock>,
@@ -96,9 +96,8 @@ pub struct Group {
 }
 
 impl Group {
-    /// Starts a group. If this node is the only member, then on return it is the leader and has
-    /// applied all committed entries. If there are other members, the group does nothing until
-    /// [`Self::confirm_promises`] is called.
+    /// Starts a group. It does nothing until [`Self::lead_alone`] or [`Self::confirm_promises`] is
+    /// called.
     pub(super) async fn start(
         disk: &Rc<Disk>,
         superblock: Rc<Superblock>,
@@ -147,22 +146,15 @@ impl Group {
         }
         let members = raft.with_raft_state(|state| state.membership_state.effective().clone());
         let members = members.await.map_err(raft_error)?;
-        let alone = members.voter_ids().eq([node]) && members.nodes().all(|(id, _)| *id == node);
-        let promise_state = match alone {
-            _ if is_shard_lost => PromiseState::PromisesLost,
-            true => PromiseState::Intact,
-            false => PromiseState::Unverified,
-        };
-        if alone && !is_shard_lost {
-            raft.runtime_config().elect(true);
-            become_leader(&raft).await?;
-            // No other node needs heartbeats or can be elected, and the ticks alone would cost 0.3%
-            // of a core.
-            raft.runtime_config().tick(false);
-        } else {
+        let is_only_member =
+            members.voter_ids().eq([node]) && members.nodes().all(|(id, _)| *id == node);
+        if !is_only_member || is_shard_lost {
             others.set_present();
         }
-        shard.alone.set(alone && !is_shard_lost);
+        let promise_state = match is_shard_lost {
+            true => PromiseState::PromisesLost,
+            false => PromiseState::Unverified,
+        };
         let alone = shard.alone.clone();
         let gate = Gate::new(promise_state, Duration::from_millis(LEADER_LEASE_MS));
         Ok(Rc::new(Self {
@@ -187,6 +179,31 @@ impl Group {
             grants: Grants::default(),
             demand: RefCell::default(),
         }))
+    }
+
+    /// On a standalone node: becomes the leader without waiting for an election timeout, and
+    /// applies all entries.
+    pub(super) async fn lead_alone(&self) -> Result<(), Error> {
+        let raft = &self.raft;
+        self.gate.set(PromiseState::Intact);
+        raft.runtime_config().elect(true);
+        if !raft.is_leader() {
+            raft.trigger().elect(true).await.map_err(raft_error)?;
+        }
+        let wait = raft.wait(Some(LONE_ELECTION_TIMEOUT));
+        let ready = wait.metrics(
+            |metrics| {
+                let applied = metrics.last_applied.map(|applied| applied.index);
+                metrics.state.is_leader() && applied >= metrics.last_log_index
+            },
+            "this node is the leader and has applied its log",
+        );
+        ready.await.map_err(raft_error)?;
+        // No other node needs heartbeats or can be elected, and the ticks alone would cost 0.3% of
+        // a core.
+        raft.runtime_config().tick(false);
+        self.alone.set(true);
+        Ok(())
     }
 
     /// Returns openraft's metrics as text.
@@ -329,24 +346,6 @@ impl Group {
             && raft_state.applied.is_some_and(is_own)
             && raft_state.applied >= raft_state.committed
     }
-}
-
-/// Makes this node the leader and applies all entries. As the only voter it need not wait for an
-/// election timeout.
-async fn become_leader(raft: &Raft<Types, StateMachine>) -> Result<(), Error> {
-    if !raft.is_leader() {
-        raft.trigger().elect(true).await.map_err(raft_error)?;
-    }
-    let wait = raft.wait(Some(LONE_ELECTION_TIMEOUT));
-    let ready = wait.metrics(
-        |metrics| {
-            let applied = metrics.last_applied.map(|applied| applied.index);
-            metrics.state.is_leader() && applied >= metrics.last_log_index
-        },
-        "this node is the leader and has applied its log",
-    );
-    ready.await.map_err(raft_error)?;
-    Ok(())
 }
 
 impl Consensus for Group {

@@ -176,7 +176,8 @@ impl Group {
             encoding::decode(rejoin_point, "response from another node")?;
         self.count_rejoin(known_mark)?;
         self.rejoin_point.set(Some(rejoin_point.last));
-        self.gate.rejoin(rejoin_point.leader, None);
+        // A voter that has missed its own removal may still count this node's vote.
+        self.gate.rejoin(rejoin_point.leader, rejoin_point.last);
         Ok(())
     }
 
@@ -298,7 +299,7 @@ impl Group {
             self.gate.promise_state() == PromiseState::Intact && self.gate.min_vote().is_none();
         (are_two && is_intact).then(|| RejoinPoint {
             leader: metrics.vote,
-            last: self.shard.raft_state().last,
+            last: self.shard.last_reliable(),
         })
     }
 

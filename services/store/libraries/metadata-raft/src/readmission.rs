@@ -55,7 +55,7 @@ impl Group {
 
     async fn replica_state(&self) -> Result<ReplicaState, Error> {
         // Read first, so that the membership is at least as recent.
-        let last = self.shard.stored.get().max(self.shard.raft_state().applied);
+        let last = self.shard.last_reliable();
         let state = self.raft.with_raft_state(move |state| {
             let members = &state.membership_state;
             let both = [members.committed(), members.effective()].map(|one| one.membership());

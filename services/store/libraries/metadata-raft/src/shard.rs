@@ -255,6 +255,11 @@ impl Shard {
         }
     }
 
+    /// The last entry that is on this disk or committed, so that no crash can take it back.
+    pub(super) fn last_reliable(&self) -> Option<LogId> {
+        self.stored.get().max(self.raft_state().applied)
+    }
+
     /// Removes all entries after `last`.
     pub(crate) fn truncate_after(&self, last: Option<LogId>) {
         let mut raft_state = self.raft_state.borrow_mut();
@@ -408,6 +413,8 @@ impl Shard {
         applied: Option<LogId>,
         membership: &StoredMembership,
     ) -> Result<(), Error> {
+        // The entries that conflict with the new state must be gone first, or the next start fails.
+        self.disk.log_and_wait(self.number, Vec::new()).await?;
         let writes = vec![
             self.bookkeeping_write(b'u', is_patching.then_some(&()))?,
             self.bookkeeping_write(b'g', Some(&generation))?,

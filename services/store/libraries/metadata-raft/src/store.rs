@@ -7,6 +7,7 @@ use super::queue::Record;
 use super::{heartbeats, hung_disk, retention, transfer};
 use crate::Error;
 use crate::peer_links::PeerLinks;
+use futures_util::future::try_join_all;
 use protocol::cluster::NodeKey;
 use std::cell::Cell;
 use std::path::Path;
@@ -121,8 +122,8 @@ async fn run_timers(disk: Rc<Disk>, groups: Vec<Rc<Group>>, others: Rc<OtherMemb
 }
 
 impl Store {
-    /// Opens the service's own directory `data_dir`, or creates its contents. On return, each group
-    /// whose only voter is this node has a leader and has applied its whole log. The other groups
+    /// Opens the service's own directory `data_dir`, or creates its contents. On return, a
+    /// standalone node leads each group and has applied its whole log. In a cluster, the groups
     /// find their leaders later. Must run where `spawn_local` is allowed.
     pub async fn open(data_dir: &Path, shards: u32, local_node: LocalNode) -> Result<Self, Error> {
         let data_dir = DataDir::new(data_dir);
@@ -146,7 +147,10 @@ impl Store {
                 }
             });
             // The groups start concurrently, so that they share syncs.
-            let groups = futures_util::future::try_join_all(starts).await?;
+            let groups = try_join_all(starts).await?;
+            if !others.exist.get() {
+                try_join_all(groups.iter().map(|group| group.lead_alone())).await?;
+            }
             superblock.change(|contents| contents.has_peers = others.exist.get())?;
             Ok::<_, Error>(groups)
         };

@@ -271,6 +271,67 @@ fn founder_with_only_its_first_entries_on_disk_does_not_lead_alone() {
 }
 
 #[test]
+fn restored_disk_does_not_lead_a_shard_in_which_it_was_alone() {
+    World::run(9, 2, |world| async move {
+        for name in ["n1", "n2"] {
+            world.join(name, "home", 1).await;
+        }
+        let bucket = world.bucket("n1", "home").await;
+        write(&world, "n1", bucket, 1).await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let is_alone = |shard: usize| world.node("n1").parts.store.groups()[shard].is_alone();
+        assert!(!is_alone(0) && is_alone(world.shard_of(bucket)));
+        let copy = world.copy_of_disk("n1");
+        for name in ["n3", "n4"] {
+            world.join(name, name, 1).await;
+        }
+        world.wait_until("all vote", || world.voters_are(3)).await;
+        write(&world, "n1", bucket, 2).await;
+        wait_until_idle().await;
+        world.kill("n1");
+        world.restore_disk("n1", &copy);
+        world.start("n1").await;
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        for name in world.names() {
+            assert_eq!(read_with_retries(&world, &name, bucket).await, 2);
+        }
+    });
+}
+
+#[test]
+fn node_without_its_log_does_not_elect_a_removed_voter() {
+    World::run(10, 2, |world| async move {
+        world.create_cluster(5).await;
+        let bucket = world.bucket("n1", "home").await;
+        let shard = world.shard_of(bucket);
+        write(&world, "n1", bucket, 1).await;
+        let (leader, mut followers) = world.voters(shard).unwrap();
+        followers.retain(|name| *name != leader);
+        let (removed, emptied) = (&followers[0], &followers[1]);
+        world.kill(removed);
+        tokio::time::sleep(Duration::from_secs(290)).await;
+        let is_replaced = |name: &String| {
+            let voters = world.voters(shard);
+            voters.is_some_and(|(_, voters)| voters.len() == 3 && !voters.contains(name))
+        };
+        world
+            .wait_until("one is replaced", || is_replaced(removed))
+            .await;
+        write(&world, &leader, bucket, 2).await;
+        world.kill(emptied);
+        world.delete_database(emptied);
+        world.start(emptied).await;
+        let is_left_out = || world.node(emptied).parts.store.groups()[shard].is_left_out();
+        world.wait_until("both are replaced", is_left_out).await;
+        world.start(removed).await;
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        for name in world.names() {
+            assert_eq!(read_with_retries(&world, &name, bucket).await, 2);
+        }
+    });
+}
+
+#[test]
 fn up_to_date_copy_is_accepted() {
     World::run(5, 4, |world| async move {
         world.create_cluster(3).await;
