@@ -290,6 +290,11 @@ fn restored_disk_does_not_lead_a_shard_in_which_it_was_alone() {
         wait_until_idle().await;
         world.kill("n1");
         world.restore_disk("n1", &copy);
+        // An election at each start would take its term beyond that of the current leader.
+        for _ in 0..3 {
+            world.start("n1").await;
+            world.kill("n1");
+        }
         world.start("n1").await;
         tokio::time::sleep(Duration::from_secs(60)).await;
         for name in world.names() {
