@@ -231,8 +231,8 @@ fn tls_12_client_hello() -> Vec<u8> {
 fn other_protocols_are_disconnected_without_delaying_members() {
     let (a, b) = two_nodes();
     drop(a.open_with_retry("b"));
-    let idle_peer = TcpStream::connect(&b.mesh).unwrap();
     let since = Instant::now();
+    let idle_peer = TcpStream::connect(&b.mesh).unwrap();
     for bytes in [
         b"GET / HTTP/1.1\r\nHost: b\r\n\r\n".to_vec(),
         tls_12_client_hello(),

@@ -60,6 +60,10 @@ impl TestNode {
         members: Arc<FakeMembership>,
         founder: bool,
     ) -> Self {
+        // A background thread of the previous service in this process may still have the database.
+        if let Ok(lock) = std::fs::File::open(directory.join("db/lock")) {
+            lock.lock().unwrap();
+        }
         let (supervisor, start) = Channel::pair().unwrap();
         let (door, given_door) = Channel::pair().unwrap();
         let (bus, given_bus) = Channel::pair().unwrap();
