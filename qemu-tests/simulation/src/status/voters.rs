@@ -36,8 +36,11 @@ pub(super) fn have_no_leader(seen: &Observation, finding: Finding<'_>) -> bool {
     let (named, lately) = (numbers_in(finding.what), &seen.lately);
     let has_cause = |shard: &usize| {
         lately.stable_group(*shard).is_none_or(|(leader, voters)| {
-            let connected = voters.iter().filter(|one| lately.is_connected(leader, one));
-            seen.is_unreachable(leader) || connected.count() <= voters.len() / 2
+            // A new leader serves nothing until a majority has stored its first entry.
+            let usable = voters.iter().filter(|one| {
+                lately.is_connected(leader, one) && !lately.had_no_room_for(*shard, one)
+            });
+            seen.is_unreachable(leader) || usable.count() <= voters.len() / 2
         })
     };
     let shards = seen.report.health.shards.iter();
