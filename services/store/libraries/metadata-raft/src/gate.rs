@@ -74,7 +74,8 @@ impl Gate {
         self.set(PromiseState::Intact);
     }
 
-    /// How long the current rejoin has received nothing from a leader; `None` if this node is not rejoining.
+    /// How long the current rejoin has received nothing from a leader; `None` if this node is not
+    /// rejoining.
     pub(crate) fn rejoin_idle_time(&self) -> Option<Duration> {
         let is_intact = self.promise_state() == PromiseState::Intact;
         (is_intact && self.min_vote.get().is_some()).then(|| self.rejoin_active_at.get().elapsed())

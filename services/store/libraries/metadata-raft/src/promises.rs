@@ -57,6 +57,11 @@ impl Group {
         idle_time.is_some_and(|time| time >= READMISSION_TIMEOUT)
     }
 
+    /// Whether this node has lost entries of the shard, and has not received them again.
+    pub fn lacks_lost_entries(&self) -> bool {
+        self.loss_reason().is_some() && !self.has_reached_rejoin_point()
+    }
+
     /// Returns this node's durable progress.
     pub fn durable_mark(&self) -> Mark {
         let rejoins = self.superblock.rejoin_count(self.number());

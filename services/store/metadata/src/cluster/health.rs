@@ -20,7 +20,7 @@ use crate::proposer::Proposer;
 use backlog::{Report, Reports, SilentMembers, SlowVoters};
 use comparison::{Comparison, History, HolderState};
 use futures_util::future::join_all;
-use metadata_raft::{Group, Members, PromiseState, raft_id_of};
+use metadata_raft::{Group, Members, raft_id_of};
 use protocol::backlog::{NodeBacklog, StoreBacklog};
 use protocol::block::{BlockAnswer, BlockCall, Blocks, Usage};
 use protocol::cluster::{NODE_NAME_BYTES_MAX, NODES_MAX, NodeEntry, NodeKey, Roster};
@@ -478,11 +478,11 @@ impl HealthMonitor {
     }
 }
 
-/// A replica that has lost its Raft state reports that it has applied nothing. Its leader still
+/// A replica that has lost entries reports that it has applied nothing. Its leader still
 /// remembers the entries that it once acknowledged.
 fn shard_health(group: &Group) -> ShardHealth {
     let mut health = group.health();
-    if group.promise_state() == PromiseState::PromisesLost {
+    if group.lacks_lost_entries() {
         health.applied = 0;
     }
     health

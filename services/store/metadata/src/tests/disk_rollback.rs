@@ -257,6 +257,7 @@ fn founder_with_only_its_first_entries_on_disk_does_not_lead_alone() {
         // After two short appends, the leader sends the rest at once.
         world.wait_until("it has begun", || applied("n1") > 8).await;
         assert!(applied("n1") < 20);
+        assert!(world.node("n1").parts.store.registry().lacks_lost_entries());
         world.node("n1").parts.store.hang_log();
         let is_in_memory = || applied("n1") >= removal;
         world.wait_until("it has applied all", is_in_memory).await;
