@@ -32,43 +32,47 @@ const STALE_ENTRIES_MAX: usize = 1_024;
 pub(crate) struct Strays {
     /// May still include strays that have been removed.
     order: VecDeque<BlockId>,
-    lengths: HashMap<BlockId, u32>,
-    /// The version of the placement under which all replicas have confirmed a tracked stray.
-    confirmed: HashMap<BlockId, u64>,
+    tracked: HashMap<BlockId, Stray>,
     bytes: u64,
+}
+
+#[derive(Debug)]
+struct Stray {
+    length: u32,
+    /// The version of the placement under which all replicas have confirmed the block.
+    confirmed: Option<u64>,
 }
 
 impl Strays {
     /// Adds a stray of `length` bytes.
     pub(crate) fn add(&mut self, id: BlockId, length: u32) {
-        if self.order.len() >= TRACKED_MAX || self.lengths.contains_key(&id) {
+        if self.order.len() >= TRACKED_MAX || self.tracked.contains_key(&id) {
             return;
         }
-        self.lengths.insert(id, length);
+        let confirmed = None;
+        self.tracked.insert(id, Stray { length, confirmed });
         self.order.push_back(id);
         self.bytes += u64::from(length);
     }
 
     /// Records that all `replicas` have a block. Does nothing unless it is a tracked stray.
     pub(super) fn confirm(&mut self, id: BlockId, replicas: &ReplicaSet) {
-        if self.lengths.contains_key(&id) {
-            self.confirmed.insert(id, replicas.version());
+        if let Some(stray) = self.tracked.get_mut(&id) {
+            stray.confirmed = Some(replicas.version());
         }
     }
 
     pub(super) fn is_confirmed(&self, id: &BlockId, replicas: &ReplicaSet) -> bool {
-        self.confirmed.get(id) == Some(&replicas.version())
+        self.tracked.get(id).and_then(|stray| stray.confirmed) == Some(replicas.version())
     }
 
     /// Removes a block that is no longer here.
     pub(crate) fn remove(&mut self, id: &BlockId) {
-        self.confirmed.remove(id);
-        if let Some(length) = self.lengths.remove(id) {
+        if let Some(Stray { length, .. }) = self.tracked.remove(id) {
             self.bytes -= u64::from(length);
         }
-        if self.order.len() > 2 * self.lengths.len() + STALE_ENTRIES_MAX {
-            let lengths = &self.lengths;
-            self.order.retain(|id| lengths.contains_key(id));
+        if self.order.len() > 2 * self.tracked.len() + STALE_ENTRIES_MAX {
+            self.order.retain(|id| self.tracked.contains_key(id));
         }
     }
 
@@ -79,8 +83,7 @@ impl Strays {
             let Some(id) = self.order.pop_front() else {
                 break;
             };
-            self.confirmed.remove(&id);
-            if let Some(length) = self.lengths.remove(&id) {
+            if let Some(Stray { length, .. }) = self.tracked.remove(&id) {
                 self.bytes -= u64::from(length);
                 surplus.push((id, length));
             }
