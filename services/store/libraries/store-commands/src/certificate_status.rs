@@ -4,7 +4,7 @@ use crate::certificates::{Certificate, host_of};
 use crate::safety::{Finding, Kind, Level};
 use console::report::format_duration;
 use serde_json::Value;
-use stored_certificates::Source;
+use stored_certificates::{Source, StoredCertificate};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 /// `status` warns this long before a certificate expires if it has not been replaced.
@@ -42,12 +42,10 @@ impl Summary {
     }
 
     fn add(&mut self, certificate @ (entry, stored): &Certificate, now_ms: u64) {
-        let earlier = |known: Option<u64>, other| known.into_iter().chain(other).min();
-        let until_ms = Some(stored.until_ms).filter(|at_ms| *at_ms > 0);
-        self.earliest_expiry_ms = earlier(self.earliest_expiry_ms, until_ms);
+        self.earliest_expiry_ms = earlier_expiry(self.earliest_expiry_ms, stored);
         if let Some(failure) = &stored.failure {
             self.failing += 1;
-            self.next_retry_ms = earlier(self.next_retry_ms, entry.due_ms);
+            self.next_retry_ms = self.next_retry_ms.into_iter().chain(entry.due_ms).min();
             let error = format!("{}: {}", host_of(entry), failure.why);
             self.last_error = self.last_error.take().max(Some((failure.at_ms, error)));
         }
@@ -69,6 +67,12 @@ impl Summary {
         all.into_iter()
             .filter(|(_, value)| self.count > 0 && !value.is_null())
     }
+}
+
+/// The earlier of `known_ms` and the expiry of `stored`. A pending order has no expiry.
+pub(crate) fn earlier_expiry(known_ms: Option<u64>, stored: &StoredCertificate) -> Option<u64> {
+    let until_ms = Some(stored.until_ms).filter(|at_ms| *at_ms > 0);
+    known_ms.into_iter().chain(until_ms).min()
 }
 
 pub(crate) fn finding((entry, stored): &Certificate, now_ms: u64) -> Option<Finding> {
@@ -164,7 +168,7 @@ pub(crate) fn advice(why: &str) -> &'static str {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
     use super::*;
-    use stored_certificates::{Failure, StoredCertificate, entry_name};
+    use stored_certificates::{Failure, entry_name};
 
     #[test]
     fn each_cause_gets_matching_advice() {

@@ -3,8 +3,11 @@
 //! A full survey is rare if there are many. In between, updates read the entries that are due soon,
 //! which include failed orders, and `status` rereads the few that it reports.
 
-use crate::certificate_status::{EXPIRY_WARNING_MS, FINDINGS_MAX, Summary, finding};
+use crate::certificate_status::{
+    EXPIRY_WARNING_MS, FINDINGS_MAX, Summary, earlier_expiry, finding,
+};
 use crate::certificates::{Certificate, read};
+use crate::status::Freshness;
 use crate::{QUERY_TIMEOUT, vault};
 use console::Console;
 use console::report::CommandError;
@@ -20,6 +23,8 @@ use tokio::time::{sleep, timeout};
 
 /// Up to this many certificates, `status` runs a full survey.
 const INLINE_SURVEY_MAX: usize = 1_000;
+/// The same for alerts and metrics.
+const PERIODIC_SURVEY_MAX: usize = 20;
 /// The delay before the first survey, and after a failed one.
 const SURVEY_DELAY: Duration = Duration::from_secs(5);
 const UPDATE_INTERVAL: Duration = Duration::from_secs(600);
@@ -55,8 +60,7 @@ impl Survey {
             return;
         }
         self.watched.remove(&entry.name);
-        let until_ms = Some(stored.until_ms).filter(|at_ms| *at_ms > 0);
-        self.earliest_expiry_ms = self.earliest_expiry_ms.into_iter().chain(until_ms).min();
+        self.earliest_expiry_ms = earlier_expiry(self.earliest_expiry_ms, &stored);
     }
 
     /// The entries that `status` rereads. Those with findings come first.
@@ -71,8 +75,8 @@ impl Survey {
 }
 
 /// The state of the certificates, or the last known one if metadata does not respond.
-pub(crate) async fn summary(console: &Console) -> Summary {
-    if is_small() {
+pub(crate) async fn summary(console: &Console, freshness: Freshness) -> Summary {
+    if is_small(freshness) {
         let _ = timeout(QUERY_TIMEOUT, survey(console)).await;
     } else {
         let names = LAST.with_borrow(|last| last.reported(unix_ms()));
@@ -87,7 +91,7 @@ pub(crate) async fn summary(console: &Console) -> Summary {
 
 /// Keeps the survey current. A node without HTTPS starts when `status` has found many certificates.
 pub(crate) async fn repeat(console: Rc<Console>, has_https: bool) {
-    while !has_https && is_small() {
+    while !has_https && is_small(Freshness::Periodic) {
         sleep(UPDATE_INTERVAL).await;
     }
     loop {
@@ -103,8 +107,12 @@ pub(crate) async fn repeat(console: Rc<Console>, has_https: bool) {
     }
 }
 
-fn is_small() -> bool {
-    LAST.with_borrow(|last| last.count <= INLINE_SURVEY_MAX)
+fn is_small(freshness: Freshness) -> bool {
+    let count_max = match freshness {
+        Freshness::Current => INLINE_SURVEY_MAX,
+        Freshness::Periodic => PERIODIC_SURVEY_MAX,
+    };
+    LAST.with_borrow(|last| last.count <= count_max)
 }
 
 /// Reads all certificates, and returns their number.

@@ -259,7 +259,7 @@ async fn auxiliary_checks(
         optional_with_timeout(QUERY_TIMEOUT, console.read(request::BackupTimes)),
         crate::scheduled_backups::status(console),
         optional_with_timeout(QUERY_TIMEOUT, crate::imports::findings(console)),
-        Box::pin(crate::certificate_survey::summary(console)),
+        Box::pin(crate::certificate_survey::summary(console, freshness)),
         router::ports(console),
         reach::recent(console),
         crate::drives::status(console)

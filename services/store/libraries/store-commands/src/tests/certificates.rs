@@ -1,7 +1,8 @@
 //! Tests of `status` with many certificates.
 
 use super::*;
-use crate::certificate_survey::{survey, update};
+use crate::certificate_survey::{summary, survey, update};
+use crate::status::Freshness;
 use stored_certificates::{Failure, Source, StoredCertificate, entry_name};
 
 const MINUTE_MS: u64 = 60_000;
@@ -59,6 +60,26 @@ fn fixed_finding_disappears_without_a_survey() {
         assert_eq!(status["certificates_failing"], 0);
         let first_end_ms = status["certificates_first_end_ms"].as_u64().unwrap();
         assert!(first_end_ms > runtime::unix_ms() + 79 * DAY_MS);
+    });
+}
+
+#[test]
+fn metrics_do_not_read_hundreds_of_certificates() {
+    run(async {
+        let mock = MockNode::new();
+        let console = console(&mock);
+        let calls = async |count: u32, freshness| {
+            for number in 0..count {
+                put(&mock, &format!("{number}.net"), Source::Authority, 80, None);
+            }
+            mock.call_count.set(0);
+            summary(&console, freshness).await;
+            mock.call_count.get()
+        };
+        assert_eq!(calls(20, Freshness::Periodic).await, 1);
+        assert!(calls(500, Freshness::Periodic).await > 0);
+        assert_eq!(calls(500, Freshness::Periodic).await, 0);
+        assert!(calls(500, Freshness::Current).await > 0);
     });
 }
 
