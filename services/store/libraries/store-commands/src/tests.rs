@@ -16,7 +16,7 @@ use console::testing::{self, MockNode, json, run, run_as, run_command, text};
 use proptest::prelude::*;
 use protocol::bucket_settings::SettingKind;
 use protocol::inspect::{WORD_BYTES_MAX, WORDS_MAX};
-use protocol::metadata::{BucketId, Change, MetadataError, Operation, Quota};
+use protocol::metadata::{BucketId, Change, MetadataError, Operation, Quota, User};
 use protocol::roles::Role;
 use serde_json::Value;
 use std::rc::Rc;
@@ -24,6 +24,21 @@ use std::rc::Rc;
 /// A `console` service with the store's commands.
 fn console(mock: &Rc<MockNode>) -> Rc<Console> {
     testing::console(mock, APPLICATION)
+}
+
+/// The user `user-NUMBER`, who owns the buckets with these IDs.
+pub(crate) fn user<const N: usize>(number: u64, buckets: [u64; N]) -> User {
+    User {
+        name: format!("user-{number}"),
+        quota_bytes: None,
+        role: None,
+        suspended: false,
+        created_ms: 1,
+        last_login_ms: None,
+        invited_until_ms: None,
+        groups: Vec::new(),
+        buckets: buckets.map(|id| (String::new(), BucketId(id))).into(),
+    }
 }
 
 /// Commands that change nothing.

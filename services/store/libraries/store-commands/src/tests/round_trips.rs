@@ -1,22 +1,11 @@
 //! The calls of the commands that cover many users, buckets or keys.
 
 use super::*;
-use protocol::metadata::User;
 
 /// Users with three buckets each. The first bucket of the first user has functions.
 fn add_users(mock: &MockNode, count: u64) {
-    let user = |number: u64| User {
-        name: format!("user-{number}"),
-        quota_bytes: None,
-        role: None,
-        suspended: false,
-        created_ms: 1,
-        last_login_ms: None,
-        invited_until_ms: None,
-        groups: Vec::new(),
-        buckets: Vec::from_iter((1..=3).map(|at| (String::new(), BucketId(3 * number + at)))),
-    };
-    mock.users.borrow_mut().extend((0..count).map(user));
+    let numbered = |number: u64| user(number, [1, 2, 3].map(|at| 3 * number + at));
+    mock.users.borrow_mut().extend((0..count).map(numbered));
 }
 
 fn column(rows: &Value, name: &str) -> Vec<u64> {

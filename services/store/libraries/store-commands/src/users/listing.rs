@@ -186,17 +186,7 @@ mod tests {
 
     #[test]
     fn users_of_other_shards_keep_their_usage() {
-        let user = |bucket: u64| User {
-            name: format!("user-{bucket}"),
-            quota_bytes: None,
-            role: None,
-            suspended: false,
-            created_ms: 1,
-            last_login_ms: None,
-            invited_until_ms: None,
-            groups: Vec::new(),
-            buckets: vec![(String::new(), BucketId(bucket))],
-        };
+        let user = |bucket: u64| crate::tests::user(bucket, [bucket]);
         let used = |bytes: u64| Footprint { bytes, objects: 1 };
         // The shard of bucket 2 does not respond.
         let read = |users: &[User]| {
