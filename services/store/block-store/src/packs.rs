@@ -60,6 +60,7 @@ pub(crate) struct Pack<F> {
     key: PackKey,
     /// Size in pages.
     pages: Cell<u32>,
+    failed_reads: Cell<u64>,
 }
 
 /// One step of a walk through a pack.
@@ -148,6 +149,7 @@ impl<D: Disk> Packs<D> {
             file,
             key,
             pages: Cell::new(pages),
+            failed_reads: Cell::new(0),
         }))
     }
 
@@ -285,7 +287,8 @@ impl<D: Disk> Packs<D> {
         }
     }
 
-    /// Removes the pack if it has no records. The highest pack stays.
+    /// Removes the pack if it has no records. The highest pack stays, and so does one with an
+    /// unreadable page, because the error may be transient.
     pub(crate) async fn remove_if_empty(&self, number: u32) -> Result<(), BlockError> {
         if self.numbers.borrow().last() == Some(&number) {
             return Ok(());
@@ -293,8 +296,10 @@ impl<D: Disk> Packs<D> {
         let Ok(pack) = self.pack(number).await else {
             return Ok(());
         };
-        let mut budget = EMPTY_CHECK_HEADERS_MAX;
-        if let WalkStep::End = self.find_record(&pack, HEAD_PAGES, &mut budget).await? {
+        let (mut budget, failed_before) = (EMPTY_CHECK_HEADERS_MAX, pack.failed_reads.get());
+        if let WalkStep::End = self.find_record(&pack, HEAD_PAGES, &mut budget).await?
+            && pack.failed_reads.get() == failed_before
+        {
             self.numbers.borrow_mut().remove(&number);
             self.cache.borrow_mut().packs.remove(&number);
             self.shared
@@ -356,7 +361,10 @@ const SKIPPED_PAGES_MAX: u32 = 16;
 impl<F: DiskFile> Pack<F> {
     /// Reads at most `length` bytes from the start of `page`.
     async fn read(&self, page: u32, length: usize) -> (Result<(), Errno>, Vec<u8>) {
-        self.file.read_at(Vec::new(), offset(page), length).await
+        let (read, bytes) = self.file.read_at(Vec::new(), offset(page), length).await;
+        self.failed_reads
+            .update(|count| count + u64::from(read.is_err()));
+        (read, bytes)
     }
 
     /// The first page from `page` on that can hold a header, as far as one read shows.

@@ -225,6 +225,8 @@ async fn scrub_step<D: Disk>(
     checks: &Checks,
     throttle: &impl Throttle,
 ) -> Result<u64, BlockError> {
+    // A record with a damaged header is removed with its pack. The audit relies on this count.
+    store.files.count_partition(step)?;
     let mut ids = store.files.list_ids(step)?;
     let data_dir = &store.shared.data_dir;
     ids.retain(|id| !matches!(data_dir.find_extra(id), Ok(Some(_))));

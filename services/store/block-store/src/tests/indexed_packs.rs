@@ -3,6 +3,7 @@
 use super::full::SmallDisk;
 use super::*;
 use crate::pack_format::PAGE_BYTES;
+use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 /// A node in a cluster, on a directory that may contain blocks.
@@ -206,6 +207,59 @@ fn sparse_pack_is_compacted_and_removed() {
             let gone = get(&node.connect(), *block).await;
             assert_eq!(gone, Err(BlockError::NoSuchBlock));
         }
+    });
+}
+
+#[test]
+fn unreadable_pack_is_not_taken_for_an_empty_one() {
+    let data = tempfile::tempdir().unwrap();
+    let Some(_disk) = SmallDisk::mount(data.path(), 64 << 20) else {
+        return;
+    };
+    run(async {
+        let io = TestDisk::default();
+        let node = Node::start(data.path(), io.clone()).await;
+        let placement = single_node_placement();
+        node.store
+            .replication
+            .set_placement(placement)
+            .await
+            .unwrap();
+        let first = put_all(&node, 50, 9_000).await[0];
+        let bytes = get(&node.connect(), first).await.unwrap();
+        let packs = &node.store.files.packs;
+        let number = packs.locate(&first.id).unwrap().unwrap().pack;
+        let files = files_below(&data.path().join("named"));
+        assert_eq!(files.len(), 2);
+        let inode = files.iter().min().unwrap().metadata().unwrap().ino();
+        io.0.unreadable_inode.set(inode);
+        packs.remove_if_empty(number).await.unwrap();
+        io.0.unreadable_inode.set(0);
+        assert_eq!(get(&node.connect(), first).await, Ok(bytes));
+    });
+}
+
+#[test]
+fn record_that_is_removed_with_its_pack_is_no_longer_counted() {
+    let data = tempfile::tempdir().unwrap();
+    let Some(_disk) = SmallDisk::mount(data.path(), 64 << 20) else {
+        return;
+    };
+    run(async {
+        tokio::time::pause();
+        let node = start_clustered(data.path()).await;
+        let blocks = put_all(&node, 50, 9_000).await;
+        let (damaged, garbage) = blocks.split_first().unwrap();
+        let location = node.store.files.packs.locate(&damaged.id).unwrap().unwrap();
+        let packs = || files_below(&data.path().join("named"));
+        let header = u64::from(location.page) * PAGE_BYTES as u64;
+        flip_bit(packs().iter().min().unwrap(), header + 40);
+        sweep(&node, garbage).await;
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        assert_eq!(packs().len(), 1);
+        let scrub = crate::store::scrub::scrub_all(&node.store, 0, &crate::check::Unthrottled);
+        scrub.await.unwrap();
+        assert_eq!(node.store.shared.tallies.files(), 0);
     });
 }
 
