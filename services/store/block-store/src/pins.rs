@@ -63,8 +63,9 @@ pub(crate) struct Pins {
     sessions: BTreeMap<SessionId, HashMap<LocalId, u32>>,
     /// Pins of all sessions together.
     pinned: HashMap<LocalId, u32>,
-    /// In a cluster, the epochs in which a quorum confirmed each pinned block.
-    confirmed: HashMap<LocalId, Vec<Epoch>>,
+    /// In a cluster, the epochs in which a quorum confirmed each pinned block, after the version of
+    /// the placement that defined this quorum.
+    confirmed: HashMap<LocalId, (u64, Vec<Epoch>)>,
     marks: HashMap<LocalId, Mark>,
     /// The marks, oldest first. Some entries are stale, because their marks have been removed.
     mark_order: VecDeque<(u64, LocalId)>,
@@ -167,17 +168,18 @@ impl Pins {
             && !self.pinned.contains_key(&local_id)
     }
 
-    /// Records the epochs in which a quorum confirmed a block. They are dropped with the last pin,
-    /// and ignored for a block without pins.
-    pub(crate) fn set_confirmed(&mut self, local_id: LocalId, epochs: Vec<Epoch>) {
+    /// Records the epochs in which a quorum confirmed a block, under this version of the placement.
+    /// They are dropped with the last pin, and ignored for a block without pins.
+    pub(crate) fn set_confirmed(&mut self, local_id: LocalId, version: u64, epochs: Vec<Epoch>) {
         if self.pinned.contains_key(&local_id) {
-            self.confirmed.insert(local_id, epochs);
+            self.confirmed.insert(local_id, (version, epochs));
         }
     }
 
     /// See [`Pins::set_confirmed`].
-    pub(crate) fn confirmed(&self, local_id: LocalId) -> Option<&[Epoch]> {
-        self.confirmed.get(&local_id).map(Vec::as_slice)
+    pub(crate) fn confirmed(&self, local_id: LocalId) -> Option<(u64, &[Epoch])> {
+        let (version, epochs) = self.confirmed.get(&local_id)?;
+        Some((*version, epochs))
     }
 
     /// Removes the mark of a block, because it was reported to another node as present, or because
@@ -253,13 +255,13 @@ mod tests {
                 number: 2,
             }]
         };
-        pins.set_confirmed(file(1), epochs());
+        pins.set_confirmed(file(1), 7, epochs());
         assert_eq!(pins.confirmed(file(1)), None, "it is not pinned");
         pins.pin(writer, file(1));
         pins.pin(other, file(1));
-        pins.set_confirmed(file(1), epochs());
+        pins.set_confirmed(file(1), 7, epochs());
         pins.end_session(writer);
-        assert_eq!(pins.confirmed(file(1)), Some(&epochs()[..]));
+        assert_eq!(pins.confirmed(file(1)), Some((7, &epochs()[..])));
         pins.unpin(other, file(1));
         assert_eq!(pins.confirmed(file(1)), None);
     }

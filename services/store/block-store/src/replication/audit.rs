@@ -90,7 +90,10 @@ impl<D: Disk> Replication<D> {
             };
             delay = match self.audit().await {
                 Ok(0) => {
-                    self.settled_version.set(placement.version);
+                    if self.settled_version.replace(placement.version) != placement.version {
+                        // A block that looks like garbage may belong to an upload in progress.
+                        delay = Duration::ZERO;
+                    }
                     // Nodes sweep independently. This node still has blocks that the others have
                     // removed, so it audits again soon, at increasing intervals.
                     match self.audit_state.found_garbage.take() {

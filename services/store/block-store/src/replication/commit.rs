@@ -217,10 +217,11 @@ impl<D: Disk> Replication<D> {
             .iter()
             .all(|node| holders.contains_key(node));
         let epochs = holders.values().copied().collect();
-        self.shared
-            .pins
-            .borrow_mut()
-            .set_confirmed(LocalId::from(block), epochs);
+        self.shared.pins.borrow_mut().set_confirmed(
+            LocalId::from(block),
+            replicas.version(),
+            epochs,
+        );
         if is_everywhere {
             if replicas.own_node().is_none() {
                 let mut strays = self.strays.borrow_mut();

@@ -47,12 +47,17 @@ impl<D: Disk> Replication<D> {
             return Err(BlockError::Refused(reason.into()));
         };
         let mut confirmed_epochs = Vec::new();
-        let mut unconfirmed = Vec::new();
+        let (mut unconfirmed, mut has_moved) = (Vec::new(), false);
         for block in blocks {
             match self.shared.pins.borrow().confirmed(LocalId::from(&block)) {
+                // A move does not copy a block that no shard refers to yet.
+                Some((version, _)) if version != placement.version => {
+                    has_moved = true;
+                    unconfirmed.push(block);
+                }
                 // The block is pinned on this node, so it is here and unmarked in the current
                 // epoch, too.
-                Some(epochs) if recheck.is_none() => {
+                Some((_, epochs)) if recheck.is_none() => {
                     confirmed_epochs.extend(epochs.iter().map(|epoch| self.refresh_epoch(*epoch)));
                 }
                 _ => unconfirmed.push(block),
@@ -63,7 +68,7 @@ impl<D: Disk> Replication<D> {
             let confirmed = self
                 .collect_confirmations(&placement, unconfirmed, sweep_epochs)
                 .await?;
-            if recheck.is_some() {
+            if recheck.is_some() || has_moved {
                 self.mark_unconfirmed_copies(&confirmed).await?;
             }
             let holders = confirmed.into_iter().map(|one| one.holders);
@@ -72,8 +77,8 @@ impl<D: Disk> Replication<D> {
         Ok(Epoch::earliest(confirmed_epochs))
     }
 
-    /// A sweep has overlapped the write, and may have removed the blocks from the replicas that have
-    /// not confirmed them. So those copies are pending again.
+    /// A sweep or a move has overlapped the write, so the replicas that have not confirmed the
+    /// blocks may lack them. Those copies are pending again.
     async fn mark_unconfirmed_copies(
         self: &Rc<Self>,
         candidates: &[Candidate],
@@ -162,7 +167,7 @@ impl<D: Disk> Replication<D> {
             if candidate.block.place == BlockLocation::File {
                 let mut pins = self.shared.pins.borrow_mut();
                 let epochs = candidate.holders.values().copied().collect();
-                pins.set_confirmed(LocalId::from(&candidate.block), epochs);
+                pins.set_confirmed(LocalId::from(&candidate.block), placement.version, epochs);
             }
         }
         Ok(candidates.into_values().collect())

@@ -30,6 +30,23 @@ async fn confirm(
     }
 }
 
+#[test]
+fn upload_that_spans_a_move_reaches_the_new_replicas() {
+    run(async {
+        let cluster = Cluster::of(3).await;
+        cluster.set_placement(1, &[&[0]], None).await;
+        let gateway = cluster.client(2);
+        let large = put_file(&gateway, &test_bytes(1, 70_000)).await.unwrap();
+        let small = put_small(&gateway, &test_bytes(2, 9_000)).await.unwrap();
+        cluster.set_placement(2, &[&[0]], Some(&[&[1]])).await;
+        cluster.set_placement(3, &[&[1]], None).await;
+        assert!(cluster.blocks(1).is_empty());
+        let metadata = cluster.metadata(2);
+        confirm(&metadata, &[large, small], None).await.unwrap();
+        assert_eq!(cluster.blocks(1), [large.id, small.id].into());
+    });
+}
+
 /// Condemns a block. Returns whether it was marked, and the sweep's epoch.
 async fn condemn_one(client: &Client<Blocks>, block: &BlockRef) -> (bool, Epoch) {
     let blocks = vec![*block];
