@@ -297,7 +297,7 @@ impl<D: Disk> Replication<D> {
             {
                 let place = BlockLocation::Packed { pack, page };
                 let (id, length) = (header.id, header.length);
-                if self.local_block(&id).is_none() {
+                if self.local_block(&id)?.is_none() {
                     are_covered &= self.is_stray(&id);
                     records.insert(id, BlockRef { id, length, place });
                 }
@@ -309,7 +309,7 @@ impl<D: Disk> Replication<D> {
                 return Ok(missing);
             }
             let remaining = self
-                .reconcile(records.keys(), |id| records.get(id).copied())
+                .reconcile(records.keys(), |id| Ok(records.get(id).copied()))
                 .await;
             missing += remaining.missing.len() as u64;
             self.audit_state

@@ -120,7 +120,8 @@ impl<D: Disk> Replication<D> {
     pub(super) fn record_compared(&self, id: &BlockId) {
         let mut blocks = self.pending.blocks.borrow_mut();
         if let Some(block) = blocks.get_mut(id).filter(|block| block.length == 0) {
-            block.length = self.local_block(id).map_or(0, |local| local.length);
+            let local = self.local_block(id).unwrap_or(None);
+            block.length = local.map_or(0, |local| local.length);
         }
     }
 

@@ -199,7 +199,10 @@ impl<D: Disk> Replication<D> {
         {
             return Ok(None);
         }
-        if let Some(block) = self.local_block(&id) {
+        let Ok(local) = self.local_block(&id) else {
+            return Ok(None);
+        };
+        if let Some(block) = local {
             let total = Total {
                 blocks: 1,
                 bytes: block.length.into(),
@@ -324,7 +327,7 @@ impl<D: Disk> Replication<D> {
             self.unmark_pending(id);
             // The block may have been kept only until its replicas had it.
             if self.is_stray(id)
-                && let Some(block) = self.local_block(id)
+                && let Ok(Some(block)) = self.local_block(id)
             {
                 self.strays.borrow_mut().add(*id, block.length);
             }

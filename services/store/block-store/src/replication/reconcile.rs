@@ -51,7 +51,7 @@ impl<D: Disk> Replication<D> {
     pub(super) async fn reconcile(
         &self,
         blocks: impl IntoIterator<Item = &BlockId>,
-        find_local: impl Fn(&BlockId) -> Option<BlockRef>,
+        find_local: impl Fn(&BlockId) -> Result<Option<BlockRef>, BlockError>,
     ) -> Remaining {
         let blocks_by_node = self.group_by_replica(blocks);
         let mut remaining = Remaining::default();
@@ -76,13 +76,13 @@ impl<D: Disk> Replication<D> {
         remaining
     }
 
-    /// Asks a node which of these blocks it has; `None` if it is not available. Blocks that are
-    /// being sent to it are neither asked about nor sent again.
+    /// Asks a node which of these blocks it has; `None` if it is not available, or if
+    /// `find_local` fails. Blocks that are being sent to it are neither asked about nor sent again.
     async fn compare_with<'a>(
         &self,
         node: &'a str,
         page: &[BlockId],
-        find_local: impl Fn(&BlockId) -> Option<BlockRef>,
+        find_local: impl Fn(&BlockId) -> Result<Option<BlockRef>, BlockError>,
     ) -> Option<PeerView<'a>> {
         if !self.is_available(node) {
             return None;
@@ -92,7 +92,7 @@ impl<D: Disk> Replication<D> {
         let mut to_query = Vec::new();
         for id in page {
             let transfer = queue.transfers.get(id);
-            match transfer.and_then(|transfer| Some((transfer, find_local(id)?))) {
+            match transfer.and_then(|transfer| Some((transfer, find_local(id).ok()??))) {
                 Some(transfer) => transfers.push(transfer),
                 None => to_query.push(*id),
             }
@@ -110,7 +110,9 @@ impl<D: Disk> Replication<D> {
             }
             view.present = to_query.into_iter().collect();
             view.present.retain(|id| !missing.contains(id));
-            view.absent = missing.iter().filter_map(find_local).collect();
+            for id in &missing {
+                view.absent.extend(find_local(id).ok()?);
+            }
         }
         Some(view)
     }
@@ -187,8 +189,8 @@ impl<D: Disk> Replication<D> {
     }
 
     /// The block, if it is on this disk and addressed by id.
-    pub(super) fn local_block(&self, id: &BlockId) -> Option<BlockRef> {
-        let length = self.files.length(id).ok()?;
-        length.map(|length| block_ref(*id, length))
+    pub(super) fn local_block(&self, id: &BlockId) -> Result<Option<BlockRef>, BlockError> {
+        let length = self.files.length(id)?;
+        Ok(length.map(|length| block_ref(*id, length)))
     }
 }

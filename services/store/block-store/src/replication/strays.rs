@@ -107,7 +107,7 @@ impl<D: Disk> Replication<D> {
         let mut marked = Vec::new();
         for (id, length) in surplus {
             let must_stay = self.pending.contains(&id) || !self.are_replicas_available(&id);
-            if !self.is_stray(&id) || (!must_stay && self.local_block(&id).is_none()) {
+            if !self.is_stray(&id) || (!must_stay && self.local_block(&id) == Ok(None)) {
                 continue;
             }
             // Keep tracking the stray until it is removed, at the back of the queue.

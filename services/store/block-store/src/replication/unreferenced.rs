@@ -24,7 +24,7 @@ impl<D: Disk> Replication<D> {
             // It must not be subtracted from the tally a second time.
             let is_record = matches!(*place, BlockLocation::Packed { pack, page }
                 if self.shared.tallies.has_record(id, pack, page));
-            let is_here = || is_record || self.local_block(id).is_some();
+            let is_here = || is_record || matches!(self.local_block(id), Ok(Some(_)));
             let is_excluded = unreferenced.contains(id) && is_here();
             self.shared.tallies.exclude(id, is_excluded);
         }
@@ -40,7 +40,7 @@ impl<D: Disk> Replication<D> {
 
     pub(super) async fn review_unreferenced(&self) {
         for page in self.shared.tallies.excluded().chunks(LIST_MAX) {
-            let blocks: Vec<BlockRef> = page.iter().filter_map(|id| self.local_block(id)).collect();
+            let blocks = Vec::from_iter(page.iter().filter_map(|id| self.local_block(id).ok()?));
             let unreferenced = self
                 .inquiries
                 .unreferenced(blocks.clone(), Vec::new())

@@ -96,3 +96,16 @@ fn store_reports_when_a_placement_is_settled() {
         working.abort();
     });
 }
+
+#[test]
+fn block_that_cannot_be_examined_here_still_lacks_its_copies() {
+    run(async {
+        let cluster = Cluster::of(2).await;
+        cluster.set_placement(1, &[&[0]], None).await;
+        let id = fill(&cluster, 1).await[0].0.id;
+        cluster.set_placement(2, &[&[1]], None).await;
+        let fail = |_: &BlockId| Err(BlockError::Refused("too many open files".into()));
+        let remaining = cluster.replication(0).reconcile([&id], fail).await;
+        assert!(remaining.missing.contains(&id));
+    });
+}
