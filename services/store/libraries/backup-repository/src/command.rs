@@ -82,9 +82,9 @@ pub(crate) fn finish_backup(
     keep: Option<usize>,
     mut warnings: Vec<String>,
 ) -> Result<Report> {
-    let (name, written) = (&result.name, repository.written);
-
-    let cleanup = clean_up(&mut repository, &result, keep);
+    let written = repository.written;
+    let cleanup = clean_up(&mut repository, &mut result, keep);
+    let name = &result.name;
     let cleanup = cleanup.map_err(with_context(format!(
         "backup {name} was created, but cleanup failed"
     )))?;
@@ -102,13 +102,6 @@ pub(crate) fn finish_backup(
     }
     if !repository.files.damage().is_empty() {
         warnings.push("Older backups may be incomplete; run `trousseau backup check`.".into());
-        // The cleanup can find damage in data that this backup shares with older ones.
-        for loss in maintenance::losses(&mut repository, &result.backup)? {
-            let is_same = |known: &Loss| known.is_same_version(&loss);
-            if !result.unsaved.iter().any(is_same) {
-                result.unsaved.push(loss);
-            }
-        }
     }
 
     let (versions, bytes) = (result.backup.versions(), result.backup.bytes());
@@ -136,16 +129,41 @@ pub(crate) fn finish_backup(
 /// bytes; `None` if a reader blocked the removal.
 fn clean_up(
     repository: &mut Repository,
-    result: &backup::BackupResult,
+    result: &mut backup::BackupResult,
     keep: Option<usize>,
 ) -> Result<Option<(usize, u64)>> {
     repository.replace_damaged()?;
+    // If this backup is incomplete, `--keep` must spare the last complete one.
+    add_losses(repository, result)?;
+    let damage_before = repository.files.damage();
     let expired = match keep {
         Some(keep) => catalog::expired(repository, &result.name, &result.backup, keep)?,
         None => catalog::Expired::default(),
     };
     let freed = maintenance::expire(repository, &expired, result.backup.at_ms)?;
+    if repository.files.damage() != damage_before {
+        add_losses(repository, result)?;
+    }
     Ok(freed.map(|freed| (expired.names.len(), freed)))
+}
+
+/// Adds the objects that the new backup has lost to damage in data that it shares with older ones.
+fn add_losses(repository: &mut Repository, result: &mut backup::BackupResult) -> Result<()> {
+    if repository.files.damage().is_empty() {
+        return Ok(());
+    }
+    let losses = maintenance::losses(repository, &result.backup);
+    repository.mark_damaged_files();
+    for loss in losses? {
+        let is_same = |known: &Loss| known.is_same_version(&loss);
+        if !result.unsaved.iter().any(is_same) {
+            result.unsaved.push(loss);
+        }
+    }
+    if let Some(scope) = &mut result.backup.scope {
+        scope.unsaved = result.unsaved.len() as u64;
+    }
+    Ok(())
 }
 
 /// Runs `restore` into the node whose data directory is `data`.

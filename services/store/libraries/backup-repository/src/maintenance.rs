@@ -130,6 +130,10 @@ pub(crate) fn remove_with(
     let read = kept
         .iter()
         .try_for_each(|name| add_needed(repository, name, &mut needed));
+    if read.is_err() {
+        // Otherwise the next backup would reuse the damaged data.
+        repository.mark_damaged_files();
+    }
     // If a kept backup is unreadable, no data is pruned. The records are still removed; otherwise
     // two unreadable backups would prevent each other's removal.
     let freed = repository.prune(names, read.is_ok().then_some(&needed))?;

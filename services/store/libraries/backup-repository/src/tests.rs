@@ -8,7 +8,7 @@
 mod scale;
 
 use crate::files::{encode, id_of_name};
-use crate::maintenance::is_pruning_due;
+use crate::maintenance::{is_pruning_due, remove_with};
 use crate::packs::name_of;
 use crate::repository::{Needed, Repository};
 use crate::secret::{Format, Header, Id};
@@ -301,6 +301,25 @@ fn damaged_pack_stays_while_it_has_the_only_copy() {
     back_up(home.path(), "2", &blocks[1..], &[]);
     Fault::FlipBit(800).apply(&pack);
     assert!(lost_pieces(&mut reader(home.path()), &blocks).is_empty());
+}
+
+#[test]
+fn damage_that_stops_a_prune_is_marked_for_the_next_backup() {
+    let home = tempfile::tempdir().unwrap();
+    let lists = pieces(0..1, 1_000);
+    back_up(home.path(), "1", &[], &lists);
+    back_up(home.path(), "2", &[], &lists);
+    // The damage comes after the writer's sample, which would cover this small target.
+    let mut repository = writer(home.path());
+    for pack in files(&home.path().join("packs")) {
+        Fault::FlipBit(800).apply(&pack);
+    }
+    let removed = remove_with(&mut repository, &["1".into()], |repository, _, _| {
+        repository.get(&lists[0].0).map(drop)
+    });
+    assert!(removed.is_err());
+    let markers = fs::read_dir(home.path().join("damaged")).unwrap();
+    assert_eq!(markers.count(), 2);
 }
 
 #[test]
