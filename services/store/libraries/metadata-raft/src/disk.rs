@@ -14,7 +14,7 @@ use super::merger::Merger;
 use super::queue::{Queue, Record, Urgency, Write};
 use super::retention::Activity;
 use super::superblock::Superblock;
-use super::tables::Tables;
+use super::tables::{BatchLock, Tables};
 use super::types::LogId;
 use super::writer::{Progress, Writer};
 use crate::Error;
@@ -60,6 +60,7 @@ pub(crate) struct Disk {
     /// `None` after the database was closed or has failed.
     database: RefCell<Option<Database>>,
     state: Keyspace,
+    batch_lock: BatchLock,
     superblock: Rc<Superblock>,
     /// The state of each shard's log when the log was opened.
     log_states: BTreeMap<u16, ShardState>,
@@ -117,7 +118,10 @@ impl Disk {
     pub(crate) fn start(opened: OpenFiles, superblock: Rc<Superblock>) -> Result<Rc<Self>, Error> {
         let OpenFiles { log, tables } = opened;
         let Tables {
-            database, state, ..
+            database,
+            state,
+            batch_lock,
+            ..
         } = tables.clone();
         let tables = Arc::new(tables);
         let merger = Merger::start(&tables)?;
@@ -145,6 +149,7 @@ impl Disk {
         let disk = Rc::new(Self {
             database: RefCell::new(Some(database)),
             state,
+            batch_lock,
             superblock,
             log_states,
             note,
@@ -292,6 +297,13 @@ impl Disk {
         let database = self.database.borrow();
         let database = database.as_ref().ok_or_else(writer_stopped)?;
         Ok(database.snapshot())
+    }
+
+    /// Like [`Self::snapshot_now`], but waits for a batch that is being inserted. A flush or a merge
+    /// publishes its own sequence number, which would make a part of that batch visible.
+    pub(super) fn snapshot_between_batches(&self) -> Result<fjall::Snapshot, Error> {
+        let _guard = self.batch_lock.lock();
+        self.snapshot_now()
     }
 
     /// Returns the rows with this prefix that are not in the tables yet, and so are missing from

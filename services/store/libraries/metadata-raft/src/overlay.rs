@@ -56,7 +56,7 @@ pub(crate) struct Overlay {
 impl Overlay {
     pub(crate) fn of(shard: &Shard) -> Result<Self, Error> {
         Ok(Self {
-            snapshot: shard.disk.snapshot_now()?,
+            snapshot: shard.disk.snapshot_between_batches()?,
             state: shard.disk.state().clone(),
             prefix: shard.state_prefix(),
         })

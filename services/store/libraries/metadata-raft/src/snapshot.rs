@@ -60,12 +60,8 @@ impl View {
     /// Returns the current state.
     pub(crate) async fn of(shard: &Rc<Shard>) -> Result<Self, Error> {
         shard.disk.write_and_wait(Vec::new()).await?;
-        let rows = Overlay::of(shard)?;
-        // A flush or a merge publishes its own sequence number, so the view can include a batch that
-        // is still being inserted. Until that ends, `position` would be older than the rows.
-        shard.disk.write_and_wait(Vec::new()).await?;
         Ok(Self {
-            rows,
+            rows: Overlay::of(shard)?,
             shard: shard.clone(),
             next: Vec::new(),
             created: Instant::now(),

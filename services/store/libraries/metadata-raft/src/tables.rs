@@ -65,16 +65,16 @@ pub(crate) struct Tables {
     pub(super) state: Keyspace,
     /// The identity of the directory, for versions of this program that do not support this format.
     pub(super) meta: Keyspace,
-    batch_lock: BatchLock,
+    pub(super) batch_lock: BatchLock,
     blobs: BlobDirectory,
 }
 
 /// A lock that is held during a batch, and while a memtable is sealed to become a file.
 #[derive(Clone, Default)]
-struct BatchLock(Arc<Mutex<()>>);
+pub(super) struct BatchLock(Arc<Mutex<()>>);
 
 impl BatchLock {
-    fn lock(&self) -> MutexGuard<'_, ()> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, ()> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
