@@ -2,6 +2,7 @@
 //! The metadata service decides when. A paused replica still votes and answers heartbeats.
 
 use super::group::{Group, raft_error};
+use super::retention::free_bytes;
 use crate::Error;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -33,5 +34,21 @@ impl Group {
     /// Whether the replication to this node is paused.
     pub fn is_paused(&self) -> bool {
         self.shard.paused.0.borrow().contains(&self.node)
+    }
+
+    /// Whether this node has received a snapshot, and the disk still has no space to install it.
+    pub fn lacks_space_for_snapshot(&self) -> bool {
+        let needed = &self.shard.install_needs_bytes;
+        if needed.get() > 0
+            && free_bytes(self.shard.disk.state()).is_ok_and(|free| free >= needed.get())
+        {
+            needed.set(0);
+        }
+        needed.get() > 0
+    }
+
+    /// Whether this node has begun to receive a snapshot, and has applied nothing since.
+    pub fn has_unfinished_snapshot(&self) -> bool {
+        self.staged_at.get() == Some(self.shard.applied_index())
     }
 }

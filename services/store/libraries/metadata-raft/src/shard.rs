@@ -45,6 +45,8 @@ pub struct Shard {
     /// See [`Group::is_discarded`](super::Group::is_discarded).
     pub(super) is_discarded: Cell<bool>,
     pub(super) paused: Rc<PausedNodes>,
+    /// The free space that a refused installation of a snapshot waits for, or 0.
+    pub(super) install_needs_bytes: Cell<u64>,
     /// The new entries that wait for more.
     pub(super) batch: Rc<Batch>,
     /// The revision of the registry, as applied. Only shard 0 has one.
@@ -121,6 +123,7 @@ impl Shard {
             alone: Rc::default(),
             is_discarded: Cell::new(state.contains_key(bookkeeping_key(number, b'd'))?),
             paused: Rc::default(),
+            install_needs_bytes: Cell::new(0),
             batch: Rc::new(Batch::of_shard(number)),
             revision: Cell::new(0),
             revision_changed: Notify::new(),
@@ -443,6 +446,7 @@ impl Shard {
         ];
         self.disk.write(writes, Urgency::Immediate, None);
         self.is_discarded.set(true);
+        self.install_needs_bytes.set(0);
         self.raft_state.borrow_mut().generation = empty_generation;
         self.refresh_revision()
     }

@@ -100,6 +100,7 @@ impl Staged {
         let ((copied, bytes), free_bytes) = measured.await?;
         // The database stops if the disk becomes full, and its merges need space, too.
         if bytes > free_bytes / 2 {
+            self.shard.install_needs_bytes.set(bytes.saturating_mul(2));
             return Err(Error::System(std::io::ErrorKind::StorageFull.into()));
         }
         if copied == Layer::Staged {
@@ -147,10 +148,16 @@ fn version(shard: &Shard) -> (u16, Option<LogId>) {
     (raft_state.generation, raft_state.applied)
 }
 
-/// The layer that an installation copies, and its size in bytes. Reads only as much of the other.
-fn smaller_layer(overlay: &Overlay, may_patch: bool) -> Result<(Layer, u64), Error> {
-    let [mut current, mut staged] =
-        [Layer::Current, Layer::Staged].map(|layer| (layer, 0, overlay.layer(layer, &all_keys())));
+/// The layer that an installation copies, and the size of the rows that it copies, in bytes. Reads
+/// only as much of the other.
+pub(crate) fn smaller_layer(overlay: &Overlay, may_patch: bool) -> Result<(Layer, u64), Error> {
+    let mut unchanged = overlay.merged(&all_keys()).filter_map(|row| match row {
+        Ok((layer, row)) => (layer == Layer::Current).then_some(Ok(row)),
+        Err(error) => Some(Err(error)),
+    });
+    let mut received = overlay.layer(Layer::Staged, &all_keys());
+    let mut current: (_, _, &mut dyn Iterator<Item = _>) = (Layer::Current, 0, &mut unchanged);
+    let mut staged: (_, _, &mut dyn Iterator<Item = _>) = (Layer::Staged, 0, &mut received);
     loop {
         let (layer, bytes, rows) = match may_patch && staged.1 < current.1 {
             true => &mut staged,

@@ -124,9 +124,12 @@ impl NodeSpace {
         for group in self.proposer.groups() {
             self.update_pause(group, 0);
             if group.is_paused() {
-                report
-                    .paused
-                    .push((group.number(), self.shard_bytes(group).await));
+                // Only a discard frees the received rows, whatever the size of the shard.
+                let bytes = match group.has_unfinished_snapshot() {
+                    true => u64::MAX,
+                    false => self.shard_bytes(group).await,
+                };
+                report.paused.push((group.number(), bytes));
             }
             if group.is_discarded() {
                 report.discarded.push(group.number());
@@ -182,6 +185,7 @@ impl NodeSpace {
             Level::Critical => shard != 0 && !self.needs_full_voter(group),
             Level::Exhausted => true,
         };
+        let is_paused = is_paused || group.lacks_space_for_snapshot();
         match (group.is_paused(), is_paused) {
             (false, true) => runtime::warn!(
                 "shard {shard}: the disk of the data directory is full; replication is paused"

@@ -4,7 +4,7 @@
 //! If the process dies in the middle of a step, or loses the leadership, the next leader finds the
 //! result of the step and continues from there.
 
-use crate::cluster::voter_fitness::{AMPLE_FACTOR, Attempts, Fitness};
+use crate::cluster::voter_fitness::{AMPLE_FACTOR, Attempts, Fitness, Room};
 use crate::cluster::voter_plan::{self, Node, ShardView, Step};
 use crate::serving::service::Service;
 use metadata_raft::Error;
@@ -13,6 +13,7 @@ use metadata_state::Layout;
 use protocol::cluster::{NodeEntry, NodeKey, Roster};
 use protocol::health::BlockPlacement;
 use protocol::peers::{PeersAnswer, PeersCall};
+use protocol::release;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -239,6 +240,12 @@ impl Executor {
             .attempts
             .rate(shard, bytes, members, &node_space.reports());
         fitness.unresponsive.extend(node_space.down_since().keys());
+        if !self.service.proposer.all_support(release::V0_4) {
+            // No replica can be discarded yet, so its removal would free no space.
+            for room in fitness.rooms.values_mut() {
+                *room = Room::Insufficient.min(*room);
+            }
+        }
         fitness
     }
 

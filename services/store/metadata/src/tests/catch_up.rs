@@ -1,5 +1,6 @@
 //! What it costs a node to catch up, from the log and with a snapshot.
 
+use super::voters::{AMPLE, EXHAUSTED, set_free};
 use super::*;
 use metadata_raft::Group;
 use metadata_state::Rows;
@@ -168,6 +169,23 @@ fn snapshot_resumes_and_converges_under_steady_writes() {
         let bytes = world.net.downlink.bytes.get();
         println!("{bytes} bytes");
         assert!(bytes < 5_400_000);
+    });
+}
+
+#[test]
+fn snapshot_that_fills_the_disk_is_discarded() {
+    World::run(6, 1, |world| async move {
+        let bucket = cluster_without_n3(&world, 50).await;
+        load(&world, bucket, 50..650, 8_000).await;
+        start_n3(&world, 250).await;
+        let has_received = || progress(&world, "n3").received_bytes > Some(500_000);
+        world.wait_until("n3 receives rows", has_received).await;
+        set_free(&world, "n3", EXHAUSTED).await;
+        let is_discarded = || group(&world, "n3").is_discarded();
+        world.wait_until("n3 has made room", is_discarded).await;
+        set_free(&world, "n3", AMPLE).await;
+        world.wait_until("n3 votes", || world.voters_are(3)).await;
+        wait_for_same_rows(&world, "n1").await;
     });
 }
 

@@ -5,9 +5,9 @@ use metadata_raft::Group;
 use tokio::time::sleep;
 
 /// Free space in MiB, with a reserve of 256 MiB.
-const AMPLE: u64 = 100_000;
+pub(super) const AMPLE: u64 = 100_000;
 const CRITICAL: u64 = 110;
-const EXHAUSTED: u64 = 50;
+pub(super) const EXHAUSTED: u64 = 50;
 
 fn group(world: &World, node: &str, shard: usize) -> Rc<Group> {
     world.node(node).parts.store.groups()[shard].clone()
@@ -18,7 +18,7 @@ fn votes(world: &World, node: &str, shard: usize) -> bool {
     voters.is_some_and(|(_, voters)| voters.iter().any(|voter| voter == node))
 }
 
-async fn set_free(world: &World, node: &str, mib: u64) {
+pub(super) async fn set_free(world: &World, node: &str, mib: u64) {
     let space = world.node(node).parts.service.space.clone();
     space.simulated_free_bytes.set(Some(mib << 20));
     sleep(Duration::from_secs(8)).await;

@@ -4,7 +4,7 @@ use super::message::{Items, Request};
 use super::plan::Plan;
 use super::receiver::apply_step;
 use crate::encoding::{decode, encode_to_vec};
-use crate::overlay::all_keys;
+use crate::overlay::{Layer, Overlay, all_keys};
 use crate::queue::Write;
 use crate::tests::{log_id, on_one_thread, open_disk, rows};
 use crate::types::SnapshotMeta;
@@ -108,6 +108,22 @@ fn rows_of_abandoned_transfers_are_corrected() {
                 transfer(&from, &to, rng.roll(7)).await;
             }
             synchronize(&from, &to, round % 3 > 0).await;
+        }
+        to.disk.close();
+    });
+}
+
+#[test]
+fn installation_needs_no_space_for_replaced_rows() {
+    let directory = tempdir().unwrap();
+    on_one_thread(async {
+        let [from, to] = open(&directory);
+        write(&to, 0..300, Some(1));
+        write(&from, 0..100, Some(2));
+        transfer(&from, &to, u64::MAX).await;
+        for may_patch in [false, true] {
+            let copied = crate::staged::smaller_layer(&Overlay::of(&to).unwrap(), may_patch);
+            assert_eq!(copied.unwrap(), (Layer::Current, 0));
         }
         to.disk.close();
     });
