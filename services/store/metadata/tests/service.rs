@@ -16,8 +16,8 @@ use harness::{Client, FakeBlocks, TestNode, block};
 use protocol::block::{BlockRef, HashKey};
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::{
-    AccessKey, Attributes, BucketId, Change, Content, Entry, EventKind, MetadataError, NewObject,
-    Operation, Precondition, Reply, Rights, Versioning, request,
+    AccessKey, Attributes, BucketId, Change, Conditions, Content, Entry, EventKind, MetadataError,
+    NewObject, Operation, Part, Precondition, Reply, Rights, Upload, Versioning, request,
 };
 use std::sync::Arc;
 
@@ -610,5 +610,109 @@ fn web_service_reads_only_public_data() {
     ] {
         let hung_up = public().disconnects_on(may_not.clone());
         assert!(hung_up, "{may_not:?}");
+    }
+}
+
+/// Stores an object of one part.
+fn put_multipart(client: &mut Client, bucket: BucketId, key: &str, block: BlockRef) {
+    let upload = Upload {
+        upload: "u".into(),
+        key: key.into(),
+        headers: Vec::new(),
+        checksum: None,
+        attributes: Attributes::default(),
+        encryption: None,
+        initiated_ms: 0,
+    };
+    client
+        .call(Change::CreateUpload { bucket, upload })
+        .unwrap();
+    let part = Change::PutPart {
+        bucket,
+        key: key.into(),
+        upload: "u".into(),
+        number: 1,
+        part: Part {
+            size: block.length.into(),
+            etag: "0".repeat(32),
+            checksum: None,
+            modified_ms: 0,
+            salt: None,
+            blocks: vec![block],
+        },
+        copied: false,
+    };
+    client.call(part).unwrap();
+    let complete = Change::CompleteUpload {
+        bucket,
+        key: key.into(),
+        upload: "u".into(),
+        parts: vec![1],
+        // The MD5 of the part's MD5.
+        etag: "4ae71336e44bf9bf79d2752e234818a5-1".into(),
+        checksum: None,
+        precondition: Precondition::None,
+    };
+    client.call(complete).unwrap();
+}
+
+#[test]
+fn objects_reverted_in_one_millisecond_share_no_parts() {
+    let directory = tempfile::tempdir().unwrap();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
+    client.call(Change::FirstKey { key: key("A") }).unwrap();
+    let bucket = client.create_bucket("home", "A");
+    let take_snapshot = |client: &mut Client, name: &str| {
+        let take = request::TakeSnapshot {
+            bucket,
+            name: name.into(),
+            until_ms: None,
+        };
+        client.get(take).unwrap().number
+    };
+    let revert = |snapshot: u64, prefix: &str| Operation::RevertBucket {
+        bucket,
+        snapshot,
+        prefix: prefix.into(),
+        after: None,
+    };
+
+    // After the rename and the revert, both keys stem from the same upload.
+    let stored = test_node.blocks.commit(1);
+    put_multipart(&mut client, bucket, "a", stored);
+    let first = take_snapshot(&mut client, "first");
+    let rename = Change::RenameObject {
+        bucket,
+        source: "a".into(),
+        key: "b".into(),
+        source_conditions: Conditions::default(),
+        conditions: Conditions::default(),
+        token: None,
+    };
+    client.call(rename).unwrap();
+    client.call(revert(first, "a")).unwrap();
+    let second = take_snapshot(&mut client, "second");
+
+    // The clock of the test node stands still.
+    client.call(delete(bucket, "b")).unwrap();
+    for _ in 0..2 {
+        client.call(delete(bucket, "a")).unwrap();
+        client.call(revert(second, "")).unwrap();
+    }
+    run_sweep(&mut client, 0);
+    for name in ["a", "b"] {
+        let Reply::Object(object) = client.call(get(bucket, name)).unwrap() else {
+            panic!("no object")
+        };
+        let Content::Parts { upload, .. } = object.content else {
+            panic!("no parts")
+        };
+        let part = client.get(request::GetPart {
+            bucket,
+            upload,
+            number: 1,
+        });
+        assert_eq!(part.map(|part| part.blocks), Ok(vec![stored]), "{name}");
     }
 }

@@ -79,6 +79,7 @@ pub use registry::{
     BucketInShard, bucket_name, buckets_after, buckets_in_shard, find_bucket, is_versioned,
     missing_keys, next_bucket, registered, revision, usage,
 };
+pub use restoring::revert_times;
 pub use roster::{ClusterChange, is_invited, roster};
 pub use rows::format_of_row;
 pub use schedule::{ABORT_REASON_BYTES_MAX, RollingRestart, Schedule, ScheduleChange, schedule};
@@ -193,7 +194,8 @@ pub enum AnyChange {
     /// later one for the same store: then the store's disk was restored from an old copy. Safe to
     /// repeat.
     Barrier { since: Epoch },
-    /// Reverts a key to its state in a snapshot. Safe to repeat.
+    /// Reverts a key to its state in a snapshot. The command's time must come from
+    /// [`revert_times`]. Safe to repeat.
     Revert {
         bucket: BucketId,
         snapshot: u64,

@@ -2,7 +2,7 @@
 //! a snapshot.
 
 use super::Outcome;
-use super::changes::Changes;
+use super::changes::{Changes, has_prefix};
 use super::importing;
 use super::listing::{ListFilter, PAGE_BYTES_MAX};
 use super::notifications::Cause;
@@ -19,6 +19,7 @@ use protocol::metadata::{
     AfterVersion, Attributes, BucketId, Content, EventKind, MetadataError, NewObject, Part,
     Precondition, Reply, StoredVersion, VersionEntry, VersionId, Versioning,
 };
+use std::collections::BTreeSet;
 
 /// The maximum number of versions or parts on one page. The message may have room for fewer.
 const PAGE_ENTRIES_MAX: u32 = 250;
@@ -352,6 +353,40 @@ pub(super) fn revert<R: Rows>(
     };
     importing::record_key(changes, bucket, key, None)?;
     objects::write(changes, target, current, new, EventKind::Copy)
+}
+
+/// Pairs each key with the time for the command that reverts it: `now_ms`, or slightly later.
+///
+/// The time is part of the upload id under which the command copies the parts of an object. Two
+/// objects must not share this id, because deleting one would drop the parts of both. After a
+/// rename, two keys can stem from the same upload. So each gets a time whose id is unused.
+pub fn revert_times<R: Rows>(
+    rows: &R,
+    (bucket, snapshot): (BucketId, u64),
+    keys: Vec<String>,
+    now_ms: u64,
+) -> Result<Vec<(String, u64)>, Error> {
+    // If the snapshot no longer exists, the commands are refused.
+    let view = SnapshotView::at(rows, bucket, snapshot)?.ok();
+    let (mut times, mut taken) = (Vec::new(), BTreeSet::new());
+    for key in keys {
+        let mut at_ms = now_ms;
+        if let Some(view) = &view
+            && let Some(saved) = head(view, bucket, &key)?
+            && let Content::Parts { upload, .. } =
+                content(view, bucket, &key, saved.version, saved.content)?
+        {
+            loop {
+                let copy = name_of_copy(&upload, snapshot, at_ms);
+                if !has_prefix(rows, rows::parts(bucket, &copy))? && taken.insert(copy) {
+                    break;
+                }
+                at_ms += 1;
+            }
+        }
+        times.push((key, at_ms));
+    }
+    Ok(times)
 }
 
 /// Whether clients see the same object, except for its modification time.

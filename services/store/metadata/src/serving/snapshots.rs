@@ -2,7 +2,8 @@
 //! separate command, so that clients never wait for the whole bucket.
 
 use crate::proposer::{Failure, Proposer};
-use metadata_state::{Allowance, AnyChange};
+use metadata_raft::Consensus;
+use metadata_state::{Allowance, AnyChange, Command};
 use protocol::metadata::{BucketId, Reply};
 
 /// The maximum number of keys per call. Their commands share log syncs.
@@ -24,13 +25,17 @@ pub(crate) async fn revert(
     });
     let keys = changed.await??;
     let next = keys.last().filter(|_| keys.len() == KEYS_MAX).cloned();
-    let reverted = keys.iter().map(|key| {
+    let now_ms = proposer.now_ms();
+    let times =
+        rows.spawn_read(move |rows| metadata_state::revert_times(rows, target, keys, now_ms));
+    let reverted = times.await?.into_iter().map(|(key, at_ms)| {
         let change = AnyChange::Revert {
             bucket,
             snapshot,
-            key: key.clone(),
+            key,
         };
-        proposer.propose_locally(group, change.metered(allowance.clone()))
+        let change = change.metered(allowance.clone());
+        async move { Ok::<_, Failure>(group.propose(Command { at_ms, change }).await??) }
     });
     let replies = futures_util::future::try_join_all(reverted).await?;
     let changed = replies.iter().filter(|reply| **reply != Reply::Done);
