@@ -184,6 +184,8 @@ pub(crate) mod testing {
         pub(crate) fail_syncs: Cell<bool>,
         /// Reads of the file with this inode fail.
         pub(crate) unreadable_inode: Cell<u64>,
+        /// If set, only the reads of that file that include this offset fail.
+        pub(crate) unreadable_offset: Cell<Option<u64>>,
         /// The file system does not support leases.
         pub(crate) no_leases: Cell<bool>,
     }
@@ -246,7 +248,10 @@ pub(crate) mod testing {
             length: usize,
         ) -> (Result<(), Errno>, Vec<u8>) {
             tokio::task::yield_now().await; // as with the ring, other tasks run in between
-            if self.state.unreadable_inode.get() == self.inode {
+            let is_included = |bad: u64| (offset..offset + length as u64).contains(&bad);
+            if self.state.unreadable_inode.get() == self.inode
+                && self.state.unreadable_offset.get().is_none_or(is_included)
+            {
                 return (Err(Errno::IO), buffer);
             }
             buffer.clear();

@@ -367,6 +367,16 @@ impl<F: DiskFile> Pack<F> {
         (read, bytes)
     }
 
+    /// Whether the record with this header is at `page`, and matches its id. Reports no damage.
+    async fn is_intact(&self, page: u32, header: &Header) -> Result<bool, Errno> {
+        let length = header.length as usize;
+        let (read, bytes) = self.read(page, HEADER_BYTES + length).await;
+        read?;
+        let found = Header::decode(&bytes, &self.key, self.number, page);
+        let block = bytes.get(HEADER_BYTES..).unwrap_or_default();
+        Ok(found == Some(*header) && check::matches_id(&header.id, &header.key, block))
+    }
+
     /// The first page from `page` on that can hold a header, as far as one read shows.
     async fn skip_zeros(&self, page: u32, end: u32) -> u32 {
         let pages = (end - page).min(SKIPPED_PAGES_MAX) as usize;

@@ -127,6 +127,13 @@ impl<D: Disk> Packs<D> {
         while let Some((pack, page, header)) = self.next_record(&mut walk).await? {
             let place = BlockLocation::Packed { pack, page };
             let (id, length) = (header.id, header.length);
+            // Recovery keeps an unreadable record, which may be the torn copy of a moved one.
+            let location = Location { pack, page, length };
+            if self.locate(&id)?.is_some_and(|old| old != location)
+                && self.pack(pack).await?.is_intact(page, &header).await != Ok(true)
+            {
+                continue;
+            }
             self.index_records([&BlockRef { id, length, place }])?;
             if let Some(index) = self.index.as_ref().filter(|index| index.is_full()) {
                 index.flush(|| (pack, page + header.pages())).await?;

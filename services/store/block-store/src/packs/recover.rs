@@ -7,11 +7,10 @@
 
 use super::append::WritePosition;
 use super::{Pack, Packs, WalkStep, offset};
-use crate::check;
 use crate::data_dir::PackKind;
 use crate::disk::{Disk, DiskFile, SyncMode};
 use crate::index::Index;
-use crate::pack_format::{HEAD_PAGES, HEADER_BYTES, Header};
+use crate::pack_format::{HEAD_PAGES, Header};
 use crate::shared::Shared;
 use protocol::block::BlockError;
 use protocol::text::count;
@@ -69,7 +68,7 @@ impl<D: Disk> Packs<D> {
     }
 
     /// Finds the end of `pack`, the newest one. Clears the space after the last record, and gaps in
-    /// the last group.
+    /// the last group. After a read error it clears only the records that it has found torn.
     async fn recover(&self, pack: Rc<Pack<D::File>>) -> Result<WritePosition<D::File>, BlockError> {
         let mut records = Vec::new();
         let mut page = HEAD_PAGES;
@@ -85,13 +84,15 @@ impl<D: Disk> Packs<D> {
         }
         let group = records.iter().map(|record| record.header.group).max();
         let is_in_last_group = |record: &Record| Some(record.header.group) == group;
-        let mut torn = 0;
+        let mut torn = Vec::new();
         let mut end = HEAD_PAGES;
         let mut gaps = Vec::new();
         for record in &records {
             let record_end = record.page + record.header.pages();
-            if is_in_last_group(record) && !self.is_complete(&pack, record).await {
-                torn += 1;
+            if is_in_last_group(record)
+                && pack.is_intact(record.page, &record.header).await == Ok(false)
+            {
+                torn.push((record.page, record_end));
                 // Its gap is cleared with the next complete record, or with the tail.
                 continue;
             }
@@ -100,11 +101,19 @@ impl<D: Disk> Packs<D> {
             }
             end = record_end;
         }
-        if torn > 0 {
+        if !torn.is_empty() {
             runtime::warn!(
                 "discarded {} after an unclean shutdown",
-                count(torn, "partly written block")
+                count(torn.len() as u64, "partly written block")
             );
+        }
+        if pack.failed_reads.get() > 0 {
+            // An unreadable page may belong to an acknowledged record, so the pack counts as full.
+            runtime::error!(
+                "cannot read all of pack {:08x}; new blocks go to a new pack",
+                pack.number
+            );
+            (gaps, end) = (torn, pack.pages.get());
         }
         self.clear(&pack, &gaps, end).await?;
         Ok(WritePosition {
@@ -112,15 +121,6 @@ impl<D: Disk> Packs<D> {
             page: end,
             group: group.unwrap_or(0) + 1,
         })
-    }
-
-    async fn is_complete(&self, pack: &Pack<D::File>, record: &Record) -> bool {
-        let length = record.header.length as usize;
-        let (read, mut bytes) = pack.read(record.page, HEADER_BYTES + length).await;
-        bytes.drain(..HEADER_BYTES.min(bytes.len()));
-        read.is_ok()
-            && bytes.len() == length
-            && check::matches_id(&record.header.id, &record.header.key, &bytes)
     }
 
     /// Clears the gaps and everything from page `end` on, durably, and reserves the space after

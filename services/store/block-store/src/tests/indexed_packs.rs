@@ -240,6 +240,31 @@ fn unreadable_pack_is_not_taken_for_an_empty_one() {
 }
 
 #[test]
+fn unreadable_copy_of_a_record_does_not_replace_it() {
+    run(async {
+        tokio::time::pause();
+        let (data, io) = (tempfile::tempdir().unwrap(), TestDisk::default());
+        let node = start_clustered(data.path()).await;
+        let (block, bytes) = (put_all(&node, 1, 9_000).await[0], test_bytes(0, 9_000));
+        // A compaction copies the record, and a power cut tears the copy.
+        let packs = &node.store.files.packs;
+        packs
+            .append(None, block.id, KEY, bytes.clone())
+            .await
+            .unwrap();
+        let copy = packs.locate(&block.id).unwrap().unwrap();
+        node.crash().await;
+        let pack = only_file(data.path(), "named");
+        let torn = u64::from(copy.page) * PAGE_BYTES as u64 + 5_000;
+        flip_bit(&pack, torn);
+        io.0.unreadable_inode.set(pack.metadata().unwrap().ino());
+        io.0.unreadable_offset.set(Some(torn));
+        let node = Node::start(data.path(), io).await;
+        assert_eq!(get(&node.connect(), block).await, Ok(bytes));
+    });
+}
+
+#[test]
 fn record_that_is_removed_with_its_pack_is_no_longer_counted() {
     let data = tempfile::tempdir().unwrap();
     let Some(_disk) = SmallDisk::mount(data.path(), 64 << 20) else {

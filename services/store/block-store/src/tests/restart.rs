@@ -172,6 +172,29 @@ fn torn_records_of_the_last_group_are_discarded() {
 }
 
 #[test]
+fn read_error_at_the_start_discards_no_record() {
+    // In the header of the last record, and in its block.
+    for byte in [0, 5_000] {
+        run(async {
+            let (data, disk) = (tempfile::tempdir().unwrap(), TestDisk::default());
+            let node = Node::start(data.path(), disk.clone()).await;
+            let bytes = test_bytes(1, 10_000);
+            let block = put_small(&node.connect(), &bytes).await.unwrap();
+            node.crash().await;
+            let inode = only_file(data.path(), "packs").metadata().unwrap().ino();
+            disk.0.unreadable_inode.set(inode);
+            disk.0.unreadable_offset.set(Some(page_of(block) + byte));
+            let node = Node::start(data.path(), disk.clone()).await;
+            disk.0.unreadable_inode.set(0);
+            let client = node.connect();
+            let next = put_small(&client, b"next").await.unwrap();
+            assert_eq!(get(&client, block).await, Ok(bytes));
+            assert_eq!(get(&client, next).await.unwrap(), b"next");
+        });
+    }
+}
+
+#[test]
 fn start_clears_data_after_the_last_record() {
     run(async {
         let data = tempfile::tempdir().unwrap();
