@@ -70,6 +70,8 @@ impl<D: Disk> Packs<D> {
     /// Finds the end of `pack`, the newest one. Clears the space after the last record, and gaps in
     /// the last group. After a read error it clears only the records that it has found torn.
     async fn recover(&self, pack: Rc<Pack<D::File>>) -> Result<WritePosition<D::File>, BlockError> {
+        // After a failed sync, the page cache can have records that will never reach the disk.
+        pack.drop_page_cache();
         let mut records = Vec::new();
         let mut page = HEAD_PAGES;
         let mut budget = u32::MAX;

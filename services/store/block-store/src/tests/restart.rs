@@ -195,6 +195,37 @@ fn read_error_at_the_start_discards_no_record() {
 }
 
 #[test]
+fn start_verifies_records_on_the_disk_and_not_in_the_cache() {
+    let bytes_from_disk = || -> Option<u64> {
+        let counters = std::fs::read_to_string("/proc/thread-self/io").ok()?;
+        let (_, rest) = counters.split_once("read_bytes: ")?;
+        rest.lines().next()?.parse().ok()
+    };
+    run(async {
+        let data = tempfile::tempdir().unwrap();
+        let node = Node::start(data.path(), TestDisk::default()).await;
+        put_small(&node.connect(), &test_bytes(1, 60_000))
+            .await
+            .unwrap();
+        node.crash().await;
+        // The pages become clean, as they do after a failed sync.
+        let path = only_file(data.path(), "packs");
+        let pack = File::open(&path).unwrap();
+        pack.sync_all().unwrap();
+        rustix::fs::fadvise(&pack, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+        let uncached = bytes_from_disk().unwrap_or(0);
+        std::fs::read(&path).unwrap();
+        let cached = bytes_from_disk().unwrap_or(0);
+        if cached < uncached + 60_000 {
+            eprintln!("skipped: this file system does not report reads from a disk");
+            return;
+        }
+        let _node = Node::start(data.path(), TestDisk::default()).await;
+        assert!(bytes_from_disk().unwrap() >= cached + 30_000);
+    });
+}
+
+#[test]
 fn start_clears_data_after_the_last_record() {
     run(async {
         let data = tempfile::tempdir().unwrap();
