@@ -29,6 +29,7 @@ use protocol::start::{Start, StartupGrants, SupervisorMessage};
 use protocol::wire::Conversation;
 use runtime::{Client, Given};
 use rustix::net::SendFlags;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fs::File;
 use std::io::Write;
 use std::os::fd::{AsFd, OwnedFd};
@@ -44,6 +45,30 @@ pub(crate) fn run(test: impl Future<Output = ()>) {
         .build()
         .unwrap();
     tokio::task::LocalSet::new().block_on(&runtime, test);
+}
+
+/// Runs the named test in a subprocess with few descriptors, so that no other test runs out of them.
+/// Returns whether the caller is that subprocess.
+pub(crate) fn limit_descriptors(test: &str) -> bool {
+    const SUBPROCESS_VARIABLE: &str = "WITHOUT_DESCRIPTORS";
+    if std::env::var_os(SUBPROCESS_VARIABLE).is_none() {
+        let mut subprocess = std::process::Command::new(std::env::current_exe().unwrap());
+        subprocess.arg(test);
+        let output = subprocess.env(SUBPROCESS_VARIABLE, "1").output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        let passed = output.status.success() && text.contains("1 passed");
+        assert!(passed, "{text}{}", String::from_utf8_lossy(&output.stderr));
+        return false;
+    }
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let current = Some(64);
+    setrlimit(Resource::Nofile, Rlimit { current, maximum }).unwrap();
+    true
+}
+
+/// Opens files until the limit of [`limit_descriptors`] is reached.
+pub(crate) fn take_all_descriptors() -> Vec<File> {
+    std::iter::from_fn(|| File::open("/dev/null").ok()).collect()
 }
 
 /// A store without a cluster calls no other node.

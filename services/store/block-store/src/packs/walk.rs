@@ -77,28 +77,13 @@ impl<D: Disk> Packs<D> {
 mod tests {
     use super::*;
     use crate::disk::testing::TestDisk;
-    use crate::tests::{Node, put_small, run};
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    use std::fs::File;
-    use std::process::Command;
-
-    /// Set in this test's subprocess, so that no other test runs out of descriptors.
-    const SUBPROCESS_VARIABLE: &str = "WITHOUT_DESCRIPTORS";
+    use crate::tests::{Node, limit_descriptors, put_small, run, take_all_descriptors};
 
     #[test]
     fn walk_skips_no_pack_when_descriptors_run_out() {
-        if std::env::var_os(SUBPROCESS_VARIABLE).is_none() {
-            let mut subprocess = Command::new(std::env::current_exe().unwrap());
-            subprocess.arg("walk_skips_no_pack");
-            let output = subprocess.env(SUBPROCESS_VARIABLE, "1").output().unwrap();
-            let text = String::from_utf8_lossy(&output.stdout);
-            let passed = output.status.success() && text.contains("1 passed");
-            assert!(passed, "{text}{}", String::from_utf8_lossy(&output.stderr));
+        if !limit_descriptors("walk_skips_no_pack") {
             return;
         }
-        let maximum = getrlimit(Resource::Nofile).maximum;
-        let current = Some(64);
-        setrlimit(Resource::Nofile, Rlimit { current, maximum }).unwrap();
         run(async {
             let data = tempfile::tempdir().unwrap();
             let node = Node::start(data.path(), TestDisk::default()).await;
@@ -106,7 +91,7 @@ mod tests {
             let packs = &node.store.packs;
             packs.cache.borrow_mut().packs.clear();
             let mut walk = RecordWalk::default();
-            let all: Vec<File> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
+            let all = take_all_descriptors();
             let refused = packs.next_record(&mut walk).await.err();
             assert!(
                 matches!(refused, Some(BlockError::Refused(_))),

@@ -26,6 +26,8 @@ use tokio::time::Instant;
 
 /// Delay after startup in seconds, because other tasks are more urgent then.
 const START_DELAY_S: u64 = 60;
+/// Delay after descriptors, memory or space ran out, in seconds.
+const RETRY_DELAY_S: u64 = 10;
 /// Interval between session starts, in seconds. A longer session delays the next one.
 const SCRUB_INTERVAL_S: u64 = 24 * 3_600;
 /// A store up to this size is read completely in each session.
@@ -83,8 +85,11 @@ impl<D: Disk> Store<D> {
 pub(crate) async fn scrub<D: Disk>(store: Rc<Store<D>>) {
     // Counts the blocks first. This is part of startup, but no call waits for it.
     for partition in 0..=u8::MAX {
-        if store.files.count_partition(partition).is_err() {
-            return;
+        while let Err(error) = store.files.count_partition(partition) {
+            if matches!(error, BlockError::Disk(_)) {
+                return;
+            }
+            tokio::time::sleep(Duration::from_secs(RETRY_DELAY_S)).await;
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -114,7 +119,11 @@ pub(crate) async fn scrub<D: Disk>(store: Rc<Store<D>>) {
                 }
             }
             // The disk has failed, and the store is about to exit.
-            Err(_) => return,
+            Err(BlockError::Disk(_)) => return,
+            Err(error) => {
+                runtime::warn!("scrub interrupted, will retry: {error}");
+                next = Instant::now() + Duration::from_secs(RETRY_DELAY_S);
+            }
         }
         // Damage that was found during this round does not trigger another round.
         let _ = damage_signal.notified().now_or_never();

@@ -312,6 +312,27 @@ fn scrub_finds_damaged_blocks() {
 }
 
 #[test]
+fn scrub_continues_after_descriptors_have_run_out() {
+    if !limit_descriptors("scrub_continues_after_descriptors") {
+        return;
+    }
+    run(async {
+        let data = tempfile::tempdir().unwrap();
+        let node = Node::start(data.path(), TestDisk::default()).await;
+        tokio::time::pause();
+        tokio::task::spawn_local(node.store.clone().run_scrub());
+        // During the first count, and then during the first session.
+        for _ in 0..2 {
+            let all = take_all_descriptors();
+            tokio::time::sleep(std::time::Duration::from_secs(95)).await;
+            drop(all);
+            tokio::time::sleep(std::time::Duration::from_secs(30)).await;
+        }
+        assert!(node.store.shared.scrubbed_ms.get() > 0);
+    });
+}
+
+#[test]
 fn last_scrub_time_survives_a_restart() {
     run(async {
         let data = tempfile::tempdir().unwrap();
