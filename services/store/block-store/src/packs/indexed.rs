@@ -7,21 +7,22 @@
 //! 2. The index is flushed to disk.
 //! 3. The record's space is freed.
 //!
-//! So after a crash every index entry still has its record. A record without an index entry is
-//! found by the scrub.
+//! So after a crash every index entry still has its record. A record without an index entry may
+//! be left over from a removal, or may have been unreadable for a while. So the scrub indexes it
+//! again if it is intact, and a sweep decides whether it is garbage.
 
 use super::walk::RecordWalk;
-use super::{Packs, WalkStep, offset};
+use super::{Pack, Packs, WalkStep, offset};
 use crate::data_dir::PackKind;
 use crate::disk::Disk;
 use crate::index::{Index, Location, PackPosition};
-use crate::pack_format::{PAGE_BYTES, record_pages};
+use crate::pack_format::{Header, PAGE_BYTES, record_pages};
 use crate::pins::{LocalId, SessionId};
 use crate::shared::Shared;
 use protocol::block::{BlockError, BlockId, BlockLocation, BlockRef, HashKey};
 use rustix::fs::{Advice, fadvise};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -36,7 +37,8 @@ const SPARSE_DIVISOR: u64 = 8;
 
 /// Records whose space has yet to be freed.
 pub(crate) struct ReclaimQueue {
-    records: RefCell<Vec<(BlockId, Location)>>,
+    /// The id and length of each record. It stays here until its removal has ended.
+    records: RefCell<BTreeMap<PackPosition, (BlockId, u32)>>,
     /// Whether the reclaim task is running. Also set while startup replays records into the index.
     is_running: Cell<bool>,
     /// The session that pins records while they move.
@@ -267,7 +269,11 @@ impl<D: Disk> Packs<D> {
 
     /// Schedules a record that has no index entry for removal.
     fn discard(self: &Rc<Self>, id: BlockId, location: Location) {
-        self.reclaim_queue.records.borrow_mut().push((id, location));
+        let Location { pack, page, length } = location;
+        self.reclaim_queue
+            .records
+            .borrow_mut()
+            .insert((pack, page), (id, length));
         self.schedule_reclaim();
     }
 
@@ -315,20 +321,16 @@ impl<D: Disk> Packs<D> {
         let Some(index) = &self.index else {
             return Ok(());
         };
-        let mut records = self.reclaim_queue.records.take();
-        if let Err(error) = self.flush_index(index).await {
-            self.reclaim_queue.records.borrow_mut().extend(records);
-            return Err(error);
-        }
+        let records = self.reclaim_queue.records.borrow().clone();
+        self.flush_index(index).await?;
         let mut packs = BTreeSet::new();
-        while let Some((id, location)) = records.pop() {
-            let removed = self.remove(&id, location.length, location.pack, location.page);
-            if let Err(error) = removed.await {
-                records.push((id, location));
-                self.reclaim_queue.records.borrow_mut().extend(records);
-                return Err(error);
-            }
-            packs.insert(location.pack);
+        for ((pack, page), (id, length)) in records {
+            self.remove(&id, length, pack, page).await?;
+            self.reclaim_queue
+                .records
+                .borrow_mut()
+                .remove(&(pack, page));
+            packs.insert(pack);
         }
         for number in packs {
             self.remove_if_empty(number).await?;
@@ -354,30 +356,69 @@ impl<D: Disk> Packs<D> {
             && self.shared.space()?.free_bytes_for_transients > 2 * allocated_bytes)
     }
 
-    /// Discards the records of a pack that have no index entry. With `move_others`, moves the live
-    /// records to the newest pack.
+    /// Discards or [restores](Self::restore) the records of a pack that have no index entry. With
+    /// `move_others`, moves the indexed records to the newest pack.
     async fn clean_pack(self: &Rc<Self>, number: u32, move_others: bool) -> Result<(), BlockError> {
         let pack = match self.pack(number).await {
             Ok(pack) => pack,
             Err(BlockError::Disk(reason)) => return Err(BlockError::Disk(reason)),
             Err(_) => return Ok(()),
         };
-        let mut page = 0;
+        let (mut page, mut has_restored) = (0, false);
         let mut budget = u32::MAX;
         while let WalkStep::Record(found, header) =
             self.find_record(&pack, page, &mut budget).await?
         {
             page = found + header.pages();
             let (id, length) = (header.id, header.length);
-            let (pack, page) = (number, found);
-            let location = Location { pack, page, length };
-            if self.locate(&id)? != Some(location) {
-                self.discard(id, location);
-            } else if move_others {
-                self.rewrite(&id, location).await?;
+            let location = Location {
+                pack: number,
+                page: found,
+                length,
+            };
+            match self.locate(&id)? {
+                None => has_restored |= self.restore(&pack, found, &header).await?,
+                Some(current) if current != location => self.discard(id, location),
+                Some(_) if move_others => self.rewrite(&id, location).await?,
+                Some(_) => {}
             }
         }
-        Ok(())
+        match &self.index {
+            // A start does not replay old records.
+            Some(index) if has_restored => self.flush_index(index).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Indexes an intact record of a block that has no index entry, unless the record is being
+    /// removed. Returns whether it did. A damaged record is discarded, and an unreadable one stays.
+    async fn restore(
+        self: &Rc<Self>,
+        file: &Pack<D::File>,
+        page: u32,
+        header: &Header,
+    ) -> Result<bool, BlockError> {
+        let (id, length, pack) = (header.id, header.length, file.number);
+        let is_discarded = || {
+            self.reclaim_queue
+                .records
+                .borrow()
+                .contains_key(&(pack, page))
+        };
+        if is_discarded() {
+            return Ok(false);
+        }
+        match file.is_intact(page, header).await {
+            // The block may have been stored again during the read.
+            Ok(true) if !is_discarded() && self.locate(&id)?.is_none() => {
+                let place = BlockLocation::Packed { pack, page };
+                self.index_records([&BlockRef { id, length, place }])?;
+                return Ok(true);
+            }
+            Ok(false) => self.discard(id, Location { pack, page, length }),
+            Ok(true) | Err(_) => {}
+        }
+        Ok(false)
     }
 
     /// Moves a record to the newest pack. The old record is discarded once the new one is on disk.
@@ -398,8 +439,8 @@ impl<D: Disk> Packs<D> {
         moved
     }
 
-    /// Discards the records of a pack that a crash has left without index entries.
-    pub(crate) async fn discard_unindexed(self: &Rc<Self>, number: u32) -> Result<(), BlockError> {
+    /// Restores or discards the records of a pack that have no index entries.
+    pub(crate) async fn check_unindexed(self: &Rc<Self>, number: u32) -> Result<(), BlockError> {
         self.clean_pack(number, false).await
     }
 }

@@ -242,7 +242,7 @@ async fn scrub_step<D: Disk>(
     let mut blocks = scrub_blocks(store, DATA_DIRECTORY, ids, checks, throttle).await?;
     throttle.between_batches().await;
     for number in packs_of_step(&store.files.packs, step) {
-        store.files.packs.discard_unindexed(number).await?;
+        store.files.packs.check_unindexed(number).await?;
         throttle.between_batches().await;
     }
     for number in packs_of_step(&store.packs, step) {

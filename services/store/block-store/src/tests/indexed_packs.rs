@@ -240,6 +240,52 @@ fn unreadable_pack_is_not_taken_for_an_empty_one() {
 }
 
 #[test]
+fn scrub_restores_records_that_were_unreadable() {
+    // A reader drops the index entry, or a rebuild of the index skips the record.
+    for is_rebuilt in [false, true] {
+        run(async {
+            tokio::time::pause();
+            let data = tempfile::tempdir().unwrap();
+            let mut node = start_clustered(data.path()).await;
+            let blocks = put_all(&node, 3, 9_000).await;
+            let location = node
+                .store
+                .files
+                .packs
+                .locate(&blocks[0].id)
+                .unwrap()
+                .unwrap();
+            let io = node.store.files.disk.clone();
+            let inode = only_file(data.path(), "named").metadata().unwrap().ino();
+            let header = u64::from(location.page) * PAGE_BYTES as u64;
+            io.0.unreadable_inode.set(inode);
+            io.0.unreadable_offset.set(Some(header));
+            if is_rebuilt {
+                node.crash().await;
+                // Three entries have not been flushed yet.
+                node = Node::start(data.path(), io.clone()).await;
+            }
+            assert!(node.store.files.read_block(&blocks[0].id).await.is_err());
+            io.0.unreadable_inode.set(0);
+            sweep(&node, &blocks[1..2]).await;
+            node.store
+                .files
+                .packs
+                .check_unindexed(location.pack)
+                .await
+                .unwrap();
+            tokio::time::sleep(Duration::from_secs(20)).await;
+            assert_eq!(usage(&node.connect()).await.damaged, 0);
+            node.crash().await;
+            let node = start_clustered(data.path()).await;
+            assert_eq!(node.store.files.length(&blocks[1].id), Ok(None));
+            let read = get(&node.connect(), blocks[0]).await;
+            assert_eq!(read, Ok(test_bytes(0, 9_000)));
+        });
+    }
+}
+
+#[test]
 fn unreadable_copy_of_a_record_does_not_replace_it() {
     run(async {
         tokio::time::pause();
