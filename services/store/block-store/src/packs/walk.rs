@@ -15,6 +15,8 @@ pub(crate) struct RecordWalk<F> {
     current: Option<(Rc<Pack<F>>, u32)>,
     /// The position where the walk begins.
     from: PackPosition,
+    /// Whether it has skipped an unreadable page or a damaged pack.
+    pub(crate) has_skipped: bool,
 }
 
 impl<F> From<PackPosition> for RecordWalk<F> {
@@ -25,6 +27,7 @@ impl<F> From<PackPosition> for RecordWalk<F> {
             next,
             current,
             from,
+            has_skipped: false,
         }
     }
 }
@@ -47,10 +50,10 @@ impl<D: Disk> Packs<D> {
     ) -> Result<Option<(u32, u32, Header)>, BlockError> {
         loop {
             if let Some((pack, page)) = &mut walk.current {
-                let mut budget = u32::MAX;
-                if let WalkStep::Record(found, header) =
-                    self.find_record(pack, *page, &mut budget).await?
-                {
+                let (mut budget, failed_before) = (u32::MAX, pack.failed_reads.get());
+                let step = self.find_record(pack, *page, &mut budget).await?;
+                walk.has_skipped |= pack.failed_reads.get() != failed_before;
+                if let WalkStep::Record(found, header) = step {
                     *page = found + header.pages();
                     return Ok(Some((pack.number, found, header)));
                 }
@@ -65,7 +68,8 @@ impl<D: Disk> Packs<D> {
                     let page = if number == first { page } else { 0 };
                     walk.current = Some((pack, page));
                 }
-                Err(BlockError::NoSuchBlock | BlockError::Damaged) => {}
+                Err(BlockError::NoSuchBlock) => {}
+                Err(BlockError::Damaged) => walk.has_skipped = true,
                 Err(error) => return Err(error),
             }
             walk.next = number.checked_add(1);

@@ -303,9 +303,10 @@ impl<D: Disk> Replication<D> {
                 }
             }
             if records.is_empty() {
+                let is_done = are_covered && missing == 0 && !walk.has_skipped;
                 self.audit_state
                     .packs_version
-                    .set((are_covered && missing == 0).then_some(version));
+                    .set(is_done.then_some(version));
                 return Ok(missing);
             }
             let remaining = self

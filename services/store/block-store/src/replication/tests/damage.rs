@@ -74,6 +74,24 @@ fn unreadable_block_is_repaired_when_a_reader_reports_it() {
 }
 
 #[test]
+fn audit_returns_to_a_pack_that_it_could_not_read() {
+    run(async {
+        let cluster = Cluster::of(3).await;
+        let bytes = test_bytes(1, 9_000);
+        let block = put_small(&cluster.client(0), &bytes).await.unwrap();
+        cluster.set_placement(1, THREE, None).await;
+        let replication = cluster.replication(0);
+        let pack = only_file(cluster.directories[0].path(), "packs");
+        let unreadable = &replication.files.disk.0.unreadable_inode;
+        unreadable.set(pack.metadata().unwrap().ino());
+        replication.audit().await.unwrap();
+        unreadable.set(0);
+        assert_eq!(replication.audit().await, Ok(0));
+        assert_eq!(cluster.blocks(1), [block.id].into());
+    });
+}
+
+#[test]
 fn damage_found_by_a_peer_is_repaired_in_background() {
     run(async {
         let cluster = Cluster::of(4).await;
