@@ -139,6 +139,7 @@ pub(crate) struct Replication<D: Disk> {
     session: SessionId,
     received_copies: RefCell<ReceivedCopies>,
     /// The last placement version for which an audit found all local blocks fully replicated.
+    /// During a move, copies on full nodes may be missing: see [`ReplicaSet::may_move_without`].
     settled_version: Cell<u64>,
     audit_state: audit::AuditState,
     /// Wakes the audit after a placement change.
@@ -278,6 +279,9 @@ impl<D: Disk> Replication<D> {
         written.map_err(self.shared.on_error("writing the placement"))?;
         let is_listed = |name: &String| placement.nodes.iter().any(|node| node.name == *name);
         self.transfer_queues
+            .borrow_mut()
+            .retain(|name, _| is_listed(name));
+        self.full_until
             .borrow_mut()
             .retain(|name, _| is_listed(name));
         let was_standalone = self.placement().is_none();

@@ -42,6 +42,8 @@ pub(super) struct AuditState {
     found_garbage: Cell<bool>,
     /// The nodes that may still be missing blocks.
     lagging: RefCell<BTreeSet<String>>,
+    /// Whether a move must wait for one of the missing copies.
+    delays_move: Cell<bool>,
     /// The placement version under which the standalone packs need no further audit.
     packs_version: Cell<Option<u64>>,
 }
@@ -107,6 +109,9 @@ impl<D: Disk> Replication<D> {
                         count(missing, "block"),
                         Vec::from_iter(self.audit_state.lagging.borrow().clone()).join(", ")
                     );
+                    if !self.audit_state.delays_move.get() {
+                        self.settled_version.set(placement.version);
+                    }
                     RETRY_INTERVAL
                 }
                 Err(error) => {
@@ -137,6 +142,7 @@ impl<D: Disk> Replication<D> {
             return Ok(0);
         };
         self.audit_state.lagging.take();
+        self.audit_state.delays_move.set(false);
         self.probe_unreachable(&placement, NodeSet::MAX).await;
         // First, because it leaves the records that are also stored by id to their partitions.
         let in_packs = self.audit_packs(placement.version).await?;
@@ -159,7 +165,11 @@ impl<D: Disk> Replication<D> {
         if !self.pending.is_loading.get() {
             self.pending.summaries.borrow_mut().begin_audit(partition);
         }
+        let start = tokio::time::Instant::now();
         let result = self.repair_partition(partition, &replicas).await?;
+        if result.missing > 0 {
+            self.record_lagging(&replicas, &result.lagging, start);
+        }
         let (others, complete) = (node_set(replicas.others()), result.other_nodes(&replicas));
         self.pending
             .summaries
@@ -168,6 +178,20 @@ impl<D: Disk> Replication<D> {
         self.save_summary(partition)?;
         self.audit_state.lagging.borrow_mut().extend(result.lagging);
         Ok(result.missing)
+    }
+
+    /// Makes a move wait for the `lagging` nodes, unless they were full since `start` and are not
+    /// needed. A full replica drops the partitions that it loses only after the move.
+    fn record_lagging(
+        &self,
+        replicas: &ReplicaSet,
+        lagging: &BTreeSet<String>,
+        start: tokio::time::Instant,
+    ) {
+        let are_full = lagging.iter().all(|node| self.was_full_since(node, start));
+        if !are_full || !replicas.may_move_without(lagging) {
+            self.audit_state.delays_move.set(true);
+        }
     }
 
     async fn repair_partition(
@@ -205,7 +229,8 @@ impl<D: Disk> Replication<D> {
         }
         let mut candidates = Vec::new();
         if replicas.own_node().is_none() {
-            if !self.are_strays_waiting(partition, replicas, &result) {
+            // A move can end without a full replica, so the new ones must confirm every stray.
+            if replicas.is_moving() || !self.are_strays_waiting(partition, replicas, &result) {
                 candidates = self.files.list_ids(partition)?;
                 if are_replicas_intact && !self.pending.summaries.borrow().contains(partition) {
                     let strays = self.strays.borrow();
@@ -309,10 +334,14 @@ impl<D: Disk> Replication<D> {
                     .set(is_done.then_some(version));
                 return Ok(missing);
             }
+            let start = tokio::time::Instant::now();
             let remaining = self
                 .reconcile(records.keys(), |id| Ok(records.get(id).copied()))
                 .await;
             missing += remaining.missing.len() as u64;
+            for replicas in remaining.missing.iter().filter_map(|id| self.replicas(id)) {
+                self.record_lagging(&replicas, &remaining.nodes, start);
+            }
             self.audit_state
                 .lagging
                 .borrow_mut()

@@ -23,6 +23,12 @@ impl<D: Disk> Replication<D> {
             && !self.full_until.borrow().get(node).is_some_and(is_far)
     }
 
+    /// Whether the node has answered its last call, and has had no space for a repair since `start`.
+    pub(super) fn was_full_since(&self, node: &str, start: Instant) -> bool {
+        let until = self.full_until.borrow().get(node).copied();
+        !self.transfer_queue(node).is_unreachable.get() && until > Some(start)
+    }
+
     pub(super) fn available_nodes(&self, placement: &Placement) -> NodeSet {
         let nodes = (0..).zip(&placement.nodes);
         node_set(nodes.filter_map(|(number, node)| self.is_available(&node.name).then_some(number)))
@@ -39,8 +45,7 @@ impl<D: Disk> Replication<D> {
     /// Records that a node had no space for a repair.
     pub(super) fn record_full(&self, node: &str) {
         let (now, mut nodes) = (Instant::now(), self.full_until.borrow_mut());
-        nodes.retain(|_, until| *until > now);
         let until = nodes.entry(node.to_owned()).or_insert(now);
-        *until = (*until + REFUSAL_COST).min(now + PAUSE_MAX);
+        *until = (now.max(*until) + REFUSAL_COST).min(now + PAUSE_MAX);
     }
 }

@@ -96,6 +96,23 @@ impl ReplicaSet {
         })
     }
 
+    /// Whether blocks are moving to a new layout.
+    pub(crate) fn is_moving(&self) -> bool {
+        self.placement.next.is_some()
+    }
+
+    /// Whether a move may end although the `lagging` nodes lack blocks. None of them may be a new
+    /// replica, and the other nodes must be a majority of the next list. False without a move.
+    pub(crate) fn may_move_without(&self, lagging: &BTreeSet<String>) -> bool {
+        let mut lists = self.node_lists();
+        let (Some(current), Some(next)) = (lists.next(), lists.next()) else {
+            return false;
+        };
+        let mut incomplete = next.to_vec();
+        incomplete.retain(|node| lagging.contains(self.name(*node)));
+        incomplete.iter().all(|node| current.contains(node)) && 2 * incomplete.len() < next.len()
+    }
+
     /// The error for a missing quorum.
     pub(crate) fn too_few_copies(&self, holders: &Holders, failures: Vec<String>) -> BlockError {
         let names: Vec<&str> = holders.keys().map(|node| self.name(*node)).collect();

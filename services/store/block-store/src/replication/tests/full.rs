@@ -188,3 +188,40 @@ fn damaged_block_on_a_full_disk_is_repaired_later() {
         assert_eq!(get(&client, block).await.unwrap(), bytes);
     });
 }
+
+#[test]
+fn move_ends_although_a_full_replica_lacks_blocks() {
+    run(async {
+        let Some((cluster, disk)) = cluster_with_a_small_disk(4).await else {
+            return;
+        };
+        let current: &[&[u8]] = &[&[0, 1, 3]];
+        cluster.set_placement(2, current, None).await;
+        disk.fill_up_to(LEFT_BYTES);
+        let bytes = test_bytes(1, 70_000);
+        let block = put_file(&cluster.client(0), &bytes).await.unwrap();
+        let audits = tokio::task::spawn_local(cluster.replication(0).run_audits());
+        // The first move would leave no majority with the block.
+        let moves: [(u64, &[u8], u64); 3] = [(3, &[1, 3], 0), (4, &[0, 2, 3], 4), (5, &[2], 5)];
+        for (version, next, settled) in moves {
+            cluster.set_placement(version, current, Some(&[next])).await;
+            tokio::time::sleep(Duration::from_secs(300)).await;
+            assert_eq!(cluster.replication(0).settled_version(), settled);
+        }
+        assert_eq!(cluster.holders(&block), [0, 1, 2]);
+        audits.abort();
+    });
+}
+
+#[test]
+fn refusal_of_one_full_node_does_not_hide_another() {
+    run(async {
+        let cluster = Cluster::of(3).await;
+        let (replication, start) = (cluster.replication(0), tokio::time::Instant::now());
+        replication.record_full("n1");
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        replication.record_full("n2");
+        assert!(replication.was_full_since("n1", start));
+        assert!(!replication.was_full_since("n1", tokio::time::Instant::now()));
+    });
+}
