@@ -81,6 +81,8 @@ pub(crate) struct DataDir {
     pub(crate) disks: Vec<ExtraDisk>,
     /// Whether the node has extra disks, present or missing.
     pub(crate) has_disks: bool,
+    /// Whether one of them is missing.
+    pub(crate) has_missing_disk: bool,
     /// The numbers of the files in `writing/`, and the sizes of the complete ones.
     temporaries: RefCell<BTreeMap<u64, u32>>,
     /// The number of such files that are being created.
@@ -98,6 +100,7 @@ impl DataDir {
             occupancy: None,
             disks: Vec::new(),
             has_disks: false,
+            has_missing_disk: false,
             temporaries: RefCell::default(),
             creations: Rc::default(),
         };

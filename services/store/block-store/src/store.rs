@@ -90,6 +90,7 @@ impl<D: Disk + Clone> Store<D> {
     ) -> Result<Self, Error> {
         let mut data_dir = DataDir::open(root).map_err(Error::Directory)?;
         data_dir.has_disks = !extra.is_empty();
+        data_dir.has_missing_disk = extra.iter().any(|(_, root)| root.is_none());
         let open = |(settings, root): (_, Option<_>)| Some(ExtraDisk::open(&settings, root?));
         let disks: Result<_, _> = extra.into_iter().filter_map(open).collect();
         data_dir.disks = disks.map_err(Error::Thread)?;

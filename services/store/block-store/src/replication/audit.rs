@@ -14,6 +14,7 @@ use crate::packs::walk::RecordWalk;
 use futures_util::stream::{StreamExt, TryStreamExt};
 use protocol::block::{BlockError, BlockId, BlockLocation, BlockRef};
 use protocol::copies::IDS_MAX;
+use protocol::placement::Placement;
 use protocol::text::count;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,7 +93,7 @@ impl<D: Disk> Replication<D> {
             };
             delay = match self.audit().await {
                 Ok(0) => {
-                    if self.settled_version.replace(placement.version) != placement.version {
+                    if self.settle(&placement) {
                         // A block that looks like garbage may belong to an upload in progress.
                         delay = Duration::ZERO;
                     }
@@ -110,7 +111,7 @@ impl<D: Disk> Replication<D> {
                         Vec::from_iter(self.audit_state.lagging.borrow().clone()).join(", ")
                     );
                     if !self.audit_state.delays_move.get() {
-                        self.settled_version.set(placement.version);
+                        self.settle(&placement);
                     }
                     RETRY_INTERVAL
                 }
@@ -121,6 +122,25 @@ impl<D: Disk> Replication<D> {
                 }
             };
         }
+    }
+
+    /// Records that this node has sent its blocks, unless it may then leave the cluster with the
+    /// only copies on a disk that the audit has skipped. Returns whether the version is new.
+    fn settle(&self, placement: &Placement) -> bool {
+        let data_dir = &self.shared.data_dir;
+        let lacks_disk =
+            data_dir.has_missing_disk || data_dir.disks.iter().any(|disk| disk.has_failed());
+        let is_leaving = match (placement.own, &placement.next) {
+            (Some(own), Some(next)) => !next.iter().any(|nodes| nodes.contains(&own)),
+            _ => false,
+        };
+        if lacks_disk && is_leaving && placement.copies == 1 {
+            runtime::warn!(
+                "the move waits for a missing or failed disk, which may have the only copies of its blocks; see `trousseau disk list`"
+            );
+            return false;
+        }
+        self.settled_version.replace(placement.version) != placement.version
     }
 
     /// Waits for `delay`, or up to [`AUDIT_INTERVAL`] while only unavailable nodes need repairs.

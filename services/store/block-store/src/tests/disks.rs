@@ -497,3 +497,30 @@ fn failed_rename_is_not_acknowledged() {
         assert!(report(&client).await[1].failure.is_some());
     });
 }
+
+#[test]
+fn move_waits_for_a_missing_disk_with_the_only_copies() {
+    // The disk, the number of copies, the next replica, and the settled version.
+    for (role, copies, next, settled) in [
+        (Missing, 1, 1, 0),
+        (Active, 1, 1, 1),
+        (Missing, 2, 1, 1),
+        (Missing, 1, 0, 1),
+    ] {
+        run(async {
+            let machine = Machine::new();
+            let (node, _client) = machine.start(&[role]).await;
+            let mut placement = single_node_placement();
+            let (name, zone) = ("n1".into(), "z1".into());
+            placement.nodes.push(PlacedNode { name, zone });
+            placement.copies = copies;
+            placement.next = Some(vec![vec![next]; PARTITIONS]);
+            let replication = &node.store.replication;
+            replication.set_placement(placement).await.unwrap();
+            tokio::time::pause();
+            let audits = replication.clone().run_audits();
+            let _ = tokio::time::timeout(std::time::Duration::from_secs(30), audits).await;
+            assert_eq!(replication.settled_version(), settled);
+        });
+    }
+}
