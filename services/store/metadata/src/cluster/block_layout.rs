@@ -278,6 +278,15 @@ impl BlockLayout {
             return Err(refused("no changes are staged"));
         }
         let (roles, copies) = layout.with_staged();
+        let roster = metadata_state::roster(self.proposer.registry().rows());
+        if let Some(roster) = roster.map_err(Failure::from)?
+            && let Some(key) = dropped_sole_holder(&layout, &roster, &roles)
+        {
+            return Err(refused(format!(
+                "{} may have the only copies of some blocks: remove it after the current move is complete",
+                roster.name_of(&key)
+            )));
+        }
         let proposal = propose(&layout, &roles, copies).map_err(refused)?;
         let to = arrangement(roles, copies, &proposal.assignment);
         self.change(LayoutChange::Apply { version, to }).await?;
@@ -360,6 +369,25 @@ fn placement(layout: &Layout, roster: &Roster, own: &NodeKey) -> Option<Placemen
         next,
         nodes,
     })
+}
+
+/// A member that may have the only copies of some blocks, and that a move to `roles` would not wait
+/// for. If all present nodes of a partition have left, its blocks are only on the targets of the move
+/// in progress. A new move forgets these targets.
+fn dropped_sole_holder(layout: &Layout, roster: &Roster, roles: &[Role]) -> Option<NodeKey> {
+    let present = &layout.present;
+    let is_member = |role: &Role| roster.member(&role.key).is_some();
+    let has_member = |nodes: &Vec<u8>| {
+        let role = |index: &u8| present.roles.get(usize::from(*index));
+        nodes.iter().filter_map(role).any(is_member)
+    };
+    if present.partitions.iter().all(has_member) {
+        return None;
+    }
+    let is_awaited = |key: NodeKey| present.roles.iter().chain(roles).any(|one| one.key == key);
+    let mut targets = layout.newest().roles.iter();
+    let dropped = targets.find(|role| is_member(role) && !is_awaited(role.key))?;
+    Some(dropped.key)
 }
 
 /// Why the staged changes cannot be applied. `None` if there are none, or if they are valid.
@@ -477,6 +505,44 @@ mod tests {
     use metadata_raft::{LocalNode, Store};
     use protocol::Channel;
     use runtime::Bus;
+
+    #[test]
+    fn second_move_keeps_a_target_that_has_the_only_copies() {
+        let role = |number: u8| Role {
+            key: NodeKey([number; 32]),
+            zone: "home".into(),
+            capacity_bytes: 1,
+        };
+        let only = |number: u8| Arrangement {
+            copies: 1,
+            roles: vec![role(number)],
+            partitions: vec![vec![0]; layout::PARTITIONS],
+        };
+        let layout = Layout {
+            version: 2,
+            placed: 2,
+            present: only(1),
+            moving: Some(metadata_state::Moving {
+                to: only(2),
+                settled: Vec::new(),
+                begun_ms: 0,
+            }),
+            staged_roles: Vec::new(),
+            staged_copies: None,
+        };
+        let dropped = |members: [u8; 2], target: u8| {
+            let roster = Roster {
+                cluster: protocol::cluster::ClusterId([1; 16]),
+                version: 1,
+                nodes: members.map(crate::tests::node_entry).into(),
+            };
+            dropped_sole_holder(&layout, &roster, &[role(target)])
+        };
+        assert_eq!(dropped([2, 3], 3), Some(role(2).key));
+        assert_eq!(dropped([2, 3], 2), None, "it stays");
+        assert_eq!(dropped([1, 2], 1), None, "node 1 has all blocks");
+        assert_eq!(dropped([3, 4], 3), None, "it has left");
+    }
 
     #[test]
     fn founder_records_the_wanted_copies_only_once() {
