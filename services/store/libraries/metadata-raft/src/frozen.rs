@@ -138,6 +138,20 @@ impl Shard {
         result
     }
 
+    /// Like [`Self::spawn_read`], for scans of ranges that never hold more than a few rows. Their
+    /// time is spent on seeks, not on tombstones, so it does not count towards a merge.
+    pub async fn spawn_lookups<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&FrozenRows) -> Result<T, metadata_state::Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        self.spawn_read(move |rows| {
+            let result = read(rows);
+            rows.empty_ranges.borrow_mut().clear();
+            result
+        })
+        .await
+    }
+
     async fn spawn_read_with<T: Send + 'static>(
         &self,
         permits: &Arc<Semaphore>,

@@ -211,6 +211,22 @@ fn long_read_sees_one_moment_and_blocks_no_write() {
 }
 
 #[test]
+fn lookups_do_not_count_towards_a_merge() {
+    let directory = tempfile::tempdir().unwrap();
+    on_one_thread(async {
+        let disk = open_disk(directory.path());
+        let shard = Shard::open(&disk, 3).unwrap();
+        // In tests, every scan counts as slow, and any time at all exceeds this merge's duration.
+        let has_counted = || disk.gaps.take().wants_merge(Duration::from_nanos(1));
+        shard.spawn_read(|view| Ok(rows(view))).await.unwrap();
+        assert!(has_counted());
+        shard.spawn_lookups(|view| Ok(rows(view))).await.unwrap();
+        assert!(!has_counted());
+        disk.close();
+    });
+}
+
+#[test]
 fn log_of_a_lone_voter_stays_short() {
     let directory = tempfile::tempdir().unwrap();
     on_one_thread(async {

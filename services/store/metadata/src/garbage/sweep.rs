@@ -564,7 +564,7 @@ pub(crate) async fn referenced(
 
 async fn referenced_by(rows: &Shard, blocks: &[BlockRef]) -> Result<Vec<bool>, MetadataError> {
     let blocks = blocks.to_vec();
-    let referenced = rows.spawn_read(move |rows| {
+    let referenced = rows.spawn_lookups(move |rows| {
         let referenced = blocks
             .iter()
             .map(|block| metadata_state::is_referenced(rows, block));
