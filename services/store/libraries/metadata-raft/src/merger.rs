@@ -193,7 +193,7 @@ fn merge(tables: &Tables) -> Result<u64, Error> {
     let before = tables.state.disk_space();
     for _ in 0..MERGE_PASSES {
         flush(tables)?;
-        tables.state.major_compact()?;
+        tables.merge_all()?;
     }
     // A later write removes the files of versions that are no longer read.
     flush(tables)?;

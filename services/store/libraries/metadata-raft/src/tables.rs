@@ -162,6 +162,12 @@ impl Tables {
         readers.get_seqno_safe_to_gc()
     }
 
+    /// Merges all tables of the state. fjall's own call would write tables of 64 MB.
+    pub(super) fn merge_all(&self) -> Result<(), fjall::Error> {
+        let tree = &self.state.tree;
+        Ok(tree.major_compact(TABLE_BYTES, self.gc_watermark())?)
+    }
+
     /// Whether the memtable is large enough for a file.
     pub(super) fn needs_flush(&self) -> bool {
         self.state.tree.active_memtable().size() > MEMTABLE_BYTES
