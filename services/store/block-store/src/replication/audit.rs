@@ -209,7 +209,7 @@ impl<D: Disk> Replication<D> {
         start: tokio::time::Instant,
     ) {
         let are_full = lagging.iter().all(|node| self.was_full_since(node, start));
-        if !are_full || !replicas.may_move_without(lagging) {
+        if lagging.is_empty() || !are_full || !replicas.may_move_without(lagging) {
             self.audit_state.delays_move.set(true);
         }
     }
