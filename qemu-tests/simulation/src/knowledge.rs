@@ -102,7 +102,8 @@ impl Knowledge {
         let replicas =
             running.filter_map(|node| Some((node, replica(raft_id_of(&node.key), shard)?)));
         let leaders = replicas.filter(|(_, replica)| replica.leads);
-        Some(leaders.max_by_key(|(_, replica)| replica.term)?.0)
+        let latest = leaders.max_by_key(|(node, replica)| (replica.term, raft_id_of(&node.key)));
+        Some(latest?.0)
     }
 
     /// All faults so far, in the order in which they began.

@@ -158,10 +158,10 @@ impl Sample {
         applied.max().unwrap_or(0)
     }
 
-    /// The leader with the highest term. Its process may be dead.
+    /// The latest leader. Within a term, a higher ID succeeds a lower one. Its process may be dead.
     pub(super) fn leader(&self, shard: usize) -> Option<(&'static Node, &Replica)> {
         let leaders = self.replicas(shard).filter(|(_, replica)| replica.leads);
-        leaders.max_by_key(|(_, replica)| replica.term)
+        leaders.max_by_key(|(node, replica)| (replica.term, raft_id_of(&node.key)))
     }
 }
 
