@@ -33,6 +33,8 @@ const CHANGES: usize = 2_500;
 const HOUR: Duration = Duration::from_secs(3_600);
 /// Garbage is removed from all nodes within this time.
 const GARBAGE_TIME: Duration = Duration::from_secs(130);
+/// A node that has returned discards its former replicas, and scrubs, within this time.
+const DISCARD_TIME: Duration = Duration::from_secs(150);
 /// An unreachable voter is replaced after this time.
 const VOTER_TIMEOUT: Duration = Duration::from_secs(300);
 /// Lets compactions and leadership transfers finish.
@@ -83,8 +85,10 @@ impl Scenario<'_> {
     fn play(&mut self, objects: usize) -> Result<Vec<Cost>, Error> {
         self.put(objects.saturating_sub(self.objects.len()))?;
         self.wait_until_safe()?;
+        // Each new block is checked once. Otherwise the hourly sweep would do so during an event.
+        self.run_everywhere(&["sweep", "--recent"])?;
         sleep(SETTLE_TIME);
-        self.measure_idle("idle")?;
+        self.measure_for("idle", self.idle_time)?;
 
         let node = self.stop_a_voter()?;
         self.put(CHANGES)?;
@@ -95,14 +99,12 @@ impl Scenario<'_> {
             this.await_new_voters(node)
         })?;
         self.put(CHANGES)?;
-        self.measure_idle("long absence: idle")?;
+        self.measure_for("long absence: idle", self.idle_time)?;
         self.measure("long absence: return", |this| this.bring_back(node))?;
+        self.measure_for("long absence: discard", DISCARD_TIME)?;
 
         self.delete(CHANGES)?;
-        self.measure("sweep of deleted objects", |_| {
-            sleep(GARBAGE_TIME);
-            Ok(())
-        })?;
+        self.measure_for("sweep of deleted objects", GARBAGE_TIME)?;
         self.run_everywhere(&["sweep", "--recent"])?;
         self.put(CHANGES)?;
         self.measure("hourly sweep", |this| {
@@ -111,6 +113,7 @@ impl Scenario<'_> {
         self.measure("full sweep", |this| this.run_everywhere(&["sweep"]))?;
 
         self.back_up()?;
+        sleep(SETTLE_TIME);
         self.measure("unchanged backup", |this| this.back_up())?;
 
         self.cluster.stop(node)?;
@@ -144,9 +147,10 @@ impl Scenario<'_> {
         Ok(())
     }
 
-    fn measure_idle(&mut self, event: &'static str) -> Result<(), Error> {
-        self.measure(event, |this| {
-            sleep(this.idle_time);
+    /// Records what the nodes do by themselves.
+    fn measure_for(&mut self, event: &'static str, time: Duration) -> Result<(), Error> {
+        self.measure(event, |_| {
+            sleep(time);
             Ok(())
         })
     }
