@@ -36,7 +36,7 @@ pub(crate) struct RecoveredLog {
 }
 
 /// Reads everything. Gaps are reported in [`RecoveredLog::damage`]; an error means that reading
-/// failed.
+/// failed. An unreadable segment after the last readable record is always one or the other.
 pub(crate) fn read<D: Directory>(
     directory: &D,
     marks: &SyncMarks<D::File>,
@@ -48,6 +48,7 @@ pub(crate) fn read<D: Directory>(
         .collect();
     numbers.sort_unstable();
     let mut recovered = RecoveredLog::default();
+    let mut unreadable = None;
     for number in &numbers {
         let bytes = match directory.open(&segment_name(*number)) {
             Ok(file) => file.read_disk(),
@@ -56,7 +57,7 @@ pub(crate) fn read<D: Directory>(
         match bytes {
             Ok(bytes) => recovered.read_segment(*number, &bytes)?,
             // An unreadable sector is treated like a corrupted one.
-            Err(error) if is_unreadable(&error) => {}
+            Err(error) if is_unreadable(&error) => unreadable = Some((*number, error)),
             Err(error) => return Err(error.into()),
         }
     }
@@ -79,9 +80,14 @@ pub(crate) fn read<D: Directory>(
             last: Some(mark.synced),
         });
     }
-    recovered.ends_known = recovered.find_ends(mark);
+    // A busy log writes no marks, so nothing shows whether a segment after the end has records.
+    unreadable.take_if(|(number, _)| recovered.end.is_some_and(|(end, _)| *number < end));
+    recovered.ends_known = recovered.find_ends(mark) && unreadable.is_none();
     recovered.drop_purged();
-    Ok(recovered)
+    match unreadable {
+        Some((_, error)) if recovered.damage.is_empty() => Err(error.into()),
+        _ => Ok(recovered),
+    }
 }
 
 fn is_unreadable(error: &io::Error) -> bool {

@@ -28,6 +28,7 @@ struct Content {
     disk: Vec<u8>,
     /// Pages of the cache that are not on the disk yet.
     dirty: BTreeSet<usize>,
+    is_unreadable: bool,
 }
 
 /// An open file.
@@ -73,6 +74,13 @@ impl Disk {
         lock(&self.state).syncs_until_failure = Some(syncs);
     }
 
+    /// Sets whether [`File::read_disk`] fails with `EIO` for this file.
+    pub fn set_unreadable(&self, name: &str, is_unreadable: bool) {
+        if let Some(content) = lock(&self.state).files.get(name) {
+            lock(content).is_unreadable = is_unreadable;
+        }
+    }
+
     /// The names and contents of all files.
     pub fn files(&self) -> BTreeMap<String, Vec<u8>> {
         let state = lock(&self.state);
@@ -90,7 +98,7 @@ impl Disk {
                 let content = Content {
                     cache: bytes.clone(),
                     disk: bytes,
-                    dirty: BTreeSet::new(),
+                    ..Content::default()
                 };
                 state
                     .files
@@ -178,8 +186,11 @@ impl File for OpenFile {
     }
 
     fn read_disk(&self) -> io::Result<Vec<u8>> {
-        // Like direct I/O on Linux: dirty pages are written first, clean ones are bypassed.
         let mut content = lock(&self.content);
+        if content.is_unreadable {
+            return Err(rustix::io::Errno::IO.into());
+        }
+        // Like direct I/O on Linux: dirty pages are written first, clean ones are bypassed.
         for page in std::mem::take(&mut content.dirty) {
             content.write_page(page);
         }

@@ -235,6 +235,32 @@ fn a_missing_segment_is_damage() {
 }
 
 #[test]
+fn an_unreadable_last_segment_does_not_count_as_unused() {
+    let (disk, last) = (Disk::default(), "000000000002");
+    let mut log = create(&disk);
+    for index in 0..20 {
+        log.add_entry(0, index, &entry(0, index, 900)).unwrap();
+        log.commit().unwrap();
+    }
+    assert_eq!(log.segment(), 2);
+    drop(log);
+    disk.set_unreadable(last, true);
+    assert!(matches!(open(&disk), Err(Error::Io(_))));
+    disk.set_unreadable(last, false);
+    let mut log = open(&disk).unwrap();
+    assert_eq!(contents(&log)[&0].1.len(), 20);
+
+    // A mark proves that records are missing, but not that they were the last ones.
+    log.mark().unwrap();
+    log.add_entry(0, 20, b"after the mark").unwrap();
+    log.commit().unwrap();
+    drop(log);
+    disk.set_unreadable(last, true);
+    assert!(is_damaged(&disk));
+    assert!(!Log::read_damaged(&disk).unwrap().ends_known);
+}
+
+#[test]
 fn a_truncated_segment_is_damage() {
     let disk = Disk::default();
     long_log(&disk);
