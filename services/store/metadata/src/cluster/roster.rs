@@ -280,7 +280,12 @@ impl Cluster {
     /// roster, the cluster ID is reused. If it has a multi-node roster, only this node has lost its
     /// metadata, so no second cluster is created.
     async fn founding_change(&self, node: NodeEntry) -> Result<ClusterChange, MetadataError> {
-        let (cluster, version) = match self.stored_roster().await {
+        // `stored_roster` would return `None` for a failed call, too.
+        let answer = self.ask(&MembershipCall::Roster { newer_than: 0 }).await;
+        let Some(MembershipAnswer::Roster(stored)) = answer else {
+            return Err(unavailable("membership is not responding"));
+        };
+        let (cluster, version) = match stored {
             Some(roster) if roster.members().any(|one| one.key != self.key) => {
                 return Err(MetadataError::Unavailable(format!(
                     "this node is a member of cluster {} with {} nodes, but its metadata has no cluster; the data directory may be incomplete",
@@ -413,6 +418,28 @@ fn failed(error: impl std::fmt::Display) -> MetadataError {
 mod tests {
     use super::*;
     use crate::tests::node_entry;
+    use metadata_raft::{LocalNode, Store};
+    use protocol::Channel;
+    use runtime::Bus;
+
+    #[test]
+    fn founder_creates_no_cluster_while_membership_is_down() {
+        let directory = tempfile::tempdir().unwrap();
+        let tokio = runtime::event_loop().unwrap();
+        tokio::task::LocalSet::new().block_on(&tokio, async {
+            let local_node = LocalNode::alone("n1");
+            let peer_links = local_node.peer_links.clone();
+            let store = Store::open(directory.path(), 1, local_node).await.unwrap();
+            let clock = Rc::new(|| crate::ClockReading::STOPPED);
+            let proposer = Proposer::new(Rc::new(store), directory.path(), clock, peer_links);
+            // The other end is closed, so every call fails.
+            let (bus, _) = Channel::pair().unwrap();
+            let membership = Link::new(Bus::new(bus).unwrap(), "membership");
+            let cluster = Cluster::new(Rc::new(proposer), membership, node_entry(1).key, true);
+            let change = cluster.founding_change(node_entry(1)).await;
+            assert!(matches!(change, Err(MetadataError::Unavailable(_))));
+        });
+    }
 
     #[test]
     fn received_roster_must_be_valid_newer_and_of_this_cluster() {
