@@ -1,11 +1,13 @@
 //! `node leave NAME`: refused while the node stores blocks or is needed for a shard quorum.
 
 use crate::safety::advice::Advice;
+use crate::safety::has_unreachable_partitions;
 use crate::status;
 use console::report::CommandError;
 use console::{Console, cluster};
+use protocol::block::Usage;
 use protocol::cluster::{NodeKey, NodeStatus};
-use protocol::health::Health;
+use protocol::health::{Health, NodeReport};
 
 /// Fails if the store depends on the node with this name.
 pub(crate) async fn check(console: &Console, name: &str) -> Result<(), CommandError> {
@@ -51,7 +53,13 @@ pub(crate) fn blocking_reason(health: &Health, key: &NodeKey, name: &str) -> Opt
             ),
         });
     }
-    let number = health.node(key)?.number;
+    let node = health.node(key)?;
+    if layout.placed.copies == 1 && may_have_last_copies(health, node) {
+        return Some(format!(
+            "{name} may have the only copies of some blocks: wait until it has checked that the other nodes have them, or bring the offline nodes back{force_hint}"
+        ));
+    }
+    let number = node.number;
     let shards = health.shards.iter();
     let blocked_shards = shards.filter(|one| {
         one.voters.contains(&number) && !one.keeps_majority_without(|id| id == number)
@@ -74,4 +82,20 @@ pub(crate) fn blocking_reason(health: &Health, key: &NodeKey, name: &str) -> Opt
             leaderless.join(", ")
         )
     })
+}
+
+/// Whether a node without partitions has blocks that their holders may lack. The target of a move
+/// can be lost after the source has settled. False for a node that does not respond.
+fn may_have_last_copies(health: &Health, node: &NodeReport) -> bool {
+    let Some(own) = last_usage(node).filter(|_| node.silent.is_none()) else {
+        return false;
+    };
+    // The report lacks the version of the placement, so the other stores give a lower bound.
+    let mut usages = health.nodes.iter().filter_map(last_usage);
+    let is_unsettled = own.settled == 0 || usages.any(|other| other.settled > own.settled);
+    (own.files > 0 || own.packs > 0) && (is_unsettled || has_unreachable_partitions(health))
+}
+
+fn last_usage(node: &NodeReport) -> Option<&Usage> {
+    node.said.as_ref()?.usage.as_ref().ok()
 }

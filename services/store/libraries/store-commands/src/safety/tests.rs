@@ -528,6 +528,35 @@ mod leaving {
     }
 
     #[test]
+    fn node_may_not_leave_with_the_last_copies() {
+        // The copies, the files on n3, the versions that n2 and n3 have settled, the offline
+        // node, and whether n3 must stay. All partitions have moved to n2.
+        for (copies, files, settled, offline, must_stay) in [
+            (1, 5, [2, 2], None, false),
+            (1, 5, [2, 1], None, true),
+            (1, 5, [0, 0], None, true),
+            (1, 5, [2, 2], Some(2), true),
+            (1, 5, [2, 1], Some(3), false),
+            (1, 0, [2, 1], None, false),
+            (2, 5, [2, 1], None, false),
+        ] {
+            let mut health = cluster(&["a", "b", "c"]);
+            health.shards.clear();
+            let placed = &mut health.layout.as_mut().unwrap().placed;
+            (placed.copies, placed.partitions) = (copies, vec![vec![1]; PARTITIONS]);
+            for (node, settled) in health.nodes.iter_mut().zip([0, settled[0], settled[1]]) {
+                let usage = node.said.as_mut().unwrap().usage.as_mut().unwrap();
+                (usage.files, usage.settled) = (files, settled);
+            }
+            if let Some(number) = offline {
+                take_offline(&mut health, number);
+            }
+            let case = (copies, files, settled, offline);
+            assert_eq!(reason(&health).is_some(), must_stay, "{case:?}");
+        }
+    }
+
+    #[test]
     fn node_may_not_leave_while_a_shard_has_no_leader() {
         let mut health = cluster(&["a", "b", "c"]);
         health.layout.as_mut().unwrap().placed.partitions = vec![vec![0]; PARTITIONS];
