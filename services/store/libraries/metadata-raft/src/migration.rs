@@ -91,7 +91,7 @@ pub(super) fn create_or_migrate(
                 (found.format, found.shards, found.node);
             contents.has_peers = is_in_cluster;
             // The missing `memory` may have recorded a lost shard.
-            contents.damage = is_in_cluster.then(|| "metadata/memory is missing".into());
+            contents.damage = is_in_cluster.then(|| super::repair::MEMORY_MISSING.into());
         })?;
         return data_dir.open(superblock, config);
     }

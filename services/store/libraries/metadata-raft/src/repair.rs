@@ -2,6 +2,7 @@
 //!
 //! - If other nodes have the same shards, this node records that it has lost all of them
 //!   ([`Superblock`]), and copies them from the other nodes.
+//! - The only voter of a shard keeps its files instead, if the damage has cost no entry.
 //! - A standalone node rebuilds the missing data from what remains, if it can.
 //! - If a standalone node has lost data, it refuses to start until the operator accepts the loss.
 
@@ -9,17 +10,20 @@ use super::data_dir::{self, DataDir, Identity, NodeConfig, OpenFiles};
 use super::encoding;
 use super::migration;
 use super::superblock::Superblock;
-use super::tables::Tables;
-use super::types::Entry;
+use super::tables::{Tables, bookkeeping_key};
+use super::types::{Entry, StoredMembership};
 use super::writer::to_purged;
 use crate::Error;
 use openraft::EntryPayload;
 use raft_log::{DamagedLog, Log, OnDisk, OnDiskFile, ShardState};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 /// The number of entries after which a new log is committed.
 const ENTRIES_PER_COMMIT: u64 = 256;
+
+/// The damage of a cluster member whose superblock was lost.
+pub(super) const MEMORY_MISSING: &str = "metadata/memory is missing";
 
 /// Opens a damaged directory, recovering what it can.
 pub(super) fn repair(
@@ -29,27 +33,36 @@ pub(super) fn repair(
     damage: &Error,
 ) -> Result<OpenFiles, Error> {
     let contents = superblock.contents().unwrap_or_default();
-    if contents.has_peers {
-        runtime::error!("{damage}; this node copies its metadata from the other nodes");
-        // Durable before any file is removed.
-        superblock.set_all_shards_lost(&damage.to_string())?;
-        data_dir.remove_all()?;
-        return migration::create_or_migrate(data_dir, superblock, config);
-    }
-    let is_loss_accepted =
-        !config.accept_loss_token.is_empty() && config.accept_loss_token != contents.accepted_loss;
+    let is_loss_accepted = !contents.has_peers
+        && !config.accept_loss_token.is_empty()
+        && config.accept_loss_token != contents.accepted_loss;
     let identity = Identity {
         format: metadata_state::FORMAT,
         shards: contents.shards,
         node: contents.node,
     };
-    let opened = match data_dir.open_tables().and_then(|tables| {
+    let salvage = || match data_dir.open_tables().and_then(|tables| {
         tables.verify()?;
         Ok(tables)
     }) {
-        Ok(tables) => salvage_log(data_dir, tables, &identity, is_loss_accepted, damage)?,
-        Err(error) if error.is_damage() => rebuild_tables(data_dir, &identity, &error)?,
-        Err(error) => return Err(error),
+        Ok(tables) => salvage_log(data_dir, tables, &identity, is_loss_accepted, damage),
+        Err(error) if error.is_damage() => rebuild_tables(data_dir, &identity, &error),
+        Err(error) => Err(error),
+    };
+    let may_be_rejoining =
+        !contents.lost_shards.is_empty() || contents.damage.as_deref() == Some(MEMORY_MISSING);
+    let has_only_copy =
+        || !may_be_rejoining && is_only_voter(data_dir, &identity).is_ok_and(|is| is);
+    let opened = match (!contents.has_peers || has_only_copy()).then(salvage) {
+        Some(Ok(opened)) => opened,
+        Some(Err(error)) if !contents.has_peers || !error.is_damage() => return Err(error),
+        _ => {
+            runtime::error!("{damage}; this node copies its metadata from the other nodes");
+            // Durable before any file is removed.
+            superblock.set_all_shards_lost(&damage.to_string())?;
+            data_dir.remove_all()?;
+            return migration::create_or_migrate(data_dir, superblock, config);
+        }
     };
     superblock.change(|contents| {
         (contents.damage, contents.needs_verification) = (None, false);
@@ -58,6 +71,44 @@ pub(super) fn repair(
         }
     })?;
     Ok(opened)
+}
+
+/// Whether this node is the only voter of a shard, and shares the votes of none. Then a vote that it
+/// has lost does not matter.
+fn is_only_voter(data_dir: &DataDir, identity: &Identity) -> Result<bool, Error> {
+    if !data_dir.has_log()? {
+        return Ok(false);
+    }
+    let tables = data_dir.open_tables()?;
+    let salvaged = Log::read_damaged(&data_dir.log()?)?;
+    let mut sizes = BTreeSet::new();
+    for number in (0..identity.shards).filter_map(|number| u16::try_from(number).ok()) {
+        let voters = latest_voters(&tables, &salvaged, number)?;
+        sizes.extend(voters.contains(&identity.node).then_some(voters.len()));
+    }
+    Ok(sizes.last() == Some(&1))
+}
+
+/// The voters of a shard, according to the tables and the readable entries after them.
+fn latest_voters(
+    tables: &Tables,
+    salvaged: &DamagedLog<OnDiskFile>,
+    number: u16,
+) -> Result<BTreeSet<u64>, Error> {
+    let key = bookkeeping_key(number, b'm');
+    let stored = encoding::read::<StoredMembership>(&tables.state, &key, "membership")?;
+    let mut voters = stored.unwrap_or_default().voter_ids().collect();
+    let next = data_dir::last_applied(tables, number)?.map_or(0, |applied| applied.index + 1);
+    let indexes = salvaged.indexes.get(&number).into_iter();
+    for index in indexes.flat_map(|indexes| indexes.range(next..)) {
+        if let Some(entry) = salvaged.reader.entry(number, *index)?
+            && let EntryPayload::Membership(members) =
+                encoding::decode::<Entry>(&entry, "log entry")?.payload
+        {
+            voters = members.voter_ids().collect();
+        }
+    }
+    Ok(voters)
 }
 
 /// Rebuilds all rows from the log, which must be complete since the first entry.

@@ -148,16 +148,27 @@ fn lost_tables_are_rebuilt_from_the_log() {
     assert_eq!(found, Some(20));
 }
 
+fn pretend_to_have_peers(directory: &Path) {
+    let superblock = DataDir::new(directory).superblock().unwrap();
+    superblock
+        .change(|contents| contents.has_peers = true)
+        .unwrap();
+}
+
+#[test]
+fn only_voter_of_a_cluster_keeps_its_rows_after_log_damage() {
+    let directory = tempfile::tempdir().unwrap();
+    fill(directory.path(), 60, false);
+    pretend_to_have_peers(directory.path());
+    damage(&segments(directory.path())[0]);
+    assert_eq!(count(directory.path(), "").unwrap(), 60);
+}
+
 #[test]
 fn damaged_cluster_member_records_the_loss_of_its_shards() {
     let directory = tempfile::tempdir().unwrap();
     fill(directory.path(), 30, true);
-    let data_dir = DataDir::new(directory.path());
-    let superblock = data_dir.superblock().unwrap();
-    superblock
-        .change(|contents| contents.has_peers = true)
-        .unwrap();
-    drop(superblock);
+    pretend_to_have_peers(directory.path());
     damage(&segments(directory.path())[0]);
     for _ in 0..2 {
         on_one_thread(async {
