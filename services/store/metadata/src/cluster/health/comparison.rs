@@ -100,7 +100,8 @@ struct Node {
     /// Agreements before this time do not prove that the node is complete.
     valid_from: Instant,
     generation: u64,
-    /// For each partition, when the generation changed, unless the node has agreed since.
+    /// For each partition, when the generation changed, unless the node has agreed since while all
+    /// replicas answered.
     suspect_since: Vec<Option<Instant>>,
 }
 
@@ -123,10 +124,11 @@ impl Node {
         since.is_some_and(|since| now - since < SETTLE_TIME)
     }
 
-    fn record_agreement(&mut self, now: Instant, partition: usize) {
+    /// A replica that has not answered may have the last copy of a block that this node has lost.
+    fn record_agreement(&mut self, now: Instant, partition: usize, have_all_answered: bool) {
         let agreed_at = self.agreed_at.get_mut(partition);
         if let Some((agreed_at, since)) = agreed_at.zip(self.suspect_since.get_mut(partition)) {
-            (*agreed_at, *since) = (Some(now), None);
+            (*agreed_at, *since) = (Some(now), since.filter(|_| !have_all_answered));
         }
     }
 }
@@ -233,6 +235,7 @@ impl History {
         }
         self.nodes
             .retain(|key, _| holders.iter().any(|holder| holder.key == *key));
+        let mut has_returned = false;
         for (holder, holding) in holders.iter().zip(holder_states) {
             let tallies = holding.tallies;
             let node = self.nodes.entry(holder.key);
@@ -243,6 +246,7 @@ impl History {
             }
             let blocks = tallies.iter().map(|tally| tally.blocks).sum();
             let was_offline = node.unresponsive_since.take();
+            has_returned |= was_offline.is_some();
             let was_offline = was_offline.is_some_and(|since| now - since >= OFFLINE_TIMEOUT);
             let lost = node.blocks.saturating_sub(blocks);
             let has_lost_much = lost > LOST_BLOCKS.max(node.blocks / LOST_DIVISOR);
@@ -262,6 +266,14 @@ impl History {
                 node.valid_from = now;
             }
             node.blocks = blocks;
+        }
+        // The others may have agreed meanwhile only because one of them has lost blocks.
+        let is_suspect =
+            |node: &Node| (0..PARTITIONS).any(|one| node.may_have_lost_blocks(now, one));
+        if has_returned && self.nodes.values().any(is_suspect) {
+            self.nodes
+                .values_mut()
+                .for_each(|node| node.valid_from = now);
         }
     }
 
@@ -338,9 +350,11 @@ impl History {
                     missing_blocks.saturating_add(missing.max(one.pending_for(*node)));
             }
         }
+        let has_answered = |node: &u8| one.known.iter().any(|(known, _)| known == node);
+        let have_all_answered = one.current_replicas.iter().all(has_answered);
         for node in agree {
             if let Some(node) = key(node).and_then(|key| self.nodes.get_mut(&key)) {
-                node.record_agreement(now, partition);
+                node.record_agreement(now, partition, have_all_answered);
             }
         }
         // The report of a pending copy may still list a holder that has lost the block.

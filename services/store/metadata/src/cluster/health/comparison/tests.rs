@@ -319,6 +319,23 @@ fn last_copy_after_a_loss_of_blocks_is_not_taken_for_garbage() {
 
 /// The second node was offline during a write, and the third has lost it in a disk rollback.
 #[test]
+fn last_copy_counts_when_its_node_returns() {
+    let placement = placement(3, &[0, 1, 2]);
+    let (whole, less) = (set(&[1, 2, 3]), set(&[1, 2]));
+    let (mut history, now) = (History::default(), Instant::now());
+    let at = |seconds| now + Duration::from_secs(seconds);
+    let restarted = |state: &mut HolderState<'_>| state.generation = 1;
+    compare(&mut history, now, &placement, &[Some(&whole); 3]);
+    // The copy for the second node was pending on the third, which has lost it.
+    let nodes = [None, Some(&less), Some(&less)];
+    let found = compare_with(&mut history, at(1), &placement, &nodes, restarted);
+    assert_eq!(found.0, [1, 2]);
+    let nodes = [Some(&whole), Some(&less), Some(&less)];
+    let found = compare_with(&mut history, at(2), &placement, &nodes, restarted);
+    assert_eq!((found.0, found.1), (vec![], vec![0, 1, 2]));
+}
+
+#[test]
 fn write_lost_by_a_restored_disk_is_reported_missing() {
     let placement = placement(3, &[0, 1, 2]);
     let (before, after) = (set(&[1, 2]), set(&[1, 2, 3]));
