@@ -147,7 +147,7 @@ impl Scenario<'_> {
         Ok(())
     }
 
-    /// Records what the nodes do by themselves.
+    /// Records the nodes' background work.
     fn measure_for(&mut self, event: &'static str, time: Duration) -> Result<(), Error> {
         self.measure(event, |_| {
             sleep(time);
