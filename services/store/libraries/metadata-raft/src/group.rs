@@ -376,8 +376,13 @@ impl Consensus for Group {
             if !self.can_read_now() {
                 let option = LinearizerOption::new(Some(LEASE_USED), true);
                 let option = option.with_wait_timeout(READ_TIMEOUT);
-                let confirmed = Box::pin(self.raft.ensure_linearizable(option)).await;
-                confirmed.map_err(read_error)?;
+                // openraft waits without a limit for a new leader's first commit. The waiting calls
+                // would fill the connections, and block the messages that make this commit possible.
+                let confirmed = self.raft.ensure_linearizable(option);
+                let confirmed = Box::pin(tokio::time::timeout(PROPOSE_TIMEOUT, confirmed)).await;
+                confirmed
+                    .map_err(|_| raft_error("timed out waiting for the new leader's first commit"))?
+                    .map_err(read_error)?;
             }
         }
         Ok(&self.shard)

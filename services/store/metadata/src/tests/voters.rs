@@ -1,7 +1,7 @@
 //! Tests the replacement of voters that are dead or whose disk is full.
 
 use super::*;
-use metadata_raft::Group;
+use metadata_raft::{Consensus, Group};
 use tokio::time::sleep;
 
 /// Free space in MiB, with a reserve of 256 MiB.
@@ -178,6 +178,25 @@ fn full_majority_refuses_new_data_but_not_deletions() {
         delete(&world, bucket, 0).await;
         set_free(&world, "n3", AMPLE).await;
         fill(&world, bucket, 0..1).await;
+    });
+}
+
+#[test]
+fn read_does_not_wait_forever_for_a_leader_that_cannot_commit() {
+    World::run(6, 1, |world| async move {
+        world.create_cluster(2).await;
+        let next = world.other_than(&world.leader(0).unwrap());
+        for node in ["n1", "n2"] {
+            let space = &world.node(node).parts.service.space;
+            space.simulated_free_bytes.set(Some(EXHAUSTED << 20));
+        }
+        sleep(Duration::from_secs(8)).await;
+        world.transfer(0, &next);
+        let group = group(&world, &next, 0);
+        world.wait_until("it leads", || group.is_leader()).await;
+        let read = tokio::time::timeout(Duration::from_secs(60), group.read()).await;
+        let error = read.unwrap().err().unwrap().to_string();
+        assert!(error.contains("first commit"), "{error}");
     });
 }
 
