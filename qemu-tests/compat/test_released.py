@@ -1,6 +1,8 @@
 """The current program reads all data written by earlier releases: single nodes, three-node clusters
 and backups."""
 
+import time
+
 import pytest
 
 from console import console_options
@@ -109,11 +111,13 @@ def test_users_site_and_application_from_release_0_3_work(name):
     with released(name) as (home, expected):
         home.web_port = WEB_PORT
         home.arguments += ["--web", f"127.0.0.1:{WEB_PORT}", "--console", f"127.0.0.1:{CONSOLE_PORT}"]
+        # The data is over a day old, so the application takes a scheduled snapshot when it starts.
+        before_start = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(time.time() - 1))
         home.run()
         check_application(home, expected)
         check_users(home, expected)
         check_site(home)
-        run_command(home, "restore", "pair", "--at", "now", "--yes", "--watch", 0)
+        run_command(home, "restore", "pair", "--at", before_start, "--yes", "--watch", 0)
         assert next_counts(home) == [3, 3]
 
 
