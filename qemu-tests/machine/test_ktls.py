@@ -19,7 +19,7 @@ def kernel():
     built = (
         override
         or subprocess.run(
-            [REPOSITORY / "init/kernel/build"], stdout=subprocess.PIPE, text=True, check=True
+            [REPOSITORY / "packaging/kernel/build"], stdout=subprocess.PIPE, text=True, check=True
         ).stdout.strip()
     )
     return Path(built) / "bzImage"

@@ -6,7 +6,7 @@ from console import SITE
 from home import REPOSITORY
 from node_messages import catalogue, sentences, translate
 
-COMMANDS = REPOSITORY / "services/store/libraries/store-commands/src"
+COMMANDS = REPOSITORY / "services/operator/store-commands/src"
 ONLY_IN_TERMINALS = {
     "If zone {} ({}) is lost:", "It has no replicas, so keep backups", "Nothing changed", "Nothing was changed",
     "It is sent within 10 seconds; `trousseau alerts show` on the sending node shows the result",
@@ -43,7 +43,7 @@ def test_every_finding_has_a_translation():
         is_about_findings = file.parent.name in ("safety", "overview") or file.stem in ("overview", "replacement")
         return is_about_findings or "Kind::new(" in file.read_text()
 
-    files = [*filter(has_findings, sources(COMMANDS)), REPOSITORY / "services/platform/console/src/exclusion.rs"]
+    files = [*filter(has_findings, sources(COMMANDS)), REPOSITORY / "services/operator/console/src/exclusion.rs"]
     shown = {text for text in sentences(files) if " " in text}
     assert len(shown) > 250
     assert sorted(shown - NOT_SHOWN - catalogue()["default"].keys()) == [], f"add them to {SITE}/fr/node-messages.js"

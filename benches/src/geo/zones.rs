@@ -66,7 +66,7 @@ impl Zones {
         zones.raise_priority();
 
         for zone in 0..count {
-            // Appliances have the same setting (init/machine/src/boot.rs).
+            // Appliances have the same setting (machine/src/boot.rs).
             zones.within(zone, || {
                 let setting = "/proc/sys/net/ipv4/tcp_slow_start_after_idle";
                 std::fs::write(setting, "0").map_err(Error::io(setting))

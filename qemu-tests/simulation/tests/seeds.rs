@@ -58,7 +58,7 @@ fn seed_repeats_exactly_and_other_seeds_differ() {
 fn every_kind_of_finding_about_the_store_has_a_rule() {
     let rules = include_str!("../src/status/findings.rs");
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
-    let safety = root.join("../../services/store/libraries/store-commands/src/safety");
+    let safety = root.join("../../services/operator/store-commands/src/safety");
     let files = std::fs::read_dir(&safety).unwrap();
     let files = files.map(|entry| entry.unwrap().path());
     let mut count = 0;

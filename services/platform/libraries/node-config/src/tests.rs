@@ -329,7 +329,7 @@ proptest! {
 
 #[test]
 fn packaged_file_is_valid_with_and_without_its_examples() {
-    let file = include_str!("../../../packaging/node.toml");
+    let file = include_str!("../../../../../packaging/node.toml");
     assert_eq!(NodeConfig::parse(file).unwrap(), NodeConfig::default());
     let example = |line: &'static str| {
         let text = line.strip_prefix('#');
