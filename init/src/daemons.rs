@@ -301,7 +301,8 @@ impl Daemons {
     fn services_have_exited(&self) -> bool {
         let daemons = self.daemons.iter();
         let running = daemons.filter(|daemon| daemon.is_running()).count();
-        self.processes.confined_children() <= running + usize::from(self.other_child.is_some())
+        let others = jobs::running().len() + usize::from(self.other_child.is_some());
+        self.processes.confined_children() <= running + others
     }
 
     /// Starts the daemon `name`, which is at index `at`, with the descriptors and settings of its
@@ -442,9 +443,11 @@ impl Daemons {
         use nix::sys::wait::{Id, WaitPidFlag, waitid};
         let peek = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
         while let Some(pid) = waitid(Id::All, peek).ok().and_then(|status| status.pid()) {
-            // Daemons are reaped by `SupervisedProcess`, which needs the exit status.
+            // Daemons and jobs are reaped by `SupervisedProcess`, which needs the exit status.
             let raw = u32::try_from(pid.as_raw()).ok();
-            if self.other_child == raw || self.daemons.iter().any(|one| one.pid() == raw) {
+            let is_job = raw.is_some_and(|pid| jobs::running().contains(&pid));
+            if is_job || self.other_child == raw || self.daemons.iter().any(|one| one.pid() == raw)
+            {
                 return;
             }
             let _ = waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG);

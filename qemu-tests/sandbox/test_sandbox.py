@@ -28,6 +28,7 @@ MANIFESTS = {
         for path in [*REPOSITORY.glob("services/*/*/manifest.toml"), REPOSITORY / "init/manifest.toml"]
     )
     if manifest["name"] not in ("network", "clock", "netfilter", "setup")  # These run only on an appliance.
+    if "job" not in manifest  # Each runs only for one task: see test_jobs.py.
 }
 PUBLIC = {"portmap", "names", "reach"}
 """These would use the network of the host on which the tests run, so they have their own test."""

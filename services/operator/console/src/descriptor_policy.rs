@@ -2,7 +2,7 @@
 //! accounts for raises an alarm.
 
 use manifests::{
-    APP_SPAWNER, Destination, Destinations, Kind, Manifest, Outside, Policy, WEB_PORTS,
+    APP_SPAWNER, Destination, Destinations, Isolation, Kind, Manifest, Outside, Policy, WEB_PORTS,
 };
 use protocol::addresses::{is_private_address, is_public_address};
 use protocol::block::scope::{OBJECT_BLOCKS, PUBLIC_BLOCKS};
@@ -29,7 +29,7 @@ pub(crate) fn is_declared(
     number: u32,
     link_target: &str,
 ) -> bool {
-    let Some(manifest) = policy.get(&process.name) else {
+    let Some(manifest) = policy.of_process(&process.name) else {
         return false;
     };
     // Init creates all descriptors that it grants, and the other supervisors hold the descriptors
@@ -55,6 +55,8 @@ pub(crate) fn is_declared(
         (_, "anon_inode:[io_uring]") => profile.is_some_and(|profile| profile.ring.is_some()),
         (_, "/memfd:health-check (deleted)" | "/dev/null") => manifest.has_containers(),
         (_, "/dev/fuse") => manifest.grants.iter().any(|one| one.kind == Kind::Device),
+        (_, "/memfd:task (deleted)") => manifest.job.is_some(),
+        (_, path) if manifest.job.is_some() => job_may_hold(manifest, path),
         (_, "/memfd:function (deleted)") => manifest.calls("orchestrator", "sandboxes"),
         (_, path) => {
             path.starts_with('/')
@@ -63,6 +65,19 @@ pub(crate) fn is_declared(
                 && handles_files(manifest)
         }
     }
+}
+
+/// Whether the manifest of a job accounts for the file or device at `path`.
+fn job_may_hold(manifest: &Manifest, path: &str) -> bool {
+    let has = |kind| manifest.grants.iter().any(|grant| grant.kind == kind);
+    manifest
+        .job
+        .as_ref()
+        .is_some_and(|job| match job.isolation {
+            Isolation::ProfileOnly => true,
+            _ if path.starts_with("/dev/") => has(Kind::Device),
+            _ => path.starts_with('/') && (job.directory.is_some() || has(Kind::File)),
+        })
 }
 
 fn is_supervisor(name: &str) -> bool {

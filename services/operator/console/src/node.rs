@@ -259,7 +259,7 @@ pub(crate) async fn caps(console: &Console) -> Answer {
     let mut table = Vec::new();
     let rows = processes.iter().map(|process| {
         let service = services.iter().find(|service| service.pid == process.pid && !is_idle(process));
-        let manifest = policy.get(&process.name);
+        let manifest = policy.of_process(&process.name);
         let profile = manifest.and_then(|manifest| sandbox_profiles::profile(&manifest.profile));
         let allowed: Vec<&str> = profile.map(|profile| {
             let mut names: Vec<&str> = profile.allow.iter().map(|rule| rule.syscall).collect();

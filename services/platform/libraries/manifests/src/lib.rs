@@ -9,6 +9,7 @@
 
 mod endpoint;
 mod host_directory;
+mod job;
 mod manifest;
 mod outside;
 mod policy;
@@ -17,6 +18,7 @@ pub mod testing;
 
 pub use endpoint::Endpoint;
 pub use host_directory::HostDirectory;
+pub use job::{Isolation, Job, TASK_FILE};
 pub use manifest::{
     CONTAINER_PROFILE, Call, Diagnostic, Dial, Grant, Kind, Limits, Manifest, ManifestError,
     Placement, SCRIPT_PROFILE, Serve, first_container_id,

@@ -3,7 +3,7 @@
 
 mod rules;
 
-use crate::{Destination, Endpoint, Outside};
+use crate::{Destination, Endpoint, Job, Outside};
 use protocol::applications::VolumeSpec;
 use protocol::schedule::ZoneRule;
 use serde::Deserialize;
@@ -73,6 +73,9 @@ pub struct Manifest {
     /// `app-spawner` starts it alongside a server with a `volume`. For built-in manifests only.
     #[serde(default)]
     pub helper: bool,
+    /// It is started for one task, and exits with the result. For built-in manifests only.
+    #[serde(default)]
+    pub job: Option<Job>,
     /// The fields of its settings that the service applies while it runs. A change of any other
     /// field restarts it. For built-in manifests only.
     #[serde(default)]
@@ -222,7 +225,7 @@ pub enum Kind {
     Directory,
     /// A namespace that services join.
     Namespace,
-    /// A sealed memory file with keys that init has read.
+    /// A sealed memory file with keys that init has read, or the input or output of a job.
     File,
     /// A regular file of the node's data directory, opened by the supervisor for reading and
     /// writing: the storage of a process without a file system.
@@ -236,7 +239,7 @@ pub enum Kind {
     Netfilter,
     /// A UDP socket in the appliance's network namespace, created by init.
     Datagram,
-    /// A FUSE connection, opened by `app-spawner`.
+    /// A FUSE connection, opened by `app-spawner`, or the drive of a job.
     Device,
 }
 
@@ -404,7 +407,9 @@ impl Manifest {
 
     /// The offset of its uid from the node's first uid.
     pub fn user_number(&self) -> u32 {
-        self.user.map_or_else(|| self.rank.into(), u32::from)
+        // An operator's service can have any `user`, so jobs have a range of their own.
+        let first = self.job.as_ref().map_or(0, |_| 1 << u16::BITS);
+        first + self.user.map_or_else(|| self.rank.into(), u32::from)
     }
 
     /// The name of its volume service, if it is a replicated server.

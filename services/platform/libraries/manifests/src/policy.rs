@@ -52,6 +52,8 @@ pub const SERVICE_RANK_MIN: u8 = 4;
 #[derive(Debug, Clone)]
 pub struct Policy {
     manifests: BTreeMap<String, Manifest>,
+    /// Kept apart, because the bus does not know them, and a guest can have the same name.
+    jobs: BTreeMap<String, Manifest>,
     replaced: Vec<String>,
 }
 
@@ -62,6 +64,7 @@ impl Policy {
     ) -> Result<Self, ManifestError> {
         let mut policy = Self {
             manifests: BTreeMap::new(),
+            jobs: BTreeMap::new(),
             replaced: Vec::new(),
         };
         let (mut files, mut diagnostics) = (BTreeMap::new(), Vec::new());
@@ -73,6 +76,10 @@ impl Policy {
                     continue;
                 }
             };
+            if manifest.job.is_some() {
+                policy.jobs.insert(manifest.name.clone(), manifest);
+                continue;
+            }
             policy.replace_built_in(&manifest);
             policy.remove_template(&manifest);
             let found = policy.manifests.values();
@@ -309,7 +316,17 @@ impl Policy {
         self.manifests.get(service)
     }
 
-    /// All manifests in order of rank, then name.
+    /// The manifest of the service with this name or, if there is none, of the job.
+    pub fn of_process(&self, name: &str) -> Option<&Manifest> {
+        self.get(name).or_else(|| self.jobs.get(name))
+    }
+
+    /// The manifests of all jobs, by name.
+    pub fn jobs(&self) -> impl Iterator<Item = &Manifest> {
+        self.jobs.values()
+    }
+
+    /// All other manifests in order of rank, then name.
     pub fn all(&self) -> Vec<&Manifest> {
         let mut all: Vec<&Manifest> = self.manifests.values().collect();
         all.sort_by_key(|manifest| (manifest.rank, &manifest.name));

@@ -27,8 +27,9 @@ mod trace;
 
 pub use cgroup::{Cgroups, SWAP_LIMITS};
 pub use inspection::answer;
+pub use manifests::Isolation;
 pub use process::{STOP_TIMEOUT, SupervisedProcess};
 pub use reason::Reason;
 pub use running::{Event, is_readable};
 pub use sandbox::Sandbox;
-pub use spawner::{Isolation, Spawner, StartError, StartOptions};
+pub use spawner::{Spawner, StartError, StartOptions};

@@ -8,7 +8,7 @@ use crate::log_lines::LogLines;
 use crate::trace::Tracing;
 use protocol::Channel;
 use protocol::channel::{MessageError, ReceiveBuffer};
-use protocol::start::{HANG_TIMEOUT_MS, ProcessMessage, Start, SupervisorMessage};
+use protocol::start::{ProcessMessage, Start, SupervisorMessage};
 use protocol::text::os_error;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{RecvFlags, SendFlags};
@@ -20,8 +20,6 @@ use std::time::{Duration, Instant};
 
 /// A process that is not ready after this time is killed.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
-/// The hang timeout of a process with extra disks. Its system calls wait while hard disks spin up.
-const DISKS_HANG_TIMEOUT: Duration = Duration::from_secs(120);
 /// A process that reports a failure has this long to exit before it is killed.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of messages and trapped calls handled per process in one loop iteration, so
@@ -79,7 +77,7 @@ impl Running {
         start: Channel,
         log: OwnedFd,
         cgroup: Cgroup,
-        has_disks: bool,
+        hang_timeout: Duration,
     ) -> Self {
         let now = Instant::now();
         Self {
@@ -92,10 +90,7 @@ impl Running {
             ready: false,
             since: now,
             last_heartbeat: now,
-            hang_timeout: match has_disks {
-                true => DISKS_HANG_TIMEOUT,
-                false => Duration::from_millis(HANG_TIMEOUT_MS),
-            },
+            hang_timeout,
             exit_reason: None,
             kill_at: None,
             denied: BTreeSet::new(),

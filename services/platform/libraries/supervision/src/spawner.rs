@@ -3,16 +3,22 @@
 
 use crate::cgroup::{Cgroup, Cgroups};
 use crate::running::Running;
-use manifests::Manifest;
+use manifests::{Isolation, Manifest};
 use protocol::Channel;
 use protocol::channel::MessageError;
-use protocol::start::StartupGrants;
+use protocol::start::{HANG_TIMEOUT_MS, StartupGrants};
 use rustix::fs::{AtFlags, statat};
 use rustix::io::Errno;
 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
 use rustix::process::{Resource, getrlimit};
 use sandbox_profiles::{Child, Limits, Root, Spawn};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::time::Duration;
+
+/// The hang timeout of a process with extra disks. Its system calls wait while hard disks spin up.
+const DISKS_HANG_TIMEOUT: Duration = Duration::from_secs(120);
+/// A job sends no heartbeats. The process that has started it can set a shorter limit.
+const JOB_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// Room for a burst of log lines while the supervisor is busy; a smaller pipe works as well.
 const LOG_PIPE_BYTES: usize = 64 * 1024;
@@ -37,19 +43,6 @@ pub struct Spawner {
     /// A process runs as this user id plus its rank. 0 if the node runs unprivileged and cannot
     /// switch uids.
     pub first_user: u32,
-}
-
-/// How strongly a process is isolated from the host.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Isolation {
-    /// Its own namespaces and user, in the empty network namespace.
-    Full,
-    /// Like `Full`, but in the host's network namespace: for the bus, the only process that creates
-    /// sockets.
-    HostNetwork,
-    /// Keeps the host's root directory, user and network. For the orchestrator, which needs them to
-    /// isolate the services. Its seccomp profile still applies.
-    ProfileOnly,
 }
 
 /// The parameters for starting a process.
@@ -102,9 +95,18 @@ impl Spawner {
             limits.memory_mb += (protocol::disks::memory_bytes_per_disk(disk_count) >> 20) as u32;
             limits.processes += DISK_THREADS;
         }
-        let cgroup = self.cgroups.prepare(&manifest.name, &limits);
+        let (name, hang_timeout) = match (&manifest.job, disk_count) {
+            // No guest can have a dot in its name.
+            (Some(_), _) => (format!("job.{}", manifest.name), JOB_TIMEOUT),
+            (None, 0) => (
+                manifest.name.clone(),
+                Duration::from_millis(HANG_TIMEOUT_MS),
+            ),
+            (None, _) => (manifest.name.clone(), DISKS_HANG_TIMEOUT),
+        };
+        let cgroup = self.cgroups.prepare(&name, &limits);
         let child = self.confine(options, &cgroup, process_end.into_socket(), stderr.as_fd())?;
-        Ok(Running::new(child, start, log, cgroup, disk_count > 0))
+        Ok(Running::new(child, start, log, cgroup, hang_timeout))
     }
 
     /// Spawns the process in its sandbox, with a given cgroup, start channel and log.

@@ -165,6 +165,9 @@ impl Manifest {
         if self.helper && !self.is_built_in() {
             return Some("only a built-in service can be a `helper`".into());
         }
+        if self.job.is_some() && !self.is_built_in() {
+            return Some("only a built-in service can be a `job`".into());
+        }
         if self.host_root.is_some() && !self.is_built_in() {
             return Some("only a built-in service can have a `host_root`".into());
         }

@@ -1,7 +1,7 @@
 //! The graph of what each process can reach, for `caps --can`.
 
 use super::{BUS, ELSEWHERE, Policy, STRANGER};
-use crate::{Kind, Manifest, Outside, Serve};
+use crate::{Isolation, Kind, Manifest, Outside, Serve};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
@@ -35,10 +35,11 @@ impl Policy {
         if from == STRANGER {
             return self.public_steps();
         }
-        let Some(manifest) = self.get(from.strip_prefix(ELSEWHERE).unwrap_or(from)) else {
+        let Some(manifest) = self.of_process(from.strip_prefix(ELSEWHERE).unwrap_or(from)) else {
             return Vec::new();
         };
         let mut steps = self.call_steps(manifest, from);
+        steps.extend(self.job_steps(manifest, from));
         for dial in &manifest.dials {
             let kind = dial.kind.as_str();
             let to = match dial.kind {
@@ -121,6 +122,36 @@ impl Policy {
         steps
     }
 
+    /// The jobs that `manifest` starts, and what it is given if it is a job itself.
+    fn job_steps(&self, manifest: &Manifest, from: &str) -> Vec<(String, String)> {
+        let starts = |one: &&Manifest| {
+            let mut starters = one.job.iter().flat_map(|job| &job.started_by);
+            manifest.is_built_in() && starters.any(|name| *name == manifest.name)
+        };
+        let step = |Manifest { name, about, .. }: &Manifest| {
+            (name.clone(), format!("{from} starts {name}: {about}"))
+        };
+        let mut steps = Vec::from_iter(self.jobs().filter(starts).map(step));
+        let Some(job) = &manifest.job else {
+            return steps;
+        };
+        if let Some(name) = &job.directory {
+            let how = format!("{from} has the directory {name} as its whole file system");
+            steps.push((format!("directory:{name}"), how));
+        }
+        match job.isolation {
+            Isolation::Full => {}
+            Isolation::HostNetwork => {
+                steps.push(("network".into(), format!("{from} is in the host's network")));
+            }
+            Isolation::ProfileOnly => {
+                let how = format!("{from} has the host's user, files and devices");
+                steps.push(("host-directory:/".into(), how));
+            }
+        }
+        steps
+    }
+
     fn public_steps(&self) -> Vec<(String, String)> {
         let step = |(service, serve): (&str, &Serve)| {
             let (conversation, why) = (&serve.conversation, &serve.why);
@@ -138,10 +169,11 @@ impl Policy {
     /// A path through a service does not give `from` the descriptors of that service: it shows what
     /// `from` may cause by its calls. Without a path, `from` cannot affect `to` at all.
     pub fn can(&self, from: &str, to: &str) -> Reach {
-        if self.get(from).is_none() && from != STRANGER {
+        if self.of_process(from).is_none() && from != STRANGER {
             return Reach::Unknown(from.into());
         }
-        let mentioned = self.manifests.keys().any(|service| {
+        let mut names = self.manifests.keys().chain(self.jobs.keys());
+        let mentioned = names.any(|service| {
             service == to || self.steps(service).iter().any(|(reached, _)| reached == to)
         });
         if !mentioned {

@@ -1,0 +1,63 @@
+//! Jobs: a confined process does one typed task for a more privileged one, and exits.
+//!
+//! A job has a manifest with a `[job]` table, and a system-call profile. [`Job`] starts it, and the
+//! entry point of its role calls [`serve`]. The task and the result travel in a memory file, so
+//! neither side waits for the other to read. A job parses foreign bytes, so the process that has
+//! started it must not trust its result more than those bytes.
+#![forbid(unsafe_code)]
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
+mod job;
+mod task_file;
+
+pub use job::{Grants, Job, running};
+
+use manifests::TASK_FILE;
+use runtime::Given;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use supervision::Reason;
+use task_file::TaskFile;
+
+/// The input of a job. Like its output, it is encoded with postcard.
+pub trait Task: Serialize + DeserializeOwned {
+    /// The text of the job's manifest.
+    const MANIFEST: &'static str;
+    /// The result, including the errors of the task itself.
+    type Output: Serialize + DeserializeOwned;
+}
+
+/// Why a job has no result.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A built-in manifest is invalid.
+    #[error(transparent)]
+    Manifest(#[from] manifests::ManifestError),
+    /// The job would get something that its manifest does not declare.
+    #[error("the manifest of {0} does not declare {1}")]
+    Undeclared(String, String),
+    /// The process was not started.
+    #[error("{0} {1}")]
+    Start(String, supervision::StartError),
+    /// The process has crashed, or was killed.
+    #[error("{0} ended: {1}")]
+    Ended(String, Reason),
+    /// The task or the result is malformed or too large.
+    #[error("the task or the result of a job is invalid")]
+    Malformed,
+    /// A system call has failed.
+    #[error("job: {0}")]
+    System(#[from] std::io::Error),
+    /// The job did not get the descriptors that it needs.
+    #[error(transparent)]
+    Given(#[from] runtime::Error),
+}
+
+/// The body of a job's process, after it has taken its descriptors from `given`. `work` runs
+/// without the start-up calls of the profile.
+pub fn serve<T: Task>(mut given: Given, work: impl FnOnce(T) -> T::Output) -> Result<(), Error> {
+    let file = TaskFile::from(given.descriptor(TASK_FILE)?);
+    let supervisor = given.finish()?;
+    supervisor.ready("")?;
+    file.write(&work(file.read()?))
+}

@@ -1,0 +1,69 @@
+//! The memory file that holds a job's task, and later its result: a length, and the encoded value.
+
+use crate::Error;
+use rustix::fs::{MemfdFlags, memfd_create};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fs::File;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::FileExt;
+
+/// The largest task or result.
+const VALUE_BYTES_MAX: u64 = 8 << 20;
+
+pub(crate) struct TaskFile(File);
+
+impl TaskFile {
+    pub(crate) fn new() -> std::io::Result<Self> {
+        Ok(memfd_create(manifests::TASK_FILE, MemfdFlags::CLOEXEC)?.into())
+    }
+
+    pub(crate) fn write(&self, value: &impl Serialize) -> Result<(), Error> {
+        let bytes = postcard::to_stdvec(value).map_err(|_| Error::Malformed)?;
+        let length = (bytes.len() as u64).to_le_bytes();
+        Ok(self.0.write_all_at(&[&length[..], &bytes].concat(), 0)?)
+    }
+
+    pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        let mut header = [0; 8];
+        self.0.read_exact_at(&mut header, 0)?;
+        let length @ ..=VALUE_BYTES_MAX = u64::from_le_bytes(header) else {
+            return Err(Error::Malformed);
+        };
+        let mut bytes = vec![0; length as usize];
+        self.0.read_exact_at(&mut bytes, header.len() as u64)?;
+        postcard::from_bytes(&bytes).map_err(|_| Error::Malformed)
+    }
+}
+
+impl From<OwnedFd> for TaskFile {
+    fn from(file: OwnedFd) -> Self {
+        Self(file.into())
+    }
+}
+
+impl AsFd for TaskFile {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_result_replaces_a_long_task() {
+        let file = TaskFile::new().unwrap();
+        file.write(&"a long task").unwrap();
+        file.write(&"done").unwrap();
+        assert_eq!(file.read::<String>().unwrap(), "done");
+    }
+
+    #[test]
+    fn forged_length_allocates_nothing() {
+        let file = TaskFile::new().unwrap();
+        file.0.write_all_at(&[0xff; 8], 0).unwrap();
+        assert!(matches!(file.read::<u8>(), Err(Error::Malformed)));
+    }
+}
