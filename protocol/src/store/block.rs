@@ -484,7 +484,8 @@ pub struct Usage {
     /// Blocks that were acknowledged before all copies existed, and are still missing some.
     pub behind: u64,
     /// The placement version under which this node verified that all its blocks are fully
-    /// replicated. 0 if that has not happened since the store started.
+    /// replicated. 0 if that has not happened since the store started. During a move, copies may
+    /// still be missing on full nodes that the move does not need.
     pub settled: u64,
 }
 

@@ -258,13 +258,17 @@ pub enum PeersCall {
     },
 }
 
+/// The size in [`SpaceReport::paused`] of a replica that is paused in the middle of a snapshot. Only
+/// a discard frees the received rows, so the replica counts as larger than any shard.
+pub const UNFINISHED_SNAPSHOT_BYTES: u64 = u64::MAX;
+
 /// The state of a node's metadata disk.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpaceReport {
     /// The free space beyond the reserve. 0 if the disk is full.
     pub spare_bytes: u64,
     /// The shards for which the node accepts no entries, each with the estimated size of its
-    /// replica in bytes.
+    /// replica in bytes, or with [`UNFINISHED_SNAPSHOT_BYTES`].
     pub paused: Vec<(u16, u64)>,
     /// The shards whose rows the node has discarded.
     pub discarded: Vec<u16>,

@@ -8,7 +8,7 @@ use crate::proposer::Proposer;
 use futures_util::future::join_all;
 use metadata_raft::{Group, raft_id_of};
 use protocol::membership::{Member, MemberState};
-use protocol::peers::{PeersAnswer, PeersCall, SpaceReport};
+use protocol::peers::{PeersAnswer, PeersCall, SpaceReport, UNFINISHED_SNAPSHOT_BYTES};
 use protocol::release;
 use std::cell::{Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -124,9 +124,8 @@ impl NodeSpace {
         for group in self.proposer.groups() {
             self.update_pause(group, 0);
             if group.is_paused() {
-                // Only a discard frees the received rows, whatever the size of the shard.
                 let bytes = match group.has_unfinished_snapshot() {
-                    true => u64::MAX,
+                    true => UNFINISHED_SNAPSHOT_BYTES,
                     false => self.shard_bytes(group).await,
                 };
                 report.paused.push((group.number(), bytes));
