@@ -82,7 +82,7 @@ pub(crate) async fn answer(service: &Service, step: RecoveryStep) -> PeersAnswer
 }
 
 async fn stored_roster(service: &Service) -> Result<Roster, MetadataError> {
-    let roster = service.cluster.stored_roster().await;
+    let roster = service.cluster.stored_roster().await?;
     roster.ok_or_else(|| refused("this node belongs to no cluster"))
 }
 

@@ -178,7 +178,7 @@ impl Cluster {
             };
             if let Ok(PeersAnswer::Asked(answer)) = links.call(other, &ask, CATCH_UP_TIMEOUT).await
                 && let Ok(Reply::Roster(Some(roster))) = answer.result
-                && let Some(stored) = self.stored_roster().await
+                && let Ok(Some(stored)) = self.stored_roster().await
                 && may_replace(&stored, &roster)
             {
                 runtime::info!("received roster version {} from {other}", roster.version);
@@ -191,13 +191,14 @@ impl Cluster {
     async fn maintain(&self, known: &watch::Sender<Option<Roster>>) {
         let mut last_error = None;
         loop {
-            let stored = self.stored_roster().await;
-            // A node that is not admitted yet has no other node to ask.
-            if !self.is_founder && stored.is_none() {
-                self.wait_for_change().await;
-                continue;
+            match self.stored_roster().await {
+                Ok(stored) if self.is_founder || stored.is_some() => self.publish(known, stored),
+                // Membership is down, or this node is not admitted yet and has no other node to ask.
+                _ => {
+                    self.wait_for_change().await;
+                    continue;
+                }
             }
-            self.publish(known, stored);
             match self.update_own_entry().await {
                 Ok(true) => break,
                 // A joining node waits here until it has its replica.
@@ -280,12 +281,7 @@ impl Cluster {
     /// roster, the cluster ID is reused. If it has a multi-node roster, only this node has lost its
     /// metadata, so no second cluster is created.
     async fn founding_change(&self, node: NodeEntry) -> Result<ClusterChange, MetadataError> {
-        // `stored_roster` would return `None` for a failed call, too.
-        let answer = self.ask(&MembershipCall::Roster { newer_than: 0 }).await;
-        let Some(MembershipAnswer::Roster(stored)) = answer else {
-            return Err(unavailable("membership is not responding"));
-        };
-        let (cluster, version) = match stored {
+        let (cluster, version) = match self.stored_roster().await? {
             Some(roster) if roster.members().any(|one| one.key != self.key) => {
                 return Err(MetadataError::Unavailable(format!(
                     "this node is a member of cluster {} with {} nodes, but its metadata has no cluster; the data directory may be incomplete",
@@ -359,10 +355,10 @@ impl Cluster {
     }
 
     /// The roster that membership has stored.
-    pub(crate) async fn stored_roster(&self) -> Option<Roster> {
-        match self.ask(&MembershipCall::Roster { newer_than: 0 }).await? {
-            MembershipAnswer::Roster(roster) => roster,
-            _ => None,
+    pub(crate) async fn stored_roster(&self) -> Result<Option<Roster>, MetadataError> {
+        match self.ask(&MembershipCall::Roster { newer_than: 0 }).await {
+            Some(MembershipAnswer::Roster(roster)) => Ok(roster),
+            _ => Err(unavailable("membership is not responding")),
         }
     }
 
