@@ -247,19 +247,28 @@ impl Proposer {
 
     /// Timestamps a change and commits it to a shard that this node leads. After
     /// [`MetadataError::Unavailable`], the change may have taken effect.
-    pub(crate) async fn propose_locally(
+    pub(crate) fn propose_locally(
         &self,
         group: &Rc<Group>,
         change: impl Into<AnyChange>,
+    ) -> impl Future<Output = Result<Reply, Failure>> {
+        self.propose_locally_at(group, change.into(), None)
+    }
+
+    /// Like [`Self::propose_locally`], but with the timestamp `at_ms` if there is one.
+    pub(crate) async fn propose_locally_at(
+        &self,
+        group: &Rc<Group>,
+        mut change: AnyChange,
+        at_ms: Option<u64>,
     ) -> Result<Reply, Failure> {
-        let mut change = change.into();
         if let Some(bucket) = metadata_state::bucket_with_byte_quota(group.rows(), &change)?
             && self.all_support(release::V0_3)
         {
             Box::pin(self.count_uploads(group, bucket)).await?;
             change = change.counted();
         }
-        let at_ms = self.time_of(group, &change)?;
+        let at_ms = at_ms.map_or_else(|| self.time_of(group, &change), Ok)?;
         Ok(group.propose(Command { at_ms, change }).await??)
     }
 

@@ -2,8 +2,7 @@
 //! separate command, so that clients never wait for the whole bucket.
 
 use crate::proposer::{Failure, Proposer};
-use metadata_raft::Consensus;
-use metadata_state::{Allowance, AnyChange, Command};
+use metadata_state::{Allowance, AnyChange};
 use protocol::metadata::{BucketId, Reply};
 
 /// The maximum number of keys per call. Their commands share log syncs.
@@ -35,7 +34,7 @@ pub(crate) async fn revert(
             key,
         };
         let change = change.metered(allowance.clone());
-        async move { Ok::<_, Failure>(group.propose(Command { at_ms, change }).await??) }
+        proposer.propose_locally_at(group, change, Some(at_ms))
     });
     let replies = futures_util::future::try_join_all(reverted).await?;
     let changed = replies.iter().filter(|reply| **reply != Reply::Done);
