@@ -439,10 +439,10 @@ impl<D: Disk> Files<D> {
     }
 
     /// Counts the blocks of one partition for [`Tallies`](crate::tallies::Tallies). No other call
-    /// runs in between, so no change is missed.
+    /// runs in between, so no change is missed. Returns their ids.
     ///
     /// Fails if the directory cannot be read. The next start creates a missing directory.
-    pub(crate) fn count_partition(&self, partition: u8) -> Result<(), BlockError> {
+    pub(crate) fn count_partition(&self, partition: u8) -> Result<Vec<BlockId>, BlockError> {
         let ids = self.list_ids(partition)?;
         // The extra disk has logged the cause.
         let is_explained = self.shared.data_dir.take_stale(partition);
@@ -470,6 +470,6 @@ impl<D: Disk> Files<D> {
                 }
             }
         }
-        Ok(())
+        Ok(ids)
     }
 }

@@ -235,8 +235,7 @@ async fn scrub_step<D: Disk>(
     throttle: &impl Throttle,
 ) -> Result<u64, BlockError> {
     // A record with a damaged header is removed with its pack. The audit relies on this count.
-    store.files.count_partition(step)?;
-    let mut ids = store.files.list_ids(step)?;
+    let mut ids = store.files.count_partition(step)?;
     let data_dir = &store.shared.data_dir;
     ids.retain(|id| !matches!(data_dir.find_extra(id), Ok(Some(_))));
     let mut blocks = scrub_blocks(store, DATA_DIRECTORY, ids, checks, throttle).await?;
