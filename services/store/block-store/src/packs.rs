@@ -60,7 +60,27 @@ pub(crate) struct Pack<F> {
     key: PackKey,
     /// Size in pages.
     pages: Cell<u32>,
-    failed_reads: Cell<u64>,
+}
+
+/// The state that consecutive calls of [`Packs::find_record`] share.
+pub(crate) struct RecordSearch {
+    /// The number of headers that may still be examined.
+    pub(crate) budget: u32,
+    /// Whether an unreadable page was skipped. It may contain a record.
+    has_skipped: bool,
+}
+
+impl RecordSearch {
+    pub(crate) fn with_budget(budget: u32) -> Self {
+        Self {
+            budget,
+            has_skipped: false,
+        }
+    }
+
+    pub(crate) fn unlimited() -> Self {
+        Self::with_budget(u32::MAX)
+    }
 }
 
 /// One step of a walk through a pack.
@@ -149,7 +169,6 @@ impl<D: Disk> Packs<D> {
             file,
             key,
             pages: Cell::new(pages),
-            failed_reads: Cell::new(0),
         }))
     }
 
@@ -296,9 +315,9 @@ impl<D: Disk> Packs<D> {
         let Ok(pack) = self.pack(number).await else {
             return Ok(());
         };
-        let (mut budget, failed_before) = (EMPTY_CHECK_HEADERS_MAX, pack.failed_reads.get());
-        if let WalkStep::End = self.find_record(&pack, HEAD_PAGES, &mut budget).await?
-            && pack.failed_reads.get() == failed_before
+        let mut search = RecordSearch::with_budget(EMPTY_CHECK_HEADERS_MAX);
+        if let WalkStep::End = self.find_record(&pack, HEAD_PAGES, &mut search).await?
+            && !search.has_skipped
         {
             self.numbers.borrow_mut().remove(&number);
             self.cache.borrow_mut().packs.remove(&number);
@@ -310,21 +329,22 @@ impl<D: Disk> Packs<D> {
         Ok(())
     }
 
-    /// The first record at or after `page`. Each examined header decrements `budget`.
+    /// The first record at or after `page`.
     pub(crate) async fn find_record(
         &self,
         pack: &Pack<D::File>,
         page: u32,
-        budget: &mut u32,
+        search: &mut RecordSearch,
     ) -> Result<WalkStep, BlockError> {
         let mut page = page.max(HEAD_PAGES);
         let end = self.end_page(pack);
         while page < end {
-            if *budget == 0 {
+            if search.budget == 0 {
                 return Ok(WalkStep::Paused(page));
             }
-            *budget -= 1;
+            search.budget -= 1;
             let (read, bytes) = pack.read(page, HEADER_BYTES).await;
+            search.has_skipped |= read.is_err();
             if read.is_ok()
                 && let Some(header) = Header::decode(&bytes, &pack.key, pack.number, page)
             {
@@ -361,10 +381,7 @@ const SKIPPED_PAGES_MAX: u32 = 16;
 impl<F: DiskFile> Pack<F> {
     /// Reads at most `length` bytes from the start of `page`.
     async fn read(&self, page: u32, length: usize) -> (Result<(), Errno>, Vec<u8>) {
-        let (read, bytes) = self.file.read_at(Vec::new(), offset(page), length).await;
-        self.failed_reads
-            .update(|count| count + u64::from(read.is_err()));
-        (read, bytes)
+        self.file.read_at(Vec::new(), offset(page), length).await
     }
 
     /// Whether the record with this header is at `page`, and matches its id. Reports no damage.

@@ -353,7 +353,6 @@ impl<D: Disk> Packs<D> {
             file,
             key,
             pages: Cell::new(u32::try_from(bytes / PAGE_BYTES as u64).unwrap_or(0)),
-            failed_reads: Cell::new(0),
         })
     }
 

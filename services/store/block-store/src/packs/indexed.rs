@@ -12,7 +12,7 @@
 //! again if it is intact, and a sweep decides whether it is garbage.
 
 use super::walk::RecordWalk;
-use super::{Pack, Packs, WalkStep, offset};
+use super::{Pack, Packs, RecordSearch, WalkStep, offset};
 use crate::data_dir::PackKind;
 use crate::disk::Disk;
 use crate::index::{Index, Location, PackPosition};
@@ -365,9 +365,9 @@ impl<D: Disk> Packs<D> {
             Err(_) => return Ok(()),
         };
         let (mut page, mut has_restored) = (0, false);
-        let mut budget = u32::MAX;
+        let mut search = RecordSearch::unlimited();
         while let WalkStep::Record(found, header) =
-            self.find_record(&pack, page, &mut budget).await?
+            self.find_record(&pack, page, &mut search).await?
         {
             page = found + header.pages();
             let (id, length) = (header.id, header.length);

@@ -6,7 +6,7 @@
 //! synced and truncated before the newest one was created.
 
 use super::append::WritePosition;
-use super::{Pack, Packs, WalkStep, offset};
+use super::{Pack, Packs, RecordSearch, WalkStep, offset};
 use crate::data_dir::PackKind;
 use crate::disk::{Disk, DiskFile, SyncMode};
 use crate::index::Index;
@@ -74,9 +74,9 @@ impl<D: Disk> Packs<D> {
         pack.drop_page_cache();
         let mut records = Vec::new();
         let mut page = HEAD_PAGES;
-        let mut budget = u32::MAX;
+        let mut search = RecordSearch::unlimited();
         while let WalkStep::Record(found, header) =
-            self.find_record(&pack, page, &mut budget).await?
+            self.find_record(&pack, page, &mut search).await?
         {
             page = found + header.pages();
             records.push(Record {
@@ -89,11 +89,15 @@ impl<D: Disk> Packs<D> {
         let mut torn = Vec::new();
         let mut end = HEAD_PAGES;
         let mut gaps = Vec::new();
+        let mut has_read_error = search.has_skipped;
         for record in &records {
             let record_end = record.page + record.header.pages();
-            if is_in_last_group(record)
-                && pack.is_intact(record.page, &record.header).await == Ok(false)
-            {
+            let is_intact = match is_in_last_group(record) {
+                true => pack.is_intact(record.page, &record.header).await,
+                false => Ok(true),
+            };
+            has_read_error |= is_intact.is_err();
+            if is_intact == Ok(false) {
                 torn.push((record.page, record_end));
                 // Its gap is cleared with the next complete record, or with the tail.
                 continue;
@@ -109,7 +113,7 @@ impl<D: Disk> Packs<D> {
                 count(torn.len() as u64, "partly written block")
             );
         }
-        if pack.failed_reads.get() > 0 {
+        if has_read_error {
             // An unreadable page may belong to an acknowledged record, so the pack counts as full.
             runtime::error!(
                 "cannot read all of pack {:08x}; new blocks go to a new pack",

@@ -1,6 +1,6 @@
 //! Iterates over all records of all packs, in order. Slow, and meant for background work.
 
-use super::{Pack, Packs, WalkStep};
+use super::{Pack, Packs, RecordSearch, WalkStep};
 use crate::disk::Disk;
 use crate::index::PackPosition;
 use crate::pack_format::Header;
@@ -50,9 +50,9 @@ impl<D: Disk> Packs<D> {
     ) -> Result<Option<(u32, u32, Header)>, BlockError> {
         loop {
             if let Some((pack, page)) = &mut walk.current {
-                let (mut budget, failed_before) = (u32::MAX, pack.failed_reads.get());
-                let step = self.find_record(pack, *page, &mut budget).await?;
-                walk.has_skipped |= pack.failed_reads.get() != failed_before;
+                let mut search = RecordSearch::unlimited();
+                let step = self.find_record(pack, *page, &mut search).await?;
+                walk.has_skipped |= search.has_skipped;
                 if let WalkStep::Record(found, header) = step {
                     *page = found + header.pages();
                     return Ok(Some((pack.number, found, header)));

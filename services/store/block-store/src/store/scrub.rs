@@ -14,7 +14,7 @@ use super::scrub_schedule::Schedule;
 use crate::check::{CHUNK_BYTES, Checks, Throttle};
 use crate::data_dir::{DATA_DIRECTORY, DiskNumber};
 use crate::disk::{Disk, DiskFile};
-use crate::packs::{Packs, WalkStep};
+use crate::packs::{Packs, RecordSearch, WalkStep};
 use crate::store::Store;
 use futures_util::FutureExt;
 use protocol::block::{BlockError, BlockId, BlockLocation, BlockRef};
@@ -298,9 +298,9 @@ async fn scrub_pack<D: Disk>(
     let mut records = 0;
     let mut page = 0;
     loop {
-        let mut budget = u32::MAX;
+        let mut search = RecordSearch::unlimited();
         let WalkStep::Record(found, header) =
-            store.packs.find_record(&pack, page, &mut budget).await?
+            store.packs.find_record(&pack, page, &mut search).await?
         else {
             return Ok(records);
         };

@@ -17,7 +17,7 @@
 
 use crate::disk::Disk;
 use crate::limits::check_list;
-use crate::packs::WalkStep;
+use crate::packs::{RecordSearch, WalkStep};
 use crate::pins::{LocalId, SessionId};
 use crate::store::Store;
 use protocol::block::{
@@ -34,7 +34,7 @@ const FILES_PER_YIELD: usize = 32;
 struct Walk {
     session: SessionId,
     limit: usize,
-    budget: u32,
+    search: RecordSearch,
     found: Vec<BlockRef>,
     /// The last block that was examined.
     cursor: Option<BlockRef>,
@@ -42,7 +42,7 @@ struct Walk {
 
 impl Walk {
     fn is_done(&self) -> bool {
-        self.found.len() >= self.limit || self.budget == 0
+        self.found.len() >= self.limit || self.search.budget == 0
     }
 }
 
@@ -64,7 +64,7 @@ impl<D: Disk> Store<D> {
         let mut walk = Walk {
             session,
             limit,
-            budget: STEPS_MAX,
+            search: RecordSearch::with_budget(STEPS_MAX),
             found: Vec::new(),
             cursor: after,
         };
@@ -102,7 +102,7 @@ impl<D: Disk> Store<D> {
             if walk.is_done() {
                 return Ok(false);
             }
-            walk.budget -= 1;
+            walk.search.budget -= 1;
             let ids = self.files.list_ids(partition)?;
             tokio::task::yield_now().await;
             // Includes damaged blocks whose files are in quarantine. These are garbage as well once
@@ -154,7 +154,7 @@ impl<D: Disk> Store<D> {
                     }
                     match self
                         .packs
-                        .find_record(&pack, page, &mut walk.budget)
+                        .find_record(&pack, page, &mut walk.search)
                         .await?
                     {
                         WalkStep::End => break,
