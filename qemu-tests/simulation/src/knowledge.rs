@@ -7,7 +7,7 @@ use crate::node::Node;
 use crate::services::STORE_SERVICES;
 use crate::world::{now, world};
 use metadata_raft::raft_id_of;
-use metadata_raft::simulation::replica;
+use metadata_raft::simulation::{Replica, replica};
 use protocol::block::{BLOCK_BYTES_MAX, BlockId};
 use rustix::fs::{AtFlags, SeekFrom, seek, statat};
 use std::cell::{Cell, RefCell};
@@ -101,9 +101,7 @@ impl Knowledge {
             .filter(|node| self.is_running(node));
         let replicas =
             running.filter_map(|node| Some((node, replica(raft_id_of(&node.key), shard)?)));
-        let leaders = replicas.filter(|(_, replica)| replica.leads);
-        let latest = leaders.max_by_key(|(node, replica)| (replica.term, raft_id_of(&node.key)));
-        Some(latest?.0)
+        Some(latest_leader(replicas)?.0)
     }
 
     /// All faults so far, in the order in which they began.
@@ -280,4 +278,12 @@ fn read_record(path: &Path, pack: &File, at: u64) -> Option<StoredBlock> {
         offset,
         length,
     })
+}
+
+/// The latest leader among the replicas of a shard. Within a term, a higher ID succeeds a lower one.
+pub fn latest_leader<R: std::borrow::Borrow<Replica>>(
+    replicas: impl Iterator<Item = (&'static Node, R)>,
+) -> Option<(&'static Node, R)> {
+    let leaders = replicas.filter(|(_, replica)| replica.borrow().leads);
+    leaders.max_by_key(|(node, replica)| (replica.borrow().term, raft_id_of(&node.key)))
 }

@@ -1,5 +1,6 @@
 //! The state of all nodes, lines and replicas over time, read from the simulator's own objects.
 
+use crate::knowledge::latest_leader;
 use crate::node::Node;
 use crate::process::Process;
 use crate::world::{now, world};
@@ -158,10 +159,9 @@ impl Sample {
         applied.max().unwrap_or(0)
     }
 
-    /// The latest leader. Within a term, a higher ID succeeds a lower one. Its process may be dead.
+    /// The latest leader. Its process may be dead.
     pub(super) fn leader(&self, shard: usize) -> Option<(&'static Node, &Replica)> {
-        let leaders = self.replicas(shard).filter(|(_, replica)| replica.leads);
-        leaders.max_by_key(|(node, replica)| (replica.term, raft_id_of(&node.key)))
+        latest_leader(self.replicas(shard))
     }
 }
 

@@ -156,11 +156,16 @@ impl History {
         unreported: bool,
     ) {
         if unreported || !self.responding.is_subset(&responding) {
-            self.nodes
-                .values_mut()
-                .for_each(|node| node.valid_from = now);
+            self.invalidate_agreements(now);
         }
         self.responding = responding;
+    }
+
+    /// Makes all nodes' agreements from before `now` invalid.
+    fn invalidate_agreements(&mut self, now: Instant) {
+        for node in self.nodes.values_mut() {
+            node.valid_from = now;
+        }
     }
 
     /// Compares all holders. `current_replicas`, if known, lists each partition's nodes without
@@ -271,9 +276,7 @@ impl History {
         let is_suspect =
             |node: &Node| (0..PARTITIONS).any(|one| node.may_have_lost_blocks(now, one));
         if has_returned && self.nodes.values().any(is_suspect) {
-            self.nodes
-                .values_mut()
-                .for_each(|node| node.valid_from = now);
+            self.invalidate_agreements(now);
         }
     }
 
