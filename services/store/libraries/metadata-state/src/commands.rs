@@ -104,7 +104,15 @@ pub fn is_scanning_change(change: &AnyChange) -> bool {
 fn change<R: Rows>(changes: &mut Changes<'_, R>, change: &AnyChange) -> Result<Outcome, Error> {
     match change {
         AnyChange::Client(change) => apply_client_change(changes, change),
-        AnyChange::Expire { bucket, key, what } => lifecycle::expire(changes, *bucket, key, *what),
+        AnyChange::Expire { bucket, key, what } => {
+            lifecycle::expire(changes, *bucket, key, *what, &[])
+        }
+        AnyChange::ExpireTagged {
+            bucket,
+            key,
+            what,
+            tags,
+        } => lifecycle::expire(changes, *bucket, key, *what, tags),
         AnyChange::RegisterBucket {
             id,
             name,

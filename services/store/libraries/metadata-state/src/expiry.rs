@@ -63,6 +63,12 @@ pub fn expiry_time_of<R: Rows>(
             bucket,
             key,
             what: Expired::Noncurrent { order },
+        }
+        | AnyChange::ExpireTagged {
+            bucket,
+            key,
+            what: Expired::Noncurrent { order },
+            ..
         } => (bucket, key, Some(VersionId::Number(*order))),
         AnyChange::Client(
             Change::DeleteObject {

@@ -229,6 +229,13 @@ pub enum AnyChange {
         key: String,
         allowance: Allowance,
     },
+    /// As [`AnyChange::Expire`], if the version still has all of these tags. Since release 0.4.
+    ExpireTagged {
+        bucket: BucketId,
+        key: String,
+        what: Expired,
+        tags: Vec<(String, String)>,
+    },
 }
 
 impl AnyChange {
@@ -241,6 +248,7 @@ impl AnyChange {
             | Self::Counted { change, .. }
             | Self::Metered { change, .. } => change.bucket(),
             Self::Expire { bucket, .. }
+            | Self::ExpireTagged { bucket, .. }
             | Self::PutVersioning { bucket, .. }
             | Self::Revert { bucket, .. }
             | Self::MeteredRevert { bucket, .. } => Some(*bucket),
@@ -268,6 +276,7 @@ impl AnyChange {
     pub fn format(&self) -> u32 {
         match self {
             Self::Client(Change::RestoreKmsKey(_) | Change::StartJournal { .. })
+            | Self::ExpireTagged { .. }
             | Self::Cluster(ClusterChange::AdmitAndPrune { .. })
             | Self::Users {
                 change: UserChange::RestoreGroup { .. },

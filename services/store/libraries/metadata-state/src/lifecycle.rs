@@ -54,6 +54,8 @@ pub enum ExpiredItem {
         key: String,
         /// Its state at the time of the scan.
         what: Expired,
+        /// The tags that the rule requires.
+        tags: Vec<(String, String)>,
     },
     /// An upload in progress.
     Upload {
@@ -65,10 +67,18 @@ pub enum ExpiredItem {
 }
 
 impl ExpiredItem {
-    /// The change that removes it.
-    pub fn removal(self, bucket: BucketId) -> AnyChange {
+    /// The change that removes it. `checks_tags` requires that all members run release 0.4.
+    pub fn removal(self, bucket: BucketId, checks_tags: bool) -> AnyChange {
         match self {
-            Self::Version { key, what } => AnyChange::Expire { bucket, key, what },
+            Self::Version { key, what, tags } if checks_tags && !tags.is_empty() => {
+                AnyChange::ExpireTagged {
+                    bucket,
+                    key,
+                    what,
+                    tags,
+                }
+            }
+            Self::Version { key, what, .. } => AnyChange::Expire { bucket, key, what },
             Self::Upload { key, upload } => AnyChange::Client(Change::AbortUpload {
                 bucket,
                 key,
@@ -234,12 +244,22 @@ impl<R: Rows> Scanner<'_, R> {
         self.rules.iter().any(|rule| predicate(rule))
     }
 
+    /// The tags that a matching rule requires, as few as possible. `None` if no rule matches.
+    fn required_tags(
+        &self,
+        matches: impl Fn(&LifecycleRule) -> bool,
+    ) -> Option<Vec<(String, String)>> {
+        let rules = self.rules.iter().filter(|rule| matches(rule));
+        let rule = rules.min_by_key(|rule| rule.filter.tags.len())?;
+        Some(rule.filter.tags.clone())
+    }
+
     fn is_older(&self, stamp_ms: u64, days: u32) -> bool {
         self.time.now_ms >= expiry_ms(self.time.corrected(stamp_ms), days)
     }
 
-    fn add_due(&mut self, key: String, what: Expired) {
-        self.page.due.push(ExpiredItem::Version { key, what });
+    fn add_due(&mut self, key: String, what: Expired, tags: Vec<(String, String)>) {
+        self.page.due.push(ExpiredItem::Version { key, what, tags });
     }
 
     fn object(&mut self, row: &[u8], value: &[u8]) -> Result<(), Error> {
@@ -249,7 +269,7 @@ impl<R: Rows> Scanner<'_, R> {
             return Ok(());
         }
         let head: ObjectHead = rows::decode(value, "object")?;
-        let is_due = self.any(|rule| {
+        let tags = self.required_tags(|rule| {
             applies_to_object(rule, key, &head)
                 && match rule.expiration {
                     Some(Expiration::Days(days)) => self.is_older(head.modified_ms, days),
@@ -257,9 +277,13 @@ impl<R: Rows> Scanner<'_, R> {
                     Some(Expiration::DeleteMarker) | None => false,
                 }
         });
-        if is_due {
+        if let Some(tags) = tags {
             let (order, modified_ms) = (head.version.order, head.modified_ms);
-            self.add_due(key.to_owned(), Expired::Current { order, modified_ms });
+            self.add_due(
+                key.to_owned(),
+                Expired::Current { order, modified_ms },
+                tags,
+            );
         }
         Ok(())
     }
@@ -290,13 +314,13 @@ impl<R: Rows> Scanner<'_, R> {
             None => {
                 let is_only = is_only_version(self.rows, self.bucket, &key, order)?;
                 if is_only && self.marker_is_due(&key, modified_ms) {
-                    self.add_due(key, Expired::Marker { order });
+                    self.add_due(key, Expired::Marker { order }, Vec::new());
                 }
             }
             Some(newer_ms) => {
                 let rank = newer.noncurrent;
                 newer.noncurrent += 1;
-                let is_due = self.any(|rule| {
+                let tags = self.required_tags(|rule| {
                     let applies = match &older {
                         OlderVersion::Object(head) => applies_to_object(rule, &key, head),
                         OlderVersion::Marker { .. } => applies_to_marker(rule, &key),
@@ -307,8 +331,8 @@ impl<R: Rows> Scanner<'_, R> {
                                 && self.is_older(newer_ms, noncurrent.days)
                         })
                 });
-                if is_due {
-                    self.add_due(key, Expired::Noncurrent { order });
+                if let Some(tags) = tags {
+                    self.add_due(key, Expired::Noncurrent { order }, tags);
                 }
             }
         }
@@ -393,13 +417,14 @@ fn is_only_version<R: Rows>(
     Ok(found && !others)
 }
 
-/// Removes an expired version if it has not changed since it was found. Uses the same function as
-/// every deletion, so versioning and protection apply.
+/// Removes an expired version if it has not changed since it was found, and still has `tags`. Uses
+/// the same function as every deletion, so versioning and protection apply.
 pub(super) fn expire<R: Rows>(
     changes: &mut Changes<'_, R>,
     bucket: BucketId,
     key: &str,
     what: Expired,
+    tags: &[(String, String)],
 ) -> Result<Outcome, Error> {
     let rows = changes.rows;
     // The history of a key is incomplete during an import, and the next import pass would copy an
@@ -408,9 +433,11 @@ pub(super) fn expire<R: Rows>(
         return Ok(Ok(Reply::Done));
     }
     let current = objects::head(rows, bucket, key)?;
+    let has_tags = |head: &ObjectHead| tags.iter().all(|tag| head.attributes.tags.contains(tag));
     let version = match what {
         Expired::Current { order, modified_ms } => {
             let is_unchanged = current
+                .filter(has_tags)
                 .is_some_and(|one| one.version.order == order && one.modified_ms == modified_ms);
             is_unchanged.then_some(None)
         }
@@ -424,6 +451,10 @@ pub(super) fn expire<R: Rows>(
                     .is_none_or(|newest| newest.version().order != order);
             older
                 .filter(|_| has_newer)
+                .filter(|older| match older {
+                    OlderVersion::Object(head) => has_tags(head),
+                    OlderVersion::Marker { .. } => true,
+                })
                 .map(|older| Some(older.version().id()))
         }
         Expired::Marker { order } => {

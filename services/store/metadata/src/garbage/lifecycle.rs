@@ -17,6 +17,7 @@ use futures_util::StreamExt;
 use metadata_state::{Cursor, ExpiredItem, LifecyclePage};
 use protocol::bucket_settings::Lifecycle;
 use protocol::metadata::{BucketId, MetadataError, Reply};
+use protocol::release;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -252,8 +253,12 @@ impl Worker {
         expired: Vec<ExpiredItem>,
     ) -> Result<u64, MetadataError> {
         let shard = self.proposer.shard(bucket);
+        let checks_tags = self.proposer.all_support(release::V0_4);
         let mut removals = futures_util::stream::iter(expired)
-            .map(|expired| self.proposer.propose(shard, expired.removal(bucket)))
+            .map(|expired| {
+                self.proposer
+                    .propose(shard, expired.removal(bucket, checks_tags))
+            })
             .buffer_unordered(REMOVALS_MAX);
         let mut removed = 0;
         while let Some(outcome) = removals.next().await {

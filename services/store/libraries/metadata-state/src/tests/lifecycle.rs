@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use protocol::bucket_settings::{
     Expiration, Lifecycle, LifecycleFilter, LifecycleRule, NoncurrentExpiration,
 };
-use protocol::metadata::{Retention, RetentionMode, VersionEntry};
+use protocol::metadata::{AttributeChange, Retention, RetentionMode, VersionEntry};
 
 const DAY: u64 = 24 * 60 * 60 * 1_000;
 
@@ -57,7 +57,7 @@ fn due_keys(store: &MemoryStore, lifecycle: &Lifecycle, now_ms: u64) -> Vec<Stri
 fn pass(store: &mut MemoryStore, lifecycle: &Lifecycle, now_ms: u64) {
     for due in due(store, lifecycle, now_ms, 100) {
         // The removal of protected versions is refused.
-        let _ = run_at(store, now_ms, due.removal(BUCKET));
+        let _ = run_at(store, now_ms, due.removal(BUCKET, true));
     }
 }
 
@@ -149,12 +149,59 @@ fn object_that_was_rewritten_since_the_search_is_kept() {
     put_at(&mut store, 0, "k", 1);
     let found = due(&store, &rule(days(1)), 9 * DAY, 10);
     put_at(&mut store, 9 * DAY, "k", 2);
-    let [ExpiredItem::Version { key, what }] = found.as_slice() else {
+    let [ExpiredItem::Version { key, what, .. }] = found.as_slice() else {
         panic!("{found:?}");
     };
     let (bucket, key, what) = (BUCKET, key.clone(), *what);
     run_at(&mut store, 9 * DAY, AnyChange::Expire { bucket, key, what }).unwrap();
     assert!(get(&store, "k").is_ok());
+}
+
+#[test]
+fn version_that_lost_its_tag_since_the_search_is_kept() {
+    let tag = |name: &str| (name.to_owned(), "yes".to_owned());
+    let lifecycle = rule(LifecycleRule {
+        filter: LifecycleFilter {
+            tags: vec![tag("old")],
+            ..LifecycleFilter::default()
+        },
+        noncurrent: Some(NoncurrentExpiration {
+            days: 1,
+            keep: None,
+        }),
+        ..days(1)
+    });
+    let set_tags = |store: &mut MemoryStore, names: &[&str]| {
+        for entry in versions(store) {
+            let VersionEntry::Object { version, .. } = entry else {
+                panic!("{entry:?}")
+            };
+            let change = Change::ChangeAttributes {
+                bucket: BUCKET,
+                key: "k".into(),
+                version: Some(version),
+                change: AttributeChange::Tags(names.iter().copied().map(tag).collect()),
+            };
+            run(store, change).unwrap();
+        }
+    };
+    for (new_tags, is_kept) in [(&["other"][..], true), (&["other", "old"], false)] {
+        let mut store = store_with_bucket();
+        set_versioning(&mut store, Versioning::Enabled);
+        put_at(&mut store, 0, "k", 1);
+        put_at(&mut store, DAY, "k", 2);
+        set_tags(&mut store, &["old"]);
+        let found = due(&store, &lifecycle, 9 * DAY, 10);
+        assert_eq!(found.len(), 2, "the current and the noncurrent version");
+        set_tags(&mut store, new_tags);
+        for item in found {
+            assert_eq!(item.clone().removal(BUCKET, false).format(), crate::FORMAT);
+            let (before, removal) = (versions(&store), item.removal(BUCKET, true));
+            run_at(&mut store, 9 * DAY, removal.clone()).unwrap();
+            assert_eq!(versions(&store) == before, is_kept, "{removal:?}");
+            assert_eq!(removal.format(), crate::FORMAT_0_4);
+        }
+    }
 }
 
 #[test]
@@ -230,7 +277,7 @@ fn marker_expires_only_as_the_only_version() {
     put_at(&mut store, DAY, "alone", 1);
     let before = versions(&store).len();
     for due in found {
-        let ExpiredItem::Version { key, what } = due else {
+        let ExpiredItem::Version { key, what, .. } = due else {
             panic!()
         };
         let bucket = BUCKET;
