@@ -17,7 +17,7 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio::time::Instant;
 
 /// The timeout for finding a shard's leader.
@@ -98,6 +98,8 @@ pub(crate) struct Proposer {
     leader_hints: RefCell<HashMap<u16, String>>,
     /// The round-robin index of the next peer to ask when no leader is known.
     next_peer: Cell<usize>,
+    /// See [`Self::reserve_bucket_id`].
+    bucket_opening: Mutex<()>,
 }
 
 impl Proposer {
@@ -114,6 +116,7 @@ impl Proposer {
             peer_links,
             leader_hints: RefCell::default(),
             next_peer: Cell::new(0),
+            bucket_opening: Mutex::new(()),
         }
     }
 
@@ -268,8 +271,37 @@ impl Proposer {
             Box::pin(self.count_uploads(group, bucket)).await?;
             change = change.counted();
         }
+        let _reservation = match change {
+            // A leader of release 0.3 expects to reuse the ID of an interrupted creation.
+            AnyChange::OpenBucket { id, .. }
+                if !self.is_alone() && self.all_support(release::V0_4) =>
+            {
+                Some(Box::pin(self.reserve_bucket_id(group, id)).await?)
+            }
+            _ => None,
+        };
         let at_ms = at_ms.map_or_else(|| self.time_of(group, &change), Ok)?;
         Ok(group.propose(Command { at_ms, change }).await??)
+    }
+
+    /// Fails with [`MetadataError::BucketExists`] if the shard has a bucket with this ID. Otherwise
+    /// this node opens no other bucket until the guard is dropped.
+    ///
+    /// [`AnyChange::OpenBucket`] resets an empty bucket, and the request of a former leader of shard 0
+    /// can arrive after its successor has used the ID.
+    async fn reserve_bucket_id(
+        &self,
+        group: &Rc<Group>,
+        id: BucketId,
+    ) -> Result<MutexGuard<'_, ()>, Failure> {
+        let guard = self.bucket_opening.lock().await;
+        match metadata_state::bucket_name(self.read(group).await?, id)? {
+            Some(_) => Err(MetadataError::BucketExists {
+                owner: String::new(),
+            }
+            .into()),
+            None => Ok(guard),
+        }
     }
 
     /// Makes the shard recount the bucket's in-progress uploads, unless its count is up to date.

@@ -17,7 +17,8 @@
 //!
 //! The leader of shard 0 takes all these steps, and can change shard 0 only while it leads. So a
 //! former leader can neither add nor remove a name, even if the new leader has reused the bucket's
-//! ID.
+//! ID. Nor can it open that bucket again, because the leader of the bucket's shard refuses an ID that
+//! is in use.
 
 mod recovery;
 
@@ -51,6 +52,8 @@ pub(crate) struct Buckets {
     lock: Mutex<()>,
     /// When a step last failed, or another node last led shard 0.
     interrupted_at: Cell<Instant>,
+    /// Keeps a series of failed creations from trying the same IDs again.
+    next_id_min: Cell<u64>,
 }
 
 impl Buckets {
@@ -59,6 +62,7 @@ impl Buckets {
             proposer,
             lock: Mutex::new(()),
             interrupted_at: Cell::new(Instant::now()),
+            next_id_min: Cell::new(0),
         }
     }
 
@@ -86,13 +90,7 @@ impl Buckets {
             let charged = source.as_ref().map_or(&owner, |source| &source.owner);
             self.next_id(registry, charged).map_err(unavailable)?
         };
-        let group = self.proposer.shard(id);
-        let open = AnyChange::OpenBucket {
-            id,
-            name: name.clone(),
-            locked,
-        };
-        self.commit(group, open).await?;
+        let id = self.open(id, &name, locked).await?;
         let register = AnyChange::RegisterBucket {
             id,
             name,
@@ -105,14 +103,41 @@ impl Buckets {
             // Registration failed, so remove the bucket. If that fails, the repair does it. In a
             // cluster, only the repair may remove it, because another leader may have reused the
             // ID.
-            self.remove(group, id).await?;
+            self.remove(self.proposer.shard(id), id).await?;
         }
         registered
+    }
+
+    /// Opens a bucket in the shard of `id`, and returns its ID. That is a later one if a failed
+    /// creation has left a bucket there.
+    async fn open(
+        &self,
+        mut id: BucketId,
+        name: &str,
+        locked: bool,
+    ) -> Result<BucketId, MetadataError> {
+        let group = self.proposer.shard(id);
+        loop {
+            let name = name.to_owned();
+            let open = AnyChange::OpenBucket { id, name, locked };
+            match self.commit(group, open).await {
+                Err(MetadataError::BucketExists { .. }) => {
+                    self.interrupted_at.set(Instant::now());
+                    id.0 += 1;
+                    while self.proposer.shard(id).number() != group.number() {
+                        id.0 += 1;
+                    }
+                    self.next_id_min.set(id.0);
+                }
+                outcome => return outcome.map(|_| id),
+            }
+        }
     }
 
     /// The ID of a new bucket: the next one in a suitable shard. The IDs in between stay unused.
     fn next_id(&self, registry: &Shard, owner: &str) -> Result<BucketId, metadata_state::Error> {
         let mut id = metadata_state::next_bucket(registry)?;
+        id.0 = id.0.max(self.next_id_min.get());
         let owned = user_of_id(owner).map(|user| metadata_state::owned_buckets(registry, user));
         let owned = owned.transpose()?.unwrap_or_default();
         let oldest = owned.into_iter().map(|(_, id)| id).min();

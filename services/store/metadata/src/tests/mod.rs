@@ -12,6 +12,7 @@
     reason = "tests: a panic is the failure"
 )]
 
+mod bucket_creation;
 mod catch_up;
 mod clock;
 mod disk_rollback;

@@ -1,0 +1,52 @@
+//! The first step of a bucket's creation, when it comes from a former leader.
+
+use super::*;
+use metadata_state::{AnyChange, Outcome};
+use protocol::metadata::Versioning;
+
+async fn open_late(world: &World, node: &str, id: BucketId) -> Outcome {
+    let (name, locked) = ("late".into(), false);
+    let open = AnyChange::OpenBucket { id, name, locked };
+    let node = world.node(node);
+    let proposer = node.parts.service.proposer.clone();
+    let outcome = async move { proposer.propose(proposer.shard(id), open).await };
+    node.set.spawn_local(outcome).await.unwrap()
+}
+
+/// The name of a bucket in its own shard, and whether it has versions.
+fn stored_bucket(world: &World, id: BucketId) -> (String, bool) {
+    let leader = world.node(&world.leader(world.shard_of(id)).unwrap());
+    let rows = leader.parts.service.proposer.shard(id).rows();
+    let mut all = Vec::new();
+    metadata_state::buckets_in_shard(rows, |bucket| all.push(bucket)).unwrap();
+    let bucket = all.into_iter().find(|bucket| bucket.id == id).unwrap();
+    (bucket.name, bucket.versioned)
+}
+
+#[test]
+fn late_opening_does_not_reset_an_empty_bucket() {
+    World::run(43, 2, |world| async move {
+        world.create_cluster(3).await;
+        let id = world.bucket("n1", "photos").await;
+        let (name, versioning) = ("photos".into(), Versioning::Enabled);
+        let enable = Operation::PutVersioning { name, versioning };
+        world.call("n1", enable).await.unwrap();
+        for node in world.names() {
+            let outcome = open_late(&world, &node, id).await;
+            assert_eq!(stored_bucket(&world, id), ("photos".into(), true));
+            assert!(outcome.is_err());
+        }
+    });
+}
+
+#[test]
+fn creation_skips_the_id_of_an_interrupted_one() {
+    World::run(44, 2, |world| async move {
+        world.create_cluster(3).await;
+        let taken = BucketId(world.bucket("n1", "first").await.0 + 1);
+        open_late(&world, "n2", taken).await.unwrap();
+        let id = world.bucket("n1", "second").await;
+        assert!(id > taken && world.shard_of(id) == world.shard_of(taken));
+        assert_eq!(stored_bucket(&world, id), ("second".into(), false));
+    });
+}
