@@ -5,7 +5,9 @@ import re
 import shutil
 import subprocess
 
-from cluster import Cluster
+import pytest
+
+from cluster import SHARDS, Cluster
 from home import START_TIMEOUT, DidNotStart, Home, wait_until
 from samples import bytes_of, keys_of
 
@@ -84,3 +86,40 @@ def test_damaged_log_is_repaired_from_other_nodes():
         wait_until(lambda: restarted.run_json("status")["cluster"]["done"], START_TIMEOUT * 2, "it has caught up")
         cluster[2].kill_tree()
         assert stored_numbers(restarted) == set(range(OBJECTS))
+
+
+@pytest.mark.parametrize("are_tables_lost", [False, True])
+def test_only_voter_stops_until_the_loss_is_accepted(are_tables_lost):
+    buckets = [f"bucket-{number}" for number in range(SHARDS)]
+    with Cluster.of(2, copies=1) as cluster:
+        damaged, other = cluster
+        for bucket in buckets:
+            other.s3.create_bucket(Bucket=bucket)
+        for number in range(10):
+            for bucket in buckets:
+                other.s3.put_object(Bucket=bucket, Key=str(number), Body=bytes_of(4_000, number))
+        damaged.kill_tree()
+        for path in (damaged.data / "metadata/log").glob("0*"):
+            zero_page(path)
+        if are_tables_lost:
+            shutil.rmtree(damaged.data / "metadata/db")
+        damaged.run(await_ready=False)
+        wait_until(lambda: "metadata ended: failed" in damaged.log(), START_TIMEOUT, "metadata refuses to start")
+        assert "is the only voter of" in damaged.log() and "--accept-loss" in damaged.log()
+        damaged.kill_tree()
+
+        damaged.arguments.append("--accept-loss")
+        cluster.restart(0)
+        damaged.arguments.remove("--accept-loss")
+        wait_until(lambda: "recovery: complete" in damaged.log(), START_TIMEOUT * 2, "the shards have leaders")
+        for bucket in buckets:
+            damaged.s3.put_object(Bucket=bucket, Key="new", Body=b"new")
+
+        # The other node must not take the shorter log for an old disk.
+        assert damaged.stop() == 0
+        cluster.restart(0)
+        wait_until(lambda: other.run_json("status")["cluster"]["done"], START_TIMEOUT * 2, "all shards are in place")
+        for home in cluster:
+            listings = [set(keys_of(home.s3.list_objects_v2(Bucket=bucket))) for bucket in buckets]
+            assert all("new" in keys and (are_tables_lost or "0" in keys) for keys in listings), listings
+            assert max(map(len, listings)) == 11, "the other node has a complete replica of shard 0"

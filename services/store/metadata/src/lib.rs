@@ -299,6 +299,7 @@ impl Parts {
             };
             service.cluster.follow_gossip(observe).await;
         });
+        self.spawn(async |service| cluster::recovery::accepted_loss::run(&service).await);
         self.spawn(async |service| service.block_layout.run().await);
         self.spawn(async |service| service.service_schedule.run().await);
         self.spawn(async |service| service.service_schedule.app_spawner.connect().await);

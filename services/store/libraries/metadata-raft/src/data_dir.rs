@@ -3,6 +3,7 @@
 //! | name | contents |
 //! |---|---|
 //! | `memory` | state that survives the loss of the other files ([`Superblock`]) |
+//! | `only-voter.N` | empty; exists while this node is the only voter of shard N in a cluster |
 //! | `log/` | the log of all shards (`raft_log`) |
 //! | `db/` | the tables ([`Tables`]) |
 //! | `db-new/` | exists only while the tables are created or removed |
@@ -112,14 +113,18 @@ impl DataDir {
             Some(damage) => Err(Error::Lost(damage)),
             None => self.open_current_format(contents.needs_verification),
         };
-        match opened {
-            Ok(opened) => {
-                superblock.change(|contents| contents.needs_verification = false)?;
-                Ok(opened)
+        let opened = match opened {
+            Err(error) if error.is_damage() => repair::repair(self, superblock, config, &error)?,
+            opened => opened?,
+        };
+        superblock.change(|contents| {
+            (contents.damage, contents.needs_verification) = (None, false);
+            // Even if it was not needed: a token that stays in node.toml must not accept a later loss.
+            if !config.accept_loss_token.is_empty() {
+                contents.accepted_loss.clone_from(&config.accept_loss_token);
             }
-            Err(error) if error.is_damage() => repair::repair(self, superblock, config, &error),
-            Err(error) => Err(error),
-        }
+        })?;
+        Ok(opened)
     }
 
     /// Opens a directory of the current format.
@@ -137,6 +142,25 @@ impl DataDir {
             }
         }
         Ok(OpenFiles { log, tables })
+    }
+
+    /// Whether this node was the only voter of a shard when it last ran in a cluster.
+    pub(super) fn is_only_voter(&self, shard: u16) -> Result<bool, Error> {
+        Ok(self.only_voter_path(shard).try_exists()?)
+    }
+
+    /// Writes nothing if the value stays the same. Durable on return.
+    pub(super) fn set_only_voter(&self, shard: u16, is_only_voter: bool) -> Result<(), Error> {
+        match (self.is_only_voter(shard)?, is_only_voter) {
+            (false, true) => drop(fs::File::create(self.only_voter_path(shard))?),
+            (true, false) => fs::remove_file(self.only_voter_path(shard))?,
+            _ => return Ok(()),
+        }
+        self.sync()
+    }
+
+    fn only_voter_path(&self, shard: u16) -> PathBuf {
+        self.path.join(format!("only-voter.{shard}"))
     }
 
     pub(super) fn has_log(&self) -> Result<bool, Error> {

@@ -28,6 +28,7 @@ mod members;
 mod merger;
 mod migration;
 mod network;
+mod only_voter;
 mod overlay;
 mod patch;
 mod peer_links;

@@ -7,6 +7,7 @@
 use super::gate::PromiseState;
 use super::group::{Group, raft_error};
 use super::marks::Mark;
+use super::repair::LOSS_ACCEPTED;
 use super::types::{Entry, LogId, Peer, Vote};
 use crate::Error;
 use openraft::entry::RaftEntry;
@@ -21,6 +22,21 @@ const READ_BYTES_MAX: usize = 1 << 20;
 const SEARCHED_ENTRIES_MAX: u64 = 256;
 
 impl Group {
+    /// Whether this node has lost entries as the only voter, and the operator has allowed a recovery.
+    pub fn is_loss_accepted(&self) -> bool {
+        self.loss_reason().as_deref() == Some(LOSS_ACCEPTED)
+    }
+
+    /// Ends that permission after the recovery. If the shard continues on another node, this one
+    /// rejoins as after any other loss. Durable on return.
+    pub fn end_accepted_loss(&self) -> Result<(), Error> {
+        if !self.is_loss_accepted() {
+            return Ok(());
+        }
+        self.superblock
+            .set_shards_lost([self.number()], "its metadata was damaged")
+    }
+
     /// Describes this node's replica. A discarded one has no voters.
     pub async fn replica(&self) -> Result<Replica, Error> {
         let members = self.raft.with_raft_state(|state| {

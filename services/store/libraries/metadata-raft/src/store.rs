@@ -4,7 +4,7 @@ use super::data_dir::{DataDir, NodeConfig};
 use super::disk::Disk;
 use super::group::Group;
 use super::queue::Record;
-use super::{heartbeats, hung_disk, retention, transfer};
+use super::{heartbeats, hung_disk, only_voter, retention, transfer};
 use crate::Error;
 use crate::peer_links::PeerLinks;
 use futures_util::future::try_join_all;
@@ -109,13 +109,19 @@ impl Drop for Store {
     }
 }
 
-async fn run_timers(disk: Rc<Disk>, groups: Vec<Rc<Group>>, others: Rc<OtherMembers>) {
+async fn run_timers(
+    data_dir: DataDir,
+    disk: Rc<Disk>,
+    groups: Vec<Rc<Group>>,
+    others: Rc<OtherMembers>,
+) {
     let Some(links) = groups.first().map(|group| &group.peer_links) else {
         return;
     };
     tokio::join!(
         heartbeats::run(&groups, &others, links),
         hung_disk::watch(&disk, &groups, &others, links),
+        only_voter::run(&data_dir, &groups, &others),
         retention::run(&disk, &groups),
         transfer::receiver::remove_abandoned(&disk, &groups)
     );
@@ -163,7 +169,7 @@ impl Store {
             .cloned()
             .ok_or(Error::Damaged("number of shards, which is 0"))?;
         crate::simulation::register(raft_id, &groups);
-        let timers = run_timers(disk.clone(), groups.clone(), others.clone());
+        let timers = run_timers(data_dir, disk.clone(), groups.clone(), others.clone());
         Ok(Self {
             timers: tokio::task::spawn_local(timers).abort_handle(),
             disk,

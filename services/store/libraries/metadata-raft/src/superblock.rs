@@ -98,15 +98,17 @@ impl Superblock {
         cached.contents.as_ref()?.lost_shards.get(&shard).cloned()
     }
 
-    /// Records all shards as lost. Durable on return.
-    pub(crate) fn set_all_shards_lost(&self, reason: &str) -> Result<(), Error> {
+    /// Records shards as lost. Durable on return.
+    pub(crate) fn set_shards_lost(
+        &self,
+        shards: impl IntoIterator<Item = u16>,
+        reason: &str,
+    ) -> Result<(), Error> {
         let reason = reason.get(..reason.floor_char_boundary(REASON_BYTES_MAX));
         let reason = reason.unwrap_or_default();
         self.change(|contents| {
-            for number in 0..contents.shards {
-                if let Ok(number) = u16::try_from(number) {
-                    contents.lost_shards.insert(number, reason.into());
-                }
+            for number in shards {
+                contents.lost_shards.insert(number, reason.into());
             }
         })
     }
@@ -232,7 +234,7 @@ mod tests {
         let superblock = Superblock::open(&path).unwrap();
         assert_eq!(superblock.contents(), None);
         superblock.change(|contents| *contents = example()).unwrap();
-        superblock.set_all_shards_lost(&"ü".repeat(500)).unwrap();
+        superblock.set_shards_lost(0..8, &"ü".repeat(500)).unwrap();
         superblock.clear_lost_shard(3).unwrap();
         let superblock = Superblock::open(&path).unwrap();
         assert_eq!(superblock.loss_reason(3), None);
@@ -262,7 +264,7 @@ mod tests {
             let path = directory.path().join("memory");
             let superblock = Superblock::open(&path).unwrap();
             superblock.change(|contents| *contents = example()).unwrap();
-            superblock.set_all_shards_lost("a damaged log").unwrap();
+            superblock.set_shards_lost(0..8, "a damaged log").unwrap();
             let mut bytes = fs::read(&path).unwrap();
             *bytes.get_mut(slot * SLOT_BYTES + at).unwrap() ^= flip;
             fs::write(&path, &bytes).unwrap();

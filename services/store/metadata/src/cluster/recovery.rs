@@ -11,6 +11,7 @@
 //! `steps.rs` implements the survivors' side. The coordinator stores nothing: a repeated command
 //! derives the remaining steps from the survivors' state.
 
+pub(crate) mod accepted_loss;
 mod plan;
 mod steps;
 

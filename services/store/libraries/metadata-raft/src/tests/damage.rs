@@ -155,11 +155,64 @@ fn pretend_to_have_peers(directory: &Path) {
         .unwrap();
 }
 
+fn pretend_to_be_only_voter(directory: &Path, shards: std::ops::Range<u16>) {
+    pretend_to_have_peers(directory);
+    for shard in shards {
+        DataDir::new(directory).set_only_voter(shard, true).unwrap();
+    }
+}
+
+#[test]
+fn only_voter_keeps_its_files_until_the_loss_is_accepted() {
+    for are_tables_lost in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        fill(directory, 60, true);
+        pretend_to_be_only_voter(directory, 2..3);
+        let segment = segments(directory).remove(0);
+        damage(&segment);
+        if are_tables_lost {
+            fs::remove_dir_all(directory.join("db")).unwrap();
+        }
+        let before = fs::read(&segment).unwrap();
+        let message = count(directory, "").unwrap_err().to_string();
+        for part in ["only voter of 1 shard", "--accept-loss"] {
+            assert!(message.contains(part), "{message}");
+        }
+        assert!(fs::read(&segment).unwrap() == before);
+        for token in ["go on", ""] {
+            on_one_thread(async {
+                let mut node = local_node(Some(77));
+                node.accept_loss_token = token.into();
+                let store = Store::open(directory, 4, node).await.unwrap();
+                for (shard, group) in store.groups().iter().enumerate() {
+                    assert!(group.loss_reason().is_some() && !group.is_leader());
+                    assert_eq!(group.is_loss_accepted(), shard == SHARD);
+                }
+                let replica = store.groups()[SHARD].replica().await.unwrap();
+                assert_eq!(replica.last().is_none(), are_tables_lost);
+                store.close().await;
+            });
+        }
+    }
+}
+
+#[test]
+fn unneeded_token_does_not_accept_a_later_loss() {
+    let directory = tempfile::tempdir().unwrap();
+    fill(directory.path(), 1, false);
+    assert_eq!(count(directory.path(), "go on").unwrap(), 1);
+    fs::remove_dir_all(directory.path().join("log")).unwrap();
+    let refused = count(directory.path(), "go on");
+    assert!(matches!(refused, Err(Error::Lost(_))), "{refused:?}");
+    assert_eq!(count(directory.path(), "go on again").unwrap(), 1);
+}
+
 #[test]
 fn only_voter_of_a_cluster_keeps_its_rows_after_log_damage() {
     let directory = tempfile::tempdir().unwrap();
     fill(directory.path(), 60, false);
-    pretend_to_have_peers(directory.path());
+    pretend_to_be_only_voter(directory.path(), 0..4);
     damage(&segments(directory.path())[0]);
     assert_eq!(count(directory.path(), "").unwrap(), 60);
 }
