@@ -18,8 +18,8 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// On a node that runs as root, each service has this user id plus its rank.
-pub(crate) const FIRST_USER: u32 = 770_000;
+pub(crate) use supervision::FIRST_USER;
+
 pub(crate) const DIRECTORY: OFlags = OFlags::RDONLY
     .union(OFlags::DIRECTORY)
     .union(OFlags::CLOEXEC);

@@ -49,6 +49,8 @@ pub(crate) struct Plan<'a> {
     pub(crate) network: Option<BorrowedFd<'a>>,
     pub(crate) separate: bool,
     pub(crate) user: Option<u32>,
+    /// The user and group of an unprivileged caller, whose child begins in a new user namespace.
+    pub(crate) unprivileged_ids: Option<(u32, u32)>,
     pub(crate) cgroups: &'a [BorrowedFd<'a>],
     pub(crate) limits: Limits,
     pub(crate) ruleset: Option<BorrowedFd<'a>>,
@@ -66,6 +68,15 @@ impl Plan<'_> {
     /// capabilities there.
     pub(crate) fn has_id_range(&self) -> bool {
         self.root.has_id_range(self.profile)
+    }
+
+    /// The capabilities that the process keeps.
+    fn capabilities(&self) -> CapabilitySet {
+        let listed = self.profile.capabilities.iter();
+        match self.root.is_standalone() && !self.has_id_range() {
+            true => CapabilitySet::empty(),
+            false => listed.map(|one| one.set).collect(),
+        }
     }
 }
 
@@ -125,6 +136,9 @@ fn confine_and_exec(plan: &Plan<'_>) -> StepResult<std::convert::Infallible> {
     sys::descriptors::close(plan.spawner_end);
     detach_from_supervisor()?;
     join_cgroups(plan.cgroups)?;
+    if let Some(ids) = plan.unprivileged_ids {
+        map_own_ids(&open_own_proc()?, ids)?;
+    }
     if let Some(network) = plan.network {
         // While still privileged: joining needs CAP_SYS_ADMIN over that namespace's owner.
         move_into_link_name_space(network, Some(LinkNameSpaceType::Network)).at(Step::Network)?;
@@ -132,7 +146,7 @@ fn confine_and_exec(plan: &Plan<'_>) -> StepResult<std::convert::Infallible> {
     // Opened now, because the new root has no /proc; written when there is a user namespace. A
     // process that keeps capabilities over the host gets no user namespace, which would remove
     // them.
-    let keeps_capabilities = !plan.profile.capabilities.is_empty() && !plan.has_id_range();
+    let keeps_capabilities = !plan.capabilities().is_empty() && !plan.has_id_range();
     let own_proc = if plan.separate && !keeps_capabilities {
         Some(open_own_proc()?)
     } else {
@@ -143,17 +157,15 @@ fn confine_and_exec(plan: &Plan<'_>) -> StepResult<std::convert::Infallible> {
     }
     change_root(plan)?;
 
-    let kept = plan
-        .profile
-        .capabilities
-        .iter()
-        .fold(CapabilitySet::empty(), |all, one| all | one.set);
-    // Before changing the user, which drops the capability that this step needs.
-    limit_bounding_set(if keeps_capabilities {
-        kept
-    } else {
-        CapabilitySet::empty()
-    })?;
+    let kept = plan.capabilities();
+    // Before changing the user, which drops the capability that this step needs. A standalone
+    // process without namespaces has never had it.
+    if plan.separate || !plan.root.is_standalone() {
+        limit_bounding_set(match keeps_capabilities {
+            true => kept,
+            false => CapabilitySet::empty(),
+        })?;
+    }
     change_user(plan.user, keeps_capabilities || own_proc.is_some())?;
     if let Some(own_proc) = own_proc {
         let has_user_namespace = match plan.has_id_range() {
@@ -234,6 +246,8 @@ fn change_root(plan: &Plan<'_>) -> StepResult {
     let (tree, inner) = match plan.root {
         Root::Inherit if plan.separate => return unshare(),
         Root::Inherit => return Ok(()),
+        Root::Standalone { .. } if !plan.separate => return Ok(()),
+        Root::Standalone { directory, .. } => return enter_standalone(directory),
         Root::Empty(empty) => (
             copy_mount(empty, MOUNT_ATTR_NOEXEC | MOUNT_ATTR_RDONLY)?,
             None,
@@ -274,6 +288,22 @@ fn change_root(plan: &Plan<'_>) -> StepResult {
     unshare()?;
     enter_root(tree)?;
     inner.map_or(Ok(()), Mounts::attach).at(Step::RootAttach)
+}
+
+/// Enters an empty network, and a mount namespace with `directory` or an empty tmpfs as its root.
+fn enter_standalone(directory: Option<BorrowedFd<'_>>) -> StepResult {
+    sys::namespaces::unshare(UnshareFlags::NEWNET).at(Step::Network)?;
+    // An unprivileged process can clone mounts only in its new namespace. The working directory
+    // moves there with it, and a descriptor does not.
+    directory.map_or(Ok(()), fchdir).at(Step::RootEnter)?;
+    sys::namespaces::unshare(UnshareFlags::NEWNS).at(Step::MountNamespace)?;
+    if directory.is_some() {
+        return enter_root(copy_mount(CWD, MOUNT_ATTR_NOEXEC)?);
+    }
+    let empty = server::new_mount(c"tmpfs", c"mode", c"555").at(Step::RootTree)?;
+    sys::mount::restrict(empty.as_fd(), MOUNT_ATTR_NOEXEC | MOUNT_ATTR_RDONLY)
+        .at(Step::RootFlags)?;
+    enter_root(empty)
 }
 
 /// A detached copy of a directory's mount, with nosuid, nodev and these flags.
@@ -358,7 +388,7 @@ fn change_user(user: Option<u32>, keeps_capabilities: bool) -> StepResult {
 ///
 /// Source: user_namespaces(7).
 fn enter_user_namespace(own_proc: &OwnedFd, has_changed_user: bool) -> StepResult<bool> {
-    let (user, group) = (geteuid().as_raw(), getegid().as_raw());
+    let ids = own_ids();
     if has_changed_user {
         drop_capabilities(CapabilitySet::SYS_ADMIN, false)?;
     }
@@ -368,11 +398,19 @@ fn enter_user_namespace(own_proc: &OwnedFd, has_changed_user: bool) -> StepResul
         }
         return Ok(false);
     }
+    map_own_ids(own_proc, ids).map(|()| true)
+}
+
+pub(crate) fn own_ids() -> (u32, u32) {
+    (geteuid().as_raw(), getegid().as_raw())
+}
+
+/// Maps the ids that the process had before it entered its user namespace.
+fn map_own_ids(own_proc: &OwnedFd, (user, group): (u32, u32)) -> StepResult {
     // Without this an unprivileged process may not write a group map.
     write_file(own_proc, c"setgroups", b"deny").at(Step::DenyGroups)?;
     write_map(own_proc, c"gid_map", group).at(Step::GroupMap)?;
-    write_map(own_proc, c"uid_map", user).at(Step::UserMap)?;
-    Ok(true)
+    write_map(own_proc, c"uid_map", user).at(Step::UserMap)
 }
 
 /// Enters a user namespace whose root is the current user. Only the spawner has the privilege to

@@ -12,6 +12,8 @@ use std::os::fd::OwnedFd;
 
 /// The newest Landlock version that was tested with this code.
 const TESTED_ABI: ABI = ABI::V6;
+/// Earlier versions deny every link and rename between two directories.
+const REFER_ABI_MIN: u32 = 2;
 const NETWORK_ABI_MIN: u32 = 4;
 const SCOPE_ABI_MIN: u32 = 6;
 
@@ -29,7 +31,11 @@ pub(crate) fn create(
         return Ok(None);
     }
     let version = sys::landlock::version();
-    if version == 0 {
+    let new_tree = match root {
+        Root::Standalone { directory, .. } => *directory,
+        _ => None,
+    };
+    if version == 0 || (version < REFER_ABI_MIN && new_tree.is_some()) {
         missing.insert(Missing::Landlock);
         return Ok(None);
     }
@@ -58,6 +64,10 @@ pub(crate) fn create(
         for directory in *extra {
             ruleset = ruleset.add_rule(PathBeneath::new(directory, files_and_directories()))?;
         }
+    }
+    if let Some(directory) = new_tree {
+        let rights = files_and_directories() | AccessFs::MakeSym;
+        ruleset = ruleset.add_rule(PathBeneath::new(directory, rights))?;
     }
     if let Root::Server { tree, .. } = root {
         // Within the root file system, the mount flags restrict access.

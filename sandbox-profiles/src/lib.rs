@@ -38,7 +38,9 @@ pub use profile::{
     Capability, Comparison, Condition, DefaultAction, Operation, Profile, Ring, Rule, profile,
     profiles, syscall_name,
 };
-pub use program::{empty_program, program, seal_program};
+pub use program::{empty_program, is_sealed, program, seal_program};
 pub use server::{IDS_PER_RANGE, SERVER_DEVICES, SERVER_DIRECTORIES, SERVER_FOLDER, SERVER_VOLUME};
-pub use spawn::{Child, Limits, Root, Spawn, detached_directory, empty_network, spawn};
+pub use spawn::{
+    Child, Limits, Root, Spawn, detached_directory, empty_network, is_privileged, spawn,
+};
 pub use watch::{Verdict, Watch};

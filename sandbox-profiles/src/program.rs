@@ -49,7 +49,7 @@ fn copy(name: &str, source: BorrowedFd<'_>) -> Result<OwnedFd, Errno> {
 }
 
 /// Whether the program is sealed.
-pub(crate) fn is_sealed(program: BorrowedFd<'_>) -> bool {
+pub fn is_sealed(program: BorrowedFd<'_>) -> bool {
     fcntl_get_seals(program).is_ok_and(|seals| seals.contains(SEALS))
 }
 

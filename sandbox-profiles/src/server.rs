@@ -95,7 +95,7 @@ impl Mounts {
     }
 }
 
-fn new_mount(kind: &CStr, option: &CStr, value: &CStr) -> Result<OwnedFd, Errno> {
+pub(crate) fn new_mount(kind: &CStr, option: &CStr, value: &CStr) -> Result<OwnedFd, Errno> {
     let context = fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
     fsconfig_set_string(&context, option, value)?;
     fsconfig_create(&context)?;

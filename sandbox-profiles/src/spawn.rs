@@ -16,6 +16,7 @@ use rustix::process::{
     ForeignRawFd, Pid, PidfdGetfdFlags, Signal, WaitId, WaitIdOptions, pidfd_getfd,
     pidfd_send_signal, waitid,
 };
+use rustix::thread::{CapabilitySet, capabilities};
 use std::ffi::CString;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -50,11 +51,31 @@ pub enum Root<'a> {
         /// range of ids, otherwise in place of `data`.
         volume: Option<BorrowedFd<'a>>,
     },
+    /// For a caller that has no empty directory and network to share, and perhaps no privileges.
+    /// The process creates its own empty network, and never has a capability on the host.
+    ///
+    /// If the host denies namespaces to an unprivileged caller, a process without a `directory`
+    /// has only its filter and Landlock. So its profile must allow neither paths nor new sockets.
+    Standalone {
+        /// Like `Directory`, and the process may create symbolic links. `None`: like `Empty`.
+        directory: Option<BorrowedFd<'a>>,
+        /// The process has the capabilities of its profile over [`crate::IDS_PER_RANGE`] ids,
+        /// starting at [`Spawn::user`].
+        has_id_range: bool,
+    },
 }
 
 impl Root<'_> {
     pub(crate) fn has_id_range(&self, profile: &Profile) -> bool {
-        matches!(self, Self::Server { .. }) && !profile.capabilities.is_empty()
+        match self {
+            Self::Server { .. } => !profile.capabilities.is_empty(),
+            Self::Standalone { has_id_range, .. } => *has_id_range,
+            _ => false,
+        }
+    }
+
+    pub(crate) fn is_standalone(&self) -> bool {
+        matches!(self, Self::Standalone { .. })
     }
 }
 
@@ -130,6 +151,30 @@ pub struct Child {
 ///
 /// Errors: one variant per step. A failed child has been reaped, so it is safe to retry.
 pub fn spawn(request: Spawn<'_>) -> Result<Child, Error> {
+    let needs_no_files = matches!(
+        request.root,
+        Root::Standalone {
+            directory: None,
+            ..
+        }
+    );
+    match attempt(&request) {
+        Err(Error::Clone(_) | Error::Child(..)) if needs_no_files && !is_privileged() => {
+            attempt(&Spawn {
+                separate: false,
+                ..request
+            })
+        }
+        result => result,
+    }
+}
+
+/// Whether this thread can create namespaces without entering a user namespace first.
+pub fn is_privileged() -> bool {
+    capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::SYS_ADMIN))
+}
+
+fn attempt(request: &Spawn<'_>) -> Result<Child, Error> {
     let name = CString::new(request.name).map_err(|_| Error::Name)?;
     if name.is_empty() {
         return Err(Error::Name);
@@ -138,11 +183,16 @@ pub fn spawn(request: Spawn<'_>) -> Result<Child, Error> {
         return Err(Error::Unsealed);
     }
     let mut missing = MissingSet::default();
+    let is_standalone = request.root.is_standalone();
+    if is_standalone && !request.separate {
+        missing.insert(Missing::UserNamespace);
+    }
+    let has_no_network = request.network.is_some() || is_standalone;
     let ruleset = match (request.root.has_id_range(request.profile), request.user) {
         (true, None) => return Err(Error::NeedsRoot),
         // Landlock would refuse the mounts of its containers.
-        (true, Some(_)) => None,
-        _ => landlock_ruleset::create(&request.root, request.network.is_some(), &mut missing)?,
+        (true, Some(_)) if !is_standalone => None,
+        _ => landlock_ruleset::create(&request.root, has_no_network, &mut missing)?,
     };
     let null = openat(
         CWD,
@@ -162,6 +212,8 @@ pub fn spawn(request: Spawn<'_>) -> Result<Child, Error> {
         network: request.network,
         separate: request.separate,
         user: request.user,
+        unprivileged_ids: (is_standalone && request.separate && !is_privileged())
+            .then(child::own_ids),
         cgroups: request.cgroups_v1,
         limits: request.limits,
         ruleset: ruleset.as_ref().map(AsFd::as_fd),
@@ -214,6 +266,7 @@ fn start_child(
 ) -> Result<(Pid, OwnedFd), Error> {
     let options = CloneOptions {
         new_pid_namespace: plan.separate,
+        new_user_namespace: plan.unprivileged_ids.is_some(),
         cgroup,
     };
     match clone::process(options, || child::run(plan)) {
@@ -221,7 +274,7 @@ fn start_child(
             plan.missing.insert(Missing::PidNamespace);
             let options = CloneOptions {
                 new_pid_namespace: false,
-                cgroup,
+                ..options
             };
             clone::process(options, || child::run(plan)).map_err(Error::Clone)
         }
@@ -295,6 +348,7 @@ pub fn empty_network() -> Result<OwnedFd, Error> {
     let (parent_end, child_end) = report_channel()?;
     let options = CloneOptions {
         new_pid_namespace: false,
+        new_user_namespace: false,
         cgroup: None,
     };
     let create = || child::create_network(child_end.as_fd(), parent_end.as_fd());

@@ -10,6 +10,8 @@ use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 pub(crate) struct CloneOptions<'a> {
     /// Starts the child as PID 1 of a new PID namespace.
     pub(crate) new_pid_namespace: bool,
+    /// Starts the child in a new user namespace, which also owns its PID namespace.
+    pub(crate) new_user_namespace: bool,
     /// Starts the child in this v2 cgroup.
     pub(crate) cgroup: Option<BorrowedFd<'a>>,
 }
@@ -32,6 +34,9 @@ pub(crate) fn process(
     args.exit_signal = libc::SIGCHLD as u64;
     if options.new_pid_namespace {
         args.flags |= libc::CLONE_NEWPID as u64;
+    }
+    if options.new_user_namespace {
+        args.flags |= libc::CLONE_NEWUSER as u64;
     }
     if let Some(cgroup) = options.cgroup {
         // A literal, because libc declares this constant with too narrow a type.

@@ -141,6 +141,10 @@ fn may_have_peer(
                 || (name == RELAY && policy.get(peer).is_some_and(calls_nodes))
                 || (peer == RELAY && calls_nodes(manifest))
                 || (number == START_CHANNEL && is_supervisor(peer))
+                || manifest
+                    .job
+                    .iter()
+                    .any(|job| job.started_by.iter().any(|one| one == peer))
                 || may_call(policy, name, peer)
                 || may_call(policy, peer, name)
         }),

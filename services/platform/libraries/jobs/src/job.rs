@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::marker::PhantomData;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
-use supervision::{Event, Reason, Spawner, StartOptions, SupervisedProcess};
+use supervision::{Event, Reason, Spawner, StartError, StartOptions, SupervisedProcess};
 
 /// How long a killed job may take to exit. One that hangs in the kernel is left to PID 1.
 const KILL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,6 +43,16 @@ impl<T: Task> Job<T> {
     /// Starts the process. It makes progress only if [`Job::turn`] is called whenever one of
     /// [`Job::descriptors`] is readable, because its start-up calls need a response.
     pub fn start(spawner: &Spawner, task: &T, grants: Grants<'_>) -> Result<Self, Error> {
+        Self::start_with(task, grants, |process, options| {
+            process.start(spawner, options)
+        })
+    }
+
+    pub(crate) fn start_with(
+        task: &T,
+        grants: Grants<'_>,
+        start: impl FnOnce(&mut SupervisedProcess, StartOptions<'_>) -> Result<(), StartError>,
+    ) -> Result<Self, Error> {
         let manifest = Manifest::parse("built-in", T::MANIFEST)?;
         let undeclared = |what: &str| Error::Undeclared(manifest.name.clone(), what.into());
         let job = manifest.job.as_ref().ok_or_else(|| undeclared("a job"))?;
@@ -70,7 +80,7 @@ impl<T: Task> Job<T> {
             settings: Vec::new(),
         };
         let mut process = SupervisedProcess::new(&manifest.name);
-        let started = process.start(spawner, options);
+        let started = start(&mut process, options);
         RUNNING.with_borrow_mut(|all| all.extend(process.pid()));
         let job = Self {
             pid: process.pid(),

@@ -8,6 +8,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod job;
+pub mod standalone;
 mod task_file;
 
 pub use job::{Grants, Job, running};

@@ -22,6 +22,7 @@ mod reason;
 mod running;
 mod sandbox;
 mod spawner;
+mod standalone;
 mod start_schedule;
 mod trace;
 
@@ -32,4 +33,4 @@ pub use process::{STOP_TIMEOUT, SupervisedProcess};
 pub use reason::Reason;
 pub use running::{Event, is_readable};
 pub use sandbox::Sandbox;
-pub use spawner::{Spawner, StartError, StartOptions};
+pub use spawner::{FIRST_USER, Spawner, StartError, StartOptions};

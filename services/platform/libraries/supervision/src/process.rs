@@ -172,7 +172,26 @@ impl SupervisedProcess {
         spawner: &Spawner,
         options: StartOptions<'_>,
     ) -> Result<(), StartError> {
-        let running = match spawner.spawn(&options) {
+        self.adopt(spawner.spawn(&options), options)
+    }
+
+    /// Like [`SupervisedProcess::start`], for a job whose starter has no [`Spawner`]. The job's user
+    /// becomes the owner of its root. With `first_id`, the job is root of that range of ids.
+    pub fn start_standalone(
+        &mut self,
+        options: StartOptions<'_>,
+        first_id: Option<u32>,
+    ) -> Result<(), StartError> {
+        let spawned = crate::standalone::spawn(&options, first_id);
+        self.adopt(spawned.map_err(|error| error.to_string()), options)
+    }
+
+    fn adopt(
+        &mut self,
+        spawned: Result<Running, String>,
+        options: StartOptions<'_>,
+    ) -> Result<(), StartError> {
+        let running = match spawned {
             Ok(running) => running,
             Err(why) => return Err(self.not_started(why)),
         };

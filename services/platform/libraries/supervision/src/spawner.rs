@@ -15,10 +15,13 @@ use sandbox_profiles::{Child, Limits, Root, Spawn};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
+/// On a node that runs as root, each service has this user id plus its rank.
+pub const FIRST_USER: u32 = 770_000;
+
 /// The hang timeout of a process with extra disks. Its system calls wait while hard disks spin up.
 const DISKS_HANG_TIMEOUT: Duration = Duration::from_secs(120);
 /// A job sends no heartbeats. The process that has started it can set a shorter limit.
-const JOB_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3_600);
+pub(crate) const JOB_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// Room for a burst of log lines while the supervisor is busy; a smaller pipe works as well.
 const LOG_PIPE_BYTES: usize = 64 * 1024;
@@ -86,9 +89,7 @@ impl Spawner {
         let describe = |errno: Errno| errno.to_string();
         let StartOptions { manifest, .. } = options;
         let (start, process_end) = Channel::pair().map_err(describe)?;
-        let (log, stderr) = pipe_with(PipeFlags::CLOEXEC).map_err(describe)?;
-        rustix::io::ioctl_fionbio(&log, true).map_err(describe)?;
-        let _ = fcntl_setpipe_size(&log, LOG_PIPE_BYTES);
+        let (log, stderr) = log_pipe().map_err(describe)?;
         let mut limits = manifest.limits;
         let disk_count = options.disks().len();
         for _ in 0..disk_count {
@@ -179,6 +180,14 @@ impl Spawner {
         let root = statat(root, "", AtFlags::EMPTY_PATH).map_err(|errno| errno.to_string())?;
         Ok(Some(root.st_uid).filter(|owner| *owner != 0))
     }
+}
+
+/// The supervisor's end of a log, and the standard error of the process.
+pub(crate) fn log_pipe() -> Result<(OwnedFd, OwnedFd), Errno> {
+    let (log, stderr) = pipe_with(PipeFlags::CLOEXEC)?;
+    rustix::io::ioctl_fionbio(&log, true)?;
+    let _ = fcntl_setpipe_size(&log, LOG_PIPE_BYTES);
+    Ok((log, stderr))
 }
 
 /// The open file limit: `open_files_max`, capped at our own hard limit, but at least `open_files`.
