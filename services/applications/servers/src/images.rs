@@ -2,7 +2,6 @@
 //!
 //! Source: the image configuration of the OCI image specification.
 
-use crate::archives::UnpackOptions;
 use crate::options::{below_root, signal};
 use crate::tree::{self, PATH, exposed_ports, string_list};
 use container_spec::{Container, HealthCheck, Mount, Source};
@@ -11,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use unpacker::archives::UnpackOptions;
 
 /// An image's volumes below these paths are not persisted, because the kernel or the sandbox
 /// provides the content, or because it must not outlive the container.

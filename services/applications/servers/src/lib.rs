@@ -6,7 +6,6 @@
 //! or a registry, and runs no package scripts.
 #![forbid(unsafe_code)]
 
-mod archives;
 mod blueprint;
 mod folder;
 mod images;
@@ -20,7 +19,6 @@ mod server;
 mod storage;
 mod tree;
 
-pub use archives::{compose_file_in, image_names};
 pub use blueprint::Blueprint;
 pub use container_spec::Architecture;
 pub use folder::{Secrets, UPLOADED_PROJECTS};
@@ -33,3 +31,4 @@ pub use retention::{Origin, Retention};
 pub use server::{KeptVersion, REPLICATED_USERS, Server, State};
 pub use storage::{Storage, StorageOptions};
 pub use tree::{add_volume_mount_point, unpack, unpack_project, update_access_key};
+pub use unpacker::archives::{compose_file_in, image_names};

@@ -1,7 +1,6 @@
 //! Builds a server's root filesystem (its *tree*), including the files that its sandbox and init
 //! need.
 
-use crate::archives::{self, UnpackOptions};
 use crate::installed::at;
 use crate::options::{below_root, signal};
 use crate::{Server, script_runtime};
@@ -18,6 +17,7 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
+use unpacker::archives::{self, UnpackOptions};
 
 pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const ACCOUNTS_BYTES_MAX: u64 = 4 << 20;

@@ -8,7 +8,6 @@ mod image;
 mod tar_limit;
 mod zstd;
 
-use crate::installed::paths_in;
 use digest::{Digest, Verifier};
 use file_trees::remove;
 use image::Image;
@@ -29,11 +28,11 @@ const PATHS_BYTES_MAX: usize = 128 << 20;
 
 /// How a file is unpacked.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct UnpackOptions<'a> {
+pub struct UnpackOptions<'a> {
     /// Entries keep their owners and permissions, instead of becoming world-readable.
-    pub(crate) keeps_owners: bool,
+    pub keeps_owners: bool,
     /// The image to unpack if the file has several; `None` selects the first.
-    pub(crate) name: Option<&'a str>,
+    pub name: Option<&'a str>,
 }
 
 /// The names of the images in a file; `None` if it is not an image, or cannot be read.
@@ -64,7 +63,7 @@ pub fn compose_file_in(path: &Path) -> Option<&'static str> {
 }
 
 /// Unpacks one file. Returns the configuration, if it is an image.
-pub(crate) fn unpack(file: &File, options: UnpackOptions<'_>) -> io::Result<Option<Value>> {
+pub fn unpack(file: &File, options: UnpackOptions<'_>) -> io::Result<Option<Value>> {
     let mut magic = [0; 8];
     file.read_exact_at(&mut magic, 0)?;
     if magic == PACKAGE_MAGIC {
@@ -244,6 +243,11 @@ fn apply_whiteout(path: &Path, written: &BTreeSet<PathBuf>) -> io::Result<()> {
         true => paths_in(path).try_for_each(|path| apply_whiteout(&path, written)),
         false => remove(path),
     }
+}
+
+fn paths_in(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = directory.read_dir().into_iter().flatten().flatten();
+    entries.map(|entry| entry.path())
 }
 
 #[cfg(test)]

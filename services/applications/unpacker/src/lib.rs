@@ -1,0 +1,4 @@
+//! Unpacks packages, images and tar archives.
+#![forbid(unsafe_code)]
+
+pub mod archives;
