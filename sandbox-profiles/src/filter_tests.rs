@@ -295,6 +295,7 @@ fn no_service_may_make_supervisor_calls() {
                 "server" => {
                     "bind connect execve execveat fork kill listen socket socketpair symlink tgkill vfork"
                 }
+                "unpacker" => "symlink",
                 // The last five calls need a capability that only its init has.
                 "container" => {
                     "bind connect execve execveat fork kill listen socket socketpair symlink tgkill vfork mount pivot_root setns umount2 unshare"

@@ -53,7 +53,6 @@ fn main() -> ExitCode {
         init::drives::job::ROLE => {
             return init::drives::job::run(&arguments.next().unwrap_or_default());
         }
-        installer::unpack::ROLE => return installer::unpack::run(),
         _ => {}
     }
     match roles::find(&name) {

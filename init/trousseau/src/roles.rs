@@ -71,6 +71,8 @@ const ROLES: &[Role] = &[
     role!("accounts", accounts::MANIFEST, accounts::run, settings::accounts),
     role!("volume", volume::MANIFEST, volume::run),
     role!("volume-mount", volume_mount::MANIFEST, volume_mount::run),
+    role!("unpacker", unpacker::MANIFEST, unpacker::run),
+    role!("archive-reader", unpacker::reader::MANIFEST, unpacker::reader::run),
     role!("relay", relay::MANIFEST, relay::run),
     role!("resolver", resolver::MANIFEST, resolver::run, settings::resolver),
     role!("portmap", portmap::MANIFEST, portmap::run, settings::portmap),

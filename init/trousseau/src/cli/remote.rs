@@ -227,7 +227,8 @@ fn sources_of_upload(data: &Path) -> Result<Vec<PathBuf>, Box<dyn std::error::Er
         fs::copy(upload, &file)?;
         return Ok(vec![file]);
     }
-    let Some(name) = servers::compose_file_in(&upload) else {
+    let contents = unpacker::describe(std::slice::from_ref(&upload))?;
+    let Some(name) = contents.first().and_then(|one| one.compose_file()) else {
         return Ok(vec![upload]);
     };
     unpack::project(&upload, &directory)?;
@@ -235,8 +236,9 @@ fn sources_of_upload(data: &Path) -> Result<Vec<PathBuf>, Box<dyn std::error::Er
     let file = Some(directory.join(name))
         .filter(is_file)
         .ok_or(format!("its {name} is not a file"))?;
-    let images = paths_in(&directory)?.into_iter().filter(is_file);
-    let images = images.filter(|path| servers::image_names(path).is_some());
+    let files = Vec::from_iter(paths_in(&directory)?.into_iter().filter(is_file));
+    let files = unpacker::describe(&files)?.into_iter().zip(files);
+    let images = files.filter_map(|(contents, path)| contents.image_names.map(|_| path));
     Ok(std::iter::once(file).chain(images).collect())
 }
 

@@ -15,6 +15,8 @@ pub(crate) struct Sources {
     /// An image in a registry, which is unpacked before `files`.
     pub(super) reference: Option<Reference>,
     pub(super) files: Vec<PathBuf>,
+    /// What each of `files` contains.
+    contents: Vec<unpacker::Contents>,
     /// All sources, in a form that is independent of the working directory.
     pub(crate) recorded: Vec<String>,
 }
@@ -25,6 +27,7 @@ impl Sources {
             compose: None,
             reference: None,
             files: Vec::new(),
+            contents: Vec::new(),
             recorded: Vec::new(),
         };
         for argument in arguments {
@@ -49,13 +52,14 @@ impl Sources {
             }
             all.recorded.push(recorded);
         }
+        all.contents = unpacker::describe(&all.files).map_err(|error| error.to_string())?;
         Ok(all)
     }
 
     /// Whether the server comes from a single image.
     pub(crate) fn has_image(&self) -> bool {
-        let mut files = self.files.iter();
-        self.reference.is_some() || files.any(|file| servers::image_names(file).is_some())
+        let mut files = self.contents.iter();
+        self.reference.is_some() || files.any(|file| file.image_names.is_some())
     }
 
     /// The server's name if `--name` is absent. `site` is the value of `--site`.
@@ -74,11 +78,12 @@ impl Sources {
 
     /// The archive that contains `image`, and the image's name in that archive.
     pub(super) fn file_with(&self, image: &Reference) -> Option<(&Path, String)> {
-        self.files.iter().find_map(|file| {
-            let mut names = servers::image_names(file)?.into_iter();
+        let mut files = self.files.iter().zip(&self.contents);
+        files.find_map(|(file, contents)| {
+            let mut names = contents.image_names.iter().flatten();
             let name =
                 names.find(|name| name.parse::<Reference>().is_ok_and(|one| one == *image))?;
-            Some((file.as_path(), name))
+            Some((file.as_path(), name.clone()))
         })
     }
 }

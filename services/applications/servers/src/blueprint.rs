@@ -7,7 +7,7 @@ use crate::images::{ImageJob, volume_at};
 use crate::installed::at;
 use crate::manifest::PROCESSES;
 use crate::options::MEMORY_MB;
-use crate::{Installation, Listen, Secrets, Server, tree};
+use crate::{Installation, Listen, Secrets, Server};
 use container_spec::{Condition, Container, Mount, Port, Restart, Source};
 use containers::{APPLICATION_FILE, Application, IMAGES, Installed, STOP_TIMEOUT_MS};
 use manifests::Limits;
@@ -133,7 +133,7 @@ impl Blueprint {
     }
 
     /// Builds the root filesystem of `server`. `unpack` must set each job's image files, and then
-    /// run the job in a separate process. Returns whether a container has a health check.
+    /// run the job. Returns whether a container has a health check.
     ///
     /// # Errors
     /// A file cannot be copied or unpacked, or the main port is ambiguous.
@@ -145,7 +145,7 @@ impl Blueprint {
     ) -> Result<bool, String> {
         rustix::process::umask(0o022.into());
         let created =
-            fs::create_dir_all(tree.join(IMAGES)).and_then(|()| tree::add_mount_points(tree));
+            fs::create_dir_all(tree.join(IMAGES)).and_then(|()| unpacker::add_mount_points(tree));
         created.map_err(at(tree))?;
         if let Some(directory) = &self.directory {
             project::copy_files(&self.project, directory, tree, server)?;

@@ -1,23 +1,17 @@
 //! Unpacks one image for the containers that use it, and applies its configuration to them.
-//!
-//! Source: the image configuration of the OCI image specification.
 
-use crate::options::{below_root, signal};
-use crate::tree::{self, PATH, exposed_ports, string_list};
 use container_spec::{Container, HealthCheck, Mount, Source};
 use containers::{Account, Installed};
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use unpacker::archives::UnpackOptions;
+use unpacker::{Image, ImageConfig, PATH, Purpose, Unpacked, signal};
 
 /// An image's volumes below these paths are not persisted, because the kernel or the sandbox
 /// provides the content, or because it must not outlive the container.
 const NOT_PERSISTED: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/tmp"];
 
-/// A job for a separate process, which chroots into the unpacked image.
-#[derive(Debug, Serialize, Deserialize)]
+/// An image, and the containers that use it.
+#[derive(Debug)]
 pub struct ImageJob {
     /// The image, as the operator wrote it.
     pub image: String,
@@ -34,36 +28,41 @@ pub struct ImageJob {
 }
 
 impl ImageJob {
-    /// Unpacks the image. This permanently chroots the process, like [`crate::unpack`].
+    /// Unpacks the image.
     ///
     /// # Errors
     /// A file cannot be unpacked, or the image lacks a container's user or command.
     pub fn run(&self) -> Result<BTreeMap<String, Installed>, String> {
-        let how = UnpackOptions {
-            keeps_owners: true,
-            name: self.name_in_file.as_deref(),
+        let containers = || self.containers.values();
+        let mounts = containers().flat_map(|one| &one.mounts);
+        let image = Image {
+            name: self.name_in_file.clone(),
+            first_id: self.first_id,
+            users: Vec::from_iter(containers().map(|one| (one.user.clone(), one.groups.clone()))),
+            mount_targets: mounts.map(|mount| mount.target.clone()).collect(),
         };
-        let config = tree::fill(&self.files, &self.directory, how)?.unwrap_or_default();
         let context = |why: String| format!("{}: {why}", self.image);
+        let unpacked = unpacker::unpack(&self.files, &self.directory, Purpose::Image(image));
+        let unpacked = unpacked.map_err(|error| match error {
+            unpacker::Error::Content(why) => context(why.to_string()),
+            other => other.to_string(),
+        })?;
         let mut all = BTreeMap::new();
-        for (name, container) in &self.containers {
-            let installed = self.complete(name, container.clone(), &config);
+        for ((name, container), account) in self.containers.iter().zip(&unpacked.accounts) {
+            let installed = self.complete(name, container.clone(), account.clone(), &unpacked);
             all.insert(name.clone(), installed.map_err(context)?);
         }
-        let shifted = file_trees::shift_owners("/".as_ref(), self.first_id);
-        shifted
-            .map(|()| all)
-            .map_err(|error| context(error.to_string()))
+        Ok(all)
     }
 
     fn complete(
         &self,
         name: &str,
         mut settings: Container,
-        config: &Value,
+        account: Account,
+        image: &Unpacked,
     ) -> Result<Installed, String> {
-        let user = settings.user.clone().or(string_list(config, "User").pop());
-        let account = Account::find(&user.unwrap_or_default(), &settings.groups)?;
+        let config = &image.config.clone().unwrap_or_default();
         let command = command_of(&settings, config);
         if command.is_empty() {
             return Err(
@@ -78,35 +77,17 @@ impl ImageJob {
             _ => "/data",
         };
         let hostname = settings.hostname.as_deref().unwrap_or(name);
-        let variables = string_list(config, "Env");
-        let variables = variables.iter().filter_map(|one| one.split_once('='));
-        let defaults = [("PATH", PATH), ("HOME", home), ("HOSTNAME", hostname)].into_iter();
-        let defaults = defaults
-            .chain(variables)
-            .map(|(name, value)| (name.into(), value.into()));
-        settings.environment = defaults.chain(settings.environment).collect();
-        settings.directory = settings
-            .directory
-            .or(string_list(config, "WorkingDir").pop());
-        let stop = settings
-            .stop_signal
-            .or(string_list(config, "StopSignal").pop());
+        let defaults = [("PATH", PATH), ("HOME", home), ("HOSTNAME", hostname)];
+        settings.environment = config.environment(&defaults, settings.environment);
+        settings.directory = settings.directory.or(config.directory.clone());
+        let stop = settings.stop_signal.or(config.stop_signal.clone());
         settings.stop_signal = stop
             .and_then(|name| signal(&name))
             .map(|number| number.to_string());
-        settings.ports.extend(exposed_ports(config));
+        settings.ports.extend(&config.ports);
         settings.health_check = health_check_of(settings.health_check, config);
         self.add_volumes(name, &mut settings.mounts, config);
-        let initial = |mount: &Mount| {
-            let found = Path::new(&mount.target)
-                .canonicalize()
-                .ok()
-                .filter(|path| path.is_dir())?;
-            Some((
-                mount.target.clone(),
-                found.strip_prefix("/").ok()?.to_owned(),
-            ))
-        };
+        let initial = |mount: &Mount| Some((mount.target.clone(), image.directory(&mount.target)?));
         Ok(Installed {
             initial: settings.mounts.iter().filter_map(initial).collect(),
             container: settings,
@@ -116,11 +97,8 @@ impl ImageJob {
     }
 
     /// Adds a volume for each `VOLUME` of the image that no mount covers.
-    fn add_volumes(&self, name: &str, mounts: &mut Vec<Mount>, config: &Value) {
-        for path in string_list(config, "Volumes")
-            .iter()
-            .filter_map(|one| below_root(one))
-        {
+    fn add_volumes(&self, name: &str, mounts: &mut Vec<Mount>, config: &ImageConfig) {
+        for path in config.volumes() {
             let target = Path::new("/").join(&path);
             let is_covered = |mount: &Mount| match self.is_compose {
                 true => target == Path::new(&mount.target),
@@ -148,12 +126,12 @@ pub(crate) fn volume_at(target: &str, name: String) -> Mount {
     }
 }
 
-fn command_of(settings: &Container, config: &Value) -> Vec<String> {
+fn command_of(settings: &Container, config: &ImageConfig) -> Vec<String> {
     let image_command = || {
         settings
             .entrypoint
             .is_none()
-            .then(|| string_list(config, "Cmd"))
+            .then(|| config.command.clone())
     };
     let arguments = settings
         .command
@@ -163,31 +141,20 @@ fn command_of(settings: &Container, config: &Value) -> Vec<String> {
     let entrypoint = settings
         .entrypoint
         .clone()
-        .unwrap_or_else(|| string_list(config, "Entrypoint"));
+        .unwrap_or_else(|| config.entrypoint.clone());
     // `entrypoint: [""]` clears the image's entry point.
     let words = entrypoint.into_iter().skip_while(String::is_empty);
     words.chain(arguments).collect()
 }
 
-fn health_check_of(settings: HealthCheck, config: &Value) -> HealthCheck {
-    let image = config.get("Healthcheck").unwrap_or(&Value::Null);
-    let number = |field| image.get(field)?.as_u64().filter(|number| *number > 0);
-    let ms = |field| number(field).map(|ns| ns / 1_000_000);
-    let command = match string_list(image, "Test").split_first() {
-        Some((kind, words)) if kind == "CMD" => Some(words.to_vec()),
-        Some((kind, words)) if kind == "CMD-SHELL" => {
-            Some(vec!["/bin/sh".into(), "-c".into(), words.join(" ")])
-        }
-        _ => None,
-    };
+fn health_check_of(settings: HealthCheck, config: &ImageConfig) -> HealthCheck {
+    let image = config.health_check.clone();
     HealthCheck {
-        command: settings.command.or(command),
-        interval_ms: settings.interval_ms.or(ms("Interval")),
-        timeout_ms: settings.timeout_ms.or(ms("Timeout")),
-        start_period_ms: settings.start_period_ms.or(ms("StartPeriod")),
-        retries: settings
-            .retries
-            .or(number("Retries").and_then(|count| count.try_into().ok())),
+        command: settings.command.or(image.command),
+        interval_ms: settings.interval_ms.or(image.interval_ms),
+        timeout_ms: settings.timeout_ms.or(image.timeout_ms),
+        start_period_ms: settings.start_period_ms.or(image.start_period_ms),
+        retries: settings.retries.or(image.retries),
     }
 }
 
@@ -198,7 +165,7 @@ mod tests {
 
     #[test]
     fn custom_entry_point_discards_the_image_command() {
-        let config = json!({"Entrypoint": ["entry"], "Cmd": ["serve"]});
+        let config = json!({"Entrypoint": ["entry"], "Cmd": ["serve"]}).into();
         let words =
             |text: Option<&str>| text.map(|text| text.split(' ').map(String::from).collect());
         for (entrypoint, command, expected) in [
@@ -224,7 +191,7 @@ mod tests {
             retries: Some(9),
             ..HealthCheck::default()
         };
-        let merged = health_check_of(settings, &json!({"Healthcheck": check}));
+        let merged = health_check_of(settings, &json!({"Healthcheck": check}).into());
         assert_eq!(merged.command.unwrap(), ["/bin/sh", "-c", "ping"]);
         assert_eq!(
             (merged.interval_ms, merged.timeout_ms, merged.retries),

@@ -30,5 +30,4 @@ pub use options::{Installation, Options};
 pub use retention::{Origin, Retention};
 pub use server::{KeptVersion, REPLICATED_USERS, Server, State};
 pub use storage::{Storage, StorageOptions};
-pub use tree::{add_volume_mount_point, unpack, unpack_project, update_access_key};
-pub use unpacker::archives::{compose_file_in, image_names};
+pub use tree::{add_volume_mount_point, unpack, update_access_key};

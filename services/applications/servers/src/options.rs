@@ -5,9 +5,9 @@ use crate::{Listen, REPLICATED_USERS, Server, State, StorageOptions};
 use clap::Args;
 use command_syntax::{VARIABLE, number, variable};
 use protocol::functions::Language;
-use std::path::{Component, Path, PathBuf};
-use std::str::FromStr;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+use unpacker::{below_root, signal};
 
 /// The kernel truncates process names to this length, and `caps` looks up manifests by that name.
 const NAME_BYTES_MAX: usize = 15;
@@ -413,23 +413,4 @@ fn host(text: &str) -> Result<String, &'static str> {
         Some(host) if host.port() > 0 => Ok(host.to_string()),
         _ => Err("expected HOST:PORT or *:PORT"),
     }
-}
-
-/// `SIGINT`, `int` or `2`.
-pub(crate) fn signal(text: &str) -> Option<i32> {
-    use nix::sys::signal::Signal;
-    let name = format!("SIG{}", text.to_ascii_uppercase().trim_start_matches("SIG"));
-    let found = text
-        .parse::<i32>()
-        .map_or(Signal::from_str(&name), Signal::try_from);
-    found.ok().map(|signal| signal as i32)
-}
-
-/// An absolute path without its leading slash.
-pub(crate) fn below_root(text: &str) -> Option<PathBuf> {
-    let parts = Path::new(text).strip_prefix("/").ok()?.components();
-    let is_plain = parts
-        .clone()
-        .all(|part| matches!(part, Component::Normal(_)));
-    Some(PathBuf::from_iter(parts)).filter(|path| is_plain && path.parent().is_some())
 }

@@ -4,11 +4,8 @@
 use crate::Server;
 use crate::installed::tree_of;
 use crate::manifest::WHY;
-use activation::{RUNTIME_FILE, Runtime};
 use protocol::functions::Language;
 use serde_json::{Value, json};
-use server_init::Start;
-use std::path::Path;
 
 /// The per-function limits, which are the same as for static executables.
 const THREADS: u32 = 32;
@@ -53,40 +50,4 @@ pub(crate) fn manifest(runtime: &Server, rank: usize) -> Value {
         },
         "calls": [{"service": "functions", "conversation": "own-bucket", "why": WHY}],
     })
-}
-
-/// Writes the runtime's description into the current chroot. `interpreter` is the operator's
-/// command. The image's command is ignored, because it starts something else.
-pub(crate) fn describe(
-    language: Language,
-    interpreter: &[String],
-    start: &Start,
-) -> Result<(), String> {
-    let default_name = match language {
-        Language::Python => "python3",
-        Language::JavaScript => "node",
-    };
-    let name = interpreter.first().map_or(default_name, String::as_str);
-    let directories = start
-        .environment
-        .get("PATH")
-        .into_iter()
-        .flat_map(|path| path.split(':'));
-    let mut paths = directories.map(|directory| Path::new(directory).join(name));
-    let found = paths.find(|path| path.is_file());
-    let found = found.ok_or(format!(
-        "these files have no program {name}; name the interpreter after --"
-    ))?;
-    let options = interpreter.iter().skip(1).cloned();
-    let mut runtime = Runtime {
-        language,
-        command: std::iter::once(found.display().to_string())
-            .chain(options)
-            .collect(),
-        environment: start.environment.clone(),
-    };
-    runtime.environment.insert("HOME".into(), "/tmp".into());
-    let written = file_trees::remove(RUNTIME_FILE.as_ref())
-        .and_then(|()| std::fs::write(RUNTIME_FILE, serde_json::to_vec(&runtime)?));
-    written.map_err(|error| format!("{RUNTIME_FILE}: {error}"))
 }

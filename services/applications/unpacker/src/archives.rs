@@ -1,5 +1,4 @@
-//! Unpacks Debian packages, images and tar archives into `/`, after the caller has chrooted into
-//! the server's root filesystem.
+//! Unpacks Debian packages, images and tar archives into `/`, which is the job's directory.
 //!
 //! Sources: deb(5); the image layout, configuration and layers of the OCI image specification.
 
@@ -7,6 +6,8 @@ mod digest;
 mod image;
 mod tar_limit;
 mod zstd;
+
+pub(crate) use image::names as image_names;
 
 use digest::{Digest, Verifier};
 use file_trees::remove;
@@ -28,42 +29,40 @@ const PATHS_BYTES_MAX: usize = 128 << 20;
 
 /// How a file is unpacked.
 #[derive(Clone, Copy, Default)]
-pub struct UnpackOptions<'a> {
+pub(crate) struct UnpackOptions<'a> {
     /// Entries keep their owners and permissions, instead of becoming world-readable.
-    pub keeps_owners: bool,
+    pub(crate) keeps_owners: bool,
     /// The image to unpack if the file has several; `None` selects the first.
-    pub name: Option<&'a str>,
+    pub(crate) name: Option<&'a str>,
 }
 
-/// The names of the images in a file; `None` if it is not an image, or cannot be read.
-pub fn image_names(path: &Path) -> Option<Vec<String>> {
-    image::names(&File::open(path).ok()?)
-}
+/// The names that a Compose file can have, by priority.
+pub(crate) const COMPOSE_FILES: [&str; 4] = [
+    "compose.yaml",
+    "compose.yml",
+    "docker-compose.yaml",
+    "docker-compose.yml",
+];
 
-/// The name of the Compose file at the top of an uncompressed tar archive, if it has one.
-pub fn compose_file_in(path: &Path) -> Option<&'static str> {
-    const NAMES: [&str; 4] = [
-        "compose.yaml",
-        "compose.yml",
-        "docker-compose.yaml",
-        "docker-compose.yml",
-    ];
-    let (file, limit) = (File::open(path).ok()?, HeaderLimit::default());
-    let mut archive = limit.archive(&file);
+/// The index of the first of [`COMPOSE_FILES`] at the top of an uncompressed tar archive.
+pub(crate) fn compose_file_in(mut file: &File) -> Option<usize> {
+    file.rewind().ok()?;
+    let limit = HeaderLimit::default();
+    let mut archive = limit.archive(file);
     let entries = limit
         .apply(archive.entries_with_seek().ok()?)
         .map_while(Result::ok);
     let priorities = entries.filter_map(|entry| {
         let path = absolute(&entry.path().ok()?);
-        NAMES
+        COMPOSE_FILES
             .iter()
             .position(|name| path == Path::new("/").join(name))
     });
-    NAMES.get(priorities.min()?).copied()
+    priorities.min()
 }
 
 /// Unpacks one file. Returns the configuration, if it is an image.
-pub fn unpack(file: &File, options: UnpackOptions<'_>) -> io::Result<Option<Value>> {
+pub(crate) fn unpack(file: &File, options: UnpackOptions<'_>) -> io::Result<Option<Value>> {
     let mut magic = [0; 8];
     file.read_exact_at(&mut magic, 0)?;
     if magic == PACKAGE_MAGIC {

@@ -93,7 +93,7 @@ fn find_member<'a>(
 }
 
 /// The names of all images in a file; `None` if it is not an image.
-pub(super) fn names(file: &File) -> Option<Vec<String>> {
+pub(crate) fn names(file: &File) -> Option<Vec<String>> {
     let entries = match document(file, "manifest.json") {
         Ok(Value::Array(saved)) => saved,
         _ => {

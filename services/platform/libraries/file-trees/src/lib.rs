@@ -133,11 +133,6 @@ pub fn copy(from: &Path, to: &Path, owners: Owners) -> Result<()> {
     })
 }
 
-/// Shifts every uid and gid in a tree into the [`Owners::InRange`] range starting at `first`.
-pub fn shift_owners(root: &Path, first: u32) -> Result<()> {
-    change_owners(root, |id| first + id % RANGE_IDS)
-}
-
 /// Replaces each user id and group id in a tree.
 pub fn change_owners(root: &Path, new: impl Fn(u32) -> u32) -> Result<()> {
     let mut pending = vec![root.to_owned()];
@@ -283,7 +278,7 @@ mod tests {
         lchown(at("a"), Some(999), Some(RANGE_IDS + 5)).unwrap();
         fs::set_permissions(at("a"), Permissions::from_mode(0o1777)).unwrap();
         let (first, second) = (7 * RANGE_IDS, 9 * RANGE_IDS);
-        shift_owners(&at("a"), first).unwrap();
+        change_owners(&at("a"), |id| first + id % RANGE_IDS).unwrap();
         assert_eq!(owner("a"), (first + 999, first + 5));
         copy(&at("a"), &at("b"), Owners::InRange(second)).unwrap();
         assert_eq!(owner("b"), (second + 999, second + 5));
