@@ -4,15 +4,13 @@
 use crate::local_s3::LocalS3;
 use crate::output::warn;
 use console::report::format_bytes;
-use registry_client::{Cache, Credentials, Event, Reference};
+use fetcher::{Access, Cache, Event, Reference};
 use s3_client::Bucket;
 use std::fs::{self, File};
-use std::io::{IsTerminal, Read, Write};
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 const BUCKET: &str = "trousseau-images";
-/// Layers are stored in chunks of this size. The last chunk is always shorter.
-const CHUNK_BYTES: u64 = 8 << 20;
 const BAR_WIDTH: u64 = 30;
 
 /// The images that one command has pulled. The files are removed on drop.
@@ -45,18 +43,19 @@ impl<'a> Downloads<'a> {
                 .truncate(true)
                 .open(&path)
         };
-        let mut file = create().map_err(|error| format!("{}: {error}", path.display()))?;
+        let file = create().map_err(|error| format!("{}: {error}", path.display()))?;
         let s3 = LocalS3::open(self.data)?;
         let cache = Layers(s3.private_bucket(BUCKET, true)?);
         eprintln!("Pulling {image}");
         let (mut last_progress, is_terminal) = (None, std::io::stderr().is_terminal());
-        let mut report = |event| match event {
+        let report = |event| match event {
             Event::Warning(text) => warn(&format!("{image}: {text}")),
             Event::Progress {
                 done_bytes,
                 total_bytes,
             } => {
-                let done = (done_bytes * BAR_WIDTH / total_bytes.max(1)).min(BAR_WIDTH);
+                let done =
+                    (done_bytes.saturating_mul(BAR_WIDTH) / total_bytes.max(1)).min(BAR_WIDTH);
                 if is_terminal && last_progress.replace(done) != Some(done) {
                     let (bar, width) = ("#".repeat(done as usize), BAR_WIDTH as usize);
                     eprint!("\r  [{bar:width$}] {}\r", format_bytes(total_bytes));
@@ -64,14 +63,9 @@ impl<'a> Downloads<'a> {
             }
         };
         let authorities = std::env::var(init::server_command::AUTHORITIES).unwrap_or_default();
-        let pulled = registry_client::pull(
-            image,
-            &credentials()?,
-            &authorities,
-            &cache,
-            &mut file,
-            &mut report,
-        );
+        let access = Access::from_variables(|name| std::env::var(name).ok(), &authorities);
+        let announce = |to: &str| eprintln!("  connected to {to}");
+        let pulled = fetcher::pull(image, &access, &cache, &file, report, announce);
         if last_progress.is_some() {
             eprintln!();
         }
@@ -86,55 +80,14 @@ impl Drop for Downloads<'_> {
     }
 }
 
-/// The credentials saved by `docker login`.
-fn credentials() -> Result<Credentials, String> {
-    let in_home = || Some(std::env::home_dir()?.join(".docker"));
-    let directory = std::env::var_os("DOCKER_CONFIG")
-        .map(PathBuf::from)
-        .or_else(in_home);
-    let Some(file) = directory
-        .map(|one| one.join("config.json"))
-        .filter(|file| file.exists())
-    else {
-        return Ok(Credentials::default());
-    };
-    Credentials::from_docker_config(&crate::text_file::read(&file)?)
-        .map_err(|error| format!("{}: {error}", file.display()))
-}
-
 struct Layers(Bucket);
 
-fn chunk_name(digest: &str, number: u64) -> String {
-    format!("{}/{number:06}", digest.replace(':', "/"))
-}
-
 impl Cache for Layers {
-    fn get(&self, digest: &str, to: &mut dyn Write) -> Result<bool, String> {
-        for number in 0.. {
-            let chunk = match (self.0.get(&chunk_name(digest, number), None)?, number) {
-                (Some(chunk), _) => chunk,
-                (None, 0) => return Ok(false),
-                (None, _) => return Err(format!("piece {number} is missing")),
-            };
-            to.write_all(&chunk).map_err(|error| error.to_string())?;
-            if (chunk.len() as u64) < CHUNK_BYTES {
-                break;
-            }
-        }
-        Ok(true)
+    fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        self.0.get(name, None).map_err(io::Error::other)
     }
 
-    fn put(&self, digest: &str, content: &mut dyn Read, bytes: u64) -> Result<(), String> {
-        let mut next = || {
-            let mut chunk = Vec::new();
-            let read = content.take(CHUNK_BYTES).read_to_end(&mut chunk);
-            read.map(|_| chunk).map_err(|error| error.to_string())
-        };
-        let first = next()?;
-        for number in 1..=bytes / CHUNK_BYTES {
-            self.0.put(&chunk_name(digest, number), &next()?)?;
-        }
-        // Write the first chunk last, so that an interrupted upload is a cache miss.
-        Ok(self.0.put(&chunk_name(digest, 0), &first)?)
+    fn put(&self, name: &str, content: &[u8]) -> io::Result<()> {
+        self.0.put(name, content).map_err(io::Error::other)
     }
 }

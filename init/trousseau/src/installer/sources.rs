@@ -1,6 +1,6 @@
 //! The arguments of `install`: a Compose file, an image in a registry, and archives.
 
-use registry_client::Reference;
+use fetcher::Reference;
 use std::path::{Path, PathBuf};
 
 /// An argument with one of these extensions is never the name of an image.

@@ -1,15 +1,13 @@
 //! The HTTP client: trusted CAs, proxy and timeouts.
 
+use crate::access::CaFile;
+use crate::sockets::{NoResolver, Sockets};
 use crate::{Error, Settings};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use ureq::Agent;
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
-use ureq::unversioned::resolver::DefaultResolver;
-use ureq::unversioned::transport::{
-    Buffers, ConnectionDetails, Connector, DefaultConnector, NextTimeout, Transport,
-};
+use ureq::unversioned::transport::{ConnectProxyConnector, Connector, RustlsConnector};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -26,8 +24,10 @@ pub(crate) fn new(settings: &Settings) -> Result<Agent, Error> {
                 .chain(private)
                 .into()
         }
-        Some(file) => {
-            read_roots(file).map_err(|why| Error::CaFile(format!("{}: {why}", file.display())))?
+        Some(CaFile { path, content }) => {
+            let invalid = |why: String| Error::CaFile(format!("{path}: {why}"));
+            let roots = parse_certificates(&content.clone().map_err(invalid)?);
+            roots.map_err(|why| invalid(why.to_string()))?.into()
         }
     };
     let tls = TlsConfig::builder()
@@ -42,13 +42,15 @@ pub(crate) fn new(settings: &Settings) -> Result<Agent, Error> {
         .max_redirects(0)
         .timeout_connect(Some(CONNECT_TIMEOUT))
         .build();
-    let connector = DefaultConnector::new().chain(StallTimeout(settings.stall_timeout));
-    let resolver = DefaultResolver::default();
-    Ok(Agent::with_parts(config, connector, resolver))
-}
-
-fn read_roots(file: &Path) -> Result<RootCerts, Box<dyn std::error::Error>> {
-    Ok(parse_certificates(&std::fs::read(file)?)?.into())
+    let sockets = Sockets {
+        connect: settings.connect.clone(),
+        stall_timeout: settings.stall_timeout,
+    };
+    let connector =
+        ().chain(ConnectProxyConnector::default())
+            .chain(sockets)
+            .chain(RustlsConnector::default());
+    Ok(Agent::with_parts(config, connector, NoResolver))
 }
 
 fn parse_certificates(pem: &[u8]) -> Result<Vec<Certificate<'static>>, Box<dyn std::error::Error>> {
@@ -61,49 +63,5 @@ fn parse_certificates(pem: &[u8]) -> Result<Vec<Certificate<'static>>, Box<dyn s
     match certificates.is_empty() {
         true => Err("it has no certificate in PEM format".into()),
         false => Ok(certificates),
-    }
-}
-
-/// A timeout for each read and write. ureq's own timeouts cover whole request phases, and would
-/// abort a download over a slow link.
-#[derive(Debug)]
-struct StallTimeout(Duration);
-
-impl<T: Transport> Connector<T> for StallTimeout {
-    type Out = Connection<T>;
-
-    fn connect(
-        &self,
-        _: &ConnectionDetails,
-        transport: Option<T>,
-    ) -> Result<Option<Self::Out>, ureq::Error> {
-        Ok(transport.map(|transport| Connection(transport, self.0)))
-    }
-}
-
-#[derive(Debug)]
-struct Connection<T>(T, Duration);
-
-impl<T: Transport> Transport for Connection<T> {
-    fn buffers(&mut self) -> &mut dyn Buffers {
-        self.0.buffers()
-    }
-
-    fn transmit_output(&mut self, bytes: usize, mut limit: NextTimeout) -> Result<(), ureq::Error> {
-        limit.after = limit.after.min(self.1.into());
-        self.0.transmit_output(bytes, limit)
-    }
-
-    fn await_input(&mut self, mut limit: NextTimeout) -> Result<bool, ureq::Error> {
-        limit.after = limit.after.min(self.1.into());
-        self.0.await_input(limit)
-    }
-
-    fn is_open(&mut self) -> bool {
-        self.0.is_open()
-    }
-
-    fn is_tls(&self) -> bool {
-        self.0.is_tls()
     }
 }

@@ -3,19 +3,20 @@
 use crate::error::{Error, printable};
 use crate::reference::normalise_registry;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
 const CONFIG_BYTES_MAX: usize = 1 << 20;
 
 /// Credentials by registry. Does not implement `Debug`, to keep passwords out of logs.
-#[derive(Default, Clone)]
-pub struct Credentials(BTreeMap<String, String>);
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub(crate) struct Credentials(BTreeMap<String, String>);
 
 impl Credentials {
     /// Reads the `auths` field of Docker's `config.json`. Entries without a password are skipped:
     /// Docker writes them for credentials stored in a credential helper.
-    pub fn from_docker_config(json: &str) -> Result<Self, Error> {
+    pub(crate) fn from_docker_config(json: &str) -> Result<Self, Error> {
         let json = json.trim_start_matches('\u{feff}');
         if json.len() > CONFIG_BYTES_MAX {
             let why = format!("it has more than {CONFIG_BYTES_MAX} bytes");
@@ -51,6 +52,11 @@ impl Credentials {
             }
         }
         Ok(Self(logins))
+    }
+
+    /// Forgets the logins of all other registries.
+    pub(crate) fn retain(&mut self, registry: &str) {
+        self.0.retain(|name, _| name == registry);
     }
 
     /// The value of the `Authorization` header for basic authentication.

@@ -12,6 +12,8 @@ pub enum Error {
     Reference { text: String, why: &'static str },
     #[error("Docker's config.json is invalid: {0}")]
     DockerConfig(String),
+    #[error("{0}")]
+    LoginFile(String),
     #[error("cannot use the CA file in SSL_CERT_FILE: {0}")]
     CaFile(String),
     #[error("the certificate of {host} is invalid ({why}); for a private CA, set SSL_CERT_FILE")]

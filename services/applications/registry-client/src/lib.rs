@@ -1,9 +1,10 @@
-//! Pulls an image from a registry into a tar archive, for the command line. It is blocking, and
-//! reads `SSL_CERT_FILE` and the proxy variables. Source: the OCI distribution specification.
+//! Pulls an image from a registry into a tar archive. It is blocking, and gets its connections
+//! from the caller. Source: the OCI distribution specification.
 //!
 //! Does not support pushing, credential helpers, signatures or unpacking layers.
 #![forbid(unsafe_code)]
 
+mod access;
 mod agent;
 mod archive;
 mod challenge;
@@ -13,29 +14,32 @@ mod manifest;
 mod puller;
 mod reference;
 mod registry;
+mod sockets;
 #[cfg(test)]
 mod tests;
 
-pub use credentials::Credentials;
+pub use access::Access;
 pub use error::Error;
 pub use reference::Reference;
+pub use sockets::Connect;
 
+use credentials::Credentials;
+use serde::{Deserialize, Serialize};
 use std::fs::File;
-use std::io::{Read, Write};
-use std::path::PathBuf;
+use std::io::{self, Read, Write};
 use std::time::Duration;
 
 /// Stores manifests, configurations and layers by digest (`sha256:HEX`). It is not trusted: damaged
 /// content or a failure causes a warning and a download.
 pub trait Cache {
     /// Writes the content to `to`; `false` if it is absent.
-    fn get(&self, digest: &str, to: &mut dyn Write) -> Result<bool, String>;
+    fn get(&self, digest: &str, to: &mut dyn Write) -> io::Result<bool>;
     /// Stores verified content. Must overwrite an existing entry, because that entry is damaged.
-    fn put(&self, digest: &str, content: &mut dyn Read, bytes: u64) -> Result<(), String>;
+    fn put(&self, digest: &str, content: &mut dyn Read, bytes: u64) -> io::Result<()>;
 }
 
 /// A progress event of a pull.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
     /// Reported for each chunk of a layer, whether it is cached or downloaded.
     Progress {
@@ -51,23 +55,22 @@ pub enum Event {
 /// Writes the image for this platform to `to`, as an uncompressed tar archive in the OCI layout.
 /// Returns the digest of that image's manifest, even if the reference names an index.
 ///
-/// `authorities`: CAs in PEM that are trusted in addition to Mozilla's.
-///
 /// `to` must be empty, readable and writable. It is rewound on success; after an error its content
 /// is useless. A reference with a digest needs no registry if all its content is cached.
 pub fn pull(
     reference: &Reference,
-    credentials: &Credentials,
-    authorities: &str,
+    access: &Access,
+    connect: Connect,
     cache: &dyn Cache,
     to: &mut File,
     report: &mut dyn FnMut(Event),
 ) -> Result<String, Error> {
-    let ca_file = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty());
+    let credentials = &access.credentials()?;
     let settings = Settings {
-        ca_file: ca_file.map(PathBuf::from),
-        authorities: authorities.into(),
-        proxy: ureq::Proxy::try_from_env(),
+        ca_file: access.ca_file.clone(),
+        authorities: access.authorities.clone(),
+        proxy: access.proxy(),
+        connect,
         stall_timeout: Duration::from_secs(60),
         retry_delay: Duration::from_millis(500),
     };
@@ -75,13 +78,19 @@ pub fn pull(
     puller::Puller::new(registry, cache, report).pull(to)
 }
 
+/// Whether `text` is `sha256:HEX`.
+pub fn is_digest(text: &str) -> bool {
+    manifest::Digest::parse(text).is_some()
+}
+
 /// The pull settings that tests override.
 struct Settings {
     /// Replaces the compiled-in root CAs.
-    ca_file: Option<PathBuf>,
+    ca_file: Option<access::CaFile>,
     /// CAs in PEM that are trusted in addition to Mozilla's.
     authorities: String,
     proxy: Option<ureq::Proxy>,
+    connect: Connect,
     /// An attempt fails if no data is transferred for this long.
     stall_timeout: Duration,
     /// The delay before the second attempt. It doubles each time.

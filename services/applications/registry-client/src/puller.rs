@@ -217,7 +217,7 @@ impl<'a> Puller<'a> {
     }
 
     /// Checks the result of [`Cache::get`], and warns about anything other than a hit or a miss.
-    fn is_hit(&mut self, digest: &Digest, found: Result<bool, String>, is_intact: bool) -> bool {
+    fn is_hit(&mut self, digest: &Digest, found: io::Result<bool>, is_intact: bool) -> bool {
         let warning = match found {
             Ok(false) => return false,
             Ok(true) if is_intact => return true,

@@ -24,6 +24,14 @@ pub struct Reference {
 }
 
 impl Reference {
+    /// The `HOST` or `HOST:PORT` of the registry's API.
+    pub fn server(&self) -> &str {
+        match self.registry.as_str() {
+            DOCKER_HUB => "registry-1.docker.io",
+            other => other,
+        }
+    }
+
     /// The last component of the path: `app` for `example.org/team/app:1`.
     pub fn short_name(&self) -> &str {
         self.repository.rsplit('/').next().unwrap_or_default()

@@ -3,7 +3,6 @@
 
 use crate::error::{Error, printable};
 use crate::manifest::{DOCUMENT_BYTES_MAX, MEDIA_TYPES};
-use crate::reference::DOCKER_HUB;
 use crate::{Credentials, Reference, Settings, agent, challenge};
 use http::{HeaderValue, Uri};
 use serde_json::Value;
@@ -89,7 +88,7 @@ impl<'a> Registry<'a> {
     pub(crate) fn get(&mut self, path: &str, offset: u64) -> Result<Response, Error> {
         let client = match self.client.clone() {
             Some(client) => client,
-            None => Client::new(&self.reference.registry, self.settings)?,
+            None => Client::new(self.reference.server(), self.settings)?,
         };
         self.client = Some(client.clone());
         let repository = &self.reference.repository;
@@ -187,11 +186,7 @@ struct Client {
 }
 
 impl Client {
-    fn new(registry: &str, settings: &Settings) -> Result<Self, Error> {
-        let host = match registry {
-            DOCKER_HUB => "registry-1.docker.io",
-            other => other,
-        };
+    fn new(host: &str, settings: &Settings) -> Result<Self, Error> {
         let base = |scheme| parse_url(&format!("{scheme}://{host}/v2/"));
         let mut client = Self {
             agent: agent::new(settings)?,

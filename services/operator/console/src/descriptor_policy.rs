@@ -121,6 +121,7 @@ fn may_have_peer(
                 return true;
             }
             grants.any(|grant| grant.kind == Kind::Datagram)
+                || (peer.is_some() && gets_connections(manifest))
                 || has_network_listener(manifest)
                 || peer.is_some_and(|at| {
                     is_public_address(at.ip()) && manifest.has_public_port(at.port())
@@ -177,6 +178,12 @@ fn calls_nodes(manifest: &Manifest) -> bool {
     let (mut calls, joins) = (manifest.calls.iter(), manifest.name == "membership");
     // Membership gets the connection by which this node joins the cluster.
     joins || calls.any(|call| call.across) || serves.any(|one| one.across || one.strangers)
+}
+
+/// Whether it is a job that its starter connects to servers outside of the cluster.
+fn gets_connections(manifest: &Manifest) -> bool {
+    let mut peers = manifest.grants.iter().flat_map(|grant| &grant.peer);
+    manifest.job.is_some() && peers.any(|peer| peer.starts_with("outside:"))
 }
 
 fn has_network_listener(manifest: &Manifest) -> bool {

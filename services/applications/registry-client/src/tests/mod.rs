@@ -32,6 +32,7 @@ impl Client {
                 ca_file: None,
                 authorities: String::new(),
                 proxy: None,
+                connect: std::sync::Arc::new(|to| std::net::TcpStream::connect(to).map(Into::into)),
                 stall_timeout: Duration::from_secs(30),
                 retry_delay: Duration::ZERO,
             },
@@ -151,7 +152,7 @@ fn cached_tag_needs_one_request_and_a_cached_digest_none() {
     assert_eq!(server.requests("").len(), 4);
     assert_eq!(client.pull(&server, ":1").unwrap(), first);
     assert_eq!(server.requests("").len(), 5);
-    client.settings.ca_file = Some("/dev/null".into());
+    client.settings.ca_file = Some(crate::access::CaFile::read("/dev/null".into()));
     let pinned = format!(":2@{}", index["digest"].as_str().unwrap());
     assert_eq!(client.pull(&server, &pinned).unwrap(), first);
     assert_eq!(server.requests("").len(), 5);
