@@ -71,6 +71,7 @@ const ROLES: &[Role] = &[
     role!("accounts", accounts::MANIFEST, accounts::run, settings::accounts),
     role!("volume", volume::MANIFEST, volume::run),
     role!("volume-mount", volume_mount::MANIFEST, volume_mount::run),
+    role!("compose-reader", compose_reader::MANIFEST, compose_reader::run),
     role!("fetcher", fetcher::MANIFEST, fetcher::run),
     role!("unpacker", unpacker::MANIFEST, unpacker::run),
     role!("archive-reader", unpacker::reader::MANIFEST, unpacker::reader::run),

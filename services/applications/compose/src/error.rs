@@ -1,12 +1,13 @@
 //! Why a Compose file is refused.
 
+use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// Messages quote the file, so they are truncated to this length.
 const MESSAGE_CHARACTERS_MAX: usize = 600;
 
 /// All problems of a Compose file. They are displayed one per line.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{}", problems.iter().map(Problem::to_string).collect::<Vec<_>>().join("\n"))]
 pub struct Error {
     /// Never empty.
@@ -14,7 +15,7 @@ pub struct Error {
 }
 
 /// One reason to refuse a file, with its location.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     /// The service's name; empty for a top-level problem.
     pub service: String,
@@ -25,7 +26,7 @@ pub struct Problem {
 }
 
 /// What is wrong with a key.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Reason {
     /// The key needs access to the host.
     #[error("refused: {0}")]

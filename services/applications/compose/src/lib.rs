@@ -12,11 +12,14 @@ mod scalars;
 mod service;
 mod tags;
 mod variables;
+mod well_formed;
 mod yaml;
 
 pub use error::{Error, Problem, Reason};
+pub use well_formed::is_project_path;
 
 use container_spec::{Container, PublishedPort};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum size of a Compose file, and of each file that it includes.
@@ -45,7 +48,7 @@ pub trait ProjectContext {
 }
 
 /// A Compose file, with all variables replaced.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Project {
     /// Its top-level `name`.
     pub name: Option<String>,

@@ -3,67 +3,13 @@
 
 use crate::installed::at;
 use crate::{Secrets, Server};
-use compose::{FILE_BYTES_MAX, Project};
+use compose::Project;
 use container_spec::Source;
-use ring::rand::{SecureRandom, SystemRandom};
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-
-struct ProjectContext<'a> {
-    directory: &'a Path,
-    server: &'a Server,
-    site_url: Option<String>,
-    secrets: &'a Secrets,
-    /// The paths that were found.
-    files: RefCell<BTreeSet<String>>,
-    has_random_failed: Cell<bool>,
-}
-
-impl ProjectContext<'_> {
-    /// Records a path that the application can access, if it exists.
-    fn request(&self, path: &str) -> Result<Option<PathBuf>, String> {
-        let found = find(self.directory, path)?;
-        if let Some(found) = &found {
-            self.secrets.check_project_file(found)?;
-            self.files.borrow_mut().insert(path.into());
-        }
-        Ok(found)
-    }
-}
-
-impl compose::ProjectContext for ProjectContext<'_> {
-    fn variable(&self, name: &str) -> Option<String> {
-        self.server.start.environment.get(name).cloned()
-    }
-
-    fn read(&self, path: &str) -> Result<Option<String>, String> {
-        let found = self.request(path)?;
-        found.map(|path| read_text(&path)).transpose()
-    }
-
-    fn previously_generated(&self, name: &str) -> Option<String> {
-        self.server
-            .containers
-            .as_ref()?
-            .generated
-            .get(name)
-            .cloned()
-    }
-
-    fn random(&self, bytes: &mut [u8]) {
-        if SystemRandom::new().fill(bytes).is_err() {
-            self.has_random_failed.set(true);
-        }
-    }
-
-    fn site_url(&self) -> Option<String> {
-        self.site_url.clone()
-    }
-}
 
 /// Parses the Compose file at the absolute path `file`. Also returns the project paths that the
 /// application can access.
@@ -73,23 +19,33 @@ pub(super) fn read(
     site_url: Option<String>,
     secrets: &Secrets,
 ) -> Result<(Project, BTreeSet<String>), String> {
-    let context = ProjectContext {
-        directory: file.parent().unwrap_or(file),
-        server,
+    let text = File::open(file).and_then(compose_reader::read_text);
+    let generated = server.containers.as_ref().map(|all| all.generated.clone());
+    let input = compose_reader::Input {
+        text: text.map_err(at(file))?,
+        variables: server.start.environment.clone(),
+        generated: generated.unwrap_or_default(),
         site_url,
-        secrets,
-        files: RefCell::default(),
-        has_random_failed: Cell::new(false),
     };
-    let project = compose::parse(&read_text(file)?, &context);
-    if context.has_random_failed.get() {
-        return Err("cannot get random bytes for passwords".into());
-    }
+    let mut files = BTreeSet::new();
+    // Records a path that the application can access, if it exists.
+    let mut request = |path: &str| {
+        let found = find(file.parent().unwrap_or(file), path)?;
+        if let Some(found) = &found {
+            secrets.check_project_file(found)?;
+            files.insert(path.to_owned());
+        }
+        Ok::<_, String>(found)
+    };
+    let project = compose_reader::parse(&input, |path| {
+        let found = request(path).map_err(io::Error::other)?;
+        found.map(File::open).transpose()
+    });
     let project = project.map_err(|error| format!("{}:\n{error}", file.display()))?;
     for path in mounted_paths(&project) {
-        context.request(path)?;
+        request(path)?;
     }
-    Ok((project, context.files.into_inner()))
+    Ok((project, files))
 }
 
 /// Sorted, so that a directory comes before the files in it.
@@ -100,13 +56,6 @@ fn mounted_paths(project: &Project) -> BTreeSet<&str> {
         _ => None,
     });
     paths.collect()
-}
-
-/// Reads at most one byte beyond the size limit, so that the parser rejects a truncated file.
-fn read_text(path: &Path) -> Result<String, String> {
-    let text =
-        File::open(path).and_then(|file| io::read_to_string(file.take(FILE_BYTES_MAX as u64 + 1)));
-    text.map_err(at(path))
 }
 
 /// The canonical path of an entry in `directory`; `None` if it does not exist.

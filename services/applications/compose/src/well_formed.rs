@@ -1,0 +1,36 @@
+//! Checks a project that another process has parsed, before its names become paths.
+
+use crate::scalars::{self, HOST_NAME_BYTES_MAX, project_path, target_path};
+use crate::{PUBLISHED_PORTS_MAX, Project, SERVICES_MAX};
+use container_spec::{Container, Mount, Source};
+
+impl Project {
+    /// Whether its names, paths, dependencies and counts are valid, as in each result of
+    /// [`crate::parse`].
+    pub fn is_well_formed(&self) -> bool {
+        let is_container = |(name, one): (&String, &Container)| {
+            let mut dependencies = one.depends_on.keys();
+            scalars::name(name, HOST_NAME_BYTES_MAX).is_ok()
+                && one.mounts.iter().all(is_mount)
+                && dependencies.all(|name| self.containers.contains_key(name))
+        };
+        (1..=SERVICES_MAX).contains(&self.containers.len())
+            && self.published.len() <= PUBLISHED_PORTS_MAX
+            && self.containers.iter().all(is_container)
+            && self.inline_files.keys().all(|path| is_project_path(path))
+    }
+}
+
+/// Whether `path` is relative, and has no `.` or `..`.
+pub fn is_project_path(path: &str) -> bool {
+    project_path(path).is_ok_and(|normal| normal == path)
+}
+
+fn is_mount(mount: &Mount) -> bool {
+    let has_source = match &mount.source {
+        Source::Volume(name) => scalars::name(name, usize::MAX).is_ok(),
+        Source::Project(path) => is_project_path(path),
+        Source::Memory(_) | Source::Folder => true,
+    };
+    has_source && target_path(&mount.target).is_ok_and(|normal| normal == mount.target)
+}
