@@ -74,7 +74,7 @@ pub(crate) fn from_servers(
 pub(crate) fn policy_with(services: &[Service]) -> Result<Policy, ManifestError> {
     let extra = services.iter();
     let extra = extra.map(|service| (service.file.as_str(), service.manifest.as_str()));
-    Policy::parse(roles::manifests().into_iter().chain(extra))
+    Policy::with_guests(&roles::manifests(), extra)
 }
 
 /// Checks that all `services` fit into one start message.

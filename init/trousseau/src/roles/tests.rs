@@ -179,7 +179,7 @@ fn importer_reaches_only_explicitly_allowed_addresses() {
     };
     assert_eq!(hosts(&built_in()), [""; 0]);
     let addresses = ["old.example.org:3900".to_owned(), "[::1]:9000".to_owned()];
-    let with = |text: &str| Policy::parse(manifests().into_iter().chain([("old-stores", text)]));
+    let with = |text: &str| Policy::with_guests(&manifests(), [("old-stores", text)].into_iter());
     let text = importer::manifest_for(&addresses);
     assert_eq!(hosts(&with(&text).unwrap()), addresses);
     assert!(with(&text.replace("\"import\"", "\"backup\"")).is_err());

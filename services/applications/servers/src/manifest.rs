@@ -13,8 +13,6 @@ use protocol::tunnel::Tunnel;
 use serde_json::{Value, json};
 use server_init::{Connectivity, LISTENER_PREFIX, S3_HOST, S3_PORT};
 
-/// The rank of a server without dependencies.
-const FIRST_RANK: usize = 200;
 /// The default process limit for one program or container.
 pub(crate) const PROCESSES: u32 = 512;
 /// The limit on open files. Each client takes two.
@@ -71,7 +69,7 @@ fn rank(server: &Server, all: &[Server]) -> Result<usize, String> {
             .filter(|other| used.iter().any(|one| calls(one, other)))
             .collect();
         if used.is_empty() {
-            return Ok(FIRST_RANK + depth);
+            return Ok(usize::from(manifests::FIRST_SERVER_RANK) + depth);
         }
     }
     Err(format!(

@@ -11,8 +11,6 @@ use unpacker::{below_root, signal};
 
 /// The kernel truncates process names to this length, and `caps` looks up manifests by that name.
 const NAME_BYTES_MAX: usize = 15;
-/// The first user number for servers, above the numbers that ranks and built-in services use.
-const FIRST_USER: u16 = 1_000;
 /// The default memory limit for one program or container.
 pub(crate) const MEMORY_MB: u32 = 512;
 pub(crate) const DISK_MB: u32 = 10 * 1_024;
@@ -347,7 +345,7 @@ fn next_user(installed: &[Server]) -> u16 {
         .filter(|user| !REPLICATED_USERS.contains(user));
     users
         .map(|user| user.saturating_add(1))
-        .fold(FIRST_USER, u16::max)
+        .fold(manifests::FIRST_SERVER_USER, u16::max)
 }
 
 fn next_version(name: &str, installed: &[Server]) -> Result<Server, String> {

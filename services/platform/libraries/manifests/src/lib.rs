@@ -8,6 +8,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod endpoint;
+mod envelope;
 mod host_directory;
 mod job;
 mod manifest;
@@ -17,6 +18,7 @@ mod policy;
 pub mod testing;
 
 pub use endpoint::Endpoint;
+pub use envelope::{FIRST_SERVER_RANK, FIRST_SERVER_USER};
 pub use host_directory::HostDirectory;
 pub use job::{Isolation, Job, TASK_FILE};
 pub use manifest::{

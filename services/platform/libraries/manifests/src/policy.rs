@@ -232,7 +232,27 @@ impl Policy {
             let file = name.strip_prefix(SETTING_PREFIX).unwrap_or(name);
             (file, text.as_str())
         });
-        Self::parse(built_in.iter().copied().chain(extra))
+        Self::with_guests(built_in, extra)
+    }
+
+    /// The policy of the built-in manifests and those of `guests` (`file`, `text`), each of which
+    /// must fit the guests' envelope.
+    pub fn with_guests<'a>(
+        built_in: BuiltIn<'a>,
+        guests: impl Iterator<Item = (&'a str, &'a str)> + Clone,
+    ) -> Result<Self, ManifestError> {
+        let diagnostics = Vec::from_iter(guests.clone().filter_map(|(file, text)| {
+            let what = crate::envelope::excess(&Manifest::parse(file, text).ok()?, built_in)?;
+            Some(Diagnostic::new(
+                file,
+                0,
+                format!("a guest cannot have {what}"),
+            ))
+        }));
+        match diagnostics.is_empty() {
+            true => Self::parse(built_in.iter().copied().chain(guests)),
+            false => Err(ManifestError { diagnostics }),
+        }
     }
 
     fn violations(&self, manifest: &Manifest) -> impl Iterator<Item = String> {
