@@ -1,7 +1,6 @@
 //! Collects the guests of a node for init: at startup, and after each command that changes them.
 
 use crate::extra_services::{self, Service};
-use crate::listeners;
 use crate::stored_services::StoredServices;
 use init::Guests;
 use manifests::Policy;
@@ -67,7 +66,7 @@ impl GuestReader {
             policy,
             manifests: Vec::from_iter(services.into_iter().map(|one| (one.file, one.manifest))),
             programs,
-            web: listeners::chosen_web(&self.data),
+            web: node_client::web_address::chosen_web(&self.data),
             warnings,
         }
     }

@@ -154,6 +154,9 @@ impl<'a> Installer<'a> {
             return Err("installation cancelled; --yes skips the confirmation".into());
         }
         match server.site {
+            Some(_) if remote::is_active() && ServiceList::fetch(self.data)?.get("web").is_none() => Err(
+                "web sites are not enabled on this appliance; add [web] or [https] to its node.toml".into(),
+            ),
             Some(_) => running_node::enable_web(self.data),
             None => Ok(()),
         }

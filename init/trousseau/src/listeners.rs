@@ -3,6 +3,7 @@
 //! wait instead of being refused.
 
 use manifests::Endpoint;
+use node_client::web_address::chosen_web;
 use node_config::{Console, NodeConfig, Platform};
 use rustix::net::{SocketType, getsockname, sockopt};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -112,37 +113,7 @@ fn has_default_s3_port(node: &NodeConfig) -> bool {
     port(node) == port(&NodeConfig::defaults(Platform::Host))
 }
 
-/// The file in the data directory that stores the web address chosen by `function deploy`.
-const WEB_ADDRESS: &str = "web.address";
-const WEB_PORT: u16 = 3902;
-
-/// Chooses a loopback address for web sites on a node that has no web listener.
-pub(crate) fn choose_web(data: &Path) -> Result<(), String> {
-    if std::env::args().next().as_deref() == Some(init::server_command::ROLE) {
-        return Err(
-            "web sites are not enabled on this appliance; add [web] or [https] to its node.toml"
-                .into(),
-        );
-    }
-    let free = |port| address_of(&bus::listener(([127, 0, 0, 1], port).into()).ok()?);
-    let address = (WEB_PORT..)
-        .step_by(10)
-        .take(100)
-        .find_map(free)
-        .ok_or("no port is free: start the node with --web")?;
-    let path = data.join(WEB_ADDRESS);
-    let kept = servers::replace(&path, |new| std::fs::write(new, address.to_string()));
-    eprintln!("Enabling web sites on {address}. `up --web` chooses another address.");
-    kept.map_err(|error| format!("{}: {error}", path.display()))
-}
-
-/// The address that [`choose_web`] has chosen.
-pub(crate) fn chosen_web(data: &Path) -> Option<SocketAddr> {
-    let text = std::fs::read_to_string(data.join(WEB_ADDRESS)).ok()?;
-    text.trim().parse().ok()
-}
-
-/// Uses the address from [`choose_web`], unless one is configured. If the port is taken, the node
+/// Uses the address from [`chosen_web`], unless one is configured. If the port is taken, the node
 /// starts without web sites.
 pub(crate) fn add_chosen_web(data: &Path, node: &mut NodeConfig, kept: &mut Vec<OwnedFd>) {
     if let (None, Some(address)) = (node.web.listen, chosen_web(data)) {

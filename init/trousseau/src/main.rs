@@ -7,26 +7,22 @@ mod boot;
 mod certificate_files;
 mod cli;
 mod config_file;
-mod control;
 mod extra_services;
 mod guest_reader;
 mod installer;
 mod keeper;
 mod listeners;
-mod local_s3;
 mod namespaces;
 mod nodes;
 mod old_stores;
-mod output;
 mod ready;
 mod roles;
-mod running_node;
 mod static_program;
 mod stored_services;
 mod sys;
-mod text_file;
 mod up;
 
+use node_client::{control, local_s3, output, running_node, text_file};
 use std::process::ExitCode;
 
 #[global_allocator]

@@ -1,45 +1,47 @@
 //! Changes the guests of a running node, and waits for them.
 
-use crate::{control, listeners};
+use crate::{control, web_address};
 use protocol::inspect::{ELSEWHERE, IDLE, STOPPING};
 use serde_json::Value;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// A service must be ready within this time.
-pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(60);
+pub const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(crate) const AT_NEXT_START: &str =
+const AT_NEXT_START: &str =
     "The change takes effect when the node next starts, or with `trousseau reload`";
 
 /// The processes of a node, as `services --json` shows them.
-pub(crate) struct ServiceList(Vec<Value>);
+pub struct ServiceList(Vec<Value>);
 
 impl ServiceList {
-    pub(crate) fn fetch(data: &Path) -> Result<Self, String> {
+    /// Asks the node that runs in `data`.
+    pub fn fetch(data: &Path) -> Result<Self, String> {
         let rows = query(data, &["services"])?;
         Ok(Self(rows.as_array().cloned().unwrap_or_default()))
     }
 
-    pub(crate) fn get(&self, name: &str) -> Option<&Value> {
+    /// The row of a service.
+    pub fn get(&self, name: &str) -> Option<&Value> {
         let mut rows = self.0.iter();
         rows.find(|row| field(row, "name") == name)
     }
 }
 
 /// A string field of a JSON result; empty if there is none.
-pub(crate) fn field<'a>(fields: &'a Value, name: &str) -> &'a str {
+pub fn field<'a>(fields: &'a Value, name: &str) -> &'a str {
     fields.get(name).and_then(Value::as_str).unwrap_or_default()
 }
 
 /// Runs a command on the node, and returns its JSON output.
-pub(crate) fn query(data: &Path, args: &[&str]) -> Result<Value, String> {
+pub fn query(data: &Path, args: &[&str]) -> Result<Value, String> {
     query_with(data, args, None)
 }
 
 /// Like [`query`], for a command that may take input.
-pub(crate) fn query_with(
+pub fn query_with(
     data: &Path,
     args: &[impl AsRef<str>],
     input: Option<String>,
@@ -50,19 +52,19 @@ pub(crate) fn query_with(
 }
 
 /// The reason in the output of a command that has failed.
-pub(crate) fn refusal(output: &str) -> &str {
+pub fn refusal(output: &str) -> &str {
     output.trim_end().trim_start_matches("trousseau: ")
 }
 
 /// Grants an access key rights on a bucket. `rights` are flags of `key allow`.
-pub(crate) fn allow(data: &Path, key: &str, bucket: &str, rights: &[&str]) -> Result<(), String> {
+pub fn allow(data: &Path, key: &str, bucket: &str, rights: &[&str]) -> Result<(), String> {
     let args = [&["key", "allow", key, "--bucket", bucket], rights].concat();
     query(data, &args).map(drop)
 }
 
 /// Reloads the node's guests. Returns the process list once all removed or replaced guests have
 /// exited.
-pub(crate) fn reload(data: &Path) -> Result<ServiceList, String> {
+pub fn reload(data: &Path) -> Result<ServiceList, String> {
     query(data, &["reload"]).map_err(|why| format!("{why}. {AT_NEXT_START}"))?;
     let is_stopping = |row: &Value| field(row, "state") == STOPPING;
     let settled = |rows: ServiceList| (!rows.0.iter().any(is_stopping)).then_some(rows);
@@ -71,16 +73,16 @@ pub(crate) fn reload(data: &Path) -> Result<ServiceList, String> {
 }
 
 /// Enables the `web` service if the node does not run it yet.
-pub(crate) fn enable_web(data: &Path) -> Result<(), String> {
+pub fn enable_web(data: &Path) -> Result<(), String> {
     if ServiceList::fetch(data)?.get("web").is_some() {
         return Ok(());
     }
-    listeners::choose_web(data)?;
+    web_address::choose_web(data)?;
     wait_ready(data, &reload(data)?, "web", READY_TIMEOUT)
 }
 
 /// Restarts a service, and waits until its current process has exited.
-pub(crate) fn stop_process(data: &Path, name: &str) -> Result<(), String> {
+pub fn stop_process(data: &Path, name: &str) -> Result<(), String> {
     let pid = |rows: &ServiceList| rows.get(name)?.get("pid")?.as_u64();
     let Some(before) = pid(&ServiceList::fetch(data)?) else {
         return Ok(());
@@ -92,7 +94,7 @@ pub(crate) fn stop_process(data: &Path, name: &str) -> Result<(), String> {
 }
 
 /// Starts a server that `--idle` has stopped, and waits until it is ready.
-pub(crate) fn wake(data: &Path, name: &str, timeout: Duration) -> Result<(), String> {
+pub fn wake(data: &Path, name: &str, timeout: Duration) -> Result<(), String> {
     let node = ServiceList::fetch(data)?;
     // A client may have started it already.
     if node
@@ -122,7 +124,7 @@ fn poll_services<T>(
 }
 
 /// Waits until a service is ready, or until its first failure.
-pub(crate) fn wait_ready(
+pub fn wait_ready(
     data: &Path,
     node: &ServiceList,
     name: &str,
@@ -132,7 +134,7 @@ pub(crate) fn wait_ready(
 }
 
 /// Like [`wait_ready`], but the service must run on this node.
-pub(crate) fn wait_ready_here(
+pub fn wait_ready_here(
     data: &Path,
     node: &ServiceList,
     name: &str,
@@ -173,7 +175,7 @@ fn wait(
 }
 
 /// The message for a service that has failed to start, with the end of its log.
-pub(crate) fn start_failure(data: &Path, name: &str, why: &str) -> String {
+pub fn start_failure(data: &Path, name: &str, why: &str) -> String {
     let lines = log(data, &[name, "--lines", "15"]).join("\n");
     format!("{name} failed to start: {why}\n{lines}")
 }

@@ -21,14 +21,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 /// The default for `--data`.
-pub(crate) const DEFAULT_DATA: &str = "./trousseau-data";
+pub const DEFAULT_DATA: &str = "./trousseau-data";
 
 /// The timeout for a response. Even slow commands, which wait for a sweep or a service restart,
 /// take less.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Connects to the `backup` service of the node running in `data`.
-pub(crate) fn connect_for_backup(data: &Path) -> Result<Channel, String> {
+pub fn connect_for_backup(data: &Path) -> Result<Channel, String> {
     connect_to(&data.join("run/backup.sock"), data)
 }
 
@@ -48,7 +48,7 @@ fn connect_to(path: &Path, data: &Path) -> Result<Channel, String> {
 
 /// Adds `--data` to the commands that a response suggests, so that they can be pasted. `up` and
 /// `image` are left alone, because they refer to other nodes.
-pub(crate) fn with_data(text: &str, data: &Path) -> String {
+pub fn with_data(text: &str, data: &Path) -> String {
     const COMMAND: &str = "`trousseau ";
     if data == Path::new(DEFAULT_DATA) {
         return text.into();
@@ -68,7 +68,7 @@ pub(crate) fn with_data(text: &str, data: &Path) -> String {
 }
 
 /// Sends a command to the node running in `data` and shows the response.
-pub(crate) fn run(data: &Path, args: &[String], json: bool) -> Result<ExitCode, String> {
+pub fn run(data: &Path, args: &[String], json: bool) -> Result<ExitCode, String> {
     Ok(match call(data, args, json, input(args)?)? {
         // JSON output and log lines are printed unchanged.
         (0, text) if json || args.first().is_some_and(|first| first == "logs") => show(0, &text),
@@ -96,7 +96,7 @@ fn input(args: &[String]) -> Result<Option<String>, String> {
 }
 
 /// The concatenated contents of files, as the input of a command.
-pub(crate) fn read_files(paths: &[impl AsRef<Path>]) -> Result<String, String> {
+pub fn read_files(paths: &[impl AsRef<Path>]) -> Result<String, String> {
     let mut all = String::new();
     for path in paths {
         let path = path.as_ref();
@@ -115,7 +115,7 @@ pub(crate) fn read_files(paths: &[impl AsRef<Path>]) -> Result<String, String> {
 }
 
 /// Sends a command and waits for the response: exit status and text.
-pub(crate) fn call(
+pub fn call(
     data: &Path,
     args: &[impl AsRef<str>],
     json: bool,
@@ -137,14 +137,14 @@ pub(crate) fn call(
 }
 
 /// A command that has been sent, and the part of its response received so far.
-pub(crate) struct Request {
+pub struct Request {
     channel: Channel,
     buffer: ReceiveBuffer,
     text: String,
 }
 
 /// The state of a response.
-pub(crate) enum Response {
+pub enum Response {
     /// The exit status and the whole text.
     Complete(u8, String),
     /// Part of the response has been buffered, and more follows.
@@ -155,7 +155,7 @@ pub(crate) enum Response {
 
 impl Request {
     /// Sends a command to the node running in `data`.
-    pub(crate) fn send(
+    pub fn send(
         data: &Path,
         args: &[impl AsRef<str>],
         json: bool,
@@ -187,7 +187,7 @@ impl Request {
     }
 
     /// Receives the next part of the response. With DONTWAIT, it does not wait for one.
-    pub(crate) fn receive(&mut self, flags: RecvFlags) -> Result<Response, String> {
+    pub fn receive(&mut self, flags: RecvFlags) -> Result<Response, String> {
         let piece = self
             .channel
             .receive_message::<Operator, Numbered<Outcome>>(&mut self.buffer, flags);

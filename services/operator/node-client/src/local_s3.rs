@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 /// The name of a lock file in the data directory is this prefix and a temporary access key.
 const LOCK_PREFIX: &str = "command-key-";
 
-pub(crate) struct LocalS3<'a> {
+/// The key is deleted when this value is dropped.
+pub struct LocalS3<'a> {
     data: &'a Path,
     status: Value,
     key: Value,
@@ -18,7 +19,8 @@ pub(crate) struct LocalS3<'a> {
 }
 
 impl<'a> LocalS3<'a> {
-    pub(crate) fn open(data: &'a Path) -> Result<Self, String> {
+    /// Creates the key on the node that runs in `data`.
+    pub fn open(data: &'a Path) -> Result<Self, String> {
         let status = query(data, &["status"])?;
         let name = format!("command-{}-{}", runtime::unix_ms(), std::process::id());
         delete_abandoned_keys(data);
@@ -33,7 +35,7 @@ impl<'a> LocalS3<'a> {
     }
 
     /// Like [`LocalS3::bucket`], but fails if a user owns the bucket.
-    pub(crate) fn private_bucket(&self, path: &str, may_create: bool) -> Result<Bucket, String> {
+    pub fn private_bucket(&self, path: &str, may_create: bool) -> Result<Bucket, String> {
         let name = path.split('/').next().unwrap_or(path);
         let info = match query(self.data, &["bucket", "info", name]) {
             Err(_) if may_create => query(self.data, &["bucket", "create", name]),
@@ -48,7 +50,7 @@ impl<'a> LocalS3<'a> {
     }
 
     /// Opens `BUCKET[/PREFIX]` with full access.
-    pub(crate) fn bucket(&self, path: &str) -> Result<Bucket, String> {
+    pub fn bucket(&self, path: &str) -> Result<Bucket, String> {
         let key = field(&self.key, "access_key");
         let bucket = path.split('/').next().unwrap_or(path);
         allow(self.data, key, bucket, &["--read", "--write", "--owner"])?;
@@ -65,7 +67,7 @@ impl<'a> LocalS3<'a> {
 }
 
 /// The URL that a local command uses to reach the S3 endpoint that `status` reports.
-pub(crate) fn endpoint(status: &Value) -> String {
+pub fn endpoint(status: &Value) -> String {
     let endpoint = field(status, "s3").replace("//0.0.0.0:", "//127.0.0.1:");
     endpoint.replace("//[::]:", "//127.0.0.1:")
 }

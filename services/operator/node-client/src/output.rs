@@ -7,11 +7,11 @@ use std::io::Write;
 use std::process::ExitCode;
 
 /// Human-readable text and machine-readable data.
-pub(crate) type Output = (String, Value);
+pub type Output = (String, Value);
 
 /// A command's error.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Error {
+pub enum Error {
     /// The arguments are invalid: exit status 2.
     Usage(String),
     /// Refused or failed: exit status 1.
@@ -26,7 +26,7 @@ impl From<String> for Error {
 
 impl Error {
     /// Prints the error, and returns its exit status.
-    pub(crate) fn show(self) -> ExitCode {
+    pub fn show(self) -> ExitCode {
         let (status, reason) = match self {
             Self::Usage(reason) => (2, reason),
             Self::Failed(reason) => (1, reason),
@@ -36,13 +36,13 @@ impl Error {
 }
 
 /// Prints the result of a command.
-pub(crate) fn show_output((text, fields): Output, json: bool) -> ExitCode {
+pub fn show_output((text, fields): Output, json: bool) -> ExitCode {
     print(&if json { format!("{fields}\n") } else { text })
 }
 
 /// Prints a response and returns its status. All errors go through this function, which prints them
 /// to the standard error, without "(os error N)".
-pub(crate) fn show(status: u8, text: &str) -> ExitCode {
+pub fn show(status: u8, text: &str) -> ExitCode {
     if status == 0 {
         return print(text);
     }
@@ -52,17 +52,17 @@ pub(crate) fn show(status: u8, text: &str) -> ExitCode {
 
 /// Prints on the standard error. Control characters from an image, a Compose file or a backup are
 /// neutralised.
-pub(crate) fn notice(text: &str) {
+pub fn notice(text: &str) {
     eprint!("{}", console::report::printable(text));
 }
 
 /// Prints a warning or a notice on the standard error.
-pub(crate) fn warn(text: &str) {
+pub fn warn(text: &str) {
     show(1, &format!("trousseau: {}\n", text.trim_end()));
 }
 
 /// Connects the standard input and output to /dev/null.
-pub(crate) fn detach() {
+pub fn detach() {
     if let Ok(null) = File::options().read(true).write(true).open("/dev/null") {
         let _ = rustix::stdio::dup2_stdin(&null);
         let _ = rustix::stdio::dup2_stdout(&null);
@@ -70,7 +70,7 @@ pub(crate) fn detach() {
 }
 
 /// Prints on the standard output, and ignores a closed pipe.
-pub(crate) fn print(text: &str) -> ExitCode {
+pub fn print(text: &str) -> ExitCode {
     let _ = std::io::stdout()
         .write_all(text.as_bytes())
         .and_then(|()| std::io::stdout().flush());

@@ -9,7 +9,7 @@ use std::path::Path;
 
 /// Reads a file of at most [`FILE_BYTES_MAX`] bytes, without its byte order mark. Errors include
 /// the path and, for invalid UTF-8, the line number.
-pub(crate) fn read(path: &Path) -> Result<String, String> {
+pub fn read(path: &Path) -> Result<String, String> {
     let file = path.display();
     let context = |error: std::io::Error| format!("{file}: {error}");
     let mut bytes = Vec::new();
@@ -25,7 +25,7 @@ pub(crate) fn read(path: &Path) -> Result<String, String> {
 }
 
 /// Decodes the bytes of `file`, and removes their byte order mark.
-pub(crate) fn decode(bytes: Vec<u8>, file: impl Display) -> Result<String, String> {
+pub fn decode(bytes: Vec<u8>, file: impl Display) -> Result<String, String> {
     let wide = match bytes.as_slice() {
         [0xff, 0xfe, text @ ..] => Some(units(text, u16::from_le_bytes)),
         [0xfe, 0xff, text @ ..] => Some(units(text, u16::from_be_bytes)),

@@ -1,0 +1,10 @@
+//! The client of a running node, for the command line and `apps`: its control and backup sockets,
+//! its S3 endpoint, and the output of a command.
+#![forbid(unsafe_code)]
+
+pub mod control;
+pub mod local_s3;
+pub mod output;
+pub mod running_node;
+pub mod text_file;
+pub mod web_address;
