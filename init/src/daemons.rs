@@ -253,6 +253,11 @@ impl Daemons {
         }
     }
 
+    /// The spawner of the daemons, for jobs.
+    pub(crate) fn spawner(&self) -> &supervision::Spawner {
+        &self.resources.spawner
+    }
+
     fn is_running(&self, name: &str) -> bool {
         let mut running = self.daemons.iter().filter(|daemon| daemon.is_running());
         running.any(|daemon| daemon.name() == name)

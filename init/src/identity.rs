@@ -56,7 +56,7 @@ impl Keys {
         }
     }
 
-    /// The signing key that [`crate::trust`] uses.
+    /// The signing key that `apps` uses.
     pub(crate) fn signing_key(&self) -> SigningKey {
         SigningKey::from_bytes(&self.identity)
     }

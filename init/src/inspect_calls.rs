@@ -1,6 +1,7 @@
 //! Init's responses to the `console` service.
 
-use crate::{Init, appliance_facts, disk_lock, server_command, trust, upgrade};
+use crate::{Init, appliance_facts, disk_lock, upgrade};
+use protocol::apps::{Kind, Request};
 use protocol::channel::ReceiveBuffer;
 use protocol::config::Permission;
 use protocol::inspect::{InspectAnswer, InspectCall, Node, Power};
@@ -126,8 +127,8 @@ impl Init {
             InspectCall::ReceiveSystem { .. }
             | InspectCall::InstallSystem { .. }
             | InspectCall::KeepUpload { .. }
-            | InspectCall::ServerCommand(_)
-            | InspectCall::ServerResult => {
+            | InspectCall::StartApps(Request::Command(_))
+            | InspectCall::AppsReport(Kind::Command) => {
                 let answered = self.administer(call);
                 self.upload.clean_up();
                 or_refused(answered)
@@ -143,14 +144,18 @@ impl Init {
                 InspectAnswer::Progress(self.receive_piece(&sender, &piece))
             }
             InspectCall::WithdrawSystem { digest } => or_refused(self.withdraw_system(&digest)),
-            InspectCall::SyncApplications => {
-                let started = server_command::start(server_command::SYNC, Vec::new(), config);
+            InspectCall::StartApps(request) => {
+                let started = self.apps.start(request, config, daemons.spawner());
                 or_refused(started.map(|()| InspectAnswer::Done))
             }
-            InspectCall::SyncResult => or_refused(server_command::sync_result(config.data.path())),
+            InspectCall::AppsReport(kind) => or_refused(
+                self.apps
+                    .report(kind, config.data.path())
+                    .map(InspectAnswer::Apps),
+            ),
             InspectCall::Trust { nodes, is_initial } => {
-                let added = trust::add(config.data.as_fd(), &nodes, is_initial);
-                or_refused(added.map(|()| InspectAnswer::Done).map_err(Into::into))
+                let added = apps::trust::add(config.data.path(), &nodes, is_initial);
+                or_refused(added.map(|()| InspectAnswer::Done))
             }
             InspectCall::Config(call) => match self.configure(call) {
                 Ok(report) => InspectAnswer::Config(report),
@@ -159,11 +164,6 @@ impl Init {
             InspectCall::WebConfig(call) => self
                 .configure_from_web(call)
                 .map_or_else(InspectAnswer::Refused, InspectAnswer::Config),
-            InspectCall::ListServers => or_refused(server_command::start_listing(config)),
-            InspectCall::ServerList => or_refused(
-                server_command::report(server_command::LIST, config.data.path())
-                    .map(InspectAnswer::Job),
-            ),
             InspectCall::Disks(call) => match self.answer_disks(call) {
                 Ok(disks) => InspectAnswer::Disks(disks),
                 Err(why) => InspectAnswer::Refused(why),
@@ -210,13 +210,7 @@ impl Init {
     /// Answers the calls about uploads and servers.
     fn administer(&mut self, call: InspectCall) -> io::Result<InspectAnswer> {
         let (config, data) = (&self.config, self.config.data.path());
-        let needed = match &call {
-            InspectCall::ServerCommand(words) if words.first().is_some_and(|one| one == "run") => {
-                Permission::Host
-            }
-            _ => Permission::Applications,
-        };
-        let is_allowed = needed.is_in(&config.node.console.allow);
+        let is_allowed = Permission::Applications.is_in(&config.node.console.allow);
         if self.appliance.is_none() && config.ssh().is_none() && !is_allowed {
             return Err(io::Error::other(NEEDS_SSH));
         }
@@ -232,17 +226,16 @@ impl Init {
                     .map_err(|why| io::Error::other(format!("cannot install the system: {why}")))?;
             }
             InspectCall::KeepUpload { hash } => {
-                fs::rename(
-                    self.upload.complete(&hash)?,
-                    data.join(server_command::UPLOAD),
-                )?;
+                fs::rename(self.upload.complete(&hash)?, data.join(apps::UPLOAD))?;
             }
-            InspectCall::ServerCommand(words) => {
-                server_command::start(server_command::COMMAND, words, config)?
+            InspectCall::StartApps(request) => {
+                self.apps.start(request, config, self.daemons.spawner())?
             }
             _ => {
-                let report = server_command::report(server_command::COMMAND, data);
-                return report.map(InspectAnswer::Job);
+                return self
+                    .apps
+                    .report(Kind::Command, data)
+                    .map(InspectAnswer::Apps);
             }
         }
         Ok(InspectAnswer::Done)

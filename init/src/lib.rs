@@ -12,6 +12,7 @@
 
 mod appliance;
 mod appliance_facts;
+mod apps_jobs;
 mod configuration;
 mod daemons;
 mod data;
@@ -28,16 +29,15 @@ mod name_files;
 mod peer_upload;
 mod processes;
 mod renewal;
-pub mod server_command;
 mod settings;
 mod setup_mode;
 mod sockets;
 mod ssh;
 mod summary;
-pub mod trust;
 mod upload;
 
 pub use appliance::Devices;
+pub use apps_jobs::signing_key;
 pub use configuration::{ConfigFile, ConfigSource, approval_file};
 pub use data::{ACCEPT_LOSS_PREFIX, DataDir, Identity, OpenError};
 pub use guests::{Guests, Listen};
@@ -72,13 +72,6 @@ pub const MANIFEST: &str = include_str!("../manifest.toml");
 /// The memfd name of the sealed main executable. Other executables' memfds are named after their
 /// service.
 pub const PROGRAM: &str = "trousseau";
-/// The maximum number of services besides the built-in ones. The orchestrator gets all their
-/// programs in its start message, together with two edges, the static program, two directories and
-/// at most four cgroup directories.
-pub const EXTRA_SERVICES_MAX: usize = protocol::channel::DESCRIPTORS_MAX - 9;
-/// The maximum total size of the manifests of those services. The manifests travel in the same
-/// start message.
-pub const EXTRA_MANIFESTS_BYTES_MAX: usize = protocol::wire::MESSAGE_BYTES_MAX / 2;
 
 /// Everything that init needs to run a node. `trousseau up` or the second boot stage of an
 /// appliance builds it.
@@ -214,6 +207,7 @@ struct Init {
     appliance: Option<Appliance>,
     disk_lock: Option<DiskLock>,
     upload: upload::Upload,
+    apps: apps_jobs::AppsJobs,
     disks: disks::Disks,
     drives: drives::Drives,
 }
@@ -283,6 +277,7 @@ impl Init {
         )?;
         let mut init = Self {
             upload: upload::Upload::new(config.data.path()),
+            apps: Default::default(),
             config,
             identity,
             cgroup,
@@ -331,6 +326,7 @@ impl Init {
             self.advance_trial();
             self.watch_disks();
             let events = self.daemons.handle_events(&mut self.log, &mut buffer);
+            self.apps.turn(&mut self.log);
             self.daemons.reap_orphans();
             if let Some(reason) = events.failed
                 && !self.report_to_setup(&reason)
@@ -353,6 +349,7 @@ impl Init {
             if let Some(action) = self.stopping
                 && self.daemons.stop()
             {
+                self.apps.kill_all();
                 host::remove_cgroups(&self.cgroup);
                 self.save_disk_lock();
                 self.log.info("the node has stopped");
@@ -379,6 +376,7 @@ impl Init {
         let buttons = self.appliance.iter().flat_map(Appliance::descriptors);
         let descriptors = std::iter::once(self.signals.as_fd())
             .chain(self.daemons.descriptors())
+            .chain(self.apps.descriptors())
             .chain(buttons);
         runtime::wait(descriptors, deadline).map_err(|errno| Error::Host("poll", errno))
     }

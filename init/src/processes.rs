@@ -74,7 +74,7 @@ impl Processes {
     }
 
     /// Counts init's confined children: the daemons, and orphaned services of a daemon that has
-    /// exited. A [`crate::server_command`] does not count.
+    /// exited. Jobs count, too.
     pub(crate) fn confined_children(&self) -> usize {
         // Not `tree`, which can miss a child while another one exits.
         let statuses = self.statuses(self.ids(".")).into_values();

@@ -182,7 +182,7 @@ def test_dynamically_linked_service_is_refused_with_the_reason(tmp_path):
         assert not home.data.exists(), "refused before anything was written"
 
 
-@pytest.mark.parametrize("file", ["docs/install.md", "init/trousseau/src/static_program.rs"])
+@pytest.mark.parametrize("file", ["docs/install.md", "services/operator/apps/src/static_program.rs"])
 def test_install_command_uses_the_same_flags_as_a_checkout(file):
     flags = tomllib.loads((REPOSITORY / ".cargo/config.toml").read_text())["target"][TRIPLE]["rustflags"]
     assert f"RUSTFLAGS='{' '.join(flags)}'" in (REPOSITORY / file).read_text()

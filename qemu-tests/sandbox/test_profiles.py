@@ -134,6 +134,7 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, 
         reports += exercise_volume(learner, tmp_path) + exercise_scheduled_backups(learner, tmp_path)
         reports += exercise_setup(learner, tmp_path / "setup") + exercise_logins(learner, tmp_path)
         others = ["function", "script", "guest", "server", "container", "app-spawner"]  # For third-party programs.
+        others.append("apps")  # Its filter has no listener, so test_apps.py checks it with strace.
         command = [learner / "examples/learn", *others, f"orchestrator={home.directory / 'calls'}"]
         done = subprocess.run(command, input=reports, capture_output=True, text=True, timeout=60)
     print(done.stdout)

@@ -35,7 +35,8 @@ impl GuestReader {
         Ok(Self {
             data: data.into(),
             stored: StoredServices::of(data).with_secret_files(secret_files),
-            policy: extra_services::policy_with(&services).map_err(|error| error.to_string())?,
+            policy: extra_services::policy_with(&crate::roles::manifests(), &services)
+                .map_err(|error| error.to_string())?,
             fixed,
             sealed: BTreeMap::new(),
         })
@@ -49,7 +50,9 @@ impl GuestReader {
         let mut programs =
             Vec::from_iter(fixed.map(|(one, file)| (one.name.clone(), file.clone())));
         let mut policy = self.policy.clone();
-        let mut warnings = self.stored.merge_into(&mut services, &mut policy);
+        let mut warnings =
+            self.stored
+                .merge_into(&crate::roles::manifests(), &mut services, &mut policy);
         let mut earlier = std::mem::take(&mut self.sealed);
         let stored = services.iter().skip(self.fixed.len());
         for service in stored.filter(|service| service.program.is_some()) {

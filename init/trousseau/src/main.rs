@@ -7,21 +7,17 @@ mod boot;
 mod certificate_files;
 mod cli;
 mod config_file;
-mod extra_services;
 mod guest_reader;
-mod installer;
 mod keeper;
 mod listeners;
 mod namespaces;
 mod nodes;
-mod old_stores;
 mod ready;
 mod roles;
-mod static_program;
-mod stored_services;
 mod sys;
 mod up;
 
+use apps::{extra_services, old_stores, static_program, stored_services};
 use node_client::{control, local_s3, output, running_node, text_file};
 use std::process::ExitCode;
 
@@ -42,10 +38,6 @@ fn main() -> ExitCode {
             return output::show(1, &format!("cannot start the program: {error}\n"));
         }
         containers::LAUNCH => return containers::launch(&arguments.next().unwrap_or_default()),
-        init::server_command::ROLE => return cli::remote::run(arguments),
-        init::server_command::SYNC_ROLE => {
-            return installer::replicated::sync::run(arguments.next().unwrap_or_default().as_ref());
-        }
         init::drives::job::ROLE => {
             return init::drives::job::run(&arguments.next().unwrap_or_default());
         }

@@ -82,6 +82,7 @@ const ROLES: &[Role] = &[
     role!("reach", reach::MANIFEST, reach::run, settings::reach),
     role!("netfilter", netfilter::MANIFEST, netfilter::run, settings::netfilter),
     role!("console", console::MANIFEST, with_manifests(store_commands::run), settings::console),
+    role!("apps", apps::MANIFEST, run_apps),
     role!("debug-ssh", debug_ssh::MANIFEST, debug_ssh::run, settings::debug_ssh),
     Role { name: "server-init", manifest: None, entry: server_init::run, settings: |_| None },
     Role { name: "script-init", manifest: None, entry: activation::script, settings: |_| None },
@@ -97,6 +98,10 @@ fn decode<S: DeserializeOwned>(
     _derive: fn(&Facts<'_>) -> S,
 ) -> Result<S, Box<dyn Error>> {
     Ok(serde_json::from_str(&given.setting(ENCODED_SETTINGS)?)?)
+}
+
+fn run_apps(given: Given) -> Result<(), Box<dyn Error>> {
+    Ok(apps::run(given, &manifests())?)
 }
 
 fn run_setup(mut given: Given) -> Result<(), Box<dyn Error>> {

@@ -141,7 +141,7 @@ fn start(
         return Err(static_program::NOT_STATIC.into());
     }
     let mut fixed = Vec::new();
-    for service in extra_services::read(&options.services)?.0 {
+    for service in extra_services::read(&crate::roles::manifests(), &options.services)?.0 {
         let program = guest_reader::seal(&service)?;
         fixed.push((service, program));
     }

@@ -180,21 +180,13 @@ pub enum InspectCall {
         /// The BLAKE3 hash of the file.
         hash: [u8; 32],
     },
-    /// To `init`: starts a command that manages a guest →
-    /// [`InspectAnswer::Done`].
-    ServerCommand(Vec<String>),
-    /// The outcome of that command → [`InspectAnswer::Job`], or [`InspectAnswer::Refused`] with its
-    /// output if it has failed.
-    ServerResult,
+    /// To `init`: starts `apps` → [`InspectAnswer::Done`].
+    StartApps(crate::apps::Request),
+    /// To `init`: the state of that process → [`InspectAnswer::Apps`].
+    AppsReport(crate::apps::Kind),
     /// To `init`: reads the installed servers and the operator's services again, and sends the new
     /// policy to the daemons → [`InspectAnswer::Done`]. Repeating it is harmless.
     ReloadGuests,
-    /// To `init`: starts the process that installs and removes the cluster's replicated
-    /// applications on this node → [`InspectAnswer::Done`]. That process verifies their signatures.
-    SyncApplications,
-    /// The outcome of that process → [`InspectAnswer::Logs`] or [`InspectAnswer::Refused`] with its
-    /// output, or [`InspectAnswer::Done`] while it runs.
-    SyncResult,
     /// To `init`: accepts applications that these nodes have signed → [`InspectAnswer::Done`].
     /// Harmless to repeat.
     Trust {
@@ -240,22 +232,6 @@ pub enum InspectCall {
     },
     /// To `init`: like [`InspectCall::Config`], within the limits of the web console.
     WebConfig(ConfigCall),
-    /// To `init`: starts the process that lists the installed servers, unless it is running →
-    /// [`InspectAnswer::Done`].
-    ListServers,
-    /// The outcome of that process, as for [`InspectCall::ServerResult`].
-    ServerList,
-}
-
-/// The state of a process that init runs for the `console` service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JobReport {
-    /// Whether it still runs. Otherwise it has succeeded.
-    pub is_running: bool,
-    /// The end of its output.
-    pub output: Vec<String>,
-    /// Its result in JSON; empty if it has none.
-    pub result: String,
 }
 
 /// A program that has been installed in place of the running one.
@@ -305,8 +281,8 @@ pub enum InspectAnswer {
     Progress(Progress),
     /// See [`Drives`].
     Drives(Drives),
-    /// See [`JobReport`].
-    Job(JobReport),
+    /// See [`crate::apps::Report`].
+    Apps(crate::apps::Report),
 }
 
 /// The state of the node.

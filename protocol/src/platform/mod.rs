@@ -2,6 +2,7 @@
 
 pub mod addresses;
 pub mod applications;
+pub mod apps;
 pub mod bans;
 pub mod bus;
 pub mod cluster;

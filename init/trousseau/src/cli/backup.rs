@@ -1,14 +1,14 @@
 //! `trousseau backup`.
 
-use super::SharedOptions;
+use super::{SharedOptions, manage_guests};
 use crate::control::connect_for_backup;
-use crate::installer::Installer;
-use crate::output::{Error, Output, show, show_output, warn};
+use crate::output::{Error, show, show_output, warn};
 use crate::running_node::query;
+use app_commands::BackupOptions;
 use backup_repository::{Arguments, Report, read_passphrase};
 use clap::{Args, Subcommand};
 use command_syntax::local;
-use servers::{Catalog, Retention, Server, State};
+use servers::{Catalog, Server, State};
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::process::ExitCode;
@@ -87,8 +87,16 @@ impl Options {
         shared: &SharedOptions,
         send_to_node: impl FnOnce() -> Result<ExitCode, Error>,
     ) -> Result<ExitCode, Error> {
-        if self.server.is_some() {
-            return Ok(show_output(self.back_up_server(&shared.data)?, shared.json));
+        if let Some(server) = self.server {
+            let command = app_commands::Command::Backup(BackupOptions {
+                server,
+                keep: self.keep,
+                former_nodes: self.former_nodes,
+            });
+            return Ok(show_output(
+                manage_guests(&shared.data, command)?,
+                shared.json,
+            ));
         }
         let to_arguments = |target: Target| arguments(target.target, target.passphrase, Vec::new());
         let report = match self.command {
@@ -116,17 +124,6 @@ impl Options {
             }
         };
         Ok(show_report(report.map_err(String::from)?, shared.json))
-    }
-
-    pub(super) fn back_up_server(self, data: &Path) -> Result<Output, Error> {
-        let name = self
-            .server
-            .ok_or(Error::Usage("--server NAME is required".into()))?;
-        let retention = Retention {
-            keep: self.keep.unwrap_or(NonZeroUsize::MAX),
-            former_nodes: self.former_nodes,
-        };
-        Ok(Installer::open(data)?.back_up(&name, retention)?)
     }
 }
 

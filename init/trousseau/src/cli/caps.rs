@@ -21,9 +21,14 @@ impl Options {
     /// the node.
     pub(super) fn answer(&self, shared: &SharedOptions) -> Option<Result<ExitCode, Error>> {
         let (from, to) = self.of_node.question()?;
-        let read = extra_services::read(&self.manifests).map_err(Error::Failed);
+        let read = extra_services::read(&crate::roles::manifests(), &self.manifests)
+            .map_err(Error::Failed);
         Some(read.map(|(mut services, mut policy)| {
-            StoredServices::of(&shared.data).merge_into(&mut services, &mut policy);
+            StoredServices::of(&shared.data).merge_into(
+                &crate::roles::manifests(),
+                &mut services,
+                &mut policy,
+            );
             let (status, text) = console::can(&policy, from, to, shared.json);
             show(status, &text)
         }))

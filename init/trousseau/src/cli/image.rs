@@ -203,7 +203,7 @@ fn warnings_about(node: &NodeConfig) -> Vec<&'static str> {
 
 /// The manifests and programs of services that are not built in.
 fn read_services(paths: &[PathBuf]) -> Result<Vec<Extra>, String> {
-    let (services, _) = extra_services::read(paths)?;
+    let (services, _) = extra_services::read(&crate::roles::manifests(), paths)?;
     let embed = |service: extra_services::Service| {
         let path = service.path()?;
         let program = ::image::loadable_segments(&read(path)?)

@@ -1,18 +1,14 @@
 //! The command line. This process runs the commands that have a module here. It sends all others to
 //! the running node, whose `console` service parses them with the same definitions.
 
-mod app;
-mod apps;
 mod backup;
 mod caps;
 mod complete;
 mod config;
 mod disk;
-mod exec;
 mod function;
 mod image;
 mod import;
-mod install;
 mod key_import;
 mod logs;
 mod manual;
@@ -20,24 +16,22 @@ mod new;
 mod publish;
 #[cfg(test)]
 mod reference;
-pub(crate) mod remote;
 mod restore;
-pub(crate) mod services;
 mod setup;
 mod shared_options;
 mod site;
 #[cfg(test)]
 mod tests;
 mod up;
-mod volume;
 
 use crate::control;
 use crate::output::{Error, Output, print, show_output};
+use app_commands::{ApplicationCommand, ServiceCommand};
 use clap::{FromArgMatches, Subcommand};
 use command_syntax::{Parsed, Rejection, inspect, local};
 use protocol::roles::Role;
 use shared_options::SharedOptions;
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::ExitCode;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -82,37 +76,8 @@ enum Command {
         "import s3://photos --rate 20Mbit\nimport --all --read-through\nimport --all --finish"
     ))]
     Import(import::Options),
-    /// Run or update an unmodified server from a Compose file, an image, Debian packages or tar archives.
-    ///
-    /// See docs/operations/containers.md and docs/operations/servers.md.
-    #[command(add = local("install compose.yaml --site cloud\ninstall wiki.tar --name wiki --site wiki --use db"))]
-    Install(Box<install::InstallOptions>),
-    /// Install a server again from its sources, and roll back if the new version fails.
-    #[command(add = local("update wiki"))]
-    Update(install::UpdateOptions),
-    /// List the installed servers of this node: state, node, addresses, health, memory and version.
-    #[command(add = local("apps"))]
-    Apps,
-    /// Restore an application from a backup.
-    #[command(subcommand)]
-    App(Box<app::Command>),
-    /// Run a command in a container of an application. The exit status is the command's.
-    #[command(add = local("exec cloud --service db -- psql"))]
-    Exec(exec::Options),
-    /// Revoke one right of a server.
-    #[command(add = local("withdraw wiki --internet"))]
-    Withdraw(install::WithdrawOptions),
-    /// Stop a server, and remove its files and rights. Its data is kept.
-    #[command(add = local("uninstall wiki"))]
-    Uninstall {
-        /// The server.
-        name: String,
-    },
-    /// Convert, copy and delete the replicated volumes of applications.
-    ///
-    /// See docs/operations/failover.md.
-    #[command(subcommand)]
-    Volume(volume::Command),
+    #[command(flatten)]
+    Application(ApplicationCommand),
     /// Deploy static web sites, with rollbacks and previews.
     ///
     /// See docs/operations/sites.md.
@@ -126,20 +91,8 @@ enum Command {
     /// See docs/operations/services.md.
     #[command(add = local("new hello --library ~/trousseau"))]
     New(new::Options),
-    /// Run services of your own on this node, now and at each start.
-    #[command(add = local("run hello/manifest.toml"))]
-    Run {
-        /// Their manifests. See docs/reference/manifest.md.
-        #[arg(required = true, value_name = "MANIFEST")]
-        manifests: Vec<PathBuf>,
-    },
-    /// Stop services of your own, and remove them from the node. Their data is kept.
-    #[command(add = local("stop hello"))]
-    Stop {
-        /// The services.
-        #[arg(required = true, value_name = "SERVICE")]
-        names: Vec<String>,
-    },
+    #[command(flatten)]
+    Service(ServiceCommand),
     /// Build a disk image that boots as a node: an appliance.
     ///
     /// See docs/install.md.
@@ -257,9 +210,7 @@ fn dispatch(
         };
     };
     drop(parsed);
-    if let Command::Restore(_) | Command::Import(_) | Command::Run { .. } | Command::Stop { .. } =
-        command
-    {
+    if let Command::Restore(_) | Command::Import(_) | Command::Service(_) = command {
         // These commands bypass the node's `console` service, so log them here. Errors are ignored:
         // the commands report a stopped node themselves.
         let _ = control::call(data, &["note", &cli_args.join(" ")], false, None);
@@ -274,18 +225,15 @@ fn dispatch(
             Some(result) => result?,
             None => return send_to_node(),
         },
-        Command::Install(options) => options.run(data)?,
-        Command::Update(options) => options.run(data)?,
-        Command::App(command) => command.run(data)?,
-        Command::Apps => apps::list(data)?,
-        Command::Exec(options) => return Ok(options.run(data)?.into()),
-        Command::Withdraw(options) => options.run(data)?,
-        Command::Uninstall { name } => install::uninstall(data, &name)?,
-        Command::Volume(command) => command.run(data)?,
+        Command::Application(ApplicationCommand::Exec(options)) => {
+            return Ok(apps::exec(data, options)?.into());
+        }
+        Command::Application(command) => {
+            manage_guests(data, app_commands::Command::Application(command))?
+        }
         Command::Site(command) => command.run(data)?,
         Command::New(options) => options.run()?,
-        Command::Run { manifests } => services::run(data, &manifests)?,
-        Command::Stop { names } => services::stop(data, &names)?,
+        Command::Service(command) => manage_guests(data, app_commands::Command::Service(command))?,
         Command::Image(options) => options.run()?,
         Command::Setup(options) => options.run()?,
         Command::Version => return Ok(print(&format!("trousseau {VERSION}\n"))),
@@ -293,4 +241,19 @@ fn dispatch(
         Command::Manual => return Ok(print(&manual::page().map_err(|error| error.to_string())?)),
     };
     Ok(show_output(result, json))
+}
+
+/// Runs a command of `apps` in this process, with the operator's files and terminal.
+fn manage_guests(data: &Path, mut command: app_commands::Command) -> Result<Output, Error> {
+    if let Some(options) = command.server_options() {
+        options.resolve_folder().map_err(Error::Usage)?;
+    }
+    let context = apps::Context {
+        data,
+        built_in: &crate::roles::manifests(),
+        signing_key: &|| init::signing_key(data),
+        registries: &apps::RegistryAccess::from_variables(|name| std::env::var(name).ok(), ""),
+        is_remote: false,
+    };
+    apps::execute(context, command)
 }

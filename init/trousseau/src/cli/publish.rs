@@ -1,8 +1,8 @@
 //! The question that precedes `trousseau publish` on a terminal.
 
 use super::SharedOptions;
-use crate::installer::ask_yes_no;
 use crate::running_node::{field, query};
+use apps::ask_yes_no;
 use clap::ArgMatches;
 use serde_json::Value;
 use std::io::{IsTerminal, stderr, stdin};

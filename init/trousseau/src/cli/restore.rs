@@ -1,12 +1,11 @@
 //! `trousseau restore`.
 
-use super::SharedOptions;
 use super::backup::{Passphrase, arguments, show_report};
+use super::{SharedOptions, manage_guests};
 use crate::control::connect_for_backup;
-use crate::installer::Installer;
-use crate::output::{Error, Output, show_output};
+use crate::output::{Error, show_output};
+use app_commands::{Command, RestoreOptions};
 use backup_repository::Arguments;
-use std::path::Path;
 use std::process::ExitCode;
 
 /// The options that apply only to object store backups.
@@ -63,8 +62,18 @@ pub(super) struct Options {
 
 impl Options {
     pub(super) fn run(self, shared: &SharedOptions) -> Result<ExitCode, Error> {
-        if self.at.is_some() {
-            return Ok(show_output(self.restore_server(&shared.data)?, shared.json));
+        if let Some(at) = self.at {
+            let command = Command::Restore(Box::new(RestoreOptions {
+                name: self.target,
+                at,
+                buckets: self.buckets,
+                server: self.server,
+                storage: self.storage,
+            }));
+            return Ok(show_output(
+                manage_guests(&shared.data, command)?,
+                shared.json,
+            ));
         }
         let arguments = Arguments {
             backup: self.backup,
@@ -78,13 +87,5 @@ impl Options {
         }
         let report = backup_repository::restore_from(&arguments, &shared.data, connect_for_backup);
         Ok(show_report(report.map_err(String::from)?, shared.json))
-    }
-
-    pub(super) fn restore_server(mut self, data: &Path) -> Result<Output, Error> {
-        let time = self
-            .at
-            .ok_or(Error::Usage("--at TIME is required".into()))?;
-        (self.server.buckets, self.server.storage) = (self.buckets, self.storage);
-        Ok(Installer::open(data)?.restore(&self.target, &time, self.server)?)
     }
 }

@@ -1,70 +1,76 @@
-//! `trousseau app`.
+//! The commands that back up and restore one application.
 
-use super::backup::{Passphrase, arguments};
-use crate::installer::Installer;
-use crate::output::{Error, Output};
 use command_syntax::local;
-use protocol::backup_writer::StageApplication;
-use std::path::Path;
+use serde::{Deserialize, Serialize};
+use std::num::NonZeroUsize;
 
-#[derive(clap::Subcommand)]
-pub(super) enum Command {
+/// The subcommands of `app`.
+#[derive(clap::Subcommand, Serialize, Deserialize)]
+pub enum AppCommand {
     /// Replace an application's program and data with those in a backup of the store.
     ///
     /// It need not be installed. Its current data is kept, and if it fails to start, nothing
     /// changes. If it starts and then crashes, the data stays restored, and the command fails. See
     /// docs/operations/backup.md#one-application.
     #[command(add = local("app restore wiki --from /mnt/usb/trousseau\napp restore wiki --backup 2027-01-15"))]
-    Restore(RestoreOptions),
+    Restore(AppRestoreOptions),
 }
 
-#[derive(clap::Args)]
-#[command(mut_arg("passphrase_file", |option| option.requires("from")))]
-pub(super) struct RestoreOptions {
+/// The options of `app restore`.
+#[derive(clap::Args, Serialize, Deserialize)]
+pub struct AppRestoreOptions {
     /// The application.
-    name: String,
+    pub name: String,
     /// A directory, or s3://BUCKET/PREFIX. The default is the target in `[backup]` of node.toml.
     #[arg(long, value_name = "TARGET")]
-    from: Option<String>,
+    pub from: Option<String>,
     /// Use the newest backup whose name has this prefix, such as 2027-01-15. The default is the
     /// newest that has the application.
     #[arg(long, value_name = "NAME")]
-    backup: Option<String>,
+    pub backup: Option<String>,
     /// Use a backup that has lost parts of the volume. They read as zeros.
     #[arg(long)]
-    accept_damage: bool,
-    #[command(flatten)]
-    passphrase: Passphrase,
+    pub accept_damage: bool,
+    /// The first line of FILE is the passphrase that encrypts the target. The first backup sets it.
+    #[arg(long, value_name = "FILE", requires = "from")]
+    pub passphrase_file: Option<String>,
+    /// Its rights, limits and start settings.
     #[command(flatten, next_help_heading = "The rights and limits of `install`")]
-    server: servers::Options,
+    pub server: servers::Options,
+    /// Where its data is stored.
     #[command(flatten)]
-    storage: servers::StorageOptions,
+    pub storage: servers::StorageOptions,
 }
 
-impl Command {
-    /// Whether it names a directory of the host, or another store.
-    pub(super) fn has_target(&self) -> bool {
-        let Self::Restore(options) = self;
-        options.from.is_some()
-    }
+/// The options of `backup --server`.
+#[derive(clap::Args, Serialize, Deserialize)]
+pub struct BackupOptions {
+    /// The server.
+    #[arg(long, value_name = "NAME")]
+    pub server: String,
+    /// Keep N of the backups that this node has made.
+    #[arg(long, value_name = "N")]
+    pub keep: Option<NonZeroUsize>,
+    /// Also count and remove the backups of former members.
+    #[arg(long, requires = "keep")]
+    pub former_nodes: bool,
+}
 
-    pub(super) fn run(self, data: &Path) -> Result<Output, Error> {
-        let Self::Restore(mut options) = self;
-        let wanted = StageApplication {
-            name: options.name,
-            backup: options.backup,
-            is_local: options.storage.local,
-            accepts_damage: options.accept_damage,
-        };
-        let target = options
-            .from
-            .map(|target| arguments(target, options.passphrase, Vec::new()));
-        options.server.storage = options.storage;
-        Ok(Installer::restore_application(
-            data,
-            wanted,
-            target.as_ref(),
-            options.server,
-        )?)
-    }
+/// The options of `restore --at`.
+#[derive(clap::Args, Serialize, Deserialize)]
+pub struct RestoreOptions {
+    /// The server.
+    pub name: String,
+    /// now, latest, previous, 2027-01-15 or 2027-01-15T03:00, in UTC.
+    #[arg(long, value_name = "TIME")]
+    pub at: String,
+    /// Let it use this bucket.
+    #[arg(long = "bucket", value_name = "BUCKET")]
+    pub buckets: Vec<String>,
+    /// Its rights, limits and start settings.
+    #[command(flatten)]
+    pub server: servers::Options,
+    /// Where its data is stored.
+    #[command(flatten)]
+    pub storage: servers::StorageOptions,
 }

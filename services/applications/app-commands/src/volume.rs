@@ -1,13 +1,12 @@
 //! `trousseau volume`.
 
-use crate::installer::Installer;
-use crate::output::{Error, Output};
-use clap::Subcommand;
 use command_syntax::{local, number};
-use std::path::{Path, PathBuf};
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
 
-#[derive(Subcommand)]
-pub(super) enum Command {
+/// The subcommands of `volume`.
+#[derive(clap::Subcommand, Serialize, Deserialize)]
+pub enum VolumeCommand {
     /// Move the data of a server from this node's disk to a replicated volume.
     ///
     /// The server is stopped during the copy. If it then fails to start, nothing changes.
@@ -42,6 +41,7 @@ pub(super) enum Command {
         name: String,
         /// The directory to copy.
         directory: PathBuf,
+        /// The part of the data.
         #[command(flatten)]
         part: Part,
         /// Skip the confirmation prompt.
@@ -55,6 +55,7 @@ pub(super) enum Command {
         name: String,
         /// The directory to create.
         directory: PathBuf,
+        /// The part of the data.
         #[command(flatten)]
         part: Part,
     },
@@ -69,41 +70,11 @@ pub(super) enum Command {
     },
 }
 
-#[derive(clap::Args)]
-pub(super) struct Part {
+/// A part of an application's data.
+#[derive(clap::Args, Serialize, Deserialize)]
+pub struct Part {
     /// Copy only this directory: the name of a Compose volume, the path of an image's volume, or a
     /// directory below /data.
     #[arg(long)]
-    path: Option<PathBuf>,
-}
-
-impl Command {
-    /// Whether it reads or writes a directory of the host.
-    pub(super) fn uses_host_files(&self) -> bool {
-        matches!(self, Self::Import { .. } | Self::Export { .. })
-    }
-
-    pub(super) fn run(self, data: &Path) -> Result<Output, Error> {
-        let installer = Installer::open(data)?;
-        Ok(match self {
-            Self::Replicate { name, disk, yes } => {
-                let mut options = servers::Options::default();
-                (options.disk, options.yes) = (disk, yes);
-                installer.replicate(&name, options)
-            }
-            Self::Grow { name, disk } => installer.grow_volume(&name, disk),
-            Self::Import {
-                name,
-                directory,
-                part,
-                yes,
-            } => installer.import(&name, &directory, &part.path.unwrap_or_default(), yes),
-            Self::Export {
-                name,
-                directory,
-                part,
-            } => installer.export(&name, &part.path.unwrap_or_default(), &directory),
-            Self::Delete { name, yes } => installer.delete_volume(&name, yes),
-        }?)
-    }
+    pub path: Option<PathBuf>,
 }

@@ -5,6 +5,7 @@ use crate::{Listen, REPLICATED_USERS, Server, State, StorageOptions};
 use clap::Args;
 use command_syntax::{VARIABLE, number, variable};
 use protocol::functions::Language;
+use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use unpacker::{below_root, signal};
@@ -18,7 +19,7 @@ pub(crate) const DISK_MB: u32 = 10 * 1_024;
 const NOT_ROOT: &str = "this node does not run as root, so the image runs as a single user with read-only files: chown, su, gosu and health checks do not work";
 
 /// A server's rights, limits and start settings. An update keeps any that it does not specify.
-#[derive(Args, Debug, Default)]
+#[derive(Args, Debug, Default, Serialize, Deserialize)]
 #[group(id = "server_options")]
 pub struct Options {
     /// Expose the server's main port, or its port INNER, at this address. Add /udp for UDP, or
@@ -46,7 +47,7 @@ pub struct Options {
     #[arg(long, value_name = "HOST:PORT", value_parser = host)]
     connect: Vec<String>,
     /// Mount this directory of the host read-only as /folder.
-    #[arg(long, value_name = "DIRECTORY", value_parser = folder)]
+    #[arg(long, value_name = "DIRECTORY")]
     folder: Option<String>,
     /// Make all clients appear to connect from 127.0.0.1.
     #[arg(long)]
@@ -197,6 +198,16 @@ impl Installation {
 }
 
 impl Options {
+    /// Makes the path of `--folder` canonical. The parser does not, because it also runs in a
+    /// service without a file system.
+    ///
+    /// # Errors
+    /// It is not a directory.
+    pub fn resolve_folder(&mut self) -> Result<(), String> {
+        self.folder = self.folder.as_deref().map(folder).transpose()?;
+        Ok(())
+    }
+
     /// The installation or update of the server `name`.
     ///
     /// # Errors
@@ -247,6 +258,12 @@ impl Options {
     }
 
     fn apply(self, mut server: Server, installed: &[Server]) -> Result<Installation, String> {
+        // The options may have arrived in a message instead of through their parsers.
+        let is_plain =
+            |path: &PathBuf| below_root(format!("/{}", path.display())).as_ref() == Some(path);
+        if !self.keep.iter().all(is_plain) || self.connect.iter().any(|one| host(one).is_err()) {
+            return Err("--keep or --connect is invalid".into());
+        }
         let is_first = !installed
             .iter()
             .any(|one| one.name == server.name && !one.is_deleted());
@@ -384,7 +401,7 @@ fn folder(text: &str) -> Result<String, String> {
     let path = Path::new(text).canonicalize().ok();
     let path = path.filter(|path| path.is_dir());
     let path = path.and_then(|path| path.into_os_string().into_string().ok());
-    path.ok_or_else(|| format!("{text:?}: expected a directory"))
+    path.ok_or_else(|| format!("--folder: {text:?}: expected a directory"))
 }
 
 pub(crate) fn seconds_or_never(text: &str) -> Result<u32, &'static str> {

@@ -3,6 +3,7 @@
 use crate::{Server, State};
 use clap::Args;
 use protocol::applications::VOLUME_MB_MAX;
+use serde::{Deserialize, Serialize};
 
 const SNAPSHOT_INTERVAL_MS: u64 = 24 * 3_600_000;
 
@@ -10,7 +11,7 @@ const SNAPSHOT_INTERVAL_MS: u64 = 24 * 3_600_000;
 const LAG_MS_MAX: u32 = 10_000;
 
 /// The options for a server's data.
-#[derive(Args, Debug, Default)]
+#[derive(Args, Debug, Default, Serialize, Deserialize)]
 #[group(id = "storage_options")]
 pub struct StorageOptions {
     /// Keep its data in a directory of this node. The default is a replicated volume, if the cluster
@@ -87,7 +88,11 @@ impl StorageOptions {
         if volume.deployment == 0 {
             volume.snapshot_interval_ms = SNAPSHOT_INTERVAL_MS;
         }
-        volume.lag_ms = self.write_lag.or(volume.lag_ms).filter(|ms| *ms > 0);
+        volume.lag_ms = self
+            .write_lag
+            .map(|ms| ms.min(LAG_MS_MAX))
+            .or(volume.lag_ms)
+            .filter(|ms| *ms > 0);
         volume.snapshot_interval_ms = self
             .snapshots
             .map_or(volume.snapshot_interval_ms, |s| u64::from(s) * 1_000);

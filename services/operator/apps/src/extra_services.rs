@@ -1,33 +1,42 @@
 //! Services that are not built in. Their manifests are checked together with the built-in ones,
 //! before a process starts or a file is written.
 
-use crate::{roles, static_program};
-use manifests::{Manifest, ManifestError, Policy};
+use crate::static_program;
+use manifests::{BuiltIn, Manifest, ManifestError, Policy};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+/// The maximum number of services besides the built-in ones. The orchestrator gets all their
+/// programs in its start message, together with two edges, the static program, two directories and
+/// at most four cgroup directories.
+const EXTRA_SERVICES_MAX: usize = protocol::channel::DESCRIPTORS_MAX - 9;
+/// The maximum total size of the manifests of those services. The manifests travel in the same
+/// start message.
+const EXTRA_MANIFESTS_BYTES_MAX: usize = protocol::wire::MESSAGE_BYTES_MAX / 2;
+
 /// A service that is not built in.
 #[derive(Clone)]
-pub(crate) struct Service {
-    pub(crate) name: String,
+pub struct Service {
+    /// The name in its manifest.
+    pub name: String,
     /// The path of its manifest.
-    pub(crate) file: String,
+    pub file: String,
     /// The text of its manifest.
-    pub(crate) manifest: String,
+    pub manifest: String,
     /// The path of its program; `None` for an installed server, and on an appliance.
-    pub(crate) program: Option<PathBuf>,
+    pub program: Option<PathBuf>,
 }
 
 impl Service {
     /// The path of its own program.
-    pub(crate) fn path(&self) -> Result<&Path, String> {
+    pub fn path(&self) -> Result<&Path, String> {
         self.program
             .as_deref()
             .ok_or_else(|| format!("{}: `program` is missing", self.file))
     }
 
     /// Opens the service's program, and checks that it is statically linked.
-    pub(crate) fn open(&self) -> Result<File, String> {
+    pub fn open(&self) -> Result<File, String> {
         let path = self.path()?;
         let context = |what: String| format!("{}: {what}", path.display());
         let opened = File::open(path).map_err(|error| context(error.to_string()))?;
@@ -41,10 +50,10 @@ impl Service {
 
 /// Reads the manifests of `--service`. Returns the services, and the policy of all manifests
 /// together.
-pub(crate) fn read(paths: &[PathBuf]) -> Result<(Vec<Service>, Policy), String> {
+pub fn read(built_in: BuiltIn<'_>, paths: &[PathBuf]) -> Result<(Vec<Service>, Policy), String> {
     let services = read_files(paths)?;
     check_sizes(&services).map_err(|why| format!("--service: {why}"))?;
-    let policy = policy_with(&services).map_err(|error| error.to_string())?;
+    let policy = policy_with(built_in, &services).map_err(|error| error.to_string())?;
     Ok((services, policy))
 }
 
@@ -71,15 +80,15 @@ pub(crate) fn from_servers(
 }
 
 /// The combined policy of the built-in manifests and `services`.
-pub(crate) fn policy_with(services: &[Service]) -> Result<Policy, ManifestError> {
+pub fn policy_with(built_in: BuiltIn<'_>, services: &[Service]) -> Result<Policy, ManifestError> {
     let extra = services.iter();
     let extra = extra.map(|service| (service.file.as_str(), service.manifest.as_str()));
-    Policy::with_guests(&roles::manifests(), extra)
+    Policy::with_guests(built_in, extra)
 }
 
 /// Checks that all `services` fit into one start message.
 pub(crate) fn check_sizes(services: &[Service]) -> Result<(), String> {
-    let (count, count_max) = (services.len(), init::EXTRA_SERVICES_MAX);
+    let (count, count_max) = (services.len(), EXTRA_SERVICES_MAX);
     if count > count_max {
         return Err(format!(
             "{count} manifests, but at most {count_max} are allowed"
@@ -89,7 +98,7 @@ pub(crate) fn check_sizes(services: &[Service]) -> Result<(), String> {
     let bytes: usize = texts
         .map(|service| service.file.len() + service.manifest.len())
         .sum();
-    match init::EXTRA_MANIFESTS_BYTES_MAX {
+    match EXTRA_MANIFESTS_BYTES_MAX {
         max if bytes > max => Err(format!(
             "the manifests have {bytes} bytes, but at most {max} are allowed"
         )),
@@ -100,7 +109,7 @@ pub(crate) fn check_sizes(services: &[Service]) -> Result<(), String> {
 /// Reads and checks one manifest.
 pub(crate) fn read_file(path: &Path) -> Result<Service, String> {
     let file = path.display().to_string();
-    let text = crate::text_file::read(path)?;
+    let text = node_client::text_file::read(path)?;
     let manifest = Manifest::parse(&file, &text).map_err(|error| error.to_string())?;
     let program = manifest
         .program

@@ -16,12 +16,11 @@ mod watch;
 pub(crate) use plan::Plan;
 pub(crate) use sources::{Sources, is_image_name};
 
-use crate::cli::remote;
-
-use crate::output::Output;
-use crate::running_node::{self, READY_TIMEOUT, ServiceList, query, reload};
+use crate::progress::{ask_yes_no, notice};
 use crate::stored_services::StoredServices;
-use crate::{extra_services, output};
+use crate::{Context, extra_services};
+use node_client::output::Output;
+use node_client::running_node::{self, READY_TIMEOUT, ServiceList, query, reload};
 use pull::Downloads;
 use serde_json::json;
 use servers::{Blueprint, Catalog, Change, Installation, Listen, Secrets, Server, State};
@@ -46,16 +45,17 @@ type ImageFiles = BTreeMap<String, (Vec<PathBuf>, Option<String>)>;
 
 /// A running node whose servers this process may change.
 pub(crate) struct Installer<'a> {
+    context: Context<'a>,
+    /// The data directory of `context`.
     data: &'a Path,
     change: Change<'a>,
     pub(crate) servers: Vec<Server>,
 }
 
 impl<'a> Installer<'a> {
-    /// Blocks while another command is modifying the servers. Fails if no node is running in
-    /// `data`.
-    pub(crate) fn open(data: &'a Path) -> Result<Self, String> {
-        let mut installer = Self::open_local(data)?;
+    /// Blocks while another command is modifying the servers. Fails if no node is running.
+    pub(crate) fn open(context: Context<'a>) -> Result<Self, String> {
+        let mut installer = Self::open_local(context)?;
         // A failed sync is harmless: local servers do not depend on the cluster, and an outdated
         // definition cannot be published.
         let _ = installer.sync(SYNC_TIMEOUT);
@@ -63,7 +63,8 @@ impl<'a> Installer<'a> {
     }
 
     /// Like [`Installer::open`], without fetching the cluster's definitions.
-    fn open_local(data: &'a Path) -> Result<Self, String> {
+    fn open_local(context: Context<'a>) -> Result<Self, String> {
+        let data = context.data;
         ServiceList::fetch(data)?;
         let (change, servers) = (Catalog(data).change()?, Catalog(data).all()?);
         // An interrupted command may have left an uncommitted version, or a commit that was not
@@ -74,6 +75,7 @@ impl<'a> Installer<'a> {
         }
         reload(data)?;
         Ok(Self {
+            context,
             data,
             change,
             servers,
@@ -92,7 +94,7 @@ impl<'a> Installer<'a> {
         self.begin_deployment(&mut installation.server)?;
         // Rebuild the blueprint, because the site's URL is known only now.
         let blueprint = plan::blueprint(self.data, &sources, &mut installation.server)?;
-        let mut downloads = Downloads::new(self.data, self.change.downloads());
+        let mut downloads = Downloads::new(self.context, self.change.downloads());
         let pulled = sources
             .reference
             .as_ref()
@@ -145,7 +147,7 @@ impl<'a> Installer<'a> {
         let server = &options.server;
         self.check_buckets(options)?;
         self.check_rights(server)?;
-        output::notice(&format!(
+        notice(&format!(
             "{} will be allowed to:\n{}",
             server.name,
             server.rights()
@@ -154,7 +156,7 @@ impl<'a> Installer<'a> {
             return Err("installation cancelled; --yes skips the confirmation".into());
         }
         match server.site {
-            Some(_) if remote::is_active() && ServiceList::fetch(self.data)?.get("web").is_none() => Err(
+            Some(_) if self.context.is_remote && ServiceList::fetch(self.data)?.get("web").is_none() => Err(
                 "web sites are not enabled on this appliance; add [web] or [https] to its node.toml".into(),
             ),
             Some(_) => running_node::enable_web(self.data),
@@ -186,7 +188,7 @@ impl<'a> Installer<'a> {
         if let Some(folder) = &server.folder {
             // Checked here because a backup can also specify a folder, and an ssh administrator can
             // write backups.
-            if remote::is_active() && previous.is_none_or(|one| one.folder != server.folder) {
+            if self.context.is_remote && previous.is_none_or(|one| one.folder != server.folder) {
                 return Err(format!(
                     "--folder {folder:?}: only a command on the host can grant this"
                 ));
@@ -233,7 +235,7 @@ impl<'a> Installer<'a> {
         let mut services = extra_services::from_servers(&all, &Secrets::of(self.data, &[]))?;
         services.extend(StoredServices::of(self.data).read_custom_services().0);
         extra_services::check_sizes(&services)?;
-        extra_services::policy_with(&services)
+        extra_services::policy_with(self.context.built_in, &services)
             .map(drop)
             .map_err(|error| error.to_string())
     }
@@ -359,11 +361,4 @@ fn find_images(
     images
         .map(|image| Ok((image.to_owned(), find(image)?)))
         .collect()
-}
-
-pub(crate) fn ask_yes_no(question: &str) -> bool {
-    eprint!("{question} [y/N] ");
-    let mut answer = String::new();
-    let _ = std::io::stdin().read_line(&mut answer);
-    matches!(&*answer.trim().to_ascii_lowercase(), "y" | "yes")
 }

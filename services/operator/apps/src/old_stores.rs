@@ -2,8 +2,8 @@
 //! data directory, so only a local command can allow `importer` to connect to an address.
 
 use crate::extra_services::Service;
-use crate::running_node::{READY_TIMEOUT, reload, wait_ready};
 use manifests::Destination;
+use node_client::running_node::{READY_TIMEOUT, reload, wait_ready};
 use protocol::import::SERVICE;
 use protocol::text::os_error;
 use std::collections::BTreeSet;
@@ -52,7 +52,7 @@ pub(crate) fn service(data: &Path, warnings: &mut Vec<String>) -> Option<Service
 }
 
 /// Replaces the addresses, and starts or stops `importer` accordingly.
-pub(crate) fn allow(data: &Path, addresses: &BTreeSet<String>) -> Result<(), String> {
+pub fn allow(data: &Path, addresses: &BTreeSet<String>) -> Result<(), String> {
     if addresses.is_empty() && read(data) == (Vec::new(), Vec::new()) {
         return Ok(());
     }

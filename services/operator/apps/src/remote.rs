@@ -1,25 +1,20 @@
-//! The commands that begin with `server`, which init runs for an administrator who uses ssh or
-//! the web console.
-//! Init stores their output, and derives their status from its last line.
+//! The commands that begin with `server`, for an administrator who uses ssh or the web console.
 //!
 //! They run with the rights of the node's owner, which the administrator does not have, so they
 //! read only uploaded files.
 
-use super::{Command, apps, definitions, install, parse, services};
-use crate::extra_services;
 use crate::installer::{is_image_name, unpack};
-use crate::output::{Error, Output};
-use clap::FromArgMatches;
-use init::server_command::{RESULT_FILE, ROLE, SUCCEEDED, UPLOAD};
+use crate::{Context, UPLOAD, execute, extra_services};
+use app_commands::{AppCommand, ApplicationCommand, Command, ServiceCommand, VolumeCommand};
 use manifests::{Grant, Manifest};
+use node_client::output::{Error, Output};
 use protocol::text::os_error;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use servers::{Catalog, Server, UPLOADED_PROJECTS};
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io::{self, Read};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 /// `exec` needs a timeout, because it cannot be interrupted and blocks other commands.
 const EXEC_TIMEOUT_S: u32 = 600;
@@ -28,67 +23,56 @@ const EXEC_OUTPUT_BYTES_MAX: u64 = 16 << 20;
 const HEAD_BYTES: u64 = 512;
 const GUEST_PROFILE: &str = "guest";
 
-/// Whether this process is running a `server` command.
-pub(crate) fn is_active() -> bool {
-    std::env::args().next().is_some_and(|name| name == ROLE)
-}
-
-pub(crate) fn run(mut arguments: impl Iterator<Item = String>) -> ExitCode {
-    let data = PathBuf::from(arguments.next().unwrap_or_default());
-    let arguments: Vec<String> = arguments.collect();
-    // `apps` runs beside other commands, whose projects are not in the catalog yet.
-    let is_listing = arguments == ["apps"];
-    let result = run_command(&data, arguments);
-    if !is_listing {
-        remove_unused_projects(&data);
-    }
-    result.map_or_else(Error::show, |(text, facts)| {
-        if let Some(file) = std::env::var_os(RESULT_FILE) {
-            // The command has succeeded, even if the disk has no room for this.
-            let mut options = File::options();
-            let file = options.write(true).create_new(true).mode(0o600).open(file);
-            let _ = file.and_then(|mut file| file.write_all(facts.to_string().as_bytes()));
+pub(crate) fn run(
+    context: Context<'_>,
+    mut command: Command,
+    may_run_services: bool,
+) -> Result<Output, Error> {
+    let data = context.data;
+    let consumes_upload = match &command {
+        Command::Application(ApplicationCommand::Install(options)) => {
+            options.takes_upload && !options.dry_run
         }
-        eprintln!("{text}{SUCCEEDED}");
-        ExitCode::SUCCESS
-    })
+        other => matches!(other, Command::Service(ServiceCommand::Run { .. })),
+    };
+    let result =
+        restrict(data, &mut command, may_run_services).and_then(|()| execute(context, command));
+    if result.is_ok() && consumes_upload {
+        let _ = fs::remove_file(data.join(UPLOAD));
+    }
+    remove_unused_projects(data);
+    result
 }
 
-fn run_command(data: &Path, mut cli_args: Vec<String>) -> Result<Output, Error> {
-    // Refuse this option before parsing, because the parser itself would open the file.
-    if cli_args
-        .iter()
-        .take_while(|word| *word != "--")
-        .any(|word| word.starts_with("--passphrase-file"))
-    {
-        return Err(Error::Usage(
-            "--passphrase-file does not apply to servers".into(),
-        ));
+/// Points the command to the uploaded files, and refuses all other paths. There is no wildcard, so
+/// that each new command needs a decision.
+fn restrict(data: &Path, command: &mut Command, may_run_services: bool) -> Result<(), Error> {
+    match command {
+        Command::Application(command) => restrict_application(data, command),
+        Command::Service(ServiceCommand::Run { .. }) if !may_run_services => Err(Error::Usage(
+            "this node has no ssh; run the command without the word `server`, or for the web console run on the host: `trousseau config set console.allow+=host`".into(),
+        )),
+        Command::Service(ServiceCommand::Run { manifests }) => {
+            *manifests = unpack_services(data, manifests)?;
+            Ok(())
+        }
+        Command::Service(ServiceCommand::Stop { .. }) | Command::Backup(_) | Command::Restore(_) | Command::Invalid(_) => Ok(()),
     }
-    let takes_upload = matches!(cli_args.as_slice(), [first, second, ..] if first == "install" && second.starts_with('-'));
-    if takes_upload {
-        let sources = sources_of_upload(data).map_err(|why| os_error(&why))?;
-        cli_args.splice(1..1, sources.iter().map(|path| path.display().to_string()));
-    }
-    let parsed = parse(definitions(), &cli_args).map_err(|_| "nothing was changed".to_owned())?;
-    match Command::from_arg_matches(&parsed.matches) {
-        Ok(Command::Install(options)) => {
-            check_sources(data, &options.sources)?;
-            let is_final = takes_upload && !options.dry_run;
-            let result = options.run(data)?;
-            if is_final {
-                let _ = fs::remove_file(data.join(UPLOAD));
+}
+
+fn restrict_application(data: &Path, command: &mut ApplicationCommand) -> Result<(), Error> {
+    match command {
+        ApplicationCommand::Install(options) => {
+            if options.takes_upload {
+                let paths = sources_of_upload(data).map_err(|why| os_error(&why))?;
+                options
+                    .sources
+                    .splice(..0, paths.iter().map(|path| path.display().to_string()));
             }
-            Ok(result)
+            Ok(check_sources(data, &options.sources)?)
         }
-        Ok(Command::Update(options)) => {
-            check_update(data, &options.name)?;
-            options.run(data)
-        }
-        Ok(Command::Run { manifests }) => Ok(run_services(data, &manifests)?),
-        Ok(Command::Stop { names }) => Ok(services::stop(data, &names)?),
-        Ok(Command::Apps) => Ok(apps::list(data)?),
-        Ok(Command::Exec(options)) => {
+        ApplicationCommand::Update(options) => Ok(check_update(data, &options.name)?),
+        ApplicationCommand::Exec(_) => {
             let bytes = Some(EXEC_OUTPUT_BYTES_MAX);
             let _ = setrlimit(
                 Resource::Fsize,
@@ -98,26 +82,28 @@ fn run_command(data: &Path, mut cli_args: Vec<String>) -> Result<Output, Error> 
                 },
             );
             nix::unistd::alarm::set(EXEC_TIMEOUT_S);
-            match options.run(data)? {
-                // Its output may not end with a line break.
-                0 => Ok(("\n".into(), ().into())),
-                status => Err(format!("the command exited with status {status}").into()),
+            Ok(())
+        }
+        ApplicationCommand::Volume(VolumeCommand::Import { .. } | VolumeCommand::Export { .. }) => {
+            Err(Error::Usage(
+                "`volume import` and `volume export` need a shell on the node's host".into(),
+            ))
+        }
+        ApplicationCommand::App(command) => {
+            let AppCommand::Restore(options) = &**command;
+            match options.from.is_some() || options.passphrase_file.is_some() {
+                true => Err(Error::Usage("--from needs a shell on the node's host; without it, the scheduled backups are used".into())),
+                false => Ok(()),
             }
         }
-        Ok(Command::Withdraw(options)) => options.run(data),
-        Ok(Command::Uninstall { name }) => install::uninstall(data, &name),
-        Ok(Command::Volume(command)) if command.uses_host_files() => Err(Error::Usage(
-            "`volume import` and `volume export` need a shell on the node's host".into(),
-        )),
-        Ok(Command::Volume(command)) => command.run(data),
-        Ok(Command::App(command)) if command.has_target() => Err(Error::Usage(
-            "--from needs a shell on the node's host; without it, the scheduled backups are used"
-                .into(),
-        )),
-        Ok(Command::App(command)) => command.run(data),
-        Ok(Command::Backup(options)) => options.back_up_server(data),
-        Ok(Command::Restore(options)) => options.restore_server(data),
-        _ => Err(Error::Usage("not a server command".into())),
+        ApplicationCommand::Volume(
+            VolumeCommand::Replicate { .. }
+            | VolumeCommand::Grow { .. }
+            | VolumeCommand::Delete { .. },
+        )
+        | ApplicationCommand::Apps
+        | ApplicationCommand::Withdraw(_)
+        | ApplicationCommand::Uninstall { .. } => Ok(()),
     }
 }
 
@@ -160,8 +146,8 @@ fn check_update(data: &Path, name: &str) -> Result<(), String> {
     }
 }
 
-/// Runs services from the uploaded archive. `manifests` are paths inside that archive.
-fn run_services(data: &Path, manifests: &[PathBuf]) -> Result<Output, String> {
+/// Unpacks the uploaded archive, checks the `manifests` in it, and returns their new paths.
+fn unpack_services(data: &Path, manifests: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     let directory = new_project(data)?;
     unpack::project(&data.join(UPLOAD), &directory)?;
     let manifests = Vec::from_iter(manifests.iter().map(|path| directory.join(path)));
@@ -179,9 +165,7 @@ fn run_services(data: &Path, manifests: &[PathBuf]) -> Result<Output, String> {
         let manifest = Manifest::parse(&service.file, &service.manifest);
         check_manifest(&manifest.map_err(|error| error.to_string())?)?;
     }
-    let result = services::run(data, &manifests)?;
-    let _ = fs::remove_file(data.join(UPLOAD));
-    Ok(result)
+    Ok(manifests)
 }
 
 /// Enforces the guest restrictions. Other profiles could connect a listener socket to any address,

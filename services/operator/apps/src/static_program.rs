@@ -13,7 +13,7 @@ const HEADERS_BYTES_MAX: usize = 4_096;
 /// The error shown if `trousseau` itself is dynamically linked. It repeats the flags in
 /// `.cargo/config.toml`, because cargo reads that file only in a checkout, and ignores it if
 /// RUSTFLAGS is set. qemu-tests/operations/test_packages.py checks that they match.
-pub(crate) const NOT_STATIC: &str = r#"this program is dynamically linked, and its sandboxed processes could not start. Build it in a checkout with RUSTFLAGS unset, or install it with
+pub const NOT_STATIC: &str = r#"this program is dynamically linked, and its sandboxed processes could not start. Build it in a checkout with RUSTFLAGS unset, or install it with
   RUSTFLAGS='-C target-feature=+crt-static -C relro-level=partial -C link-arg=-Wl,-z,now --cfg getrandom_backend="linux_getrandom"' \
     cargo install --locked --target host-tuple --git ADDRESS trousseau
 On aarch64, add -C relocation-model=static to the flags."#;
@@ -22,7 +22,7 @@ On aarch64, add -C relocation-model=static to the flags."#;
 ///
 /// Returns false if the file is unreadable or is not a 64-bit ELF file. The steps that copy and
 /// execute the program report those errors.
-pub(crate) fn is_dynamically_linked(program: &File) -> bool {
+pub fn is_dynamically_linked(program: &File) -> bool {
     let mut start = vec![0; HEADERS_BYTES_MAX];
     let length = program.read_at(&mut start, 0).unwrap_or(0);
     start.truncate(length);
@@ -30,7 +30,7 @@ pub(crate) fn is_dynamically_linked(program: &File) -> bool {
 }
 
 /// Like [`is_dynamically_linked`], given the first bytes of a program.
-pub(crate) fn needs_loader(start: &[u8]) -> bool {
+pub fn needs_loader(start: &[u8]) -> bool {
     let Ok(header) = FileHeader64::<LE>::parse(start) else {
         return false;
     };

@@ -6,7 +6,7 @@
 //! directory.
 
 use crate::extra_services::{self, Service};
-use manifests::{ManifestError, Policy};
+use manifests::{BuiltIn, ManifestError, Policy};
 use servers::{Secrets, replace};
 use std::fs::{self, File, Permissions};
 use std::io::{ErrorKind, Result as IoResult};
@@ -17,7 +17,7 @@ const DIRECTORY: &str = "services.d";
 const MANIFEST: &str = "toml";
 
 /// The added services of one node.
-pub(crate) struct StoredServices {
+pub struct StoredServices {
     directory: PathBuf,
     data: PathBuf,
     /// Files of the node outside of its data directory that no server may read.
@@ -26,7 +26,7 @@ pub(crate) struct StoredServices {
 
 impl StoredServices {
     /// The stored services of the node with this data directory.
-    pub(crate) fn of(data: &Path) -> Self {
+    pub fn of(data: &Path) -> Self {
         Self {
             directory: data.join(DIRECTORY),
             data: data.into(),
@@ -35,7 +35,7 @@ impl StoredServices {
     }
 
     /// Sets additional files that no server may read.
-    pub(crate) fn with_secret_files(self, secret_files: Vec<PathBuf>) -> Self {
+    pub fn with_secret_files(self, secret_files: Vec<PathBuf>) -> Self {
         Self {
             secret_files,
             ..self
@@ -91,8 +91,9 @@ impl StoredServices {
 
     /// Adds the stored services to `services` and `policy`. A conflicting service is skipped with a
     /// warning, so that the node still starts.
-    pub(crate) fn merge_into(
+    pub fn merge_into(
         &self,
+        built_in: BuiltIn<'_>,
         services: &mut Vec<Service>,
         policy: &mut Policy,
     ) -> Vec<String> {
@@ -101,7 +102,7 @@ impl StoredServices {
             let all: Vec<Service> = services.iter().chain(&stored).cloned().collect();
             let invalid = match extra_services::check_sizes(&all) {
                 Err(why) => stored.pop().map(|last| vec![(last.name, why)]),
-                Ok(()) => match extra_services::policy_with(&all) {
+                Ok(()) => match extra_services::policy_with(built_in, &all) {
                     Ok(combined) => {
                         (*services, *policy) = (all, combined);
                         break;
@@ -252,8 +253,8 @@ mod tests {
         }
         fs::write(data.path().join(DIRECTORY).join("torn.toml"), "name =").unwrap();
         let mut services = vec![service(own.path(), "given", 150, "")];
-        let mut policy = extra_services::policy_with(&services).unwrap();
-        let warnings = stored.merge_into(&mut services, &mut policy);
+        let mut policy = extra_services::policy_with(&[], &services).unwrap();
+        let warnings = stored.merge_into(&[], &mut services, &mut policy);
         assert_eq!(names(&services), ["given", "good"]);
         assert!(policy.get("good").is_some() && policy.get("taken").is_none());
         let about = |name: &str| {

@@ -35,6 +35,7 @@ pub(crate) fn is_declared(
     // Init creates all descriptors that it grants, and the other supervisors hold the descriptors
     // from which they derive grants.
     if is_supervisor(&manifest.name)
+        || manifest.creates_sockets()
         || (manifest.helper && manifest.name == manifests::VOLUME_MOUNT)
     {
         return true;
@@ -146,10 +147,21 @@ fn may_have_peer(
                     .job
                     .iter()
                     .any(|job| job.started_by.iter().any(|one| one == peer))
+                || job_may_call(policy, peer, manifest)
                 || may_call(policy, name, peer)
                 || may_call(policy, peer, name)
         }),
     }
+}
+
+/// Whether a job may connect to a socket of `service` in the data directory.
+fn job_may_call(policy: &Policy, name: &str, service: &Manifest) -> bool {
+    let mut jobs = policy
+        .jobs()
+        .filter(|job| job.name == name && job.creates_sockets());
+    jobs.any(|job| {
+        service.has_containers() || job.calls.iter().any(|call| call.service == service.name)
+    })
 }
 
 /// Whether `peer` can be a configured address. For a host given by name, the `console` service

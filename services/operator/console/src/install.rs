@@ -2,21 +2,21 @@
 //! send files in base64 chunks, because commands are their only way to reach init.
 
 use crate::console::{Console, Supervisor};
-use crate::node;
 use crate::report::{Answer, CommandError, Report, done};
 use crate::upload::{self, FileHash};
+use crate::{apps, node};
+use app_commands::{Command, Progress, State};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::{Args, Subcommand};
 use command_syntax::{admin, admin_unaudited};
-use protocol::inspect::{InspectAnswer, InspectCall, JobReport, Machine};
-use serde_json::{Value, json};
+use protocol::apps::{Kind, Request};
+use protocol::inspect::{InspectCall, Machine};
+use serde_json::json;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
 /// How long `server apps`, `server exec` and a dry run wait for their result.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(20);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 const USAGE: &str = "usage, from another computer: ssh root@ADDRESS install < BOOTX64.EFI; `trousseau image --efi BOOTX64.EFI` creates the file";
 
@@ -147,16 +147,15 @@ impl ServerCommand {
                 let message = "Uploaded. `server install --name NAME ... --yes` installs the file.";
                 return done(message, json!({"running": false}));
             }
-            Self::Result => return Ok(describe(job(console, InspectCall::ServerResult).await?)),
+            Self::Result => return describe(apps::progress(console, Kind::Command).await?),
             Self::Apps => {
-                console.call_init(InspectCall::ListServers).await?;
                 // The listing is a job of its own, which `server result` does not show.
-                let report = wait_for(console, InspectCall::ServerList).await?;
-                if report.is_running {
+                let progress = apps::run(console, Request::List, RESULT_TIMEOUT).await?;
+                if progress.state == State::Running {
                     let why = "the applications are not listed yet; try again";
                     return Err(CommandError::Failed(why.into()));
                 }
-                return Ok(describe(report));
+                return describe(progress);
             }
             Self::Install(arguments) => {
                 if let Some(text) = input {
@@ -177,16 +176,15 @@ impl ServerCommand {
         };
         let args = arguments.with_command(name);
         let is_quick = name == "exec" || args.iter().any(|word| word == "--dry-run");
-        console.call_init(InspectCall::ServerCommand(args)).await?;
-        match is_quick {
-            true => wait_for(console, InspectCall::ServerResult)
-                .await
-                .map(describe),
-            false => done(
-                "Started. `server result` shows the result.",
-                json!({"running": true}),
-            ),
+        let request = Request::Command(json!(Command::parse_remote(args)).to_string());
+        if is_quick {
+            return describe(apps::run(console, request, RESULT_TIMEOUT).await?);
         }
+        console.call_init(InspectCall::StartApps(request)).await?;
+        done(
+            "Started. `server result` shows the result.",
+            json!({"running": true}),
+        )
     }
 }
 
@@ -208,8 +206,8 @@ async fn upload_compose_file(
         return Err(CommandError::Usage("the Compose file is empty".into()));
     }
     // The running command may still read the previous upload.
-    let previous = job(console, InspectCall::ServerResult).await;
-    if previous.is_ok_and(|job| job.is_running) {
+    let previous = apps::progress(console, Kind::Command).await;
+    if previous.is_ok_and(|job| job.state == State::Running) {
         let why = "another command is still running; see `server result`";
         return Err(CommandError::Failed(why.into()));
     }
@@ -224,31 +222,30 @@ async fn keep_upload(console: &Console, hash: FileHash) -> Result<(), CommandErr
     Ok(())
 }
 
-async fn job(console: &Console, call: InspectCall) -> Result<JobReport, CommandError> {
-    match console.call_init(call).await? {
-        InspectAnswer::Job(report) => Ok(report),
-        _ => Err(CommandError::Mismatch("init")),
-    }
-}
-
-/// Waits for a command that usually finishes quickly. `call` asks for its state.
-async fn wait_for(console: &Console, call: InspectCall) -> Result<JobReport, CommandError> {
-    let until = Instant::now() + RESULT_TIMEOUT;
-    loop {
-        let report = job(console, call.clone()).await?;
-        if !report.is_running || Instant::now() >= until {
-            return Ok(report);
+fn describe(progress: Progress) -> Answer {
+    let Progress {
+        mut output,
+        warnings,
+        state,
+    } = progress;
+    let result = match state {
+        State::Running => None,
+        State::Succeeded(result) => Some(result),
+        State::Failed(_) | State::Interrupted => {
+            let why = format!("the command failed or was interrupted:\n{output}");
+            return Err(CommandError::Failed(why));
         }
-        sleep(POLL_INTERVAL).await;
-    }
-}
-
-fn describe(report: JobReport) -> Report {
-    let text = match report.is_running {
-        true => "The command is still running. `server result` shows its result.".into(),
-        false => report.output.join("\n"),
     };
-    let result = serde_json::from_str::<Value>(&report.result).ok();
-    let facts = json!({"running": report.is_running, "output": report.output, "result": result});
-    Report::Done(text, facts)
+    let text = match result {
+        None => "The command is still running. `server result` shows its result.".into(),
+        Some(_) => {
+            output += "Done.";
+            Vec::from_iter(output.lines()).join("\n")
+        }
+    };
+    let facts = json!({
+        "running": result.is_none(), "output": Vec::from_iter(output.lines()),
+        "warnings": warnings, "result": result,
+    });
+    Ok(Report::Done(text, facts))
 }

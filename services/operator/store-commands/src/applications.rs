@@ -9,7 +9,7 @@ use console::report::{Answer, CommandError, Report, done};
 use console::{Console, node, status};
 use protocol::applications::ApplicationStatus;
 use protocol::cluster::NodeKey;
-use protocol::inspect::{InspectAnswer, InspectCall};
+use protocol::inspect::InspectCall;
 use protocol::metadata::request;
 use protocol::volumes::VAULT_PREFIX;
 use serde_json::json;
@@ -86,25 +86,7 @@ async fn sync_if_changed(console: &Console) -> Result<(), CommandError> {
     if sum == 0 || (sum == synced && retry_at.is_none_or(|at| Instant::now() < at)) {
         return Ok(());
     }
-    console.call_init(InspectCall::SyncApplications).await?;
-    let problem = loop {
-        sleep(POLL_INTERVAL).await;
-        match console.call_init(InspectCall::SyncResult).await {
-            Ok(InspectAnswer::Done) => {}
-            Ok(_) => break None,
-            Err(error) => {
-                break Some(
-                    error
-                        .to_string()
-                        .lines()
-                        .skip(1)
-                        .map(|line| line.trim_start_matches("trousseau: "))
-                        .collect::<Vec<_>>()
-                        .join(" "),
-                );
-            }
-        }
-    };
+    let problem = console::apps::sync(console).await?;
     SYNCED.set((
         sum,
         problem.as_ref().map(|_| Instant::now() + SYNC_RETRY_DELAY),

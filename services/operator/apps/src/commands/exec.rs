@@ -4,8 +4,10 @@
 //! or reopen a redirected file for writing. It gets pipes or a new pseudoterminal instead.
 
 use crate::installer::APPLICATION_TIMEOUT;
-use crate::running_node::{ServiceList, field, query, wake};
+use crate::progress::program_output;
+use app_commands::ExecOptions;
 use containers::requests::{self, Exec};
+use node_client::running_node::{ServiceList, field, query, wake};
 use protocol::inspect::ELSEWHERE;
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{OptionalActions, tcgetattr, tcgetwinsize, tcsetattr, tcsetwinsize};
@@ -25,74 +27,57 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum output that can still be buffered in a pipe when the command exits.
 const PIPE_BYTES_MAX: usize = 1 << 20;
 
-#[derive(clap::Args)]
-pub(super) struct Options {
-    /// The application.
-    name: String,
-    /// The container, if the application has several.
-    #[arg(long, value_name = "NAME")]
-    service: Option<String>,
-    /// Run the command as this user of the container.
-    #[arg(long, value_name = "USER[:GROUP]")]
-    user: Option<String>,
-    /// The program and its arguments.
-    #[arg(last = true, required = true)]
-    command: Vec<String>,
-}
-
-impl Options {
-    /// Returns the exit status of the command.
-    pub(super) fn run(self, data: &Path) -> Result<u8, String> {
-        let (name, all) = (&self.name, Catalog(data).all()?);
-        let server = all
-            .iter()
-            .find(|one| one.name == *name && one.state != State::Stopped);
-        let server = server.ok_or(format!(
-            "no server {name:?} is installed; see `trousseau apps`"
-        ))?;
-        let names = server.container_names();
-        let names = names.ok_or(format!(
-            "{name} has no containers; `exec` works for images and Compose files"
-        ))?;
-        let container = match (self.service, names) {
-            (Some(chosen), _) if names.contains(&chosen) => chosen,
-            (None, [only]) => only.clone(),
-            _ => {
-                return Err(format!(
-                    "choose a container of {name} with --service: {}",
-                    names.join(", ")
-                ));
-            }
-        };
-        let services = ServiceList::fetch(data)?;
-        if let Some(node) = services
-            .get(name)
-            .and_then(|row| field(row, "state").strip_prefix(ELSEWHERE))
-        {
+/// Runs a command in a container, and returns its exit status.
+pub fn exec(data: &Path, options: ExecOptions) -> Result<u8, String> {
+    let (name, all) = (&options.name, Catalog(data).all()?);
+    let server = all
+        .iter()
+        .find(|one| one.name == *name && one.state != State::Stopped);
+    let server = server.ok_or(format!(
+        "no server {name:?} is installed; see `trousseau apps`"
+    ))?;
+    let names = server.container_names();
+    let names = names.ok_or(format!(
+        "{name} has no containers; `exec` works for images and Compose files"
+    ))?;
+    let container = match (options.service, names) {
+        (Some(chosen), _) if names.contains(&chosen) => chosen,
+        (None, [only]) => only.clone(),
+        _ => {
             return Err(format!(
-                "{name} runs on {node}; run this command there, or use `trousseau move`"
+                "choose a container of {name} with --service: {}",
+                names.join(", ")
             ));
         }
-        // The audit log omits the arguments, which can contain passwords.
-        let program = self.command.first().map_or("", String::as_str);
-        query(data, &["note", "exec", name, &container, program])?;
-        if server.idle_s > 0 {
-            wake(data, name, APPLICATION_TIMEOUT)?;
-        }
-        let has_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
-        let exec = Exec {
-            container,
-            command: self.command,
-            user: self.user,
-            terminal: has_terminal.then(|| std::env::var("TERM").unwrap_or("xterm".into())),
-        };
-        let directory = Catalog(data).data(server);
-        let status = match has_terminal {
-            true => with_terminal(&directory, exec),
-            false => with_pipes(&directory, exec),
-        };
-        status.map_err(|error| format!("cannot run a command in {name}: {error}"))
+    };
+    let services = ServiceList::fetch(data)?;
+    if let Some(node) = services
+        .get(name)
+        .and_then(|row| field(row, "state").strip_prefix(ELSEWHERE))
+    {
+        return Err(format!(
+            "{name} runs on {node}; run this command there, or use `trousseau move`"
+        ));
     }
+    // The audit log omits the arguments, which can contain passwords.
+    let program = options.command.first().map_or("", String::as_str);
+    query(data, &["note", "exec", name, &container, program])?;
+    if server.idle_s > 0 {
+        wake(data, name, APPLICATION_TIMEOUT)?;
+    }
+    let has_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
+    let exec = Exec {
+        container,
+        command: options.command,
+        user: options.user,
+        terminal: has_terminal.then(|| std::env::var("TERM").unwrap_or("xterm".into())),
+    };
+    let directory = Catalog(data).data(server);
+    let status = match has_terminal {
+        true => with_terminal(&directory, exec),
+        false => with_pipes(&directory, exec),
+    };
+    status.map_err(|error| format!("cannot run a command in {name}: {error}"))
 }
 
 fn with_pipes(directory: &Path, exec: Exec) -> io::Result<u8> {
@@ -102,8 +87,16 @@ fn with_pipes(directory: &Path, exec: Exec) -> io::Result<u8> {
     spawn(move || io::copy(&mut io::stdin(), &mut stdin_pipe));
     let has_exited = Arc::new(AtomicBool::new(false));
     let copies = [
-        copy_output(output.0.into(), io::stdout(), has_exited.clone()),
-        copy_output(errors.0.into(), io::stderr(), has_exited.clone()),
+        copy_output(
+            output.0.into(),
+            program_output(io::stdout()),
+            has_exited.clone(),
+        ),
+        copy_output(
+            errors.0.into(),
+            program_output(io::stderr()),
+            has_exited.clone(),
+        ),
     ];
     run(directory, exec, child_stdio, &has_exited, copies)
 }

@@ -1,10 +1,10 @@
 //! `trousseau apps`: the installed servers of this node.
 
 use crate::installer::replicated::Placement;
-use crate::output::Output;
-use crate::running_node::{ServiceList, field, query};
 use console::report::Report;
 use containers::State;
+use node_client::output::Output;
+use node_client::running_node::{ServiceList, field, query};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use servers::{Catalog, Server};
@@ -24,7 +24,7 @@ const COLUMNS: &[&str] = &[
 /// The state of an application or a container that is in a crash loop.
 const CRASHING: &str = "crashing";
 
-pub(super) fn list(data: &Path) -> Result<Output, String> {
+pub(crate) fn list(data: &Path) -> Result<Output, String> {
     let (services, members) = (ServiceList::fetch(data)?, query(data, &["members"])?);
     let node = members.get(0).map_or("", |own| field(own, "name"));
     let mut servers = Catalog(data).all()?;

@@ -1,14 +1,15 @@
 //! `trousseau run` and `stop`: the operator's custom services, on a running node.
 
-use crate::extra_services;
-use crate::output::Output;
-use crate::running_node::{READY_TIMEOUT, ServiceList, reload, wait_ready};
 use crate::stored_services::StoredServices;
+use crate::{Context, extra_services};
 use manifests::{Endpoint, Manifest, Policy};
+use node_client::output::Output;
+use node_client::running_node::{READY_TIMEOUT, ServiceList, reload, wait_ready};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-pub(super) fn run(data: &Path, manifests: &[PathBuf]) -> Result<Output, String> {
+pub(super) fn run(context: Context<'_>, manifests: &[PathBuf]) -> Result<Output, String> {
+    let Context { data, built_in, .. } = context;
     let new = extra_services::read_files(manifests)?;
     for service in &new {
         service.open()?;
@@ -27,7 +28,8 @@ pub(super) fn run(data: &Path, manifests: &[PathBuf]) -> Result<Output, String> 
     others.retain(|other| new.iter().all(|service| service.name != other.name));
     others.extend(new.iter().cloned());
     extra_services::check_sizes(&others)?;
-    let policy = extra_services::policy_with(&others).map_err(|error| error.to_string())?;
+    let policy =
+        extra_services::policy_with(built_in, &others).map_err(|error| error.to_string())?;
     if let Some(service) = new
         .iter()
         .find(|one| policy.replaced().contains(&one.name) && !stored.has(&one.name))
@@ -49,7 +51,8 @@ pub(super) fn run(data: &Path, manifests: &[PathBuf]) -> Result<Output, String> 
     Ok((texts.concat(), json!({"running": fields})))
 }
 
-pub(super) fn stop(data: &Path, names: &[String]) -> Result<Output, String> {
+pub(super) fn stop(context: Context<'_>, names: &[String]) -> Result<Output, String> {
+    let Context { data, built_in, .. } = context;
     let stored = StoredServices::of(data);
     if let Some(name) = names.iter().find(|name| !stored.has(name)) {
         return Err(format!(
@@ -57,9 +60,12 @@ pub(super) fn stop(data: &Path, names: &[String]) -> Result<Output, String> {
         ));
     }
     let (mut others, _) = stored.read();
-    let were_consistent = extra_services::policy_with(&others).is_ok();
+    let were_consistent = extra_services::policy_with(built_in, &others).is_ok();
     others.retain(|other| !names.contains(&other.name));
-    if let (true, Err(error)) = (were_consistent, extra_services::policy_with(&others)) {
+    if let (true, Err(error)) = (
+        were_consistent,
+        extra_services::policy_with(built_in, &others),
+    ) {
         return Err(format!(
             "other services depend on it; stop them together:\n{error}"
         ));

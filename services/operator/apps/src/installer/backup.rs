@@ -3,10 +3,11 @@
 
 use super::kept_version::PREVIOUS;
 use super::{Installer, Prepared};
-use crate::local_s3::LocalS3;
-use crate::output::{Output, notice};
-use crate::running_node::{READY_TIMEOUT, field, query};
+use crate::progress::notice;
 use backup_repository::DirectoryBackups;
+use node_client::local_s3::LocalS3;
+use node_client::output::Output;
+use node_client::running_node::{READY_TIMEOUT, field, query};
 use s3_wire::dates::{iso8601, parse_iso8601};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

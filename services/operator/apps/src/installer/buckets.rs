@@ -2,8 +2,8 @@
 //! bucket at any time.
 
 use super::Installer;
-use crate::output::notice;
-use crate::running_node::{allow, field, query};
+use crate::progress::notice;
+use node_client::running_node::{allow, field, query};
 use serde_json::Value;
 use servers::{Installation, Server};
 

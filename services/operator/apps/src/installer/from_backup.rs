@@ -1,10 +1,12 @@
 //! `app restore`: stages an application from a backup of the store, and then switches to it.
 
 use super::Installer;
-use crate::control::connect_for_backup;
-use crate::output::{Output, notice, warn};
-use crate::running_node::query;
+use crate::Context;
+use crate::progress::{notice, warn};
 use backup_repository::{Arguments, Node, Staged, stage_from};
+use node_client::control::connect_for_backup;
+use node_client::output::Output;
+use node_client::running_node::query;
 use protocol::backup_writer::StageApplication;
 use protocol::volumes::{SERVERS_BUCKET, STAGED_PREFIX, bucket_of};
 use serde_json::{Value, json};
@@ -17,11 +19,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 impl<'a> Installer<'a> {
     /// Without a `target`, it uses the node's scheduled backups.
     pub(crate) fn restore_application(
-        data: &'a Path,
+        context: Context<'a>,
         mut wanted: StageApplication,
         target: Option<&Arguments>,
         options: Options,
     ) -> Result<Output, String> {
+        let data = context.data;
         let (name, catalog) = (&wanted.name, Catalog(data));
         wanted.is_local |= catalog
             .all()?
@@ -40,7 +43,7 @@ impl<'a> Installer<'a> {
         notice(&format!(
             "This replaces the program and the data of {name} with those in backup {backup}. Any current data is kept.\n"
         ));
-        let installer = Self::open(data)?;
+        let installer = Self::open(context)?;
         let (bucket, prefix, result) = match volume {
             Some(volume) => {
                 let result = installer.restore_staged_volume(name, volume, options);

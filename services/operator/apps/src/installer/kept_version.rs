@@ -4,7 +4,7 @@
 //! in its bucket, and its data is the snapshot from before the update.
 
 use super::{Installer, Prepared};
-use crate::output::Output;
+use node_client::output::Output;
 use serde_json::json;
 use servers::{KeptVersion, Options, Server, State};
 

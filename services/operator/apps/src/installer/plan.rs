@@ -2,8 +2,10 @@
 
 use super::replicated::choose_storage;
 use super::sources::Sources;
-use crate::output::{Error, warn};
-use crate::running_node::{ServiceList, field, query};
+use crate::Context;
+use crate::progress::warn;
+use node_client::output::Error;
+use node_client::running_node::{ServiceList, field, query};
 use servers::{Blueprint, Installation, Options, Secrets, Server, State, Storage};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -57,9 +59,13 @@ impl Plan {
     }
 
     /// The server with the storage that an installation would choose. Changes nothing.
-    pub(crate) fn preview(mut self, data: &Path, installed: &[Server]) -> Result<Server, String> {
-        if ServiceList::fetch(data).is_ok() {
-            choose_storage(data, installed, &mut self.installation, self.storage)?;
+    pub(crate) fn preview(
+        mut self,
+        context: Context<'_>,
+        installed: &[Server],
+    ) -> Result<Server, String> {
+        if ServiceList::fetch(context.data).is_ok() {
+            choose_storage(context, installed, &mut self.installation, self.storage)?;
         } else if self.storage == Storage::Any && self.installation.server.runtime.is_none() {
             warn(
                 "the node is not running; in a cluster with three copies in three zones, the server would also get a replicated volume",

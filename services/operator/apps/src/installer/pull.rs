@@ -1,30 +1,31 @@
 //! Pulls images into files, through a cache in the store, so that a cluster downloads each layer
 //! once.
 
-use crate::local_s3::LocalS3;
-use crate::output::warn;
+use crate::Context;
+use crate::progress::{notice, warn};
 use console::report::format_bytes;
-use fetcher::{Access, Cache, Event, Reference};
+use fetcher::{Cache, Event, Reference};
+use node_client::local_s3::LocalS3;
 use s3_client::Bucket;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 const BUCKET: &str = "trousseau-images";
 const BAR_WIDTH: u64 = 30;
 
 /// The images that one command has pulled. The files are removed on drop.
 pub(super) struct Downloads<'a> {
-    data: &'a Path,
+    context: Context<'a>,
     directory: PathBuf,
     count: usize,
 }
 
 impl<'a> Downloads<'a> {
     /// `directory` may be left over from an interrupted command.
-    pub(super) fn new(data: &'a Path, directory: PathBuf) -> Self {
+    pub(super) fn new(context: Context<'a>, directory: PathBuf) -> Self {
         Self {
-            data,
+            context,
             directory,
             count: 0,
         }
@@ -44,9 +45,9 @@ impl<'a> Downloads<'a> {
                 .open(&path)
         };
         let file = create().map_err(|error| format!("{}: {error}", path.display()))?;
-        let s3 = LocalS3::open(self.data)?;
+        let s3 = LocalS3::open(self.context.data)?;
         let cache = Layers(s3.private_bucket(BUCKET, true)?);
-        eprintln!("Pulling {image}");
+        notice(&format!("Pulling {image}\n"));
         let (mut last_progress, is_terminal) = (None, std::io::stderr().is_terminal());
         let report = |event| match event {
             Event::Warning(text) => warn(&format!("{image}: {text}")),
@@ -62,14 +63,20 @@ impl<'a> Downloads<'a> {
                 }
             }
         };
-        let authorities = std::env::var(init::server_command::AUTHORITIES).unwrap_or_default();
-        let access = Access::from_variables(|name| std::env::var(name).ok(), &authorities);
-        let announce = |to: &str| eprintln!("  connected to {to}");
-        let pulled = fetcher::pull(image, &access, &cache, &file, report, announce);
+        let announce = |to: &str| notice(&format!("  connected to {to}\n"));
+        let pulled = fetcher::pull(
+            image,
+            self.context.registries,
+            &cache,
+            &file,
+            report,
+            announce,
+        );
         if last_progress.is_some() {
             eprintln!();
         }
-        eprintln!("  {}", pulled.map_err(|error| format!("{image}: {error}"))?);
+        let digest = pulled.map_err(|error| format!("{image}: {error}"))?;
+        notice(&format!("  {digest}\n"));
         Ok(path)
     }
 }

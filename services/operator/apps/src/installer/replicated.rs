@@ -14,12 +14,14 @@ pub(crate) mod sync;
 pub(super) use data_transfer::{Import, confirm_import};
 
 use super::{APPLICATION_TIMEOUT, Installer, plan};
-use crate::control::connect_for_backup;
-use crate::local_s3::LocalS3;
-use crate::output::{Output, warn};
-use crate::running_node::{ServiceList, field, query};
+use crate::Context;
+use crate::progress::warn;
 use backup_repository::Node;
 use files::StoredParts;
+use node_client::control::connect_for_backup;
+use node_client::local_s3::LocalS3;
+use node_client::output::Output;
+use node_client::running_node::{ServiceList, field, query};
 use protocol::applications::{ApplicationStatus, VolumeSpec};
 use protocol::volumes::{FILES_PREFIX, bucket_of};
 use records::{Record, Records};
@@ -71,12 +73,12 @@ impl Installer<'_> {
         installation: &mut Installation,
         demand: Storage,
     ) -> Result<(), String> {
-        choose_storage(self.data, &self.servers, installation, demand)
+        choose_storage(self.context, &self.servers, installation, demand)
     }
 
     fn records(&self) -> Records<'_> {
         Records {
-            data: self.data,
+            context: self.context,
             timeout: CALL_TIMEOUT,
         }
     }
@@ -88,7 +90,7 @@ impl Installer<'_> {
         let Some(volume) = &mut server.volume else {
             let find = || {
                 Records {
-                    data: self.data,
+                    context: self.context,
                     timeout: super::SYNC_TIMEOUT,
                 }
                 .record(name)
@@ -314,33 +316,34 @@ impl Installer<'_> {
 /// Checks that a requested replicated volume is supported. A new application gets one by
 /// default if the cluster is suitable.
 pub(super) fn choose_storage(
-    data: &Path,
+    context: Context<'_>,
     installed: &[Server],
     installation: &mut Installation,
     demand: Storage,
 ) -> Result<(), String> {
     let server = &mut installation.server;
     let records = Records {
-        data,
+        context,
         timeout: CALL_TIMEOUT,
     };
     let is_alone = || records.members().is_ok_and(|all| all.len() < 2);
     match demand {
         Storage::Local => Ok(()),
-        Storage::Replicated => check_replicable(data, installed, server)
+        Storage::Replicated => check_replicable(context.data, installed, server)
             .map(drop)
             .map_err(|why| format!("{} cannot have a replicated volume: {why}", server.name)),
         Storage::Any if server.runtime.is_some() => Ok(()),
         Storage::Any => {
-            let suitable = match is_alone() {
-                true => Err("this node is not part of a cluster".into()),
-                false => check_replicable(data, installed, server).and_then(|found| {
-                    match found.copies.min(found.zones) {
-                        ZONES_MIN.. => Ok(()),
-                        _ => Err("the layout does not have three copies in three zones".into()),
-                    }
-                }),
-            };
+            let suitable =
+                match is_alone() {
+                    true => Err("this node is not part of a cluster".into()),
+                    false => check_replicable(context.data, installed, server).and_then(|found| {
+                        match found.copies.min(found.zones) {
+                            ZONES_MIN.. => Ok(()),
+                            _ => Err("the layout does not have three copies in three zones".into()),
+                        }
+                    }),
+                };
             let Err(why) = suitable else {
                 return installation.storage.apply(server, None);
             };

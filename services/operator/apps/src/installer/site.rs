@@ -1,8 +1,8 @@
 //! Checks that the name of a server's site has no other owner.
 
 use super::Installer;
-use crate::control;
-use crate::running_node::refusal;
+use node_client::control;
+use node_client::running_node::refusal;
 use servers::{Server, State};
 
 /// The status of a usage error. The node still runs release 0.3, which has no such check.

@@ -105,7 +105,7 @@ fn is_compose_file(path: &Path) -> bool {
 /// The top-level `name` of a Compose file, if it is a plain word. The file cannot be parsed yet,
 /// because its variables include those stored for the server of that name.
 fn declared_name(file: &Path) -> Option<String> {
-    let text = crate::text_file::read(file).ok()?;
+    let text = node_client::text_file::read(file).ok()?;
     let value = text.lines().find_map(|line| line.strip_prefix("name:"))?;
     let word = value.split_whitespace().next()?.trim_matches(['"', '\'']);
     (!word.contains('$')).then(|| word.into())

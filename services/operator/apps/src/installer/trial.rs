@@ -2,10 +2,10 @@
 
 use super::replicated::{self, Import};
 use super::{APPLICATION_TIMEOUT, Installer, watch};
-use crate::cli::services::report_running;
-use crate::output::Output;
-use crate::running_node::{field, query, reload, wait_ready_here};
-use crate::up;
+use crate::commands::services::report_running;
+use nix::sys::signal::{SigSet, Signal};
+use node_client::output::Output;
+use node_client::running_node::{field, query, reload, wait_ready_here};
 use serde_json::{Value, json};
 use servers::{Catalog, Installation, Server, State};
 use std::fs::File;
@@ -78,7 +78,7 @@ impl Installer<'_> {
     ) -> Result<Outcome, String> {
         let mut server = options.server.clone();
         // Block signals: from here on, Ctrl-C would leave the previous version stopped.
-        let _signals = up::catch_signals();
+        let _ = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]).thread_block();
         self.change.discard(&server)?; // left by an interrupted command
         let (mut filled, mut crash) = (None, None);
         let result = self.create_key(&mut server).and_then(|()| {

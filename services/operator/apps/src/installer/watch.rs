@@ -1,8 +1,8 @@
 //! The last part of a trial: the new version is ready, and must now keep running.
 
-use crate::output::notice;
-use crate::running_node::{ServiceList, field, start_failure};
+use crate::progress::notice;
 use containers::State;
+use node_client::running_node::{ServiceList, field, start_failure};
 use serde_json::Value;
 use servers::{Catalog, Server};
 use std::path::Path;

@@ -17,6 +17,10 @@ pub struct Job {
     /// What it shares with the host.
     #[serde(default)]
     pub isolation: Isolation,
+    /// With [`Isolation::ProfileOnly`]: its profile lets it create sockets, so it needs no bus for its
+    /// `calls`.
+    #[serde(default)]
+    pub creates_sockets: bool,
 }
 
 /// How strongly a process is isolated from the host.

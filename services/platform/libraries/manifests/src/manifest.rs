@@ -412,6 +412,11 @@ impl Manifest {
         first + self.user.map_or_else(|| self.rank.into(), u32::from)
     }
 
+    /// See [`Job::creates_sockets`].
+    pub fn creates_sockets(&self) -> bool {
+        self.job.as_ref().is_some_and(|job| job.creates_sockets)
+    }
+
     /// The name of its volume service, if it is a replicated server.
     pub fn volume_service(&self) -> Option<String> {
         self.volume

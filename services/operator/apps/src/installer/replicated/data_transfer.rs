@@ -5,9 +5,10 @@
 
 use super::{POLL_INTERVAL, mounted_volume};
 use crate::installer::{Installer, Prepared, ask_yes_no};
-use crate::output::{Output, notice};
-use crate::running_node::{READY_TIMEOUT, stop_process};
+use crate::progress::notice;
 use file_trees::Owners;
+use node_client::output::Output;
+use node_client::running_node::{READY_TIMEOUT, stop_process};
 use serde_json::json;
 use servers::{Options, Server, Storage};
 use std::fs::{self, File};

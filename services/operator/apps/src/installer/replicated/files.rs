@@ -5,9 +5,9 @@
 //! parsed before it is verified.
 
 use super::records::random;
-use crate::control::connect_for_backup;
 use backup_repository::Node;
 use file_trees::{Entry, Owners, Writer};
+use node_client::control::connect_for_backup;
 use object_encryption::{SALT_BYTES, Secret, open_secret, seal_secret};
 use s3_client::{Bucket, Failure};
 use std::io::{self, Cursor, Error, Read, Write};

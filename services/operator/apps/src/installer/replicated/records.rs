@@ -5,9 +5,10 @@
 //! trusted nodes. It adds those to its own list, because a list counts only while its signer is a
 //! member.
 
-use crate::control::connect_for_backup;
-use crate::running_node::{field, query};
-use init::trust::{Identity, add_vouched, verify};
+use crate::Context;
+use crate::trust::{Identity, add_vouched, verify};
+use node_client::control::connect_for_backup;
+use node_client::running_node::{field, query};
 use object_encryption::Secret;
 use protocol::applications::volume_service;
 use protocol::block::HashKey;
@@ -19,7 +20,6 @@ use protocol::volumes::{Header, RECORD_PREFIX, TRUST_PREFIX, VOLUME_PREFIX, buck
 use serde::{Deserialize, Serialize};
 use servers::{REPLICATED_USERS, Server};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::time::Duration;
 
 /// The limit for a definition after decompression.
@@ -90,10 +90,10 @@ impl SignedRecord {
     }
 }
 
-/// Accesses the vault and the volume buckets through the node that runs in `data`.
+/// Accesses the vault and the volume buckets through the running node.
 #[derive(Clone, Copy)]
 pub(super) struct Records<'a> {
-    pub(super) data: &'a Path,
+    pub(super) context: Context<'a>,
     /// How long a call waits for a majority.
     pub(super) timeout: Duration,
 }
@@ -101,7 +101,7 @@ pub(super) struct Records<'a> {
 impl Records<'_> {
     fn try_call<R: Request>(self, request: R) -> Result<Result<R::Reply, MetadataError>, String> {
         Ok(backup_repository::call_metadata(
-            connect_for_backup(self.data)?,
+            connect_for_backup(self.context.data)?,
             request,
             self.timeout,
         )?)
@@ -210,12 +210,14 @@ impl Records<'_> {
     }
 
     fn identity(self) -> Result<Identity, String> {
-        Identity::read(self.data).map_err(|error| format!("cannot read this node's key: {error}"))
+        (self.context.signing_key)()
+            .and_then(|key| Identity::read(self.context.data, &key))
+            .map_err(|error| format!("cannot read this node's key: {error}"))
     }
 
     /// The names of the current members.
     pub(super) fn members(self) -> Result<BTreeMap<NodeKey, String>, String> {
-        let rows = query(self.data, &["members"])?;
+        let rows = query(self.context.data, &["members"])?;
         let current = rows
             .as_array()
             .into_iter()
@@ -239,7 +241,7 @@ impl Records<'_> {
         });
         let vouched = Vec::from_iter(trusted.difference(&identity.trusted).copied());
         if !vouched.is_empty() {
-            add_vouched(self.data, &vouched)
+            add_vouched(self.context.data, &vouched)
                 .map_err(|error| format!("cannot store the trusted nodes: {error}"))?;
             identity.trusted.extend(vouched);
         }
@@ -350,7 +352,7 @@ mod tests {
     use super::*;
 
     fn identity() -> Identity {
-        Identity::read(tempfile::tempdir().unwrap().path()).unwrap()
+        Identity::read(tempfile::tempdir().unwrap().path(), &random().unwrap()).unwrap()
     }
 
     #[test]

@@ -1,11 +1,12 @@
 //! Starts an application on restored data, and keeps other commands from erasing or using it.
 
 use super::records::SignedRecord;
-use crate::control::connect_for_backup;
 use crate::installer::kept_version::PREVIOUS;
 use crate::installer::{Installer, Outcome, Prepared};
-use crate::output::{Output, notice};
+use crate::progress::notice;
 use backup_repository::{Node, StagedVolume};
+use node_client::control::connect_for_backup;
+use node_client::output::Output;
 use protocol::metadata::request::Snapshots;
 use protocol::volumes::{
     DATA_PREFIX, DEPLOYMENT_KEY, OWNER_KEY, STAGED_PREFIX, UNDO_SNAPSHOT, bucket_of,

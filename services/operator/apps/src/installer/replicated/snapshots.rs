@@ -5,8 +5,9 @@ use super::restored::warn_unsigned;
 use crate::installer::backup::parse_time_prefix;
 use crate::installer::kept_version::{self, PREVIOUS};
 use crate::installer::{Installer, ask_yes_no};
-use crate::output::{Output, notice};
-use crate::running_node::query;
+use crate::progress::notice;
+use node_client::output::Output;
+use node_client::running_node::query;
 use protocol::metadata::request::{DropSnapshot, Snapshots, TakeSnapshot};
 use protocol::metadata::{BucketId, SNAPSHOTS_MAX, Snapshot};
 use protocol::volumes::{

@@ -2,27 +2,18 @@
 
 use super::records::{Record, Records, SignedRecord};
 use super::{CALL_TIMEOUT, check_node};
+use crate::Context;
 use crate::installer::Installer;
-use crate::output::Error;
-use crate::running_node::{enable_web, reload};
-use init::server_command::SUCCEEDED;
+use node_client::running_node::{enable_web, reload};
 use protocol::applications::VolumeSpec;
 use protocol::cluster::NodeKey;
 use servers::{Catalog, Server, State};
 use std::collections::BTreeSet;
-use std::path::Path;
-use std::process::ExitCode;
 use std::time::Duration;
 
-/// The process that init starts when a definition has changed.
-pub(crate) fn run(data: &Path) -> ExitCode {
-    match Installer::open_local(data).and_then(|mut installer| installer.sync(CALL_TIMEOUT)) {
-        Ok(()) => {
-            eprintln!("{SUCCEEDED}");
-            ExitCode::SUCCESS
-        }
-        Err(why) => Error::Failed(why).show(),
-    }
+/// Applies the cluster's definitions, after one of them has changed.
+pub(crate) fn run(context: Context<'_>) -> Result<(), String> {
+    Installer::open_local(context)?.sync(CALL_TIMEOUT)
 }
 
 impl Installer<'_> {
@@ -31,7 +22,7 @@ impl Installer<'_> {
     pub(crate) fn sync(&mut self, timeout: Duration) -> Result<(), String> {
         let mut names = BTreeSet::from_iter(
             Records {
-                data: self.data,
+                context: self.context,
                 timeout,
             }
             .names()?,

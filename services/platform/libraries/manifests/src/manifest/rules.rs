@@ -136,7 +136,7 @@ impl Manifest {
             let message = "`serves` and a grant of kind \"door\" require each other";
             return Some(message.into());
         }
-        let needs_bus = !self.calls.is_empty() || !self.dials.is_empty();
+        let needs_bus = !(self.calls.is_empty() && self.dials.is_empty() || self.creates_sockets());
         let message = "a service that calls or dials needs a grant of kind \"bus\"";
         (needs_bus && !has(Kind::Bus) && !self.on_demand).then(|| message.into())
     }

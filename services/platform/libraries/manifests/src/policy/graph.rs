@@ -31,14 +31,20 @@ impl Policy {
     /// - `outside:<kind>`: the addresses of that kind that the operator has configured.
     /// - `network`: any socket (the bus). `spawn`: any process (the orchestrator).
     /// - [`STRANGER`]: a node outside of the cluster.
-    fn steps(&self, from: &str) -> Vec<(String, String)> {
+    ///
+    /// A starter chooses a job's task, and not its calls. So as in a contained conversation, they
+    /// count only if the job `is_origin` of the path.
+    fn steps(&self, from: &str, is_origin: bool) -> Vec<(String, String)> {
         if from == STRANGER {
             return self.public_steps();
         }
         let Some(manifest) = self.of_process(from.strip_prefix(ELSEWHERE).unwrap_or(from)) else {
             return Vec::new();
         };
-        let mut steps = self.call_steps(manifest, from);
+        let mut steps = match is_origin || manifest.job.is_none() {
+            true => self.call_steps(manifest, from),
+            false => Vec::new(),
+        };
         steps.extend(self.job_steps(manifest, from));
         for dial in &manifest.dials {
             let kind = dial.kind.as_str();
@@ -77,6 +83,10 @@ impl Policy {
             let name = &grant.name;
             let target = match grant.kind {
                 Kind::Listener => format!("listener:{}", grant.listen.as_deref().unwrap_or("")),
+                // A starter gives its job only what the other grants declare.
+                Kind::Edge if manifest.job.is_some() => {
+                    format!("{}:{name}", grant.peer.as_deref().unwrap_or_default())
+                }
                 Kind::Edge => grant.peer.clone().unwrap_or_default(),
                 Kind::Program | Kind::Namespace => "spawn".into(),
                 Kind::Directory | Kind::File | Kind::Record | Kind::Datagram | Kind::Device => {
@@ -90,7 +100,7 @@ impl Policy {
             steps.push((target, format!("{from} is given {name}: {}", grant.why)));
         }
         if from == BUS {
-            let how = "bus is the only process that may create sockets";
+            let how = "bus is the only service that may create sockets";
             steps.push(("network".into(), how.into()));
         }
         steps
@@ -139,6 +149,9 @@ impl Policy {
             let how = format!("{from} has the directory {name} as its whole file system");
             steps.push((format!("directory:{name}"), how));
         }
+        if job.creates_sockets {
+            steps.push(("network".into(), format!("{from} may create sockets")));
+        }
         match job.isolation {
             Isolation::Full => {}
             Isolation::HostNetwork => {
@@ -174,7 +187,11 @@ impl Policy {
         }
         let mut names = self.manifests.keys().chain(self.jobs.keys());
         let mentioned = names.any(|service| {
-            service == to || self.steps(service).iter().any(|(reached, _)| reached == to)
+            service == to
+                || self
+                    .steps(service, true)
+                    .iter()
+                    .any(|(reached, _)| reached == to)
         });
         if !mentioned {
             return Reach::Unknown(to.into());
@@ -182,7 +199,7 @@ impl Policy {
         let mut parents: BTreeMap<String, (String, String)> = BTreeMap::new();
         let mut next = VecDeque::from([from.to_owned()]);
         while let Some(at) = next.pop_front() {
-            for (reached, how) in self.steps(&at) {
+            for (reached, how) in self.steps(&at, at == from) {
                 if reached != from && !parents.contains_key(&reached) {
                     parents.insert(reached.clone(), (at.clone(), how));
                     next.push_back(reached);

@@ -1,0 +1,50 @@
+//! How the `console` service has init run `apps`. Init decodes neither commands nor events.
+
+use serde::{Deserialize, Serialize};
+
+/// The maximum length of [`Report::events`].
+pub const EVENTS_BYTES_MAX: usize = crate::wire::MESSAGE_BYTES_MAX - 1_024;
+
+/// The work of one `apps` process.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// An administrator's command: the `Command` of the crate `app-commands`, in JSON.
+    Command(String),
+    /// Lists the installed servers.
+    List,
+    /// Installs and removes the cluster's replicated applications, after verifying their
+    /// signatures.
+    Sync,
+}
+
+/// The kind of a [`Request`]. One of each kind can run at a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Kind {
+    /// [`Request::Command`].
+    Command,
+    /// [`Request::List`].
+    List,
+    /// [`Request::Sync`].
+    Sync,
+}
+
+impl Request {
+    /// Its kind.
+    pub fn kind(&self) -> Kind {
+        match self {
+            Self::Command(_) => Kind::Command,
+            Self::List => Kind::List,
+            Self::Sync => Kind::Sync,
+        }
+    }
+}
+
+/// The state of the last request of one kind.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// Whether its process exists.
+    pub is_running: bool,
+    /// The end of the file with its events.
+    #[serde(with = "crate::bytes")]
+    pub events: Vec<u8>,
+}

@@ -1,0 +1,97 @@
+//! The progress and the result of a command. `apps` appends each event to a file as one line of
+//! JSON, and the `console` service gets the end of that file from init.
+
+use protocol::apps::Report;
+use protocol::inspect::TEXT_BYTES_MAX;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The length of the output that is shown. The result must fit into the same response.
+const OUTPUT_BYTES_MAX: usize = TEXT_BYTES_MAX / 3;
+
+/// One step of a command.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Event {
+    /// Text for the operator, which need not end with a line break.
+    Output(String),
+    /// A problem that does not stop the command.
+    Warning(String),
+    /// The last event of a command that has succeeded, with its result as `--json` prints it.
+    Succeeded(Value),
+    /// The last event of a command that has failed, with the reason.
+    Failed(String),
+}
+
+/// Whether a command has ended, and how.
+#[derive(Debug, PartialEq, Eq)]
+pub enum State {
+    /// Its process exists.
+    Running,
+    /// See [`Event::Succeeded`].
+    Succeeded(Value),
+    /// See [`Event::Failed`].
+    Failed(String),
+    /// Its process has ended without a result.
+    Interrupted,
+}
+
+/// The sum of a command's recent events.
+#[derive(Debug)]
+pub struct Progress {
+    /// The end of its output, including the warnings and the reason for a failure.
+    pub output: String,
+    /// The warnings alone.
+    pub warnings: Vec<String>,
+    /// Its state.
+    pub state: State,
+}
+
+impl From<Report> for Progress {
+    fn from(report: Report) -> Self {
+        let (mut output, mut warnings, mut state) = (String::new(), Vec::new(), State::Interrupted);
+        // The first line and the last one can be incomplete.
+        let lines = report.events.split(|byte| *byte == b'\n');
+        for event in lines.filter_map(|line| serde_json::from_slice(line).ok()) {
+            if let Event::Warning(text) | Event::Failed(text) = &event {
+                output += &format!("trousseau: {text}\n");
+            }
+            match event {
+                Event::Output(text) => output += &text,
+                Event::Warning(text) => warnings.push(text),
+                Event::Succeeded(result) => state = State::Succeeded(result),
+                Event::Failed(why) => state = State::Failed(why),
+            }
+        }
+        let start = output.ceil_char_boundary(output.len().saturating_sub(OUTPUT_BYTES_MAX));
+        Self {
+            output: output.split_off(start),
+            warnings,
+            state: if report.is_running {
+                State::Running
+            } else {
+                state
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn state(events: &[u8], is_running: bool) -> State {
+        let events = events.into();
+        Progress::from(Report { is_running, events }).state
+    }
+
+    #[test]
+    fn only_a_whole_last_event_means_success() {
+        let success = serde_json::to_string(&Event::Succeeded(7.into())).unwrap();
+        assert_eq!(state(success.as_bytes(), false), State::Succeeded(7.into()));
+        assert_eq!(state(success.as_bytes(), true), State::Running);
+        let printed = serde_json::to_vec(&Event::Output(format!("\n{success}\nDone.\n"))).unwrap();
+        for start in 0..printed.len() {
+            assert_eq!(state(&printed[start..], false), State::Interrupted);
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! The options of `install`, `update` and `withdraw`.
+
+use command_syntax::number;
+use protocol::functions::Language;
+use serde::{Deserialize, Serialize};
+
+/// The options of `install`.
+#[derive(clap::Args, Serialize, Deserialize)]
+pub struct InstallOptions {
+    /// A Compose file or an image in a registry, and files with images, packages or archives. The
+    /// files of one server are unpacked in this order.
+    #[arg(required = true, value_name = "SOURCE")]
+    pub sources: Vec<String>,
+    /// Whether the uploaded file precedes `sources`.
+    #[arg(skip)]
+    pub takes_upload: bool,
+    /// The server's name. An installed server is updated, and omitted options keep their values.
+    /// The default comes from the Compose file, --site or the image's name.
+    #[arg(long)]
+    pub name: Option<String>,
+    /// Let it read and write this bucket, with a dedicated key in its environment.
+    #[arg(long = "bucket", value_name = "BUCKET")]
+    pub buckets: Vec<String>,
+    /// Install these files as the function runtime for this language, instead of as a server:
+    /// python or javascript.
+    #[arg(long, value_name = "LANGUAGE")]
+    pub runtime: Option<Language>,
+    /// Print its rights, and change nothing. This needs neither a running node nor the images.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Its rights, limits and start settings.
+    #[command(flatten)]
+    pub server: servers::Options,
+    /// Where its data is stored.
+    #[command(flatten)]
+    pub storage: servers::StorageOptions,
+}
+
+/// The options of `update`.
+#[derive(clap::Args, Serialize, Deserialize)]
+pub struct UpdateOptions {
+    /// The server.
+    pub name: String,
+    /// How long to wait until the new version is ready, as for `install`.
+    #[arg(long, value_name = "SECONDS", value_parser = number(1..=u32::MAX))]
+    pub wait: Option<u32>,
+    /// How long an updated server must run without a crash before it is accepted. Its clients wait
+    /// meanwhile. The default is 15.
+    #[arg(long, value_name = "SECONDS", value_parser = number(0..=u32::MAX))]
+    pub watch: Option<u32>,
+    /// Skip the confirmation prompt, which appears only if its rights change.
+    #[arg(long)]
+    pub yes: bool,
+}
+
+/// The options of `withdraw`.
+#[derive(clap::Args, Serialize, Deserialize)]
+pub struct WithdrawOptions {
+    /// The server.
+    pub name: String,
+    /// The right to revoke.
+    #[command(flatten)]
+    pub right: Right,
+}
+
+/// Exactly one right of a server.
+#[derive(clap::Args, Serialize, Deserialize)]
+#[group(required = true, multiple = false)]
+pub struct Right {
+    /// Close its listeners.
+    #[arg(long)]
+    pub listen: bool,
+    /// Stop serving it as a web site.
+    #[arg(long)]
+    pub site: bool,
+    /// Revoke its access to that server.
+    #[arg(long = "use", value_name = "SERVER")]
+    pub server: Option<String>,
+    /// Revoke its access to this bucket.
+    #[arg(long)]
+    pub bucket: Option<String>,
+    /// Revoke its access to this host.
+    #[arg(long, value_name = "HOST:PORT")]
+    pub connect: Option<String>,
+    /// Revoke its access to the internet.
+    #[arg(long)]
+    pub internet: bool,
+    /// Unmount its /folder.
+    #[arg(long)]
+    pub folder: bool,
+    /// Show it the real addresses of its clients.
+    #[arg(long)]
+    pub loopback_clients: bool,
+}

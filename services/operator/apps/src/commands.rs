@@ -1,0 +1,107 @@
+//! Runs each command.
+
+pub(crate) mod exec;
+mod install;
+pub(crate) mod list;
+pub(crate) mod services;
+
+use crate::Context;
+use crate::installer::Installer;
+use app_commands::{AppCommand, ApplicationCommand, Command, ServiceCommand, VolumeCommand};
+use backup_repository::{Arguments, read_passphrase};
+use node_client::output::{Error, Output};
+use protocol::backup_writer::StageApplication;
+use servers::Retention;
+use std::num::NonZeroUsize;
+
+/// Runs a command to its end. It opens every path that the command names.
+pub fn execute(context: Context<'_>, command: Command) -> Result<Output, Error> {
+    match command {
+        Command::Application(command) => application(context, command),
+        Command::Service(ServiceCommand::Run { manifests }) => {
+            Ok(services::run(context, &manifests)?)
+        }
+        Command::Service(ServiceCommand::Stop { names }) => Ok(services::stop(context, &names)?),
+        Command::Backup(options) => {
+            let retention = Retention {
+                keep: options.keep.unwrap_or(NonZeroUsize::MAX),
+                former_nodes: options.former_nodes,
+            };
+            Ok(Installer::open(context)?.back_up(&options.server, retention)?)
+        }
+        Command::Restore(options) => {
+            let mut server = options.server;
+            (server.buckets, server.storage) = (options.buckets, options.storage);
+            Ok(Installer::open(context)?.restore(&options.name, &options.at, server)?)
+        }
+        Command::Invalid(why) => Err(Error::Usage(why)),
+    }
+}
+
+fn application(context: Context<'_>, command: ApplicationCommand) -> Result<Output, Error> {
+    match command {
+        ApplicationCommand::Install(options) => install::install(context, *options),
+        ApplicationCommand::Update(options) => install::update(context, options),
+        ApplicationCommand::Withdraw(options) => install::withdraw(context, &options),
+        ApplicationCommand::Uninstall { name } => Ok(Installer::open(context)?.uninstall(&name)?),
+        ApplicationCommand::Apps => Ok(list::list(context.data)?),
+        ApplicationCommand::App(command) => app(context, *command),
+        ApplicationCommand::Volume(command) => volume(context, command),
+        ApplicationCommand::Exec(options) => match exec::exec(context.data, options)? {
+            // Its output may not end with a line break.
+            0 => Ok(("\n".into(), ().into())),
+            status => Err(format!("the command exited with status {status}").into()),
+        },
+    }
+}
+
+fn app(context: Context<'_>, command: AppCommand) -> Result<Output, Error> {
+    let AppCommand::Restore(mut options) = command;
+    let wanted = StageApplication {
+        name: options.name,
+        backup: options.backup,
+        is_local: options.storage.local,
+        accepts_damage: options.accept_damage,
+    };
+    let read = |file: String| {
+        read_passphrase(&file)
+            .map_err(|why| Error::Usage(format!("--passphrase-file: {file}: {why}")))
+    };
+    let passphrase = options.passphrase_file.map(read).transpose()?;
+    let target = options.from.map(|target| Arguments {
+        target,
+        passphrase,
+        ..Arguments::default()
+    });
+    options.server.storage = options.storage;
+    Ok(Installer::restore_application(
+        context,
+        wanted,
+        target.as_ref(),
+        options.server,
+    )?)
+}
+
+fn volume(context: Context<'_>, command: VolumeCommand) -> Result<Output, Error> {
+    let installer = Installer::open(context)?;
+    Ok(match command {
+        VolumeCommand::Replicate { name, disk, yes } => {
+            let mut options = servers::Options::default();
+            (options.disk, options.yes) = (disk, yes);
+            installer.replicate(&name, options)
+        }
+        VolumeCommand::Grow { name, disk } => installer.grow_volume(&name, disk),
+        VolumeCommand::Import {
+            name,
+            directory,
+            part,
+            yes,
+        } => installer.import(&name, &directory, &part.path.unwrap_or_default(), yes),
+        VolumeCommand::Export {
+            name,
+            directory,
+            part,
+        } => installer.export(&name, &part.path.unwrap_or_default(), &directory),
+        VolumeCommand::Delete { name, yes } => installer.delete_volume(&name, yes),
+    }?)
+}

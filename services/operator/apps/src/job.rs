@@ -1,0 +1,79 @@
+//! The process `apps`, which init starts for one request.
+//!
+//! Given: `events`, `identity`. Calls: the control socket, the backup socket and the S3 endpoint of
+//! its node. Starts: the jobs that download and unpack.
+
+use crate::installer::replicated::sync;
+use crate::{Context, RegistryAccess, commands, progress, remote};
+use manifests::BuiltIn;
+use node_client::output::{Error, Output};
+use protocol::apps::Request;
+use runtime::Given;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::net::IpAddr;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+/// On an appliance, this is a link into the data directory.
+const RESOLV_CONF: &str = "/etc/resolv.conf";
+
+/// A request of the `console` service, with the settings that only init can vouch for.
+#[derive(Serialize, Deserialize)]
+pub struct Task {
+    /// What to do.
+    pub request: Request,
+    /// The canonical path of the node's data directory.
+    pub data: PathBuf,
+    /// Whether node.toml permits `server run`.
+    pub may_run_services: bool,
+    /// The name servers of an appliance; `None` on a host, which has its own.
+    pub nameservers: Option<Vec<IpAddr>>,
+    /// The [`RegistryAccess::VARIABLES`] with which the node was started.
+    pub registry_settings: BTreeMap<String, String>,
+    /// The `authorities` of node.toml.
+    pub authorities: String,
+}
+
+impl jobs::Task for Task {
+    const MANIFEST: &'static str = crate::MANIFEST;
+    /// The result is the last event, so that it survives a restart of the node.
+    type Output = ();
+}
+
+/// Takes the descriptors, and performs the task.
+pub fn run(mut given: Given, built_in: BuiltIn<'_>) -> Result<(), jobs::Error> {
+    progress::record_in(given.descriptor("events")?.into());
+    let mut key = [0; 32];
+    File::from(given.descriptor("identity")?).read_exact_at(&mut key, 0)?;
+    // A server's files must be readable for its own user.
+    rustix::process::umask(0o022.into());
+    jobs::serve(given, |task: Task| {
+        let setting = |name: &str| task.registry_settings.get(name).cloned();
+        let context = Context {
+            data: &task.data,
+            built_in,
+            signing_key: &|| Ok(key),
+            registries: &RegistryAccess::from_variables(setting, &task.authorities),
+            is_remote: true,
+        };
+        progress::finish(perform(&task, context));
+    })
+}
+
+fn perform(task: &Task, context: Context<'_>) -> Result<Output, Error> {
+    match &task.request {
+        Request::List => Ok(commands::list::list(context.data)?),
+        Request::Sync => Ok(sync::run(context).map(|()| Output::default())?),
+        Request::Command(json) => {
+            if let Some(all) = &task.nameservers {
+                let lines = all.iter().map(|address| format!("nameserver {address}\n"));
+                // On a full disk, `uninstall` must still work.
+                let _ = std::fs::write(RESOLV_CONF, String::from_iter(lines));
+            }
+            let command = serde_json::from_str(json).map_err(|error| error.to_string())?;
+            remote::run(context, command, task.may_run_services)
+        }
+    }
+}
