@@ -175,7 +175,7 @@ def test_compose_file_is_reviewed_installed_and_removed(home, run, refusal, tmp_
         text = json.dumps({"services": {"web": {"image": reference, "ports": [f"{address}:8080"]}}})
         review = run(*install, "--dry-run", input=text)["result"]
         assert review["name"] == "shop" and any(address in right for right in review["rights"])
-        assert not set(translate(review["rights"])) & set(review["rights"])
+        assert {"code": "listen", "parameters": {"addresses": [f"{address}:8080"]}} in review["permissions"]
         assert registry.blob_requests() == [] and "shop" not in home.services()
         assert run(*install, "--yes", input=text) == {"running": True}
         assert "result" in run("server", "apps"), "the list works during an installation"

@@ -3,6 +3,7 @@
 import re
 
 from console import SITE
+from home import REPOSITORY
 
 TRANSLATOR = re.compile(r'^const t = await translator\("(.+)"', re.MULTILINE)
 
@@ -22,3 +23,10 @@ def test_every_string_has_a_french_translation():
             if text not in french or french[text].count("{}") != text.count("{}"):
                 missing.append(f"{file.relative_to(SITE)}: {text}")
     assert missing == [] and count > 100
+
+
+def test_every_right_of_an_application_has_a_text():
+    source = (REPOSITORY / "services/applications/servers/src/permissions.rs").read_text()
+    codes = [re.sub(r"\B([A-Z])", r"-\1", name).lower() for name in re.findall(r"Self::(\w+) \{", source)]
+    shown = re.findall(r'"([a-z-]+)": \[.*=>\s+t\(', (SITE / "views/applications/model.js").read_text())
+    assert shown == codes and "internet" in codes

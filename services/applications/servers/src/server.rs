@@ -211,65 +211,6 @@ impl Server {
         has_tls.then(|| self.site.as_ref().unwrap_or(&self.name))
     }
 
-    /// A list of its rights, to follow a heading such as "NAME is allowed to".
-    pub fn rights(&self) -> String {
-        let list = |names: &BTreeSet<String>| {
-            (!names.is_empty()).then(|| Vec::from_iter(names.clone()).join(", "))
-        };
-        let size = |mib: u32| match mib % 1_024 {
-            0 => format!("{} GiB", mib / 1_024),
-            _ => format!("{mib} MiB"),
-        };
-        let (memory, disk) = (size(self.memory_mb), size(self.disk_mb));
-        if let Some(language) = self.runtime.map(Language::as_str) {
-            return format!(
-                "  - run the {language} functions of all buckets that may have functions, with {memory} of memory in all\nEach function can read these files, and has only the rights that it was deployed with.\n"
-            );
-        }
-        let (site, folder) = (self.site.as_ref(), self.folder.as_ref());
-        let loopback =
-            "see all its clients as 127.0.0.1, which many programs trust without a password";
-        let internet = "connect to any web server on the internet and send it any data (no UDP)";
-        let programs = match self.container_names() {
-            Some(names @ [_, _, ..]) => format!("its containers ({})", names.join(", ")),
-            _ => "its own files".into(),
-        };
-        let listen = Vec::from_iter(self.listen.iter().map(Listen::to_string));
-        let files = self.containers.as_ref().and_then(|all| list(&all.files));
-        let rights = [
-            Some(format!("run {programs} and use {memory} of memory")),
-            Some(match self.volume {
-                None => format!("store {disk} of data"),
-                Some(_) => {
-                    format!("store {disk} of data in a replicated volume, and run on any node")
-                }
-            }),
-            (!listen.is_empty()).then(|| format!("listen on {}", listen.join(", "))),
-            site.map(|site| format!("serve the web site {site} to all visitors")),
-            self.tls_site().map(|site| {
-                format!("accept TLS connections for the host names of the site {site}")
-            }),
-            self.loopback_clients.then(|| loopback.into()),
-            files.map(|names| format!("read these files beside its Compose file: {names}")),
-            folder.map(|path| format!("read everything in {path}")),
-            list(&self.uses).map(|names| format!("connect to these servers: {names}")),
-            list(&self.buckets)
-                .map(|names| format!("read and write these buckets, and use public ones: {names}")),
-            list(&self.hosts).map(|names| format!("connect to these hosts: {names}")),
-            self.internet.then(|| internet.into()),
-        ];
-        let lines = rights.iter().flatten().map(|one| format!("  - {one}\n"));
-        String::from_iter(lines)
-            + "It cannot access other files, or other devices on your network.\n"
-    }
-
-    /// The items of the list in [`Self::rights`].
-    pub fn right_list(&self) -> Vec<String> {
-        let text = self.rights();
-        let items = text.lines().filter_map(|line| line.strip_prefix("  - "));
-        items.map(String::from).collect()
-    }
-
     /// # Errors
     /// The server would stop when idle, but no client could start it again.
     pub fn check_idle(&self) -> Result<(), &'static str> {

@@ -26,7 +26,10 @@ pub(super) fn install(context: Context<'_>, mut options: InstallOptions) -> Resu
         let server = plan.preview(context, &installed)?;
         let (name, rights, list) = (&server.name, server.rights(), server.right_list());
         let text = console::report::printable(&format!("{name} would be allowed to:\n{rights}"));
-        return Ok((text, json!({"name": name, "rights": list})));
+        return Ok((
+            text,
+            json!({"name": name, "rights": list, "permissions": server.permissions()}),
+        ));
     }
     let installer = Installer::open(context)?;
     let plan = Plan::new(
@@ -56,7 +59,8 @@ pub(super) fn update(context: Context<'_>, options: UpdateOptions) -> Result<Out
         chosen,
         &installer.servers,
     )?;
-    plan.installation.is_confirmed |= plan.installation.server.rights() == server.rights();
+    plan.installation.is_confirmed |=
+        plan.installation.server.permissions() == server.permissions();
     Ok(installer.install(plan)?)
 }
 

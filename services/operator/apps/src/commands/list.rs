@@ -71,7 +71,7 @@ pub(crate) fn list(data: &Path) -> Result<Output, String> {
             "node": node, "addresses": Vec::from_iter(site.into_iter().chain(listeners)),
             "health": health(&states), "memory_kb": service.get("memory_kb"),
             "version": server.version, "sources": server.sources, "replicated": server.volume.is_some(),
-            "rights": server.right_list(),
+            "rights": server.right_list(), "permissions": server.permissions(),
             "containers": states,
         })
     };

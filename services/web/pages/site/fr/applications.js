@@ -116,6 +116,27 @@ export default {
   "Wikis, chats and databases, each in a sandbox with only the rights that you grant.":
     "Wikis, messageries et bases de données, chacun dans un bac à sable avec les seuls droits que vous accordez.",
   "Working… This continues if you leave the page.": "En cours… Cela continue si vous quittez la page.",
+  "run the {} functions of all buckets that may have functions, with {} of memory in all":
+    "exécuter les fonctions {} de tous les buckets qui peuvent en avoir, avec {} de mémoire au total",
+  "run its own files and use {} of memory": "exécuter ses propres fichiers et utiliser {} de mémoire",
+  "run its containers ({}) and use {} of memory": "exécuter ses conteneurs ({}) et utiliser {} de mémoire",
+  "store {} of data": "stocker {} de données",
+  "store {} of data in a replicated volume, and run on any node":
+    "stocker {} de données dans un volume répliqué, et tourner sur n’importe quel nœud",
+  "listen on {}": "écouter sur {}",
+  "serve the web site {} to all visitors": "servir le site web {} à tous les visiteurs",
+  "accept TLS connections for the host names of the site {}":
+    "accepter des connexions TLS pour les noms d’hôte du site {}",
+  "see all its clients as 127.0.0.1, which many programs trust without a password":
+    "voir tous ses clients comme 127.0.0.1, adresse à laquelle beaucoup de programmes font confiance sans mot de passe",
+  "read these files beside its Compose file: {}": "lire ces fichiers à côté de son fichier Compose : {}",
+  "read everything in {}": "tout lire dans {}",
+  "connect to these servers: {}": "se connecter à ces serveurs : {}",
+  "read and write these buckets, and use public ones: {}":
+    "lire et écrire dans ces buckets, et utiliser ceux qui sont publics : {}",
+  "connect to these hosts: {}": "se connecter à ces hôtes : {}",
+  "connect to any web server on the internet and send it any data (no UDP)":
+    "se connecter à n’importe quel serveur web sur Internet et lui envoyer n’importe quelles données (sans UDP)",
   "{} is installed": "{} est installée",
   "{} will be allowed to:": "{} aura le droit de :",
 };

@@ -36,7 +36,7 @@ export default function ({name = "", node}) {
       pageHeader(name, {parents, badges: stateBadge(application, overview), actions: isManaged && actions(application)}),
       h("div", {class: "columns"},
         card({title: t("Health")}, health(application)),
-        details && card({title: t("Its rights")}, rightList(details.rights))),
+        details && card({title: t("Its rights")}, rightList(details.permissions))),
       quorumNotice(),
       canChange() && !details && notice("info", t("To manage it, open the console of {}.", application.node ?? "")),
       snapshots && snapshotCard(name, snapshots.filter(isRestorable), isManaged),

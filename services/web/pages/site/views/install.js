@@ -84,10 +84,10 @@ function run(values, flag) {
 }
 
 /** @param {import("./applications/jobs.js").Job} job @param {Values} values @param {HTMLElement} source The form, which is locked during the installation. */
-function confirmation({result: {name, rights}, output = []}, values, source) {
-  const progress = h("div", {class: "stack"}), warnings = output.slice(0, Math.max(0, output.findIndex(line => line.endsWith("would be allowed to:"))));
+function confirmation({result: {name, permissions}, warnings = []}, values, source) {
+  const progress = h("div", {class: "stack"});
   return [
-    h("h3", {}, t("{} will be allowed to:", name)), rightList(rights),
+    h("h3", {}, t("{} will be allowed to:", name)), rightList(permissions),
     hint(t("It cannot access other files, or other devices on your network.")),
     warnings.length > 0 && h("pre", {class: "output", lang: "en", tabindex: 0}, warnings.join("\n")),
     form(t("Install"), {

@@ -7,7 +7,7 @@ import {pause} from "../overview/model.js";
 const t = await translator("applications");
 
 /** @import {Child} from "../../ui/dom.js" */
-/** @typedef {{running: boolean, output?: string[], result?: any}} Job */
+/** @typedef {{running: boolean, output?: string[], warnings?: string[], result?: any}} Job */
 
 /**
  * Waits for the end of a command, and shows its output meanwhile.

@@ -1,7 +1,7 @@
 // The applications of the cluster: where each one runs, and what this node knows about it.
 
 import {command} from "../../session.js";
-import {badge, emblem, externalLink, h, nodeMessage, translator} from "../../ui.js";
+import {badge, emblem, externalLink, h, size, translator} from "../../ui.js";
 import {canChange, loadOverview} from "../overview/model.js";
 
 const t = await translator("applications");
@@ -17,7 +17,7 @@ const t = await translator("applications");
  * @property {number | null} memory_kb
  * @property {number} version
  * @property {string[]} sources
- * @property {string[]} rights
+ * @property {Permission[]} permissions
  * @property {Record<string, string>} containers
  */
 /** @typedef {import("../overview/model.js").Placement & {details?: Details}} Application Only administrators get details, and only of what is installed on this node. */
@@ -59,14 +59,51 @@ export const sourceName = source => source.includes("/server.projects/") ? t("Co
 /** @param {string} text */
 export const address = text => /^https?:\/\//.test(text) ? externalLink(text, new URL(text).host) : h("code", {}, text);
 
-/** @type {[start: RegExp, icon: import("../../ui/icons.js").IconName, tone: import("../../ui/messages.js").Tone][]} */
-const RIGHT_LOOKS = [
-  [/^run /, "process", "neutral"], [/^store /, "disk", "neutral"], [/^(listen|serve|accept) /, "globe", "info"],
-  [/^connect to these servers/, "link", "info"], [/^connect /, "globe", "warn"], [/^read and write/, "bucket", "warn"],
-];
+/** @typedef {{code: string, parameters: Record<string, any>}} Permission */
 
-/** The rights that reach beyond the application stand out. @param {string[]} rights */
-export const rightList = rights => h("ul", {class: "rights"}, rights.map(right => {
-  const [, name = "warning", tone = "warn"] = RIGHT_LOOKS.find(([start]) => start.test(right)) ?? [];
-  return h("li", {}, emblem(name, tone), nodeMessage(right));
+/** @param {number} count */
+const mebibytes = count => size(count * 2 ** 20);
+
+/**
+ * @type {Record<string, [icon: import("../../ui/icons.js").IconName, tone: import("../../ui/messages.js").Tone,
+ *   text: (parameters: Permission["parameters"]) => string]>}
+ */
+const PERMISSIONS = {
+  "run-functions": ["process", "neutral", ({language, memory_mb}) =>
+    t("run the {} functions of all buckets that may have functions, with {} of memory in all", language, mebibytes(memory_mb))],
+  "run-program": ["process", "neutral", ({memory_mb}) =>
+    t("run its own files and use {} of memory", mebibytes(memory_mb))],
+  "run-containers": ["process", "neutral", ({names, memory_mb}) =>
+    t("run its containers ({}) and use {} of memory", names.join(", "), mebibytes(memory_mb))],
+  "local-data": ["disk", "neutral", ({disk_mb}) =>
+    t("store {} of data", mebibytes(disk_mb))],
+  "replicated-data": ["disk", "neutral", ({disk_mb}) =>
+    t("store {} of data in a replicated volume, and run on any node", mebibytes(disk_mb))],
+  "listen": ["globe", "info", ({addresses}) =>
+    t("listen on {}", addresses.join(", "))],
+  "site": ["globe", "info", ({site}) =>
+    t("serve the web site {} to all visitors", site)],
+  "tls": ["globe", "info", ({site}) =>
+    t("accept TLS connections for the host names of the site {}", site)],
+  "loopback-clients": ["warning", "warn", () =>
+    t("see all its clients as 127.0.0.1, which many programs trust without a password")],
+  "project-files": ["warning", "warn", ({names}) =>
+    t("read these files beside its Compose file: {}", names.join(", "))],
+  "folder": ["warning", "warn", ({path}) =>
+    t("read everything in {}", path)],
+  "servers": ["link", "info", ({names}) =>
+    t("connect to these servers: {}", names.join(", "))],
+  "buckets": ["bucket", "warn", ({names}) =>
+    t("read and write these buckets, and use public ones: {}", names.join(", "))],
+  "hosts": ["globe", "warn", ({names}) =>
+    t("connect to these hosts: {}", names.join(", "))],
+  "internet": ["globe", "warn", () =>
+    t("connect to any web server on the internet and send it any data (no UDP)")],
+};
+
+/** The rights that reach beyond the application stand out. @param {Permission[]} permissions */
+export const rightList = permissions => h("ul", {class: "rights"}, permissions.map(({code, parameters}) => {
+  // The node may have been upgraded since this page was loaded.
+  const [name, tone, text] = PERMISSIONS[code] ?? ["warning", "warn", () => code];
+  return h("li", {}, emblem(name, tone), h("span", {}, text(parameters)));
 }));

@@ -1,0 +1,154 @@
+//! What a server is allowed to do, for the operator's review.
+
+use crate::{Listen, Server};
+use protocol::functions::Language;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// One right. In JSON it is a `code` with `parameters`, and as text it continues "NAME is allowed to".
+#[derive(Debug, PartialEq, Eq, Serialize)]
+#[serde(tag = "code", content = "parameters", rename_all = "kebab-case")]
+#[allow(missing_docs, reason = "the text of each variant describes it")]
+pub enum Permission {
+    RunFunctions { language: Language, memory_mb: u32 },
+    RunProgram { memory_mb: u32 },
+    RunContainers { names: Vec<String>, memory_mb: u32 },
+    LocalData { disk_mb: u32 },
+    ReplicatedData { disk_mb: u32 },
+    Listen { addresses: Vec<String> },
+    Site { site: String },
+    Tls { site: String },
+    LoopbackClients {},
+    ProjectFiles { names: Vec<String> },
+    Folder { path: String },
+    Servers { names: Vec<String> },
+    Buckets { names: Vec<String> },
+    Hosts { names: Vec<String> },
+    Internet {},
+}
+
+impl Server {
+    /// All its rights.
+    pub fn permissions(&self) -> Vec<Permission> {
+        let (memory_mb, disk_mb) = (self.memory_mb, self.disk_mb);
+        if let Some(language) = self.runtime {
+            return vec![Permission::RunFunctions {
+                language,
+                memory_mb,
+            }];
+        }
+        let list =
+            |names: &BTreeSet<String>| (!names.is_empty()).then(|| Vec::from_iter(names.clone()));
+        let addresses = Vec::from_iter(self.listen.iter().map(Listen::to_string));
+        let files = self.containers.as_ref().and_then(|all| list(&all.files));
+        let all = [
+            Some(match self.container_names() {
+                Some(names @ [_, _, ..]) => Permission::RunContainers {
+                    names: names.into(),
+                    memory_mb,
+                },
+                _ => Permission::RunProgram { memory_mb },
+            }),
+            Some(match self.volume {
+                None => Permission::LocalData { disk_mb },
+                Some(_) => Permission::ReplicatedData { disk_mb },
+            }),
+            (!addresses.is_empty()).then_some(Permission::Listen { addresses }),
+            self.site.clone().map(|site| Permission::Site { site }),
+            self.tls_site()
+                .cloned()
+                .map(|site| Permission::Tls { site }),
+            self.loopback_clients
+                .then_some(Permission::LoopbackClients {}),
+            files.map(|names| Permission::ProjectFiles { names }),
+            self.folder.clone().map(|path| Permission::Folder { path }),
+            list(&self.uses).map(|names| Permission::Servers { names }),
+            list(&self.buckets).map(|names| Permission::Buckets { names }),
+            list(&self.hosts).map(|names| Permission::Hosts { names }),
+            self.internet.then_some(Permission::Internet {}),
+        ];
+        all.into_iter().flatten().collect()
+    }
+
+    /// The text of each right.
+    pub fn right_list(&self) -> Vec<String> {
+        self.permissions()
+            .iter()
+            .map(Permission::to_string)
+            .collect()
+    }
+
+    /// A list of its rights, to follow a heading such as "NAME is allowed to".
+    pub fn rights(&self) -> String {
+        let limit = match self.runtime {
+            Some(_) => {
+                "Each function can read these files, and has only the rights that it was deployed with.\n"
+            }
+            None => "It cannot access other files, or other devices on your network.\n",
+        };
+        String::from_iter(self.permissions().iter().map(|one| format!("  - {one}\n"))) + limit
+    }
+}
+
+impl fmt::Display for Permission {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let size = |mib: &u32| match mib % 1_024 {
+            0 => format!("{} GiB", mib / 1_024),
+            _ => format!("{mib} MiB"),
+        };
+        match self {
+            Self::RunFunctions {
+                language,
+                memory_mb,
+            } => write!(
+                f,
+                "run the {} functions of all buckets that may have functions, with {} of memory in all",
+                language.as_str(),
+                size(memory_mb)
+            ),
+            Self::RunProgram { memory_mb } => {
+                write!(f, "run its own files and use {} of memory", size(memory_mb))
+            }
+            Self::RunContainers { names, memory_mb } => write!(
+                f,
+                "run its containers ({}) and use {} of memory",
+                names.join(", "),
+                size(memory_mb)
+            ),
+            Self::LocalData { disk_mb } => write!(f, "store {} of data", size(disk_mb)),
+            Self::ReplicatedData { disk_mb } => write!(
+                f,
+                "store {} of data in a replicated volume, and run on any node",
+                size(disk_mb)
+            ),
+            Self::Listen { addresses } => write!(f, "listen on {}", addresses.join(", ")),
+            Self::Site { site } => write!(f, "serve the web site {site} to all visitors"),
+            Self::Tls { site } => write!(
+                f,
+                "accept TLS connections for the host names of the site {site}"
+            ),
+            Self::LoopbackClients {} => write!(
+                f,
+                "see all its clients as 127.0.0.1, which many programs trust without a password"
+            ),
+            Self::ProjectFiles { names } => write!(
+                f,
+                "read these files beside its Compose file: {}",
+                names.join(", ")
+            ),
+            Self::Folder { path } => write!(f, "read everything in {path}"),
+            Self::Servers { names } => write!(f, "connect to these servers: {}", names.join(", ")),
+            Self::Buckets { names } => write!(
+                f,
+                "read and write these buckets, and use public ones: {}",
+                names.join(", ")
+            ),
+            Self::Hosts { names } => write!(f, "connect to these hosts: {}", names.join(", ")),
+            Self::Internet {} => write!(
+                f,
+                "connect to any web server on the internet and send it any data (no UDP)"
+            ),
+        }
+    }
+}
