@@ -4,7 +4,7 @@
 //! its node. Starts: the jobs that download and unpack.
 
 use crate::installer::replicated::sync;
-use crate::{Context, RegistryAccess, commands, progress, remote};
+use crate::{Context, RegistryAccess, commands, confinement, progress, remote};
 use manifests::BuiltIn;
 use node_client::output::{Error, Output};
 use protocol::apps::Request;
@@ -15,9 +15,6 @@ use std::fs::File;
 use std::net::IpAddr;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-
-/// On an appliance, this is a link into the data directory.
-const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// A request of the `console` service, with the settings that only init can vouch for.
 #[derive(Serialize, Deserialize)]
@@ -63,16 +60,22 @@ pub fn run(mut given: Given, built_in: BuiltIn<'_>) -> Result<(), jobs::Error> {
 }
 
 fn perform(task: &Task, context: Context<'_>) -> Result<Output, Error> {
+    let confine = |is_privileged| {
+        confinement::enter(&task.data, task.nameservers.as_deref(), is_privileged)
+            .map_err(|error| format!("`apps` cannot enter its sandbox: {error}"))
+    };
     match &task.request {
-        Request::List => Ok(commands::list::list(context.data)?),
-        Request::Sync => Ok(sync::run(context).map(|()| Output::default())?),
+        Request::List => {
+            confine(false)?;
+            Ok(commands::list::list(context.data)?)
+        }
+        Request::Sync => {
+            confine(false)?;
+            Ok(sync::run(context).map(|()| Output::default())?)
+        }
         Request::Command(json) => {
-            if let Some(all) = &task.nameservers {
-                let lines = all.iter().map(|address| format!("nameserver {address}\n"));
-                // On a full disk, `uninstall` must still work.
-                let _ = std::fs::write(RESOLV_CONF, String::from_iter(lines));
-            }
             let command = serde_json::from_str(json).map_err(|error| error.to_string())?;
+            confine(confinement::needs_privileges(&command))?;
             remote::run(context, command, task.may_run_services)
         }
     }

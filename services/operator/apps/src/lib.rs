@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod commands;
+mod confinement;
 pub mod extra_services;
 mod installer;
 mod job;

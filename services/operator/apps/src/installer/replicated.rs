@@ -15,6 +15,7 @@ pub(super) use data_transfer::{Import, confirm_import};
 
 use super::{APPLICATION_TIMEOUT, Installer, plan};
 use crate::Context;
+use crate::confinement::VOLUME_DEVICES;
 use crate::progress::warn;
 use backup_repository::Node;
 use files::StoredParts;
@@ -380,10 +381,7 @@ fn check_node(data: &Path) -> Result<(), String> {
     if !plan::node_runs_as_root(data) {
         return Err("this node does not run as root".into());
     }
-    match ["/dev/fuse", "/dev/loop-control"]
-        .iter()
-        .find(|path| !Path::new(path).exists())
-    {
+    match VOLUME_DEVICES.iter().find(|path| !Path::new(path).exists()) {
         Some(path) => Err(format!("this node has no {path}")),
         None => Ok(()),
     }

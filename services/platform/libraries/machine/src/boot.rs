@@ -44,9 +44,6 @@ const SECOND_STAGE_C: &CStr = c"init";
 pub const DATA: &str = "/data";
 /// An empty directory: the root of the processes that run before the data partition is mounted.
 pub const EMPTY: &str = "/empty";
-/// The file that lists the name servers for commands that pull images. `/etc/resolv.conf` is a link
-/// to it.
-pub const RESOLV_CONF: &str = "/data/server.resolv.conf";
 
 /// The first stage builds the new root here.
 const NEW_ROOT: &str = "/root";
@@ -132,7 +129,7 @@ fn build_root() -> Result<(), Error> {
     let _ = mkdir(NEW_ROOT, Mode::from_raw_mode(0o755));
     mount(c"tmpfs", NEW_ROOT, c"tmpfs", RESTRICTED, options)
         .map_err(|errno| Error::Mount("the root file system".into(), errno))?;
-    for directory in ["proc", "sys", "dev", "data", "disks", "efi", "empty", "etc"] {
+    for directory in ["proc", "sys", "dev", "data", "disks", "efi", "empty"] {
         mkdir(
             format!("{NEW_ROOT}/{directory}"),
             Mode::from_raw_mode(0o755),
@@ -149,7 +146,6 @@ fn build_root() -> Result<(), Error> {
         )
         .map_err(|errno| Error::Mount(directory.into(), errno))?;
     }
-    rustix::fs::symlink(RESOLV_CONF, format!("{NEW_ROOT}/etc/resolv.conf")).map_err(Error::Root)?;
     move_loader().map_err(|error| Error::Disk(LOADER.into(), error))?;
     firmware::copy_into(Path::new(NEW_ROOT))
         .map_err(|error| Error::Disk(firmware::REALTEK.into(), error))?;

@@ -1,0 +1,195 @@
+//! The job's view of the file system and its capabilities, which it narrows before it does any work.
+//!
+//! A request that starts jobs or opens a mounted volume keeps /proc and the capabilities for that.
+//! They lead back to the host, so for such a request the view only guards against a wrong path.
+
+use app_commands::{ApplicationCommand, Command, ServiceCommand, VolumeCommand};
+use nix::sched::{CloneFlags, unshare};
+use rustix::fs::{CWD, FileType, fstat};
+use rustix::mount::{
+    FsMountFlags, FsOpenFlags, MountAttrFlags, MountPropagationFlags, MoveMountFlags,
+    OpenTreeFlags, UnmountFlags, fsconfig_create, fsconfig_set_string, fsmount, fsopen,
+    mount_change, move_mount, open_tree, unmount,
+};
+use rustix::process::{chdir, fchdir, pivot_root};
+use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
+use std::fs::{self, File};
+use std::io;
+use std::net::IpAddr;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+
+/// The entries of the data directory that stay visible.
+const OWN_NAMES: [&str; 10] = [
+    "empty",
+    "old-stores",
+    "run",
+    "servers.d",
+    "services.d",
+    "trusted.nodes",
+    "vouched.new",
+    "vouched.nodes",
+    "web.address",
+    "web.new",
+];
+/// The same, for the data of applications, uploads, and the locks of temporary access keys.
+const OWN_PREFIXES: [&str; 5] = [
+    "server:",
+    "scratch:",
+    "server.",
+    "command-key-",
+    "new-command-key-",
+];
+
+const RESOLV_CONF: &str = "/etc/resolv.conf";
+/// The files with which libc resolves the name of a registry. The job gets copies.
+const NAME_FILES: [&str; 4] = [
+    RESOLV_CONF,
+    "/etc/hosts",
+    "/etc/nsswitch.conf",
+    "/etc/gai.conf",
+];
+/// The installer only checks that these exist, so the job gets empty files.
+pub(crate) const VOLUME_DEVICES: [&str; 2] = ["/dev/fuse", "/dev/loop-control"];
+
+const NULL: &str = "/dev/null";
+/// An empty directory, which covers each hidden one.
+const COVER: &str = "/dev/empty";
+
+const FILE_CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
+    .union(CapabilitySet::DAC_OVERRIDE)
+    .union(CapabilitySet::FOWNER)
+    .union(CapabilitySet::FSETID)
+    .union(CapabilitySet::NET_BIND_SERVICE);
+
+/// Whether a command starts jobs, or opens a volume through the process that has mounted it.
+pub(crate) fn needs_privileges(command: &Command) -> bool {
+    use ApplicationCommand::{Install, Update, Volume};
+    matches!(
+        command,
+        Command::Application(Install(_) | Update(_) | Volume(VolumeCommand::Replicate { .. }))
+            | Command::Service(ServiceCommand::Run { .. })
+            | Command::Backup(_)
+    )
+}
+
+/// Leaves the host's file system. `data` keeps its path, because records and messages contain it.
+/// `nameservers` replace the host's. The process must have only one thread.
+pub(crate) fn enter(
+    data: &Path,
+    nameservers: Option<&[IpAddr]>,
+    is_privileged: bool,
+) -> io::Result<()> {
+    unshare(CloneFlags::CLONE_NEWNS)?;
+    mount_change(
+        "/",
+        MountPropagationFlags::PRIVATE | MountPropagationFlags::REC,
+    )?;
+    let processes = if is_privileged { "/proc" } else { "/proc/self" };
+    let (mut shown, mut hidden) = (
+        vec![data.into(), NULL.into(), PathBuf::from(processes)],
+        Vec::new(),
+    );
+    for entry in data.read_dir()? {
+        let entry = entry?;
+        match (is_own(&entry.file_name().to_string_lossy()), entry.path()) {
+            // An entry can be a link to another disk.
+            (true, link) if link.is_symlink() && link.exists() => {
+                shown.push(data.join(link.read_link()?))
+            }
+            (false, path) if !path.is_symlink() => hidden.push(path),
+            _ => {}
+        }
+    }
+    let mounts: io::Result<Vec<_>> = shown.iter().map(|path| copy_mounts(path)).collect();
+    let (mounts, files) = (mounts?, small_files(nameservers));
+    enter_empty_root()?;
+    ["/etc", COVER]
+        .into_iter()
+        .try_for_each(fs::create_dir_all)?;
+    for (path, content) in files {
+        fs::write(path, content)?;
+    }
+    for (mount, path) in mounts.iter().zip(&shown) {
+        fs::create_dir_all(path.parent().unwrap_or(path))?;
+        match FileType::from_raw_mode(fstat(mount)?.st_mode) {
+            _ if path.exists() => {}
+            FileType::Directory => fs::create_dir(path)?,
+            _ => drop(File::create_new(path)?),
+        }
+        attach(mount, path)?;
+    }
+    hidden.iter().try_for_each(|path| hide(path))?;
+    if !is_privileged {
+        let mut sets = capabilities(None)?;
+        sets.permitted &= FILE_CAPABILITIES;
+        sets.effective = sets.permitted;
+        set_capabilities(None, sets)?;
+    }
+    Ok(())
+}
+
+fn is_own(name: &str) -> bool {
+    OWN_NAMES.contains(&name) || OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// The paths and contents of the files in the new root.
+fn small_files(nameservers: Option<&[IpAddr]>) -> Vec<(&'static str, Vec<u8>)> {
+    let copies = NAME_FILES
+        .into_iter()
+        .filter_map(|path| Some((path, fs::read(path).ok()?)));
+    let devices = VOLUME_DEVICES
+        .into_iter()
+        .filter(|path| Path::new(path).exists());
+    let resolv_conf = nameservers.map(|all| {
+        let lines = all.iter().map(|address| format!("nameserver {address}\n"));
+        (RESOLV_CONF, String::from_iter(lines).into_bytes())
+    });
+    copies
+        .chain(devices.map(|path| (path, Vec::new())))
+        .chain(resolv_conf)
+        .collect()
+}
+
+/// Source: pivot_root(2), "pivot_root(".", ".")".
+fn enter_empty_root() -> io::Result<()> {
+    let tmpfs = fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
+    fsconfig_set_string(&tmpfs, "mode", "755")?;
+    fsconfig_create(&tmpfs)?;
+    let root = fsmount(
+        &tmpfs,
+        FsMountFlags::FSMOUNT_CLOEXEC,
+        MountAttrFlags::MOUNT_ATTR_NOEXEC,
+    )?;
+    attach(&root, "/".as_ref())?;
+    fchdir(&root)?;
+    pivot_root(".", ".")?;
+    unmount(".", UnmountFlags::DETACH)?;
+    Ok(chdir("/")?)
+}
+
+fn hide(path: &Path) -> io::Result<()> {
+    let cover = if path.is_dir() { COVER } else { NULL };
+    match attach(&copy_mounts(cover.as_ref())?, path) {
+        // Init has renamed a temporary file meanwhile.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}
+
+fn copy_mounts(path: &Path) -> io::Result<OwnedFd> {
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE
+        | OpenTreeFlags::OPEN_TREE_CLOEXEC
+        | OpenTreeFlags::AT_RECURSIVE;
+    Ok(open_tree(CWD, path, flags)?)
+}
+
+fn attach(mount: &OwnedFd, path: &Path) -> io::Result<()> {
+    Ok(move_mount(
+        mount,
+        "",
+        CWD,
+        path,
+        MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH,
+    )?)
+}
