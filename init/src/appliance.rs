@@ -3,8 +3,7 @@
 
 use crate::peer_upload::{PeerUpload, Received};
 use crate::{Setup, Summary};
-use machine::system_file::{self, SYSTEM_BYTES_MAX};
-use machine::systems::{self, Systems};
+use machine::Systems;
 use machine::{Buttons, Console, EncryptedData, Watchdog};
 use node_config::NodeConfig;
 use protocol::inspect::Upgrade;
@@ -19,6 +18,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::time::{Duration, Instant};
+use system_files::slots as systems;
+use system_files::system_file::{self, SYSTEM_BYTES_MAX};
 
 /// If any daemon is unready for this long, init stops pinging the watchdog, which then resets the
 /// machine.

@@ -2,13 +2,13 @@
 //! privileged processes, executable files, addresses, memory.
 
 use crate::appliance::Appliance;
-use machine::signature::fingerprint;
 use node_config::NodeConfig;
 use protocol::encryption::DiskEncryption;
 use protocol::inspect::{LIST_MAX, Machine, Process};
 use std::fs::read_to_string;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
+use system_files::signature::fingerprint;
 
 /// A line for the screen with the privileges of all processes, as the kernel reports them.
 pub(crate) fn privileges(processes: &[Process]) -> String {

@@ -1,10 +1,10 @@
 //! A file that an operator sends by ssh: a new system for an appliance, or a server.
 
-use machine::system_file::SYSTEM_BYTES_MAX;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use system_files::system_file::SYSTEM_BYTES_MAX;
 
 /// The file in the data directory that receives the chunks.
 const PARTIAL: &str = "system.new";

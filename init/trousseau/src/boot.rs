@@ -12,7 +12,6 @@ use init::{
 use machine::boot::{self, BootDisk, DATA};
 use machine::crypt::RecoveryKey;
 use machine::install::{CODE_FILE, Start};
-use machine::systems::Upgrade;
 use machine::tpm::Tpm;
 use machine::{Buttons, Console, End, Machine, NodeToml, Watchdog};
 use node_config::Platform;
@@ -24,6 +23,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::rc::Rc;
 use std::task::Poll;
+use system_files::slots::Upgrade;
 
 /// Runs the first stage, which the kernel starts. It executes the second stage.
 pub(crate) fn first_stage() -> ! {

@@ -6,12 +6,12 @@ use crate::fat32::{self, Entry};
 use machine::layout::{
     DATA_BYTES_MIN, DATA_NAME, EFI_NAME, GENERIC_MARKER, GENERIC_TEXT, NODE_TOML,
 };
-use machine::systems::{LOADER_CONF, entry};
 use machine::table::{self, NewPartition, PartitionKind};
-use machine::tag::{TAG_FILE, Tag};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use system_files::slots::{LOADER_CONF, entry};
+use system_files::tag::{TAG_FILE, Tag};
 
 /// The first boot extends the data partition to the whole disk, so the image can be small.
 pub const SIZE_BYTES_DEFAULT: u64 = 512 * MIB;

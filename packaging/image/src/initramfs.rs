@@ -5,8 +5,8 @@
 //! `/dev`, `/dev/console` and `/root` come from the kernel's built-in initramfs.
 
 use crate::{Error, Firmware};
-use machine::systems::LOADER;
 use std::collections::BTreeSet;
+use system_files::slots::LOADER;
 
 /// A custom service, added with `trousseau image --service`.
 pub struct Extra {
@@ -129,7 +129,7 @@ impl Archive {
 }
 
 /// The kernel looks for the next archive, which the stub appends with the system's tag
-/// (`machine::tag`), at a multiple of four bytes.
+/// (`system_files::tag`), at a multiple of four bytes.
 fn compress(archive: &[u8]) -> Result<Vec<u8>, Error> {
     let mut frame = zstd::bulk::compress(archive, ZSTD_LEVEL).map_err(Error::Initramfs)?;
     frame.resize(frame.len().next_multiple_of(4), 0);

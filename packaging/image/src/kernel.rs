@@ -2,9 +2,9 @@
 
 use crate::Error;
 use crate::tools::{self, WorkDirectory};
-use machine::system_file::kernel_is_intact;
 use std::path::Path;
 use std::process::Command;
+use system_files::system_file::kernel_is_intact;
 
 /// The build script. It is embedded, so that the binary can build images without the repository.
 const BUILD: &str = include_str!("../../kernel/build");

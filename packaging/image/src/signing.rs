@@ -2,15 +2,15 @@
 
 use crate::Error;
 use crate::tools::{self, WorkDirectory};
-use machine::secure_boot::{Database, reserve_trailer};
-use machine::signature::{NAMESPACE, Signature};
-use machine::system_file::{
-    SIGNED_TRAILER_BYTES, TRAILER_BYTES, append_signed_trailer, append_trailer,
-};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use system_files::secure_boot::{Database, reserve_trailer};
+use system_files::signature::{NAMESPACE, Signature};
+use system_files::system_file::{
+    SIGNED_TRAILER_BYTES, TRAILER_BYTES, append_signed_trailer, append_trailer,
+};
 
 /// The keys for an image.
 pub struct Keys {
@@ -88,7 +88,7 @@ impl Keys {
     }
 
     /// Turns a unified image that contains `program` into a system: adds the signatures and the
-    /// trailer (`machine::system_file`).
+    /// trailer (`system_files::system_file`).
     pub fn finish_system(&self, image: Vec<u8>, program: &[u8]) -> Result<Vec<u8>, Error> {
         let mut system = self.sign_for_firmware(image)?;
         if self.secure_boot.is_some() {

@@ -5,11 +5,11 @@ use crate::output::{Output, warn};
 use crate::{extra_services, text_file};
 use ::image::{Error, Extra, Firmware, Kernel, Keys, SIZE_BYTES_DEFAULT};
 use clap::ArgGroup;
-use machine::signature::fingerprint;
-use machine::system_file::{self, SYSTEM_BYTES_MAX};
 use node_config::NodeConfig;
 use serde_json::json;
 use std::path::{Path, PathBuf};
+use system_files::signature::fingerprint;
+use system_files::system_file::{self, SYSTEM_BYTES_MAX};
 
 #[derive(clap::Args)]
 #[command(group = ArgGroup::new("results").required(true).multiple(true).args(["output", "efi", "check"]))]

@@ -19,8 +19,7 @@ use crate::power::Buttons;
 use crate::screen;
 use crate::services;
 use crate::sys;
-use crate::systems::{LOADER, Location, Systems};
-use crate::tag::{self, TAG_FILE, Tag};
+use crate::systems::Systems;
 use nix::sys::reboot::{RebootMode, reboot, set_cad_enabled};
 use protocol::text::os_error;
 use rustix::fs::{Mode, mkdir, unlink};
@@ -34,6 +33,8 @@ use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::time::{Duration, Instant};
+use system_files::slots::{LOADER, Location};
+use system_files::tag::{self, TAG_FILE, Tag};
 
 /// The path that the kernel executes as PID 1 from an initramfs.
 pub const FIRST_STAGE: &str = "/init";

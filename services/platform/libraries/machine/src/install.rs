@@ -14,8 +14,8 @@ use crate::layout::{
     BLANK_BYTES, DATA_BYTES_MIN, DATA_NAME, EFI_NAME, GENERIC_MARKER, GENERIC_TEXT, NODE_TOML,
 };
 use crate::node_toml::Place;
-use crate::systems::{self, Location, with_mounted};
-use crate::{Console, NodeToml, boot_entry, crypt, table, tag};
+use crate::systems::with_mounted;
+use crate::{Console, NodeToml, boot_entry, crypt, table};
 use protocol::text::os_error;
 use rustix::fs::{Advice, fadvise};
 use rustix::mount::MountFlags;
@@ -23,6 +23,8 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use system_files::slots::{self, Location};
+use system_files::tag;
 
 /// The owner's file with a setup code, for a machine without a screen.
 pub const CODE_FILE: &str = "setup-code.txt";
@@ -104,8 +106,8 @@ fn hand_over(
         hash(location.file(root))
     });
     let theirs = with_mounted(&disk.efi, MountFlags::RDONLY, |root| {
-        let location = systems::newest_confirmed(root).ok_or(io::ErrorKind::NotFound)?;
-        let is_upgrade_waiting = systems::is_upgrade_waiting(root, location);
+        let location = slots::newest_confirmed(root).ok_or(io::ErrorKind::NotFound)?;
+        let is_upgrade_waiting = slots::is_upgrade_waiting(root, location);
         Ok((location, hash(location.file(root))?, is_upgrade_waiting))
     });
     match (own, theirs) {
@@ -218,9 +220,9 @@ impl Medium {
         with_mounted(&disk.efi, MountFlags::empty(), |root| {
             // The next boot may come from this disk, on a machine without a screen.
             if let Some(code) = &self.code_file {
-                systems::write_verified(&root.join(CODE_FILE), code)?;
+                slots::write_verified(&root.join(CODE_FILE), code)?;
             }
-            systems::write_verified(&root.join(GENERIC_MARKER), GENERIC_TEXT.as_bytes())?;
+            slots::write_verified(&root.join(GENERIC_MARKER), GENERIC_TEXT.as_bytes())?;
             fs::remove_file(root.join(NODE_TOML))
         })
     }
@@ -278,7 +280,7 @@ fn copy_verified(
         fadvise(target, 0, None, Advice::DontNeed)?;
         target.read_exact_at(&mut written, start)?;
         if written != chunk {
-            return Err(io::Error::other(systems::READ_BACK_DIFFERS));
+            return Err(io::Error::other(slots::READ_BACK_DIFFERS));
         }
         end = start;
         progress((bytes - start) * 100 / bytes);

@@ -23,12 +23,9 @@ mod power;
 mod screen;
 pub mod secure_boot;
 pub mod services;
-pub mod signature;
 mod sys;
-pub mod system_file;
 pub mod systems;
 pub mod table;
-pub mod tag;
 pub mod tpm;
 mod watchdog;
 

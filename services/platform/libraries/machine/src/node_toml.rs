@@ -2,7 +2,7 @@
 
 use crate::boot::DATA;
 use crate::layout::NODE_TOML;
-use crate::systems::{with_mounted, write_verified};
+use crate::systems::with_mounted;
 use node_config::{FILE_BYTES_MAX, NodeConfig, Platform, locked_part};
 use protocol::text::{count, os_error};
 use rustix::mount::MountFlags;
@@ -10,6 +10,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
+use system_files::slots::write_verified;
 
 /// The number of names for a new file. Each power cut during a write can use up one.
 const NEW_NAMES_MAX: u32 = 100;
@@ -109,7 +110,8 @@ impl NodeToml {
         if self.place == Place::Efi {
             return Ok(());
         }
-        // Also while the disk is locked: its header is written after the complete file.
+        // This is safe while the disk is locked: a LUKS header exists only after the full file
+        // was stored.
         match self.read() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             text => self.write_locked_part(&text?),

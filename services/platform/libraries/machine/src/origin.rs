@@ -1,15 +1,16 @@
 //! Finds the disk and the system from which the machine has booted, by the system's
-//! [tag](crate::tag).
+//! [tag](system_files::tag).
 
 use crate::disk::{self, Disk};
 use crate::error::Error;
-use crate::system_file::program_of;
-use crate::systems::{Location, with_mounted};
-use crate::tag::{self, Tag};
+use crate::systems::with_mounted;
 use protocol::text::os_error;
 use rustix::mount::MountFlags;
 use std::path::Path;
 use std::time::{Duration, Instant};
+use system_files::slots::Location;
+use system_files::system_file::program_of;
+use system_files::tag::{self, Tag};
 
 /// The disk must appear within this time; a USB stick behind a hub is slow.
 const DISK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -153,8 +154,8 @@ fn names<'a>(disks: impl IntoIterator<Item = &'a Disk>) -> String {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
     use super::*;
-    use crate::system_file::tests::system;
     use std::fs;
+    use system_files::testing::system;
 
     const A: Location = Location::Slot('a');
     const B: Location = Location::Slot('b');

@@ -72,25 +72,9 @@ fn key_data(key: &SigningKey) -> KeyData {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
-    #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
+mod tests {
     use super::*;
-    use ssh_key::private::Ed25519Keypair;
-    use ssh_key::{LineEnding, PrivateKey};
-
-    fn sign_for(namespace: &str, seed: u8, message: &[u8]) -> Signature {
-        let key = PrivateKey::from(Ed25519Keypair::from_seed(&[seed; 32]));
-        let signature = key.sign(namespace, HashAlg::Sha512, message).unwrap();
-        Signature::from_pem(signature.to_pem(LineEnding::LF).unwrap().as_bytes()).unwrap()
-    }
-
-    pub(crate) fn sign(seed: u8, message: &[u8]) -> Signature {
-        sign_for(NAMESPACE, seed, message)
-    }
-
-    pub(crate) fn key(seed: u8) -> SigningKey {
-        sign(seed, b"").key
-    }
+    use crate::testing::{key, sign, sign_for};
 
     #[test]
     fn signature_is_valid_for_one_message_and_purpose() {

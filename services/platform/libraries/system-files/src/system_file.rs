@@ -29,9 +29,9 @@ pub const TRAILER_BYTES: usize = 2 * FIELD_BYTES;
 /// The length of the trailer that [`append_signed_trailer`] adds.
 pub const SIGNED_TRAILER_BYTES: usize = TRAILER_BYTES + FIELD_BYTES + 16 + 96;
 /// The magic number of LZ4's legacy frame, the format of the initramfs of release 0.2.
-const LZ4_LEGACY: u32 = 0x184C_2102;
+pub(crate) const LZ4_LEGACY: u32 = 0x184C_2102;
 /// The length of each block of a legacy frame except the last.
-const LZ4_BLOCK_BYTES: usize = 8 << 20;
+pub(crate) const LZ4_BLOCK_BYTES: usize = 8 << 20;
 
 const VERSION_MARK: &[u8; 16] = b"trousseau number";
 const SIGNER_MARK: &[u8; 16] = b"trousseau signer";
@@ -117,7 +117,7 @@ pub fn describe(file: &[u8]) -> Option<SignedSystem> {
 }
 
 /// As [`describe`], but reads only the trailer.
-pub(crate) fn describe_file(file: &Path) -> io::Result<Option<SignedSystem>> {
+pub fn describe_file(file: &Path) -> io::Result<Option<SignedSystem>> {
     let (trailer, bytes) = read_end::<SIGNED_TRAILER_BYTES>(file)
         .ok_or_else(|| io::Error::other("cannot read the end of the file"))?;
     Ok(SignedTrailer::parse(&trailer).map(|trailer| trailer.describe(bytes)))
@@ -140,7 +140,7 @@ pub fn kernel_is_intact(bz_image: &[u8]) -> bool {
 ///
 /// # Errors
 /// An error message for the operator.
-pub(crate) fn verify(file: &[u8], trusted: &[SigningKey]) -> Result<(), String> {
+pub fn verify(file: &[u8], trusted: &[SigningKey]) -> Result<(), String> {
     let foreign = "the file is incomplete, or was not created by `trousseau image --efi FILE` (release 0.2 or later)";
     if file.len() as u64 > SYSTEM_BYTES_MAX {
         return Err(format!(
@@ -179,14 +179,14 @@ pub(crate) fn verify(file: &[u8], trusted: &[SigningKey]) -> Result<(), String> 
 }
 
 /// Whether the image has a digest. All images since release 0.3 have one.
-pub(crate) fn has_digest(file: &[u8]) -> bool {
+pub fn has_digest(file: &[u8]) -> bool {
     split_field(file, PROGRAM_MARK)
         .and_then(|(rest, _)| split_field(rest, DIGEST_MARK))
         .is_some()
 }
 
 /// The hash of the program in a file; `None` if it is not a system.
-pub(crate) fn program_of(file: &Path) -> Option<[u8; 32]> {
+pub fn program_of(file: &Path) -> Option<[u8; 32]> {
     let (last, _) = read_end::<FIELD_BYTES>(file)?;
     Some(split_field(&last, PROGRAM_MARK)?.1)
 }
@@ -245,4 +245,4 @@ fn program_in(initramfs: &[u8]) -> Option<[u8; 32]> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 /// The name of a tag's file.
 pub const TAG_FILE: &str = "tag.cred";
 /// The path of the running system's tag in the initramfs.
-pub(crate) const IN_INITRAMFS: &str = "/.extra/credentials/tag.cred";
+pub const IN_INITRAMFS: &str = "/.extra/credentials/tag.cred";
 
 /// The prefix of the initial tag, which all disks written from one image share.
 const SHARED: &str = "image";
@@ -36,27 +36,27 @@ impl Tag {
     }
 
     /// Reads a tag file; `None` if it is missing or incomplete.
-    pub(crate) fn read(file: &Path) -> Option<Self> {
+    pub fn read(file: &Path) -> Option<Self> {
         let mut bytes = vec![0; TAG_BYTES];
         File::open(file).ok()?.read_exact(&mut bytes).ok()?;
         String::from_utf8(bytes).ok().map(Self)
     }
 
     /// Reads the tag of a system.
-    pub(crate) fn of(system: &Path) -> Option<Self> {
+    pub fn of(system: &Path) -> Option<Self> {
         Self::read(&directory(system).join(TAG_FILE))
     }
 
     /// Whether the tag was generated on a machine. If so, only a clone of its disk has the same
     /// tag.
-    pub(crate) fn is_unique(&self) -> bool {
+    pub fn is_unique(&self) -> bool {
         self.0.starts_with(UNIQUE)
     }
 }
 
 /// Gives a system a new, random tag. An existing tag is overwritten in place, within one sector, so
 /// that a power cut leaves the old tag or the new one.
-pub(crate) fn renew(system: &Path) -> io::Result<()> {
+pub fn renew(system: &Path) -> io::Result<()> {
     let mut random = [0; 16];
     getrandom::fill(&mut random).map_err(|error| io::Error::other(error.to_string()))?;
     let tag = format!("{UNIQUE} {:032x}\n", u128::from_le_bytes(random));
@@ -72,7 +72,7 @@ pub(crate) fn renew(system: &Path) -> io::Result<()> {
 }
 
 /// Removes the tag of a system, if it has one.
-pub(crate) fn remove(system: &Path) -> io::Result<()> {
+pub fn remove(system: &Path) -> io::Result<()> {
     match fs::remove_dir_all(directory(system)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
