@@ -1,32 +1,19 @@
-//! An appliance's devices (power button, watchdog, screen and serial line), its installed systems,
-//! and the sockets of its daemons.
+//! An appliance's devices (power button, watchdog, screen and serial line), and the sockets of its
+//! daemons.
 
-use crate::peer_upload::{PeerUpload, Received};
+use crate::peer_upload::PeerUpload;
 use crate::{Setup, Summary};
-use machine::Systems;
-use machine::{Buttons, Console, EncryptedData, Watchdog};
-use node_config::NodeConfig;
-use protocol::inspect::Upgrade;
-use protocol::systems::{Piece, Progress, SigningKey};
-use protocol::text::os_error;
+use machine::{Buttons, Console, EncryptedData, Systems, Watchdog};
 use rustix::io::Errno;
 use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
-use std::fs::File;
-use std::io::{self, Read};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{BorrowedFd, OwnedFd};
-use std::path::Path;
 use std::time::{Duration, Instant};
-use system_files::slots as systems;
-use system_files::system_file::{self, SYSTEM_BYTES_MAX};
 
 /// If any daemon is unready for this long, init stops pinging the watchdog, which then resets the
 /// machine.
 const UNHEALTHY_TIMEOUT: Duration = Duration::from_secs(180);
-/// If a new system is not ready within this time, the machine restarts. After several attempts, the
-/// previous system boots.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(600);
 /// The interval at which init flushes output to a slow screen or serial line.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -53,11 +40,11 @@ pub struct Devices {
 /// The appliance state of a running node.
 pub(crate) struct Appliance {
     buttons: Buttons,
-    watchdog: Option<Watchdog>,
+    pub(crate) watchdog: Option<Watchdog>,
     last_healthy: Instant,
     pub(crate) systems: Systems,
-    peer_upload: PeerUpload,
-    started: Instant,
+    pub(crate) peer_upload: PeerUpload,
+    pub(crate) started: Instant,
     pub(crate) summary: Summary,
     pub(crate) setup: Option<Setup>,
     /// The kernel's boot time, up to the start of PID 1.
@@ -121,90 +108,6 @@ impl Appliance {
         }
     }
 }
-
-/// System upgrades: the new system is uploaded to the data partition, and installed once it is
-/// complete.
-impl Appliance {
-    /// The state of the most recently installed system.
-    pub(crate) fn upgrade(&self) -> Option<Upgrade> {
-        match self.systems.upgrade? {
-            systems::Upgrade::Pending => Some(Upgrade::Waits),
-            systems::Upgrade::Unconfirmed => None,
-            systems::Upgrade::Failed => Some(Upgrade::Failed(NEVER_READY.into())),
-        }
-    }
-
-    /// Whether a new system has failed to become ready in time.
-    pub(crate) fn has_timed_out(&self, now: Instant) -> bool {
-        self.systems.upgrade == Some(systems::Upgrade::Unconfirmed)
-            && now - self.started > CONFIRM_TIMEOUT
-    }
-
-    /// Confirms a new system once the node is ready. Returns whether it was unconfirmed.
-    pub(crate) fn confirm(&mut self) -> io::Result<bool> {
-        self.systems.confirm()
-    }
-
-    /// Installs the received system, so that the next start uses it. After an error, the last
-    /// confirmed system is still there.
-    pub(crate) fn install(&mut self, file: &Path, node: &NodeConfig) -> io::Result<()> {
-        let mut bytes = Vec::new();
-        File::open(file)?
-            .take(SYSTEM_BYTES_MAX + 1)
-            .read_to_end(&mut bytes)?;
-        let trusted = self.trusted_keys(node);
-        self.write_system(&bytes, &trusted)
-            .map_err(io::Error::other)
-    }
-
-    /// Verifies and writes a system. This blocks init's loop, so it pings the watchdog itself.
-    fn write_system(&mut self, file: &[u8], trusted: &[SigningKey]) -> Result<(), String> {
-        let watchdog = &mut self.watchdog;
-        self.systems.install(file, trusted, &mut || {
-            if let Some(watchdog) = watchdog.as_mut() {
-                watchdog.ping(Instant::now());
-            }
-        })
-    }
-
-    /// The keys whose systems the appliance installs.
-    pub(crate) fn trusted_keys(&self, node: &NodeConfig) -> Vec<SigningKey> {
-        self.systems
-            .trusted_keys(node.upgrade.keys.iter().map(|key| key.0))
-    }
-
-    /// Stores a piece from another node in the directory `data`, and installs the system after the
-    /// last one. An error is a message for the operator.
-    pub(crate) fn receive(
-        &mut self,
-        piece: &Piece,
-        data: BorrowedFd<'_>,
-        node: &NodeConfig,
-    ) -> Result<Progress, String> {
-        if self.systems.boots_next(&piece.system) {
-            return Ok(Progress::Installed);
-        }
-        // An installation would overwrite the running system, and stop the timer of its rollback.
-        if self.systems.upgrade == Some(systems::Upgrade::Unconfirmed) {
-            return Err("the node is still trying another new system; wait until it is ready or has rolled back".into());
-        }
-        let trusted = self.trusted_keys(node);
-        systems::check_offer(&piece.system, &trusted)?;
-        let received = self.peer_upload.receive(data, piece);
-        match received.map_err(|error| format!("cannot store it: {}", os_error(&error)))? {
-            Received::Part(length) => Ok(Progress::Needs(length)),
-            Received::All(file) if system_file::describe(&file).as_ref() != Some(&piece.system) => {
-                Err("the file differs from the offer".into())
-            }
-            Received::All(file) => self
-                .write_system(&file, &trusted)
-                .map(|()| Progress::Installed),
-        }
-    }
-}
-
-/// Why the appliance rolled back.
-const NEVER_READY: &str = "the new system did not become ready after several boots";
 
 /// The sockets passed to an appliance daemon at startup, by name. Init creates them, because the
 /// bus lacks the privilege and starts later.

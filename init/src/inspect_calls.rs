@@ -5,7 +5,7 @@ use protocol::apps::{Kind, Request};
 use protocol::channel::ReceiveBuffer;
 use protocol::config::Permission;
 use protocol::inspect::{InspectAnswer, InspectCall, Node, Power};
-use protocol::systems::{Piece, Progress};
+use protocol::systems::Progress;
 use protocol::text::os_error;
 use std::os::fd::AsFd;
 use std::{fs, io};
@@ -21,9 +21,6 @@ const IN_LOCAL_CLUSTER: &str =
 /// The response to `restart --node` if it would be an upgrade that nobody requested.
 pub(crate) const UPGRADE_PENDING: &str =
     "another version is installed, so a restart would upgrade the node; use `trousseau upgrade`";
-
-/// The response to `install` on a host.
-const APPLIANCE_ONLY: &str = "this command is only available on an appliance; on a host, install the package and run `trousseau upgrade`, or use `server install` for a server";
 
 /// The response to `server` on a host without ssh.
 const NEEDS_SSH: &str = "this node has no ssh; run the command without the word `server`, or for the web console run on the host: `trousseau config set console.allow+=applications`";
@@ -133,17 +130,20 @@ impl Init {
                 self.upload.clean_up();
                 or_refused(answered)
             }
-            InspectCall::ReadSystem { digest, offset } => or_refused(match appliance {
-                Some(appliance) => appliance
-                    .systems
-                    .read_piece(&digest, offset)
-                    .map(InspectAnswer::Piece),
-                None => Err(io::Error::other(APPLIANCE_ONLY)),
-            }),
-            InspectCall::ReceivePiece { sender, piece } => {
-                InspectAnswer::Progress(self.receive_piece(&sender, &piece))
+            InspectCall::ReadSystem { digest, offset } => {
+                let piece = self
+                    .upgrades()
+                    .and_then(|all| all.read_piece(&digest, offset));
+                or_refused(piece.map(InspectAnswer::Piece).map_err(io::Error::other))
             }
-            InspectCall::WithdrawSystem { digest } => or_refused(self.withdraw_system(&digest)),
+            InspectCall::ReceivePiece { sender, piece } => {
+                let progress = self.upgrades().map(|all| all.receive(&sender, &piece));
+                InspectAnswer::Progress(progress.unwrap_or(Progress::NotAnAppliance))
+            }
+            InspectCall::WithdrawSystem { digest } => {
+                let done = self.upgrades().and_then(|all| all.withdraw(&digest));
+                or_refused(done.map(|()| InspectAnswer::Done).map_err(io::Error::other))
+            }
             InspectCall::StartApps(request) => {
                 let started = self.apps.start(request, config, daemons.spawner());
                 or_refused(started.map(|()| InspectAnswer::Done))
@@ -180,33 +180,6 @@ impl Init {
         }
     }
 
-    fn receive_piece(&mut self, sender: &str, piece: &Piece) -> Progress {
-        let Some(appliance) = &mut self.appliance else {
-            return Progress::Host;
-        };
-        let was_installed = appliance.systems.boots_next(&piece.system);
-        let progress = appliance.receive(piece, self.config.data.as_fd(), &self.config.node);
-        match &progress {
-            Ok(Progress::Installed) if !was_installed => {
-                self.log.info(format!("installed the system from {sender}"));
-            }
-            Ok(_) => {}
-            Err(why) => self
-                .log
-                .warn(format!("refused the system from {sender}: {why}")),
-        }
-        progress.unwrap_or_else(Progress::Refused)
-    }
-
-    fn withdraw_system(&mut self, digest: &[u8; 32]) -> io::Result<InspectAnswer> {
-        let appliance = self.appliance.as_mut();
-        let appliance = appliance.ok_or(io::Error::other(APPLIANCE_ONLY))?;
-        if appliance.systems.withdraw(digest)? {
-            self.log.warn("the new system is withdrawn");
-        }
-        Ok(InspectAnswer::Done)
-    }
-
     /// Answers the calls about uploads and servers.
     fn administer(&mut self, call: InspectCall) -> io::Result<InspectAnswer> {
         let (config, data) = (&self.config, self.config.data.path());
@@ -217,12 +190,10 @@ impl Init {
         match call {
             InspectCall::ReceiveSystem { offset, bytes } => self.upload.receive(offset, &bytes)?,
             InspectCall::InstallSystem { hash } => {
-                let file = self.upload.complete(&hash);
-                let appliance = self
-                    .appliance
-                    .as_mut()
-                    .ok_or(io::Error::other(APPLIANCE_ONLY))?;
-                file.and_then(|file| appliance.install(file, &config.node))
+                let file = self.upload.complete(&hash).and_then(fs::File::open);
+                let mut upgrades = self.upgrades().map_err(io::Error::other)?;
+                file.map_err(Into::into)
+                    .and_then(|file| upgrades.install(&file, None))
                     .map_err(|why| io::Error::other(format!("cannot install the system: {why}")))?;
             }
             InspectCall::KeepUpload { hash } => {

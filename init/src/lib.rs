@@ -34,6 +34,7 @@ mod setup_mode;
 mod sockets;
 mod ssh;
 mod summary;
+mod systems;
 mod upload;
 
 pub use appliance::Devices;
@@ -474,13 +475,11 @@ impl Init {
         self.resume_trial();
         self.save_disk_lock();
         self.announce_recovery_key();
-        if let Some(appliance) = &mut self.appliance {
+        if let Ok(upgrades) = self.upgrades() {
+            upgrades.confirm();
+        }
+        if let Some(appliance) = &self.appliance {
             let log = &mut self.log;
-            match appliance.confirm() {
-                Ok(true) => log.announce("trousseau: the new system is confirmed"),
-                Ok(false) => {}
-                Err(error) => log.error(format!("cannot confirm the new system: {error}")),
-            }
             let s3 = appliance_facts::client_address(&self.config.s3());
             let name = &self.identity.name;
             log.announce(&appliance_facts::privileges(&self.processes.all()));

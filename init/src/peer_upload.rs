@@ -18,15 +18,21 @@ struct Receiving {
 }
 
 /// The state after a piece.
-#[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Received {
     /// This number of bytes.
     Part(u64),
     /// The whole file, which is not verified yet.
-    All(Vec<u8>),
+    All(File),
 }
 
 impl PeerUpload {
+    /// Whether a part of `system` has arrived.
+    pub(crate) fn is_receiving(&self, system: &SignedSystem) -> bool {
+        self.0
+            .as_ref()
+            .is_some_and(|upload| upload.system == *system)
+    }
+
     /// Stores a piece in `directory`, if it is the next one. The first piece of another system
     /// discards the earlier pieces. The caller must have limited the length of the system.
     pub(crate) fn receive(
@@ -56,9 +62,7 @@ impl PeerUpload {
             self.0 = Some(upload);
             return Ok(Received::Part(length));
         }
-        let mut bytes = vec![0; length as usize];
-        upload.file.read_exact_at(&mut bytes, 0)?;
-        Ok(Received::All(bytes))
+        Ok(Received::All(upload.file))
     }
 }
 
@@ -84,17 +88,20 @@ mod tests {
                 offset,
                 bytes: bytes.into(),
             };
-            upload.receive(directory.as_fd(), &piece).unwrap()
+            match upload.receive(directory.as_fd(), &piece).unwrap() {
+                Received::Part(length) => format!("needs {length}"),
+                Received::All(file) => io::read_to_string(file).unwrap(),
+            }
         };
-        assert_eq!(send(2, 0, b"xx"), Received::Part(2));
-        assert_eq!(send(1, 0, b"ab"), Received::Part(2));
-        assert_eq!(send(1, 0, b"ab"), Received::Part(2));
-        assert_eq!(send(1, 4, b"ef"), Received::Part(2));
-        assert_eq!(send(2, 2, b"xx"), Received::Part(0));
-        assert_eq!(send(2, 0, b""), Received::Part(0));
-        assert_eq!(send(1, 0, b""), Received::Part(2), "a second run resumes");
-        assert_eq!(send(1, 2, b"cdef"), Received::All(b"abcdef".into()));
-        assert_eq!(send(1, 0, b""), Received::Part(0));
+        assert_eq!(send(2, 0, b"xx"), "needs 2");
+        assert_eq!(send(1, 0, b"ab"), "needs 2");
+        assert_eq!(send(1, 0, b"ab"), "needs 2");
+        assert_eq!(send(1, 4, b"ef"), "needs 2");
+        assert_eq!(send(2, 2, b"xx"), "needs 0");
+        assert_eq!(send(2, 0, b""), "needs 0");
+        assert_eq!(send(1, 0, b""), "needs 2", "a second run resumes");
+        assert_eq!(send(1, 2, b"cdef"), "abcdef");
+        assert_eq!(send(1, 0, b""), "needs 0");
         assert_eq!(std::fs::read_dir(&path).unwrap().count(), 0);
     }
 }

@@ -38,4 +38,4 @@ def test_only_systems_that_the_firmware_starts_are_installed(tmp_path):
         assert machine.ssh(ssh_key(), "upgrade").returncode == 0
         machine.wait_until_ready_again()
         assert "the new system is confirmed" in machine.console()
-        assert "cannot confirm" not in machine.console()
+        assert "cannot confirm" not in machine.console() and "cannot update" not in machine.console()

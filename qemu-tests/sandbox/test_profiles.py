@@ -21,6 +21,7 @@ import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
 import logins
+import systems
 from authority import Authority
 from browser import browse
 from cable import CLIENT, DhcpCable
@@ -30,7 +31,7 @@ from guests import counter_in, install, probe_in
 from home import REPOSITORY, TARGET, TRIPLE, Home, wait_until
 from identity_provider import IdentityProvider
 from idle_services import connect_to_backup
-from machine import Image, Machine, node_toml
+from machine import Image, Machine, node_toml, public, ssh_key
 from multiplexed import Http2, Http3
 from outside import DOMAIN, Outside
 from ports import free_port
@@ -312,10 +313,15 @@ def exercise_logins(learner, directory):
 def exercise_machine_daemons(learner, directory):
     """These services are active only on an appliance. Returns its serial console output."""
     cable, server = DhcpCable(directory), TimeServer(ahead_s=60)
-    image = Image(node_toml(clock=[server.address]), directory=directory, built=learner / "trousseau")
+    settings = node_toml(clock=[server.address], admin=[public(ssh_key())])
+    small_system = systems.without_sections(systems.make_system(), b".linux", b".initrd")
+    image = Image(settings, directory=directory, built=learner / "trousseau")
     with Machine.start(image.path, devices=cable.devices, memory_mb=1024) as machine:
         wait_until(lambda: "stepped the clock by" in machine.console(), 240, "the clock is set")
         wait_until(lambda: cable.renewals, 240, "a lease is renewed")
+        for _ in range(2):  # The second one replaces the first.
+            installed = systems.install(machine, small_system)
+            assert installed.returncode == 0, installed
         machine.press_power_button()
         machine.wait_until_off()
         return machine.console()

@@ -51,7 +51,7 @@ pub struct Piece {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Progress {
     /// The node is not an appliance.
-    Host,
+    NotAnAppliance,
     /// It needs the bytes from this offset on.
     Needs(u64),
     /// It runs this system, or starts it at its next boot.

@@ -102,7 +102,7 @@ impl Outcome {
             Progress::Needs(_) => return Ok(true),
             Progress::Refused(why) => return Err(format!("{node} refuses the system: {why}")),
             Progress::Installed => self.installed.push(node.into()),
-            Progress::Host => self
+            Progress::NotAnAppliance => self
                 .skipped
                 .push((node.into(), "it is a host, so install the package there")),
         }

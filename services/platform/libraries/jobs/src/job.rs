@@ -119,14 +119,22 @@ impl<T: Task> Job<T> {
     }
 
     /// Blocks until the job has its result, and kills it after `timeout`.
-    pub fn wait(
+    pub fn wait(self, timeout: Duration, log: impl FnMut(&str, &str)) -> Result<T::Output, Error> {
+        self.wait_with_ticks(timeout, || {}, log)
+    }
+
+    /// Like [`Job::wait`], and calls `tick` at least once a second.
+    pub fn wait_with_ticks(
         mut self,
         timeout: Duration,
+        mut tick: impl FnMut(),
         mut log: impl FnMut(&str, &str),
     ) -> Result<T::Output, Error> {
         let deadline = Instant::now() + timeout;
         loop {
-            runtime::wait(self.descriptors(), deadline).map_err(std::io::Error::from)?;
+            tick();
+            let next_tick = deadline.min(Instant::now() + Duration::from_secs(1));
+            runtime::wait(self.descriptors(), next_tick).map_err(std::io::Error::from)?;
             if let Some(result) = self.turn(&mut log) {
                 return result;
             }

@@ -29,7 +29,7 @@ pub(crate) fn with_variables<T>(
     flags: MountFlags,
     work: impl FnOnce(&Path) -> io::Result<T>,
 ) -> io::Result<T> {
-    with_file_system(Path::new("efivarfs"), c"efivarfs", flags, work)
+    with_file_system(Path::new("efivarfs"), c"efivarfs", flags, c"", work)
 }
 
 /// The value of a variable; empty if it does not exist.

@@ -3,18 +3,16 @@
 use crate::boot::RESTRICTED;
 use crate::secure_boot;
 use protocol::systems::{PIECE_BYTES_MAX, Piece, SignedSystem, SigningKey};
-use protocol::text::os_error;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
-use std::ffi::CStr;
+use std::ffi::{CStr, CString};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use system_files::secure_boot::{Database, is_signed};
 use system_files::slots::{
-    LOADER, Location, Upgrade, clear_slot, confirm, install, replace, signed_newest, state,
+    Location, Upgrade, clear_slot, confirm, has_new_system, signed_newest, state,
 };
-use system_files::system_file::{self, describe_file};
+use system_files::system_file::describe_file;
 
 const DIRECTORY: &str = "/efi";
 
@@ -149,82 +147,56 @@ impl Systems {
             })?;
             self.upgrade = None;
         }
-        // At every boot, because a power cut or an error may have prevented the last attempt.
-        self.update_loader().map_err(|error| {
-            io::Error::other(format!(
-                "it stays installed, but systemd-boot was not updated: {}",
-                os_error(&error)
-            ))
-        })?;
         Ok(was_unconfirmed)
     }
 
-    /// Installs the running system's systemd-boot if that is signed for Secure Boot, so that an
-    /// upgrade can prepare a disk for Secure Boot, or for a new certificate.
-    fn update_loader(&self) -> io::Result<()> {
-        let loader = fs::read(Path::new("/").join(LOADER))?;
-        if !is_signed(&loader) || self.check_secure_boot(&loader).is_err() {
-            return Ok(());
-        }
+    /// Whether the machine boots with a systemd-boot other than `loader`.
+    pub fn has_other_loader(&self, loader: &[u8]) -> bool {
         let read = |root: &Path| fs::read(Location::Loader.file(root));
-        if with_mounted(&self.device, MountFlags::RDONLY, read).is_ok_and(|old| old == loader) {
-            return Ok(());
-        }
-        with_mounted(&self.device, MountFlags::empty(), |root| {
-            replace(&Location::Loader.file(root), &loader)
-        })
+        matches!(self.running, Some(Location::Slot(_)))
+            && !with_mounted(&self.device, MountFlags::RDONLY, read).is_ok_and(|old| old == loader)
     }
 
-    fn check_secure_boot(&self, file: &[u8]) -> Result<(), String> {
-        if !self.has_secure_boot {
-            return Ok(());
+    /// The place of the running system, which an installation must know.
+    ///
+    /// # Errors
+    /// It is not on this partition, or could not be read.
+    pub fn running(&self) -> io::Result<Location> {
+        if let Some(error) = &self.read_error {
+            return Err(io::Error::other(format!(
+                "the running system could not be read at boot, so its signing key is unknown ({error}): run `reboot`, and try again"
+            )));
         }
-        let variables = secure_boot::databases().map_err(|error| {
-            format!("cannot read the keys of Secure Boot: {}", os_error(&error))
-        })?;
-        Database::of_variables(&variables).check(file).map_err(|why| format!(
-            "Secure Boot is on, and the firmware would not start it, because {why}: create it with `--secure-boot-key` and an enrolled `--secure-boot-cert`"
+        self.running.ok_or(io::Error::other(
+            "this appliance did not boot from its disk: replace the file on the boot medium, or boot from the disk",
         ))
     }
 
-    /// Verifies the file `new`, and installs it for the next boot. If there are
-    /// [`trusted`](Self::trusted_keys) keys, one of them must have signed it. A slow disk can take
-    /// minutes, so `on_progress` is called after each chunk.
+    /// Mounts the partition while `work` runs, with `user` as the owner of all files. Afterwards it
+    /// reads the newest entry again, because a failed installation may have removed it.
     ///
     /// # Errors
-    /// An error message for the operator. The last confirmed system is unchanged.
-    pub fn install(
-        &mut self,
-        new: &[u8],
-        trusted: &[SigningKey],
-        on_progress: &mut dyn FnMut(),
-    ) -> Result<(), String> {
-        if let Some(error) = &self.read_error {
-            return Err(format!(
-                "the running system could not be read at boot, so its signing key is unknown ({error}): run `reboot`, and try again"
-            ));
-        }
-        system_file::verify(new, trusted)?;
-        self.check_secure_boot(new)?;
-        let running = self.running.ok_or(
-            "this appliance did not boot from its disk: replace the file on the boot medium, or boot from the disk",
-        )?;
-        let loader = fs::read(Path::new("/").join(LOADER))
-            .map_err(|error| format!("cannot read /{LOADER}: {}", os_error(&error)))?;
-        if running == Location::Loader {
-            let checked = self.check_secure_boot(&loader);
-            checked.map_err(|why| format!("systemd-boot of the running system: {why}"))?;
-        }
-        let installed = with_mounted(&self.device, MountFlags::empty(), |root| {
-            // The installation starts by removing the entry of any unconfirmed system, so that
-            // entry is gone even if a later step fails.
-            self.upgrade = None;
-            install(root, running, new, &loader, on_progress).map(|()| signed_newest(root))
-        });
-        self.signed_newest = installed
-            .map_err(|error| format!("cannot write to the EFI partition: {}", os_error(&error)))?;
-        self.upgrade = Some(Upgrade::Pending);
-        Ok(())
+    /// The partition cannot be mounted for writing.
+    pub fn lend<T>(&mut self, user: u32, work: impl FnOnce(&File) -> T) -> io::Result<T> {
+        let (source, owner) = (
+            Path::new("/dev").join(&self.device),
+            format!("uid={user},gid={user}"),
+        );
+        with_file_system(
+            &source,
+            c"vfat",
+            MountFlags::empty(),
+            &CString::new(owner)?,
+            |root| {
+                let directory = File::open(root)?;
+                let result = work(&directory);
+                self.upgrade = self.upgrade.filter(|_| has_new_system(root));
+                self.signed_newest = signed_newest(root);
+                // The unmount writes nothing while another namespace still has the file system.
+                rustix::fs::syncfs(&directory)?;
+                Ok(result)
+            },
+        )
     }
 }
 
@@ -235,7 +207,7 @@ pub(crate) fn with_mounted<T>(
     flags: MountFlags,
     work: impl FnOnce(&Path) -> io::Result<T>,
 ) -> io::Result<T> {
-    with_file_system(&Path::new("/dev").join(device), c"vfat", flags, work)
+    with_file_system(&Path::new("/dev").join(device), c"vfat", flags, c"", work)
 }
 
 /// Mounts a file system of this `kind` while `work` runs.
@@ -243,9 +215,10 @@ pub(crate) fn with_file_system<T>(
     source: &Path,
     kind: &CStr,
     flags: MountFlags,
+    options: &CStr,
     work: impl FnOnce(&Path) -> io::Result<T>,
 ) -> io::Result<T> {
-    mount(source, DIRECTORY, kind, RESTRICTED | flags, c"")?;
+    mount(source, DIRECTORY, kind, RESTRICTED | flags, options)?;
     let result = work(Path::new(DIRECTORY));
     let unmounted = unmount(DIRECTORY, UnmountFlags::empty());
     let result = result?;

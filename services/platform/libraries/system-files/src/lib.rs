@@ -2,6 +2,7 @@
 //! partition. This crate mounts nothing.
 #![forbid(unsafe_code)]
 
+mod refusal;
 pub mod secure_boot;
 pub mod signature;
 pub mod slots;
@@ -9,3 +10,5 @@ pub mod system_file;
 pub mod tag;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+
+pub use refusal::{Damage, Refusal};

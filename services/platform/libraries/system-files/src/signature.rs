@@ -1,6 +1,7 @@
 //! The signatures of systems: Ed25519, in the format of `ssh-keygen -Y sign` (OpenSSH's
 //! PROTOCOL.sshsig), and the rule for which systems an appliance accepts.
 
+use crate::Refusal;
 use protocol::systems::SigningKey;
 use ssh_key::public::{Ed25519PublicKey, KeyData};
 use ssh_key::{Algorithm, HashAlg, PublicKey, SshSig};
@@ -41,29 +42,15 @@ pub fn fingerprint(key: &SigningKey) -> String {
 }
 
 /// Checks that a system's `signer` is one of the `trusted` keys.
-///
-/// # Errors
-/// An error message for the operator.
 pub(crate) fn check_signer(
     signer: Option<&SigningKey>,
     trusted: &[SigningKey],
-) -> Result<(), String> {
-    let known = match trusted {
-        [] => "no key".into(),
-        keys => format!(
-            "only {}",
-            Vec::from_iter(keys.iter().map(fingerprint)).join(", ")
-        ),
-    };
+) -> Result<(), Refusal> {
+    let trusted = trusted.to_vec();
     match signer {
         Some(signer) if trusted.contains(signer) => Ok(()),
-        Some(signer) => Err(format!(
-            "the system is signed with the key {}, and the appliance trusts {known}: add the key to `keys` in [upgrade] with `config set`",
-            fingerprint(signer)
-        )),
-        None => Err(format!(
-            "the system is not signed, and the appliance trusts {known}: create it with `trousseau image --sign KEY --efi FILE`"
-        )),
+        Some(&signer) => Err(Refusal::UnknownSigner { signer, trusted }),
+        None => Err(Refusal::Unsigned { trusted }),
     }
 }
 

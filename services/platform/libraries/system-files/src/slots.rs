@@ -16,10 +16,11 @@
 
 use crate::signature::check_signer;
 use crate::system_file::{self, SYSTEM_BYTES_MAX, describe_file, program_of};
-use crate::tag;
+use crate::{Refusal, tag};
 use protocol::systems::{SignedSystem, SigningKey};
 use rustix::fs::{Advice, fadvise};
 use semver::Version;
+use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -35,7 +36,7 @@ pub const READ_BACK_DIFFERS: &str =
 
 /// The number of boot attempts after which a new system counts as failed.
 const BOOT_ATTEMPTS: u32 = 2;
-/// The amount that is written or read between two reports of progress.
+/// The amount that is read back at a time.
 const CHUNK_BYTES: usize = 1 << 20;
 const BOOT: &str = "EFI/BOOT/BOOTX64.EFI";
 const ENTRIES: &str = "loader/entries";
@@ -46,7 +47,7 @@ pub fn entry(slot: char, version: u32) -> String {
 }
 
 /// The location of a system in an EFI partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Location {
     /// `a` or `b`.
     Slot(char),
@@ -116,19 +117,14 @@ pub enum Upgrade {
 
 /// Checks a system that another node offers. Unlike an operator, a node can install neither an
 /// unsigned system nor an earlier version, whose vulnerabilities may be known.
-///
-/// # Errors
-/// An error message for the operator.
-pub fn check_offer(system: &SignedSystem, trusted: &[SigningKey]) -> Result<(), String> {
+pub fn check_offer(system: &SignedSystem, trusted: &[SigningKey]) -> Result<(), Refusal> {
     const RUNNING: &str = env!("CARGO_PKG_VERSION");
     check_signer(Some(&system.signer), trusted)?;
     if system.bytes > SYSTEM_BYTES_MAX {
-        return Err(format!("it is larger than {} MiB", SYSTEM_BYTES_MAX >> 20));
+        return Err(Refusal::TooLarge);
     }
     if !is_at_least(&system.version, RUNNING) {
-        return Err(format!(
-            "its version is earlier than {RUNNING}: to go back, run `install` on each appliance"
-        ));
+        return Err(Refusal::EarlierVersion);
     }
     Ok(())
 }
@@ -169,6 +165,13 @@ pub fn is_upgrade_waiting(root: &Path, confirmed: Location) -> bool {
     matches!(confirmed, Location::Slot(slot) if state(root, slot) == Some(Upgrade::Pending))
 }
 
+/// Whether the newest system has not been confirmed.
+pub fn has_new_system(root: &Path) -> bool {
+    entries(root)
+        .first()
+        .is_some_and(|newest| newest.attempts_left.is_some())
+}
+
 /// The state of the newest system, if it has not been confirmed yet.
 pub fn state(root: &Path, running: char) -> Option<Upgrade> {
     let newest = entries(root).into_iter().next()?;
@@ -188,18 +191,12 @@ pub fn confirm(root: &Path, running: char) -> io::Result<()> {
 }
 
 /// Writes a verified `system`, and makes it the next to boot. `loader` is systemd-boot.
-pub fn install(
-    root: &Path,
-    running: Location,
-    system: &[u8],
-    loader: &[u8],
-    on_progress: &mut dyn FnMut(),
-) -> io::Result<()> {
+pub fn install(root: &Path, running: Location, system: &[u8], loader: &[u8]) -> io::Result<()> {
     fs::create_dir_all(root.join(ENTRIES))?;
     let running = match running {
         Location::Slot(slot) => slot,
         Location::Loader => {
-            install_loader(root, loader, on_progress)?;
+            install_loader(root, loader)?;
             'a'
         }
     };
@@ -214,7 +211,7 @@ pub fn install(
         false => other,
     };
     let version = entries.first().map_or(0, |newest| newest.version);
-    write_slot(root, slot, system, on_progress)?;
+    write_slot(root, slot, system)?;
     replace(
         &root
             .join(ENTRIES)
@@ -224,13 +221,13 @@ pub fn install(
 }
 
 /// Moves a system from systemd-boot's path to slot `a`, unless an earlier call has done so.
-fn install_loader(root: &Path, loader: &[u8], on_progress: &mut dyn FnMut()) -> io::Result<()> {
+fn install_loader(root: &Path, loader: &[u8]) -> io::Result<()> {
     let boot = Location::Loader.file(root);
     if program_of(&boot).is_none() {
         return Ok(());
     }
     clear_slot(root, 'b')?;
-    write_slot(root, 'a', &fs::read(&boot)?, on_progress)?;
+    write_slot(root, 'a', &fs::read(&boot)?)?;
     replace(&root.join(ENTRIES).join("a.conf"), entry('a', 1).as_bytes())?;
     replace(&root.join("loader/loader.conf"), LOADER_CONF.as_bytes())?;
     replace(&boot, loader)?;
@@ -251,15 +248,10 @@ pub fn clear_slot(root: &Path, slot: char) -> io::Result<()> {
 }
 
 /// Replaces the system in a slot, and leaves the slot without a boot entry.
-fn write_slot(
-    root: &Path,
-    slot: char,
-    system: &[u8],
-    on_progress: &mut dyn FnMut(),
-) -> io::Result<()> {
+fn write_slot(root: &Path, slot: char, system: &[u8]) -> io::Result<()> {
     clear_slot(root, slot)?;
     let file = Location::Slot(slot).file(root);
-    replace_in_chunks(&file, system, on_progress)?;
+    replace(&file, system)?;
     // The kernel cannot unpack a tag after the initramfs of release 0.2, which has no end marker.
     match system_file::has_digest(system) {
         true => tag::renew(&file),
@@ -270,28 +262,16 @@ fn write_slot(
 /// Replaces a file atomically, so that a power cut leaves the old or the new one. The data is read
 /// back from the disk and verified before the rename.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    replace_in_chunks(path, bytes, &mut || {})
-}
-
-fn replace_in_chunks(path: &Path, bytes: &[u8], on_progress: &mut dyn FnMut()) -> io::Result<()> {
     let unfinished = path.with_extension("new");
-    write_in_chunks(&unfinished, bytes, on_progress)?;
+    write_verified(&unfinished, bytes)?;
     fs::rename(unfinished, path)
 }
 
 /// Writes a file to the disk, and reads it back from there.
 pub fn write_verified(path: &Path, bytes: &[u8]) -> io::Result<File> {
-    write_in_chunks(path, bytes, &mut || {})
-}
-
-fn write_in_chunks(path: &Path, bytes: &[u8], on_progress: &mut dyn FnMut()) -> io::Result<File> {
     let mut file = File::create(path)?;
-    for chunk in bytes.chunks(CHUNK_BYTES) {
-        file.write_all(chunk)?;
-        file.sync_all()?;
-        on_progress();
-    }
-    file.sync_all()?; // an empty file has no chunk
+    file.write_all(bytes)?;
+    file.sync_all()?;
     fadvise(&file, 0, None, Advice::DontNeed)?;
     let mut written = File::open(path)?;
     for chunk in bytes.chunks(CHUNK_BYTES) {
@@ -300,7 +280,6 @@ fn write_in_chunks(path: &Path, bytes: &[u8], on_progress: &mut dyn FnMut()) -> 
         if read_back != chunk {
             return Err(io::Error::other(READ_BACK_DIFFERS));
         }
-        on_progress();
     }
     Ok(file)
 }

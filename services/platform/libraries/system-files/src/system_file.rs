@@ -12,6 +12,7 @@
 //! for Secure Boot, the trailer is [a part of the certificate table](crate::secure_boot).
 
 use crate::signature::{Signature, check_signer};
+use crate::{Damage, Refusal};
 use crc_fast::CrcAlgorithm;
 use object::read::pe::PeFile64;
 use object::read::{Object, ObjectSection};
@@ -136,44 +137,33 @@ pub fn kernel_is_intact(bz_image: &[u8]) -> bool {
 /// one. Release 0.2 files have no digest, so their length, kernel and program are verified instead.
 ///
 /// If there are `trusted` keys, one of them must have signed it. Until that is verified, only the
-/// fixed-size trailer is parsed, because this runs in PID 1 on files from other nodes.
-///
-/// # Errors
-/// An error message for the operator.
-pub fn verify(file: &[u8], trusted: &[SigningKey]) -> Result<(), String> {
-    let foreign = "the file is incomplete, or was not created by `trousseau image --efi FILE` (release 0.2 or later)";
+/// fixed-size trailer is parsed, because the caller can write to the EFI partition.
+pub fn verify(file: &[u8], trusted: &[SigningKey]) -> Result<(), Refusal> {
     if file.len() as u64 > SYSTEM_BYTES_MAX {
-        return Err(format!(
-            "the file is larger than {} MiB",
-            SYSTEM_BYTES_MAX >> 20
-        ));
+        return Err(Refusal::TooLarge);
     }
-    let (rest, program) = split_field(file, PROGRAM_MARK).ok_or(foreign)?;
-    let damaged = |damage: &str| {
-        Err(format!(
-            "the file is damaged ({damage}): recreate it with `trousseau image --efi FILE`"
-        ))
-    };
+    let (rest, program) = split_field(file, PROGRAM_MARK).ok_or(Refusal::NotASystem)?;
+    let damaged = |damage| Err(Refusal::Damaged(damage));
     let checksum = split_field(rest, DIGEST_MARK);
     if checksum.is_some_and(|(image, expected)| digest(image, &program) != expected) {
-        return damaged("its checksum is wrong");
+        return damaged(Damage::Checksum);
     }
     let trailer = SignedTrailer::parse(file);
     if trailer.as_ref().is_some_and(|trailer| !trailer.is_valid()) {
-        return damaged("its signature is invalid");
+        return damaged(Damage::Signature);
     }
     if !trusted.is_empty() {
         check_signer(trailer.as_ref().map(|one| &one.signature.key), trusted)?;
     }
-    let pe = PeFile64::parse(file).map_err(|_| foreign)?;
+    let pe = PeFile64::parse(file).map_err(|_| Refusal::NotASystem)?;
     let section = |name: &str| pe.section_by_name(name)?.data().ok();
-    let (kernel, initramfs) = section(".linux").zip(section(".initrd")).ok_or(foreign)?;
+    let (kernel, initramfs) = section(".linux")
+        .zip(section(".initrd"))
+        .ok_or(Refusal::NotASystem)?;
     match checksum {
-        None if sections_end(&pe) != rest.len() as u64 => damaged("its length is wrong"),
-        None if !kernel_is_intact(kernel) => damaged("the checksum of its kernel is wrong"),
-        None if program_in(initramfs) != Some(program) => {
-            damaged("the hash of its program is wrong")
-        }
+        None if sections_end(&pe) != rest.len() as u64 => damaged(Damage::Length),
+        None if !kernel_is_intact(kernel) => damaged(Damage::Kernel),
+        None if program_in(initramfs) != Some(program) => damaged(Damage::Program),
         _ => Ok(()),
     }
 }

@@ -1,5 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 use super::*;
+use system_files::slots::install;
+use system_files::system_file;
 use system_files::testing::{key, signed_system, system};
 
 fn with_kernel(seed: u8) -> Vec<u8> {
@@ -27,7 +29,7 @@ fn running(system: &[u8]) -> Systems {
 
 #[test]
 fn with_a_trusted_key_only_its_systems_are_installed() {
-    let accepted = "did not boot from its disk"; // the step after the verification
+    let accepted = "accepted";
     let (unsigned, first, second) = (with_kernel(1), signed_system(1), signed_system(2));
     for (own, configured, new, result) in [
         (&unsigned, None, &unsigned, accepted),
@@ -45,9 +47,10 @@ fn with_a_trusted_key_only_its_systems_are_installed() {
         (&first, None, &second, "is signed with the key SHA256:"),
         (&first, Some(key(2)), &second, accepted),
     ] {
-        let mut systems = running(own);
+        let systems = running(own);
         let trusted = systems.trusted_keys(configured);
-        let error = systems.install(new, &trusted, &mut || {}).unwrap_err();
+        let verified = system_file::verify(new, &trusted);
+        let error = verified.map_or_else(|why| why.to_string(), |()| accepted.into());
         assert!(error.contains(result), "{result}: {error}");
     }
 }
@@ -60,13 +63,11 @@ fn unreadable_system_does_not_count_as_unsigned() {
         None
     );
     assert!(describe_file(&partition.path().join("b.efi")).is_err());
-    let mut systems = Systems {
+    let systems = Systems {
         read_error: Some("I/O error".into()),
         ..running(&with_kernel(1))
     };
-    let error = systems
-        .install(&with_kernel(2), &[], &mut || {})
-        .unwrap_err();
+    let error = systems.running().unwrap_err().to_string();
     assert!(error.contains("its signing key is unknown"), "{error}");
 }
 
@@ -75,7 +76,7 @@ fn pending_system_takes_the_place_of_the_running_one() {
     let partition = partition();
     let root = partition.path();
     let (old, new) = (signed_system(1), signed_system(2));
-    install(root, Location::Slot('a'), &new, b"loader", &mut || {}).unwrap();
+    install(root, Location::Slot('a'), &new, b"loader").unwrap();
     let mut systems = Systems {
         signed_newest: signed_newest(root),
         ..running(&old)
@@ -94,7 +95,7 @@ fn pending_system_takes_the_place_of_the_running_one() {
 fn only_the_named_pending_system_is_withdrawn() {
     let partition = partition();
     let (root, new) = (partition.path(), signed_system(2));
-    install(root, Location::Slot('a'), &new, b"loader", &mut || {}).unwrap();
+    install(root, Location::Slot('a'), &new, b"loader").unwrap();
     let digest = system_file::describe(&new).unwrap().digest;
     let mut systems = Systems {
         signed_newest: signed_newest(root),

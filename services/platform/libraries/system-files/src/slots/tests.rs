@@ -20,14 +20,7 @@ fn with_kernel(seed: u8) -> Vec<u8> {
 }
 
 fn install_kernel(root: &Path, running: char, seed: u8) {
-    install(
-        root,
-        Location::Slot(running),
-        &with_kernel(seed),
-        b"loader",
-        &mut || {},
-    )
-    .unwrap();
+    install(root, Location::Slot(running), &with_kernel(seed), b"loader").unwrap();
 }
 
 fn content(root: &Path, slot: char) -> Vec<u8> {
@@ -118,14 +111,7 @@ fn each_system_gets_a_new_tag_except_on_release_0_2() {
     let first = tag().unwrap();
     install_kernel(root, 'a', 2);
     assert_ne!(tag().unwrap(), first);
-    install(
-        root,
-        Location::Slot('a'),
-        &system_of_0_2(b"old"),
-        b"loader",
-        &mut || {},
-    )
-    .unwrap();
+    install(root, Location::Slot('a'), &system_of_0_2(b"old"), b"loader").unwrap();
     assert_eq!(tag(), None);
 }
 
@@ -136,14 +122,7 @@ fn system_at_the_loader_path_moves_to_a_slot() {
     install_kernel(root, 'a', 2);
     fs::write(root.join(BOOT), with_kernel(3)).unwrap();
     for seed in [4, 5] {
-        install(
-            root,
-            Location::Loader,
-            &with_kernel(seed),
-            b"loader",
-            &mut || {},
-        )
-        .unwrap();
+        install(root, Location::Loader, &with_kernel(seed), b"loader").unwrap();
         assert_eq!(fs::read(root.join(BOOT)).unwrap(), b"loader");
         assert_eq!(content(root, 'a'), with_kernel(3));
         assert_eq!(names(root), ["a.conf", "b+2.conf"]);
@@ -193,11 +172,10 @@ fn prerelease_is_earlier_and_build_metadata_is_ignored() {
 }
 
 #[test]
-fn progress_is_reported_for_each_chunk_written_and_read() {
+fn system_of_several_chunks_is_written_whole() {
     let partition = partition();
-    let (system, mut reports) = (vec![7; 2 * CHUNK_BYTES + 1], 0);
-    write_slot(partition.path(), 'b', &system, &mut || reports += 1).unwrap();
-    assert_eq!(reports, 6);
+    let system = vec![7; 2 * CHUNK_BYTES + 1];
+    write_slot(partition.path(), 'b', &system).unwrap();
     assert_eq!(content(partition.path(), 'b'), system);
 }
 
@@ -205,6 +183,8 @@ fn progress_is_reported_for_each_chunk_written_and_read() {
 fn previous_system_boots_after_a_withdrawal() {
     let partition = partition();
     install_kernel(partition.path(), 'a', 2);
+    assert!(has_new_system(partition.path()));
     clear_slot(partition.path(), 'b').unwrap();
+    assert!(!has_new_system(partition.path()));
     assert_eq!(start(partition.path()), ('a', None));
 }

@@ -68,7 +68,7 @@ fn image_is_parsed_only_after_its_signature_is_verified() {
         ),
         (signed(1, 1), "was not created by"),
     ] {
-        let error = verify(&file, &[key(1)]).unwrap_err();
+        let error = verify(&file, &[key(1)]).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
     assert_eq!(verify(&signed_system(1), &[key(1)]), Ok(()));
@@ -99,7 +99,10 @@ fn kernel_and_program_of_release_0_2_are_verified() {
             let mut damaged = file.clone();
             damaged[at] ^= 1;
             assert!(
-                verify(&damaged, &[]).unwrap_err().contains(part),
+                verify(&damaged, &[])
+                    .unwrap_err()
+                    .to_string()
+                    .contains(part),
                 "byte {at}"
             );
         }
