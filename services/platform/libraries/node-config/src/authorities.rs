@@ -1,16 +1,18 @@
 //! Certificates of the operator's own certificate authorities (CAs).
 
+use crate::encoding::written_as;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// The maximum length of the text in bytes: enough for a dozen CAs.
 const BYTES_MAX: usize = 32 * 1024;
 
 /// One or more certificates in PEM.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Authorities(String);
+written_as!(String, Authorities);
 
 impl Authorities {
     /// The text.

@@ -3,7 +3,7 @@
 use crate::{NodeConfig, S3_KEY_BYTES_MAX, Secret, Violation, dns};
 use manifests::Destination;
 use protocol::drives::BACKUP_MOUNT_POINT;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::num::NonZeroUsize;
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -12,7 +12,7 @@ const INTERVAL_MS_MAX: u64 = 366 * DAY_MS;
 const TEXT_BYTES_MAX: usize = 512;
 
 /// The target, with credentials if it is a bucket, and the schedule.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Backup {
     /// `s3://BUCKET[/PREFIX]`, or the absolute path of a directory.

@@ -1,16 +1,17 @@
 //! `[cluster]`: cluster membership settings.
 
 use crate::Violation;
+use crate::encoding::written_as;
 use protocol::token::Token;
 use protocol::units::size;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 /// The mesh address of a node that has an invitation and no configured address.
 const DEFAULT_MESH: SocketAddr = SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 3901);
 
 /// Cluster membership settings. Without them, the node runs standalone.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Cluster {
     /// The invitation to a cluster, used at the first start until the node is a member.
@@ -29,25 +30,29 @@ pub struct Cluster {
 }
 
 /// A token from `trousseau invite`.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Invitation(pub Token);
+written_as!(String, Invitation);
 
 /// An `ip:port` at which other nodes reach this one: one address of the host or the wildcard
 /// address, and a port other than 0.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct PeerAddress(pub SocketAddr);
+written_as!(String, PeerAddress);
 
 /// A size in bytes, written as `500GB`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Capacity(pub u64);
+written_as!(String, Capacity);
 
 /// A replication factor: 1, 2, 3 or 5.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "i64")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Copies(pub u8);
+written_as!(i64, Copies);
 
 impl Cluster {
     /// The mesh address; `None` for a standalone node.

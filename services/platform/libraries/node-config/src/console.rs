@@ -1,12 +1,13 @@
 //! `[console]`: the web console, and `/metrics`.
 
+use crate::encoding::written_as;
 use crate::{NodeConfig, PublicUrl, Violation};
 use protocol::config::Permission;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
 /// The web console.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Console {
     /// The listen address.
@@ -18,9 +19,10 @@ pub struct Console {
 }
 
 /// An address, or `none`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct ConsoleAddress(pub Option<SocketAddr>);
+written_as!(String, ConsoleAddress);
 
 impl TryFrom<String> for ConsoleAddress {
     type Error = String;

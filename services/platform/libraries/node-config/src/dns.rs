@@ -3,7 +3,7 @@
 use crate::{Https, Violation, is_host};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use manifests::Destination;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::IpAddr;
 
@@ -13,7 +13,7 @@ const PROPAGATION_S_MAX: u32 = 300;
 
 /// Either `server` and `key` (RFC 2136), or `url`, `user` and `password` (dyndns2), or `provider`
 /// and its credentials.
-#[derive(Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Dns {
     /// `HOST[:PORT]` of the primary name server.
@@ -37,7 +37,7 @@ pub struct Dns {
 }
 
 /// A provider with its own API.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DnsProvider {
     /// Cloudflare.

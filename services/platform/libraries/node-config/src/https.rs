@@ -1,12 +1,13 @@
 //! `[https]`: client-facing TLS and certificates.
 
 use crate::dns::https_destination;
+use crate::encoding::written_as;
 use crate::webhooks::is_mailbox;
 use crate::{Secret, Violation, is_host, list};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use manifests::Destination;
 use protocol::addresses::is_public_address;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
@@ -18,7 +19,7 @@ const HTTPS_PORT: u16 = 443;
 const HTTP_PORT: u16 = 80;
 
 /// Client-facing TLS. S3 and web sites share one address.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Https {
     /// The address of the listener; `None`: no https.
@@ -49,9 +50,10 @@ pub struct Https {
 }
 
 /// The URL of a certificate authority's ACME directory (RFC 8555, 7.1.1), or `none`.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct AcmeDirectory(String);
+written_as!(String, AcmeDirectory);
 
 impl AcmeDirectory {
     /// Let's Encrypt. Configuring a domain accepts its terms of service.

@@ -12,6 +12,7 @@ mod cluster;
 mod console;
 mod dns;
 mod document;
+mod encoding;
 mod https;
 mod keys;
 mod locked;
@@ -45,7 +46,7 @@ pub use values::{
 pub use webhooks::{Scheme, URL_BYTES_MAX, Url, WEBHOOKS_MAX, Webhooks};
 
 use protocol::resolver::HOST_BYTES_MAX;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
@@ -63,7 +64,7 @@ const REGION_BYTES_MAX: usize = 63;
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// Where a node runs. The defaults depend on it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Platform {
     /// An appliance, booted from an image made by `trousseau image`: the node listens on all
     /// addresses.
@@ -74,7 +75,7 @@ pub enum Platform {
 }
 
 /// The settings of a node. `None` and an empty list mean: not set.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct NodeConfig {
     /// The node's name, used at its first start; `None`: generated.
@@ -124,7 +125,7 @@ pub struct NodeConfig {
 }
 
 /// Network settings. Without a static address, the node uses DHCP. IPv6 is always autoconfigured.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Network {
     /// Fixed addresses.
@@ -136,7 +137,7 @@ pub struct Network {
 }
 
 /// Time synchronization settings.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Clock {
     /// SNTP servers (RFC 5905); an empty list: the clock is not set.
@@ -144,7 +145,7 @@ pub struct Clock {
 }
 
 /// The disks of an appliance.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Disk {
     /// Whether the data partition is encrypted when it is created.
@@ -156,7 +157,7 @@ pub struct Disk {
 }
 
 /// The S3 service.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct S3 {
     /// The listen address.
@@ -178,7 +179,7 @@ pub struct S3 {
 }
 
 /// Static web site hosting from buckets.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Web {
     /// The address of the listener; `None`: no web sites.
@@ -190,7 +191,7 @@ pub struct Web {
 }
 
 /// The ssh service.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Ssh {
     /// The listen address; `None`: no ssh.

@@ -2,13 +2,13 @@
 
 use crate::{Capacity, LIST_MAX, Secret, Violation, dns};
 use manifests::Destination;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// The longest value in bytes.
 const TEXT_BYTES_MAX: usize = 512;
 
 /// The provider, and this cluster's registration there.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Oidc {
     /// The provider's URL, exactly as in its tokens.

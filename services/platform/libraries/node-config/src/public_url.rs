@@ -1,19 +1,22 @@
 //! The URLs under which a proxy publishes the console, S3 and web sites.
 
+use crate::encoding::written_as;
 use crate::is_host;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::net::Ipv6Addr;
 
 /// `SCHEME://HOST[:PORT]` in the form of a browser's `Origin` header: in lower case, and without a
 /// default port. It has no character that is special in HTML or in a Content-Security-Policy.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct PublicUrl(String);
+written_as!(String, PublicUrl);
 
 /// A [`PublicUrl`] whose host begins with `*.`, which stands for the name of a site.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct SiteUrl(String);
+written_as!(String, SiteUrl);
 
 impl PublicUrl {
     /// The URL.

@@ -1,15 +1,17 @@
 //! The rate of a network connection, in the units that Internet providers use.
 
-use serde::Deserialize;
+use crate::encoding::written_as;
+use serde::{Deserialize, Serialize};
 use std::num::NonZeroU64;
 
 /// The lowest rate in bits per second. Below it, transfers would time out.
 const BITS_PER_SECOND_MIN: u64 = 100_000;
 
 /// A rate in bytes per second, written in bits per second: `500kbit`, `2Mbit` or `1Gbit`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Rate(pub NonZeroU64);
+written_as!(String, Rate);
 
 impl TryFrom<String> for Rate {
     type Error = String;

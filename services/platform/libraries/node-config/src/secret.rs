@@ -4,7 +4,7 @@ use serde::de::{Deserialize, Deserializer, Error};
 use std::fmt;
 
 /// A password, token or key. `Debug` omits it.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Secret(pub(crate) String);
 
 impl Secret {

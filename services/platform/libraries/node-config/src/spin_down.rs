@@ -1,17 +1,19 @@
 //! `spin_down` in `[disk]`: how long an extra hard disk of an appliance spins without work.
 
-use serde::Deserialize;
+use crate::encoding::written_as;
+use serde::{Deserialize, Serialize};
 
 /// The limit of the ATA standby timer.
 const SECONDS_MAX: u64 = 330 * 60;
 
 /// The idle time after which a disk spins down.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct SpinDown {
     /// 0: never.
     pub seconds: u64,
 }
+written_as!(String, SpinDown);
 
 impl Default for SpinDown {
     /// One hour, which limits the start-stop cycles to 24 a day.

@@ -1,15 +1,16 @@
 //! `[upgrade]`: the keys whose systems an appliance installs.
 
+use crate::encoding::written_as;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use protocol::systems::SigningKey;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// The start of an Ed25519 key's data: its type, and the length of the key (RFC 8709, 4).
 const ED25519_PREFIX: &[u8] = b"\0\0\0\x0bssh-ed25519\0\0\0\x20";
 
 /// The verification of new systems.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Upgrade {
     /// The trusted keys, besides the one that has signed the running system.
@@ -17,9 +18,10 @@ pub struct Upgrade {
 }
 
 /// An Ed25519 public key, written as a line of OpenSSH's `authorized_keys`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct UpgradeKey(pub SigningKey);
+written_as!(String, UpgradeKey);
 
 impl TryFrom<String> for UpgradeKey {
     type Error = &'static str;

@@ -1,9 +1,10 @@
 //! Typed configuration values, validated during parsing.
 
+use crate::encoding::written_as;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ipnet::IpNet;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
@@ -19,28 +20,31 @@ pub const SSH_KEY_KINDS: [&str; 5] = [
 ];
 
 /// The name of a node, a zone or an interface: a-z, 0-9 and '-', with no leading or trailing '-'.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Name(String);
+written_as!(String, Name);
 
 /// An IP address with a prefix length.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Address {
     /// The address.
     pub ip: IpAddr,
     /// The prefix in bits.
     pub prefix: u8,
 }
+written_as!(String, Address);
 
 /// The address of a proxy, or a network of proxies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Proxies(pub IpNet);
+written_as!(String, Proxies);
 
 /// S3's Object Ownership setting, which says who owns a new object. All but the first variant
 /// enable access control lists.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum ObjectOwnership {
     /// The owner of the bucket.
     #[default]
@@ -52,9 +56,10 @@ pub enum ObjectOwnership {
 }
 
 /// The address of a server, whose default port is `PORT`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Server<const PORT: u16>(pub SocketAddr);
+written_as!(String, Server<PORT>);
 
 /// A time server (SNTP).
 pub type TimeServer = Server<123>;
@@ -62,9 +67,10 @@ pub type TimeServer = Server<123>;
 pub type NameServer = Server<53>;
 
 /// A public key in OpenSSH format: type, base64, comment.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct PublicKey(String);
+written_as!(String, PublicKey);
 
 impl Name {
     /// The text.

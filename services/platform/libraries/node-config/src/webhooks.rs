@@ -3,13 +3,14 @@
 //! Each process gets only the parts that it needs: the bus gets the addresses, the frontend gets
 //! the names, and the notifier gets the request details. Only the request details contain secrets.
 
+use crate::encoding::written_as;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use manifests::Destination;
 use percent_encoding::percent_decode_str;
 use protocol::metadata::{WEBHOOK_NAME_BYTES_MAX, is_webhook_name};
 use protocol::resolver::HOST_BYTES_MAX;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -20,7 +21,7 @@ pub const WEBHOOKS_MAX: usize = 16;
 pub const URL_BYTES_MAX: usize = 1_024;
 
 /// The scheme of a URL.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Scheme {
     /// HTTP without TLS.
     Http,
@@ -58,20 +59,21 @@ impl Scheme {
 }
 
 /// All webhooks of a node, by name.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Webhooks(BTreeMap<WebhookName, Url>);
 
 /// A name that the operator has chosen. The notification rules of a bucket refer to it in an ARN,
 /// which allows few characters.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub(crate) struct WebhookName(String);
+written_as!(String, WebhookName);
 
 /// The parts of `https://[USER:PASSWORD@]HOST[:PORT][/PATH][?QUERY]`. No part contains a space or a
 /// control character.
-#[derive(Clone, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Url {
     /// The protocol.
     pub scheme: Scheme,
@@ -85,6 +87,7 @@ pub struct Url {
     /// The credentials of HTTP's Basic scheme (RFC 7617) in base64.
     pub credentials: Option<String>,
 }
+written_as!(String, Url);
 
 /// Leaves out everything that can be secret. That includes paths, because many services have tokens
 /// in them.
