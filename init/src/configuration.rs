@@ -3,33 +3,30 @@
 //! A change that restarts the node or needs a confirmation is a [trial](trial): the node runs with
 //! the new text, and the file keeps the old one until the trial succeeds. A rollback therefore
 //! writes nothing, and every crash or power cut is one.
+//!
+//! The job `config` parses the file and the edit. Init gets the new settings as typed values.
 
-mod plan;
+mod listeners;
 mod source;
 mod trial;
-mod web_limits;
 
 pub use source::{ConfigFile, ConfigSource};
 
 use crate::inspect_calls::UPGRADE_PENDING;
 use crate::{Init, upgrade};
-use node_config::{Document, NodeConfig, Platform};
-use plan::Plan;
-use protocol::config::{ConfigCall, ConfigReport, Edit, Permission, Restarts};
+use config::{Change, Request, Sender};
+use jobs::{Grants, Job};
+use node_config::{NodeConfig, Platform};
+use protocol::config::{ConfigCall, ConfigReport, Edit};
 use protocol::inspect::{Inspect, InspectCall};
 use protocol::text::os_error;
 use std::time::{Duration, Instant};
 use trial::Trial;
 
-/// The default time for the confirmation of a change that could lock the operator out.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause before a rollback is retried while the file is invalid.
 const ROLLBACK_RETRY_DELAY: Duration = Duration::from_secs(30);
-/// The maximum number of changes in a report.
-const CHANGES_MAX: usize = 100;
-
-/// The settings in JSON must fit in one message, together with the largest file.
-const SETTINGS_BYTES_MAX: usize = 48 * 1024;
+/// The job takes milliseconds, and blocks the loop. This is shorter than the watchdog's timeout.
+const JOB_TIMEOUT: Duration = Duration::from_secs(30);
 
 const OWNER_ONLY: &str =
     "this node has no ssh, so only `trousseau config` on its host can use its configuration";
@@ -39,16 +36,6 @@ const ROLLED_BACK: &str = "The last change was rolled back; `trousseau logs init
 const TRIAL_PENDING: &str =
     "another change is not confirmed yet; run `config confirm` or `config rollback` first";
 const STILL_APPLYING: &str = "the change is still being applied; try again in a few seconds";
-
-/// Where a command comes from.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Sender<'a> {
-    /// The owner of the host.
-    Owner,
-    Ssh,
-    /// The web console, with the permissions of `console.allow`.
-    Web(&'a [Permission]),
-}
 
 /// The name of the empty file with which the node's owner approves exactly this call. Only the
 /// owner can create a file in the data directory; a compromised `console` service cannot.
@@ -75,11 +62,10 @@ impl Init {
 
     /// Answers a `config` command of the web console.
     pub(crate) fn configure_from_web(&mut self, call: ConfigCall) -> Result<ConfigReport, String> {
-        let allowed = self.config.node.console.allow.clone();
-        self.run_config(call, Sender::Web(&allowed))
+        self.run_config(call, Sender::Web)
     }
 
-    fn run_config(&mut self, call: ConfigCall, sender: Sender<'_>) -> Result<ConfigReport, String> {
+    fn run_config(&mut self, call: ConfigCall, sender: Sender) -> Result<ConfigReport, String> {
         let file = self.source()?.file.name();
         let report = match call {
             _ if self.stopping.is_some() => {
@@ -92,7 +78,7 @@ impl Init {
                 confirm_within_ms,
             } => {
                 let confirm_within = confirm_within_ms.map(Duration::from_millis);
-                self.change(&edit, sender, is_dry_run, confirm_within)?
+                self.change(edit, sender, is_dry_run, confirm_within)?
             }
             ConfigCall::Confirm => {
                 self.require_trial()?;
@@ -165,124 +151,113 @@ impl Init {
         }
     }
 
-    /// The web console may confirm or roll back only a change of keys that it may change.
-    fn check_trial_access(&self, sender: Sender<'_>) -> Result<(), String> {
-        let Sender::Web(allowed) = sender else {
-            return Ok(());
+    /// Runs the job. `saved` is the text of the file.
+    fn compute(
+        &mut self,
+        request: Request,
+        sender: Sender,
+        saved: String,
+    ) -> Result<(ConfigReport, Option<Change>), String> {
+        let task = config::Task {
+            request,
+            sender,
+            saved,
+            layers: self.source()?.layers.clone(),
+            running: self.config.node.clone(),
         };
-        let source = self.source()?;
-        let saved = Document::parse(&source.file.read()?).unwrap_or_default();
-        let running = Document::parse(&source.text).unwrap_or_default();
-        web_limits::check_changes(&saved.changes_to(&running), allowed, source.platform)
+        let job = Job::start(self.daemons.spawner(), &task, Grants::default());
+        let log = |name: &str, line: &str| self.log.line(name, line);
+        match job.and_then(|job| job.wait(JOB_TIMEOUT, log)) {
+            Ok(result) => result.map_err(|refusal| refusal.to_string()),
+            Err(error) => Err(os_error(&error)),
+        }
     }
 
-    fn show(&self, sender: Sender<'_>) -> Result<ConfigReport, String> {
-        let source = self.source()?;
-        let (saved, mut notes) = (source.file.read()?, source.override_notes());
+    /// Computes a [`Request::Edit`], and adds its effect on the processes to the report.
+    fn plan(
+        &mut self,
+        edit: Request,
+        sender: Sender,
+        saved: String,
+    ) -> Result<(ConfigReport, Change), String> {
+        let (mut report, change) = self.compute(edit, sender, saved)?;
+        let change = change.ok_or_else(|| jobs::Error::Malformed.to_string())?;
+        report.confirm_within_ms = change.confirm_within.map(as_ms);
+        report.restarts.whole_node = change.restarts_node;
+        if !change.restarts_node {
+            let (node, _) = self.completed(&change.node);
+            report.restarts = self
+                .daemons
+                .restarts_for(&self.config, &self.identity, &node);
+        }
+        Ok((report, change))
+    }
+
+    fn check_trial_access(&mut self, sender: Sender) -> Result<(), String> {
+        if sender == Sender::Web {
+            self.compute(Request::EndTrialFromWeb, sender, self.saved_text()?)?;
+        }
+        Ok(())
+    }
+
+    fn saved_text(&self) -> Result<String, String> {
+        self.source()?.file.read()
+    }
+
+    fn show(&mut self, sender: Sender) -> Result<ConfigReport, String> {
+        let is_on_trial = self.trial().is_some();
+        let (mut report, _) =
+            self.compute(Request::Show { is_on_trial }, sender, self.saved_text()?)?;
+        if !is_on_trial && trial::has_failed(self.config.data.path()) {
+            report.notes.push(ROLLED_BACK.into());
+        }
         let left = |trial: &Trial| trial.deadline.saturating_duration_since(Instant::now());
-        let text = match self.trial() {
-            Some(_) => &source.text,
-            None => {
-                if trial::has_failed(self.config.data.path()) {
-                    notes.push(ROLLED_BACK.into());
-                }
-                if saved != source.text {
-                    notes.push("The file was edited; `config apply` applies it.".into());
-                }
-                &saved
-            }
-        };
-        let document = Document::parse(text).map_err(|error| source.describe(&error))?;
         let unconfirmed = self.trial().filter(|trial| trial.confirm_within.is_some());
-        let document = document.without_secrets();
-        Ok(ConfigReport {
-            text: match sender {
-                Sender::Web(allowed) if !Permission::Host.is_in(allowed) => {
-                    document.without_comments()
-                }
-                _ => document.to_string(),
-            },
-            settings: Some(serde_json::to_string(&document.settings()).unwrap_or_default())
-                .filter(|json| json.len() <= SETTINGS_BYTES_MAX)
-                .unwrap_or_default(),
-            confirm_within_ms: unconfirmed.map(left).map(as_ms),
-            notes,
-            ..ConfigReport::default()
-        })
+        report.confirm_within_ms = unconfirmed.map(left).map(as_ms);
+        Ok(report)
     }
 
     fn change(
         &mut self,
-        edit: &Edit,
-        sender: Sender<'_>,
+        edit: Edit,
+        sender: Sender,
         is_dry_run: bool,
         confirm_within: Option<Duration>,
     ) -> Result<ConfigReport, String> {
         if self.trial().is_some() {
             return Err(TRIAL_PENDING.into());
         }
-        let source = self.source()?;
-        let saved = source.file.read()?;
-        let plan = Plan::of_edit(source, &saved, edit, sender)?;
-        plan.check_listeners(&self.config.node, self.config.platform)?;
+        let saved = self.saved_text()?;
+        let (mut report, plan) =
+            self.plan(Request::Edit(edit, confirm_within), sender, saved.clone())?;
+        listeners::check(&plan.node, &self.config.node, self.config.platform)?;
         self.check_tpm_setting(&plan.node)?;
         if plan.restarts_node && self.appliance.is_none() && upgrade(&self.config, None).is_some() {
             return Err(UPGRADE_PENDING.into());
         }
-        // The owner has a shell on the host, and so cannot be locked out.
-        let needs_confirmation = plan.can_lock_out && sender != Sender::Owner;
-        let confirm_within = confirm_within
-            .or(needs_confirmation.then_some(CONFIRM_TIMEOUT))
-            .filter(|_| !plan.changes.is_empty());
-        if confirm_within.is_some() && plan.text == saved {
-            return Err("the file has this change already, so it cannot be rolled back".into());
-        }
-        // A host does not start with an invalid file, so there is nothing to roll back to.
-        let is_host = source.platform == Platform::Host;
-        let previous = source.resolve(&saved);
-        let is_repair = is_host && previous.is_err();
-        if confirm_within.is_some() && is_repair {
-            return Err("the file is invalid, so this change could not be rolled back; correct it on the host".into());
-        }
-        // Without the key, a host keeps the address that it last used.
-        let sets_first_mesh = previous.is_ok_and(|node| node.cluster.mesh.is_none())
-            && plan.changes.iter().any(|one| one.name == "cluster.mesh");
-        if confirm_within.is_some() && is_host && sets_first_mesh {
-            return Err(
-                "the file has no cluster.mesh to roll back to; set the current address first"
-                    .into(),
-            );
-        }
+        let (file, data) = (&self.source()?.file, self.config.data.path());
         if plan.text != saved {
-            source.file.check_writable()?;
+            file.check_writable()?;
         }
-        let mut report = ConfigReport {
-            confirm_within_ms: confirm_within.map(as_ms),
-            ..self.describe(&plan)
-        };
         if is_dry_run {
             return Ok(report);
         }
-        let data = self.config.data.path();
-        let trial = match plan.text != saved {
-            true if !is_repair && (plan.restarts_node || confirm_within.is_some()) => {
-                let trial = Trial::new(&saved, confirm_within);
-                let begun = trial.begin(data, plan.restarts_node.then_some(&plan.text));
-                begun.map_err(|error| format!("data directory: {}", os_error(&error)))?;
-                Some(trial)
+        let trial = plan
+            .needs_trial
+            .then(|| Trial::new(&saved, plan.confirm_within));
+        if let Some(trial) = &trial {
+            let begun = trial.begin(data, plan.restarts_node.then_some(&plan.text));
+            begun.map_err(|error| format!("data directory: {}", os_error(&error)))?;
+        } else {
+            if plan.text != saved {
+                file.write(&plan.text)?;
             }
-            is_edited => {
-                if is_edited {
-                    source.file.write(&plan.text)?;
-                }
-                trial::forget(data);
-                None
-            }
-        };
+            trial::forget(data);
+        }
         for change in &report.changes {
             self.log.info(format!("configuration: {change}"));
         }
-        if let Some(time) = confirm_within.filter(|_| !plan.restarts_node) {
+        if let Some(time) = plan.confirm_within.filter(|_| !plan.restarts_node) {
             self.announce_trial(time);
         }
         let tpm = self.config.node.disk.tpm;
@@ -308,7 +283,7 @@ impl Init {
             let file = source.file.name();
             return Err(format!("{file} was edited after this change began"));
         }
-        source.file.write(&source.text)?;
+        source.file.write(&source.layers.text)?;
         trial::forget(self.config.data.path());
         // If this fails, the next start stores the zone and the capacity.
         let _ = self.config.data.write_identity(&self.identity);
@@ -323,9 +298,8 @@ impl Init {
     fn roll_back(&mut self, why: &str) -> Result<ConfigReport, String> {
         self.log
             .warn(format!("rolling back the configuration: {why}"));
-        let source = self.source();
-        let plan = source.and_then(|source| Plan::of_text(source, source.file.read()?));
-        let plan = match plan {
+        let (reread, saved) = (Request::Edit(Edit::Reread, None), self.saved_text());
+        let (report, plan) = match saved.and_then(|saved| self.plan(reread, Sender::Owner, saved)) {
             Ok(plan) => plan,
             // A host would not start with this file, so it keeps running with the change.
             Err(error) if self.config.platform == Platform::Host && self.ready => {
@@ -346,29 +320,8 @@ impl Init {
                 return Ok(ConfigReport::default());
             }
         };
-        let report = self.describe(&plan);
         self.apply(plan, None);
         Ok(report)
-    }
-
-    fn describe(&self, plan: &Plan) -> ConfigReport {
-        let changes = plan.changes.iter().take(CHANGES_MAX);
-        ConfigReport {
-            changes: changes.map(ToString::to_string).collect(),
-            restarts: match plan.restarts_node {
-                true => Restarts {
-                    whole_node: true,
-                    ..Restarts::default()
-                },
-                false => {
-                    let (node, _) = self.completed(&plan.node);
-                    self.daemons
-                        .restarts_for(&self.config, &self.identity, &node)
-                }
-            },
-            notes: plan.notes(&self.config.node, self.config.platform),
-            ..ConfigReport::default()
-        }
     }
 
     /// Adds to `node` what the launcher and init have added to the running configuration.
@@ -385,7 +338,7 @@ impl Init {
         (node, name_files)
     }
 
-    fn apply(&mut self, plan: Plan, trial: Option<Trial>) {
+    fn apply(&mut self, plan: Change, trial: Option<Trial>) {
         if plan.restarts_node {
             return self.restart_node();
         }
@@ -395,7 +348,7 @@ impl Init {
             .restarts_for(&self.config, &self.identity, &node);
         (self.config.node, self.config.name_files) = (node, name_files);
         if let Some(source) = &mut self.config.source {
-            (source.text, source.trial) = (plan.text, trial);
+            (source.layers.text, source.trial) = (plan.text, trial);
         }
         match self.daemons.reload(&self.config, &self.identity) {
             Ok(()) => self.daemons.restart(&restarts.restarted),

@@ -474,7 +474,7 @@ def exercise_commands(home):
     home.run_json("key", "allow", key["access_key"], "--bucket", "second", "--read")
     for args in (
         "status", "members", "services", "caps", "fds", "layout", "shards", "logs", "key list",
-        "bucket list",
+        "bucket list", "config show", "config set s3.other_regions=moon --dry-run",
     ):
         home.run_json(*args.split())
         assert home.ssh(*args.split()).returncode == 0

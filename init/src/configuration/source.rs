@@ -1,8 +1,9 @@
 //! Where the configuration of a node comes from: its file, and the options that override it.
 
 use super::trial::{self, Trial};
+use config::Layers;
 use machine::NodeToml;
-use node_config::{ConfigError, Document, NodeConfig, Platform};
+use node_config::{NodeConfig, Platform};
 use protocol::text::os_error;
 use std::io;
 use std::path::Path;
@@ -22,14 +23,8 @@ pub trait ConfigFile {
 /// The origin of the running configuration.
 pub struct ConfigSource {
     pub(super) file: Box<dyn ConfigFile>,
-    /// The text with which the node runs.
-    pub(super) text: String,
-    pub(super) platform: Platform,
-    /// The settings from the options of `up`.
-    pub(super) flags: NodeConfig,
-    /// The names of those options.
-    options: Vec<String>,
-    /// Set while `text` is not saved yet.
+    pub(super) layers: Layers,
+    /// Set while the running text is not saved yet.
     pub(super) trial: Option<Trial>,
 }
 
@@ -37,30 +32,31 @@ impl ConfigSource {
     /// `text` is the content of `file`.
     pub fn new(file: impl ConfigFile + 'static, text: String, platform: Platform) -> Self {
         Self {
+            layers: Layers {
+                platform,
+                file: file.name(),
+                text,
+                flags: NodeConfig::default(),
+                options: Vec::new(),
+            },
             file: Box::new(file),
-            text,
-            platform,
-            flags: NodeConfig::default(),
-            options: Vec::new(),
             trial: None,
         }
     }
 
     /// Adds the settings that override the file, and the names of their options.
-    pub fn with_flags(self, flags: NodeConfig, options: Vec<String>) -> Self {
-        Self {
-            flags,
-            options,
-            ..self
-        }
+    pub fn with_flags(mut self, flags: NodeConfig, options: Vec<String>) -> Self {
+        (self.layers.flags, self.layers.options) = (flags, options);
+        self
     }
 
     /// Takes the configuration that `config` has left in `data` for this start. The next start
     /// uses the file again.
     pub fn take_trial(&mut self, data: &Path) -> Option<NodeConfig> {
-        let (trial, text) = Trial::take(data).filter(|(trial, _)| trial.is_based_on(&self.text))?;
-        let node = self.resolve(&text).ok()?;
-        (self.text, self.trial) = (text, Some(trial));
+        let (trial, text) =
+            Trial::take(data).filter(|(trial, _)| trial.is_based_on(&self.layers.text))?;
+        let node = self.layers.resolve(&text).ok()?;
+        (self.layers.text, self.trial) = (text, Some(trial));
         Some(node)
     }
 
@@ -71,32 +67,7 @@ impl ConfigSource {
     /// The configuration of the next start; `None` if it is invalid.
     pub fn next(&self, data: &Path) -> Option<NodeConfig> {
         let text = trial::peek(data).or_else(|| self.file.read().ok())?;
-        self.resolve(&text).ok()
-    }
-
-    /// The configuration with this text, the flags and the defaults.
-    pub(super) fn resolve(&self, text: &str) -> Result<NodeConfig, ConfigError> {
-        let node = NodeConfig::parse_with(text, self.flags.clone())?;
-        Ok(NodeConfig::defaults(self.platform).overridden_by(node))
-    }
-
-    pub(super) fn describe(&self, error: &ConfigError) -> String {
-        error.in_file(self.file.name().as_ref())
-    }
-
-    /// Says which options override the file.
-    pub(super) fn override_notes(&self) -> Vec<String> {
-        let document = Document::parse(&self.text).unwrap_or_default();
-        let settings = Document::default().changes_to(&document).into_iter();
-        let overridden = settings.filter(|one| one.is_overridden_by(&self.flags));
-        let overridden = overridden.map(|one| format!("An option of `up` overrides {}.", one.name));
-        let options = (!self.options.is_empty()).then(|| {
-            format!(
-                "The node also has these options of `up`: {}.",
-                self.options.join(", ")
-            )
-        });
-        options.into_iter().chain(overridden).collect()
+        self.layers.resolve(&text).ok()
     }
 }
 

@@ -86,6 +86,7 @@ const ROLES: &[Role] = &[
     role!("debug-ssh", debug_ssh::MANIFEST, debug_ssh::run, settings::debug_ssh),
     Role { name: "server-init", manifest: None, entry: server_init::run, settings: |_| None },
     Role { name: "script-init", manifest: None, entry: activation::script, settings: |_| None },
+    role!("config", config::MANIFEST, config::run),
     role!("updater", updater::MANIFEST, updater::run),
     role!("network", network::MANIFEST, network::run, settings::network),
     role!("clock", clock::MANIFEST, clock::run, settings::clock),

@@ -58,13 +58,18 @@ impl Permission {
     /// # Errors
     /// A message that says how to grant it.
     pub fn require(self, allowed: &[Self], subject: &str) -> Result<(), String> {
-        let name = self.as_str();
         match self.is_in(allowed) {
             true => Ok(()),
-            false => Err(format!(
-                "{subject} is locked in the web console. To unlock it, run this on the node's host or over ssh: `trousseau config set console.allow+={name}`."
-            )),
+            false => Err(self.refusal(subject)),
         }
+    }
+
+    /// The message if `subject` needs this permission, and the web console lacks it.
+    pub fn refusal(self, subject: &str) -> String {
+        let name = self.as_str();
+        format!(
+            "{subject} is locked in the web console. To unlock it, run this on the node's host or over ssh: `trousseau config set console.allow+={name}`."
+        )
     }
 }
 

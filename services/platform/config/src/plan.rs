@@ -1,37 +1,41 @@
 //! Validates a change of the configuration, and finds out what it needs. Changes nothing.
 
-use super::{ConfigSource, Sender, web_limits};
-use node_config::{Change, Document, Effect, NodeConfig, Platform};
-use protocol::config::Edit;
-use std::io::ErrorKind;
-use std::net::{SocketAddr, TcpListener};
+use crate::{Error, Layers, Sender, Task, web_limits};
+use node_config::{Change, ConfigError, Document, Effect, NodeConfig, Platform};
+use protocol::config::{ConfigReport, Edit};
+use std::time::Duration;
+
+/// The default time for the confirmation of a change that could lock the operator out.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(120);
+/// The maximum number of changes in a report.
+const CHANGES_MAX: usize = 100;
 
 /// A valid change.
-pub(super) struct Plan {
+pub(crate) struct Plan {
     /// The new text of the file.
-    pub(super) text: String,
+    text: String,
     /// The new configuration, with flags and defaults.
-    pub(super) node: NodeConfig,
+    node: NodeConfig,
     /// The differences from the running configuration.
-    pub(super) changes: Vec<Change>,
-    pub(super) restarts_node: bool,
+    changes: Vec<Change>,
+    restarts_node: bool,
     /// Whether the command itself changes a setting on which ssh access depends.
-    pub(super) can_lock_out: bool,
+    can_lock_out: bool,
 }
 
 impl Plan {
     /// The plan for running with `text`.
-    pub(super) fn of_text(source: &ConfigSource, text: String) -> Result<Self, String> {
-        let node = source
+    fn of_text(layers: &Layers, text: String) -> Result<Self, Error> {
+        let node = layers
             .resolve(&text)
-            .map_err(|error| source.describe(&error))?;
-        let running = Document::parse(&source.text).unwrap_or_default();
+            .map_err(|error| layers.describe(&error))?;
+        let running = Document::parse(&layers.text).unwrap_or_default();
         let changes = running.changes_to(&Document::parse(&text).unwrap_or_default());
         let mut effective = changes
             .iter()
-            .filter(|one| !one.is_overridden_by(&source.flags));
+            .filter(|one| !one.is_overridden_by(&layers.flags));
         // An appliance with an invalid file runs with only a part of it.
-        let is_salvaged = source.resolve(&source.text).is_err();
+        let is_salvaged = layers.resolve(&layers.text).is_err();
         Ok(Self {
             restarts_node: is_salvaged || effective.any(|one| one.rules().effect != Effect::Live),
             can_lock_out: false,
@@ -41,27 +45,24 @@ impl Plan {
         })
     }
 
-    /// The plan for a command. `saved` is the text of the file.
-    pub(super) fn of_edit(
-        source: &ConfigSource,
-        saved: &str,
-        edit: &Edit,
-        sender: Sender<'_>,
-    ) -> Result<Self, String> {
-        let old = Document::parse(saved).map_err(|error| source.describe(&error));
-        if let Sender::Web(allowed) = sender {
+    /// The plan for a command.
+    pub(crate) fn of_edit(task: &Task, edit: &Edit) -> Result<Self, Error> {
+        let (layers, saved, sender) = (&task.layers, &task.saved, task.sender);
+        let allowed = &task.running.console.allow;
+        let old = Document::parse(saved).map_err(|error| layers.describe(&error));
+        if sender == Sender::Web {
             web_limits::check_edit(edit, allowed)?;
         }
         let Some(new) = edited(&old, edit)? else {
-            return Self::of_text(source, saved.into());
+            return Self::of_text(layers, saved.into());
         };
-        if let Sender::Web(allowed) = sender {
-            web_limits::check_changes(&old.clone()?.changes_to(&new), allowed, source.platform)?;
+        if sender == Sender::Web {
+            web_limits::check_changes(&old.clone()?.changes_to(&new), allowed, layers.platform)?;
         }
         let text = new.to_string();
-        source.resolve(&text).map_err(|error| match edit {
-            Edit::Replace(_) => error.in_file("the new file".as_ref()),
-            _ => error.message,
+        layers.resolve(&text).map_err(|error| match edit {
+            Edit::Replace(_) => in_new_file(error),
+            _ => Error::Invalid(error.message),
         })?;
         // A file that is not TOML can only be replaced, by one that has all keys.
         let is_repair = old.is_err();
@@ -71,27 +72,24 @@ impl Plan {
             let is_bucket = name == "backup.target"
                 && change.new_text().is_some_and(|to| to.starts_with("s3://"));
             let is_owner_only = rules.is_owner_only && !is_bucket;
-            if is_owner_only && source.platform == Platform::Host && sender != Sender::Owner {
-                return Err(format!(
-                    "{name} gives the node access to its host, so it cannot be changed over ssh or in the web console; run the command on the host"
-                ));
+            if is_owner_only && layers.platform == Platform::Host && sender != Sender::Owner {
+                return Err(Error::OwnerOnly(name.clone()));
             }
             if is_repair || change.is_removal() {
                 continue;
             }
             if let Effect::FirstStart(advice) = rules.effect {
-                return Err(format!("{name} is used only at the first start; {advice}"));
+                let (key, advice) = (name.clone(), advice.into());
+                return Err(Error::FirstStartOnly { key, advice });
             }
-            if change.is_overridden_by(&source.flags) {
-                return Err(format!(
-                    "an option of `trousseau up` overrides {name}; change that option, or start the node without it"
-                ));
+            if change.is_overridden_by(&layers.flags) {
+                return Err(Error::Overridden(name.clone()));
             }
         }
-        let plan = Self::of_text(source, text)?;
+        let plan = Self::of_text(layers, text)?;
         if edits.iter().any(|one| one.name == "cluster.join") && plan.node.cluster.mesh().is_none()
         {
-            return Err("without cluster.join, this node needs cluster.mesh".into());
+            return Err(Error::NeedsMesh);
         }
         let locks_out = |one: &Change| one.rules().can_lock_out;
         Ok(Self {
@@ -100,32 +98,55 @@ impl Plan {
         })
     }
 
-    /// Refuses a new address on which the node could not listen, so that it need not restart to
-    /// find that out.
-    pub(super) fn check_listeners(
-        &self,
-        running: &NodeConfig,
-        platform: Platform,
-    ) -> Result<(), String> {
-        let old = Vec::from_iter(tcp_addresses(running));
-        for address in tcp_addresses(&self.node).filter(|address| !old.contains(address)) {
-            // The node releases its own ports when it restarts.
-            let is_own = old.iter().any(|one| one.port() == address.port());
-            let probe = SocketAddr::new(address.ip(), if is_own { 0 } else { address.port() });
-            match TcpListener::bind(probe).map_err(|error| error.kind()) {
-                Err(ErrorKind::AddrInUse) => return Err(format!("{address} is in use")),
-                // The same change can give an appliance the address.
-                Err(ErrorKind::AddrNotAvailable) if platform == Platform::Host => {
-                    return Err(format!("{} is not an address of this host", address.ip()));
-                }
-                _ => {}
-            }
+    /// Decides whether the change needs a trial, and refuses one that could not be rolled back.
+    pub(crate) fn into_change(
+        self,
+        task: &Task,
+        confirm_within: Option<Duration>,
+    ) -> Result<crate::Change, Error> {
+        // The owner has a shell on the host, and so cannot be locked out.
+        let needs_confirmation = self.can_lock_out && task.sender != Sender::Owner;
+        let confirm_within = confirm_within
+            .or(needs_confirmation.then_some(CONFIRM_TIMEOUT))
+            .filter(|_| !self.changes.is_empty());
+        let (is_edited, is_host) = (
+            self.text != task.saved,
+            task.layers.platform == Platform::Host,
+        );
+        let previous = task.layers.resolve(&task.saved);
+        // A host does not start with an invalid file, so there is nothing to roll back to.
+        let is_repair = is_host && previous.is_err();
+        // Without the key, a host keeps the address that it last used.
+        let sets_first_mesh = previous.is_ok_and(|node| node.cluster.mesh.is_none())
+            && self.changes.iter().any(|one| one.name == "cluster.mesh");
+        match confirm_within {
+            Some(_) if !is_edited => Err(Error::AlreadySaved),
+            Some(_) if is_repair => Err(Error::NoValidFile),
+            Some(_) if is_host && sets_first_mesh => Err(Error::NoSavedMesh),
+            _ => Ok(crate::Change {
+                needs_trial: is_edited
+                    && !is_repair
+                    && (self.restarts_node || confirm_within.is_some()),
+                text: self.text,
+                node: self.node,
+                restarts_node: self.restarts_node,
+                confirm_within,
+            }),
         }
-        Ok(())
+    }
+
+    /// The changes and the warnings, for the operator.
+    pub(crate) fn report(&self, task: &Task) -> ConfigReport {
+        let changes = self.changes.iter().take(CHANGES_MAX);
+        ConfigReport {
+            changes: changes.map(ToString::to_string).collect(),
+            notes: self.notes(&task.running, task.layers.platform),
+            ..ConfigReport::default()
+        }
     }
 
     /// Warnings about consequences that the operator may not expect.
-    pub(super) fn notes(&self, running: &NodeConfig, platform: Platform) -> Vec<String> {
+    fn notes(&self, running: &NodeConfig, platform: Platform) -> Vec<String> {
         let is_remembered = |name: &str| {
             matches!(name, "zone" | "cluster.capacity")
                 || name == "cluster.mesh" && platform == Platform::Host
@@ -170,62 +191,59 @@ impl Plan {
 }
 
 /// The document after `edit`; `None` if the file stays as it is.
-fn edited(old: &Result<Document, String>, edit: &Edit) -> Result<Option<Document>, String> {
+fn edited(old: &Result<Document, Error>, edit: &Edit) -> Result<Option<Document>, Error> {
     let mut new = match edit {
         Edit::Reread => return Ok(None),
-        Edit::Replace(text) if text.trim().is_empty() => return Err("the new file is empty".into()),
-        Edit::Replace(text) => {
-            Document::parse(text).map_err(|error| error.in_file("the new file".as_ref()))?
-        }
+        Edit::Replace(text) if text.trim().is_empty() => return Err(Error::EmptyFile),
+        Edit::Replace(text) => Document::parse(text).map_err(in_new_file)?,
         Edit::Set(assignments) => {
             let mut new = old.clone()?;
-            assignments.iter().try_for_each(|one| new.assign(one))?;
+            assignments
+                .iter()
+                .try_for_each(|one| new.assign(one))
+                .map_err(Error::Invalid)?;
             new
         }
         Edit::Unset(names) => {
             let mut new = old.clone()?;
-            names.iter().try_for_each(|name| new.unset(name))?;
+            names
+                .iter()
+                .try_for_each(|name| new.unset(name))
+                .map_err(Error::Invalid)?;
             new
         }
     };
-    new.restore_secrets(&old.clone().unwrap_or_default())?;
+    new.restore_secrets(&old.clone().unwrap_or_default())
+        .map_err(Error::Invalid)?;
     Ok(Some(new))
 }
 
-fn tcp_addresses(node: &NodeConfig) -> impl Iterator<Item = SocketAddr> {
-    let clients = node.listeners().into_iter().filter_map(|(_, _, at)| at);
-    clients.chain(node.cluster.mesh())
+fn in_new_file(error: ConfigError) -> Error {
+    Error::Invalid(error.in_file("the new file".as_ref()))
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
     use super::*;
-    use crate::ConfigFile;
-
-    struct Unused;
-
-    impl ConfigFile for Unused {
-        fn name(&self) -> String {
-            "F".into()
-        }
-        fn read(&self) -> Result<String, String> {
-            unreachable!()
-        }
-        fn write(&self, _: &str) -> Result<(), String> {
-            unreachable!()
-        }
-        fn check_writable(&self) -> Result<(), String> {
-            unreachable!()
-        }
-    }
 
     /// Whether the node restarts, and whether the change needs a confirmation.
     fn plan(text: &str, edit: Edit, is_owner: bool) -> Result<(bool, bool), String> {
         let flags = NodeConfig::parse("zone = 'a'").unwrap();
-        let source = ConfigSource::new(Unused, text.into(), Platform::Host);
-        let sender = if is_owner { Sender::Owner } else { Sender::Ssh };
-        let plan = Plan::of_edit(&source.with_flags(flags, Vec::new()), text, &edit, sender)?;
+        let task = Task {
+            request: crate::Request::Edit(edit.clone(), None),
+            sender: if is_owner { Sender::Owner } else { Sender::Ssh },
+            saved: text.into(),
+            layers: Layers {
+                platform: Platform::Host,
+                file: "F".into(),
+                text: text.into(),
+                flags,
+                options: Vec::new(),
+            },
+            running: NodeConfig::default(),
+        };
+        let plan = Plan::of_edit(&task, &edit).map_err(|error| error.to_string())?;
         Ok((plan.restarts_node, plan.can_lock_out))
     }
 

@@ -1,23 +1,24 @@
 //! The changes that the web console may make. An access key must not be enough to add an ssh key, or
 //! a server that the node connects to.
 
-use node_config::{Change, Platform, WebAccess};
+use crate::{Error, Task};
+use node_config::{Change, Document, Platform, WebAccess};
 use protocol::config::{Edit, Permission};
 use protocol::drives::BACKUP_MOUNT_POINT;
 
 /// Refuses a whole new file if the console does not show the comments that it would replace.
-pub(super) fn check_edit(edit: &Edit, allowed: &[Permission]) -> Result<(), String> {
+pub(crate) fn check_edit(edit: &Edit, allowed: &[Permission]) -> Result<(), Error> {
     match edit {
         Edit::Set(_) | Edit::Unset(_) => Ok(()),
-        Edit::Replace(_) | Edit::Reread => Permission::Host.require(allowed, "`config apply`"),
+        Edit::Replace(_) | Edit::Reread => require(Permission::Host, allowed, "`config apply`"),
     }
 }
 
-pub(super) fn check_changes(
+pub(crate) fn check_changes(
     changes: &[Change],
     allowed: &[Permission],
     platform: Platform,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     // A first backup to the appliance's own drive sends nothing away, and replaces no backup.
     let starts_local_backup = platform == Platform::Appliance
         && changes.iter().any(|change| {
@@ -29,15 +30,32 @@ pub(super) fn check_changes(
         match (WebAccess::of(name), name.as_str()) {
             (WebAccess::Always, _) => {}
             (_, "backup.target" | "backup.keep" | "backup.passphrase") if starts_local_backup => {}
-            (WebAccess::With(permission), _) => permission.require(allowed, name)?,
+            (WebAccess::With(permission), _) => require(permission, allowed, name)?,
             (WebAccess::Never, _) => {
-                return Err(format!(
-                    "{name} can be changed only on the node's host or over ssh"
-                ));
+                return Err(Error::NotInWebConsole(name.clone()));
             }
         }
     }
     Ok(())
+}
+
+/// The web console may confirm or roll back only a change of keys that it may change.
+pub(crate) fn check_trial(task: &Task) -> Result<(), Error> {
+    let [saved, running] =
+        [&task.saved, &task.layers.text].map(|text| Document::parse(text).unwrap_or_default());
+    check_changes(
+        &saved.changes_to(&running),
+        &task.running.console.allow,
+        task.layers.platform,
+    )
+}
+
+fn require(needs: Permission, allowed: &[Permission], subject: &str) -> Result<(), Error> {
+    let subject = subject.into();
+    match needs.is_in(allowed) {
+        true => Ok(()),
+        false => Err(Error::Locked { subject, needs }),
+    }
 }
 
 #[cfg(test)]
@@ -45,7 +63,6 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
     use super::*;
     use Permission::{Applications, Destinations, Host};
-    use node_config::Document;
 
     #[test]
     fn each_key_needs_its_permission() {

@@ -1,0 +1,37 @@
+//! Why a `config` command is refused.
+
+use protocol::config::Permission;
+use serde::{Deserialize, Serialize};
+
+/// A refusal of the job.
+#[derive(Debug, Clone, Serialize, Deserialize, thiserror::Error)]
+#[allow(missing_docs, reason = "the message describes each variant")]
+pub enum Error {
+    /// The parser's message about a file or an edit.
+    #[error("{0}")]
+    Invalid(String),
+    #[error("the new file is empty")]
+    EmptyFile,
+    #[error(
+        "{0} gives the node access to its host, so it cannot be changed over ssh or in the web console; run the command on the host"
+    )]
+    OwnerOnly(String),
+    #[error("{0} can be changed only on the node's host or over ssh")]
+    NotInWebConsole(String),
+    #[error("{}", .needs.refusal(.subject))]
+    Locked { subject: String, needs: Permission },
+    #[error("{key} is used only at the first start; {advice}")]
+    FirstStartOnly { key: String, advice: String },
+    #[error(
+        "an option of `trousseau up` overrides {0}; change that option, or start the node without it"
+    )]
+    Overridden(String),
+    #[error("without cluster.join, this node needs cluster.mesh")]
+    NeedsMesh,
+    #[error("the file has this change already, so it cannot be rolled back")]
+    AlreadySaved,
+    #[error("the file is invalid, so this change could not be rolled back; correct it on the host")]
+    NoValidFile,
+    #[error("the file has no cluster.mesh to roll back to; set the current address first")]
+    NoSavedMesh,
+}

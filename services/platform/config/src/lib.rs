@@ -1,0 +1,98 @@
+//! config: a job that parses `node.toml` and an operator's edit of it.
+//!
+//! Given: only its task. It changes nothing: init writes the text that it returns, and applies the
+//! settings. Those can include ssh keys, so the job is trusted as much as an administrator.
+#![forbid(unsafe_code)]
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
+mod error;
+mod layers;
+mod plan;
+mod show;
+mod web_limits;
+
+pub use error::Error;
+pub use layers::Layers;
+
+use node_config::NodeConfig;
+use plan::Plan;
+use protocol::config::{ConfigReport, Edit};
+use runtime::Given;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The job's manifest, as TOML.
+pub const MANIFEST: &str = include_str!("../manifest.toml");
+
+/// A request, and the state to which it applies.
+#[derive(Serialize, Deserialize)]
+pub struct Task {
+    /// What to compute.
+    pub request: Request,
+    /// Where the request comes from.
+    pub sender: Sender,
+    /// The present text of the file.
+    pub saved: String,
+    /// The origin of `running`.
+    pub layers: Layers,
+    /// The settings with which the node runs.
+    pub running: NodeConfig,
+}
+
+/// What a task computes.
+#[derive(Serialize, Deserialize)]
+pub enum Request {
+    /// The configuration without its secrets.
+    Show {
+        /// Shows the running text instead of the saved one.
+        is_on_trial: bool,
+    },
+    /// The [`Change`] for an edit, with the time for a confirmation that the operator has chosen.
+    Edit(Edit, Option<Duration>),
+    /// Checks that the web console may confirm or roll back the running text.
+    EndTrialFromWeb,
+}
+
+/// Where a command comes from.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Sender {
+    /// The owner of the host.
+    Owner,
+    /// An administrator on ssh.
+    Ssh,
+    /// The web console, with the permissions of `console.allow`.
+    Web,
+}
+
+/// A valid change.
+#[derive(Serialize, Deserialize)]
+pub struct Change {
+    /// The new text of the file.
+    pub text: String,
+    /// The new settings, with flags and defaults.
+    pub node: NodeConfig,
+    /// Whether it applies only when the whole node restarts.
+    pub restarts_node: bool,
+    /// Whether the file keeps its old text until the change has proved to work.
+    pub needs_trial: bool,
+    /// The change rolls back unless it is confirmed within this time.
+    pub confirm_within: Option<Duration>,
+}
+
+impl jobs::Task for Task {
+    const MANIFEST: &'static str = MANIFEST;
+    type Output = Result<(ConfigReport, Option<Change>), Error>;
+}
+
+/// Does one [`Task`].
+pub fn run(given: Given) -> Result<(), jobs::Error> {
+    jobs::serve(given, |task: Task| match &task.request {
+        Request::Show { is_on_trial } => Ok((show::report(&task, *is_on_trial)?, None)),
+        Request::Edit(edit, confirm_within) => {
+            let plan = Plan::of_edit(&task, edit)?;
+            let report = plan.report(&task);
+            Ok((report, Some(plan.into_change(&task, *confirm_within)?)))
+        }
+        Request::EndTrialFromWeb => web_limits::check_trial(&task).map(|()| Default::default()),
+    })
+}
