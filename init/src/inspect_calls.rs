@@ -90,6 +90,13 @@ impl Init {
                 all.retain(|process| !self.drives.has_job(process.pid));
                 InspectAnswer::Processes(all)
             }
+            InspectCall::ShowCluster(cluster) => {
+                let due = appliance.as_mut().and_then(|one| {
+                    let is_awaited = one.setup.as_ref().is_some_and(crate::Setup::is_starting);
+                    one.summary.receive(cluster, *ready, is_awaited)
+                });
+                InspectAnswer::DueInMs(due.map(|time| time.as_millis() as u64))
+            }
             InspectCall::Services => InspectAnswer::Services(daemons.describe()),
             InspectCall::Logs { service, lines } => {
                 InspectAnswer::Logs(log.last(service.as_deref(), lines))

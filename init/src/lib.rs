@@ -46,7 +46,7 @@ pub use name_files::NameFiles;
 pub use renewal::{InstalledProgram, UpgradeOutcome};
 pub use settings::{Facts, ServicesOf, SettingsOf};
 pub use setup_mode::{Claim, Setup};
-pub use summary::{StatusSource, Summary};
+pub use summary::Summary;
 
 use appliance::Appliance;
 use daemons::Daemons;
@@ -410,8 +410,7 @@ impl Init {
         }
         appliance.ping_watchdog(Instant::now(), healthy);
         if self.ready && !needs_screen && self.stopping.is_none() {
-            let is_awaited = appliance.setup.as_ref().is_some_and(Setup::is_starting);
-            appliance.summary.update(&self.identity, is_awaited);
+            appliance.summary.update(&self.identity);
         }
         if is_starting && appliance.has_timed_out(Instant::now()) && self.stopping.is_none() {
             self.log.error("new system did not become ready; rebooting");

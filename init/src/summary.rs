@@ -1,58 +1,65 @@
-//! The summary on an appliance's screen: name, addresses, cluster state and version.
+//! The summary on an appliance's screen: name, addresses, cluster state and version. The
+//! `console` service sends the state of the cluster.
 
 use crate::{Identity, appliance_facts};
 use machine::Screen;
-use serde_json::Value;
-use std::task::Poll;
+use protocol::inspect::ClusterSummary;
 use std::time::{Duration, Instant};
 
 /// The interval between two updates of the screen.
 const INTERVAL: Duration = Duration::from_secs(30);
-/// The interval while the state is unknown, or the owner waits for the node's admission.
+/// The interval while the node starts, or the owner waits for the node's admission.
 const SHORT_INTERVAL: Duration = Duration::from_secs(2);
-
-/// Runs `status --json` without blocking: one call sends the command, and a later one returns its
-/// output, or `None` if it has failed.
-pub type StatusSource = Box<dyn FnMut() -> Poll<Option<String>>>;
-
-/// What `status` reports about the cluster.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct ClusterState {
-    /// Whether the node belongs to a cluster with other nodes.
-    pub(crate) is_member: bool,
-    description: String,
-}
+/// An older state is not shown.
+const AGE_MAX: Duration = Duration::from_secs(90);
 
 /// The screen of a running node.
 pub struct Summary {
     screen: Option<Screen>,
-    status: StatusSource,
+    /// When the screen is next drawn.
     due: Instant,
-    pub(crate) cluster: Option<ClusterState>,
+    /// When `cluster` has arrived.
+    received: Instant,
+    pub(crate) cluster: Option<ClusterSummary>,
 }
 
 impl Summary {
     /// The screen shows the log until the node is ready.
-    pub fn new(status: StatusSource) -> Self {
+    pub fn open() -> Self {
         Self {
             screen: Screen::open(),
-            status,
+            received: Instant::now(),
             due: Instant::now(),
             cluster: None,
         }
     }
 
-    /// Updates the state and the screen if that is due. `is_awaited`: setup needs the state.
-    pub(crate) fn update(&mut self, identity: &Identity, is_awaited: bool) {
-        if Instant::now() < self.due || (self.screen.is_none() && !is_awaited) {
+    /// Stores a new state. Returns the time until the next one is needed; `None`: never.
+    /// `is_awaited`: setup needs the state.
+    pub(crate) fn receive(
+        &mut self,
+        cluster: Option<ClusterSummary>,
+        is_ready: bool,
+        is_awaited: bool,
+    ) -> Option<Duration> {
+        if cluster.is_some() {
+            (self.cluster, self.received, self.due) = (cluster, Instant::now(), Instant::now());
+        }
+        let interval = if is_awaited { SHORT_INTERVAL } else { INTERVAL };
+        (is_awaited || self.screen.is_some()).then(|| match self.cluster {
+            _ if !is_ready => SHORT_INTERVAL,
+            None => Duration::ZERO,
+            Some(_) => interval.saturating_sub(self.received.elapsed()),
+        })
+    }
+
+    /// Updates the screen if that is due.
+    pub(crate) fn update(&mut self, identity: &Identity) {
+        if Instant::now() < self.due {
             return;
         }
-        if let Poll::Ready(output) = (self.status)() {
-            let status = output.and_then(|text| serde_json::from_str(&text).ok());
-            self.cluster = status.as_ref().map(ClusterState::of);
-            let is_urgent = is_awaited || self.cluster.is_none();
-            self.due = Instant::now() + if is_urgent { SHORT_INTERVAL } else { INTERVAL };
-        }
+        self.due = Instant::now() + INTERVAL;
+        self.cluster.take_if(|_| self.received.elapsed() > AGE_MAX);
         let Some(screen) = &mut self.screen else {
             return;
         };
@@ -74,26 +81,5 @@ impl Summary {
         let keys = "Alt-F1 shows the log, and Alt-F2 this page. The power button shuts down.";
         page.extend(["", cluster, "", keys].map(str::to_owned));
         screen.show(&page, None);
-    }
-}
-
-impl ClusterState {
-    fn of(status: &Value) -> Self {
-        let text = |path: &str| status.pointer(path).and_then(Value::as_str);
-        let description = if let Some(what) = text("/outside/what") {
-            what.to_owned()
-        } else if let Some(why) = text("/cluster/unknown") {
-            format!("The state of the cluster is not known: {why}")
-        } else if let Some(state) = text("/cluster/state") {
-            let summary = text("/cluster/summary").unwrap_or_default();
-            format!("The cluster is {state}. {summary}")
-        } else {
-            let finding = text("/findings/0/what").unwrap_or_default();
-            format!("This node has no other cluster members. {finding}")
-        };
-        Self {
-            is_member: status.get("cluster").is_some() && status.get("outside").is_none(),
-            description,
-        }
     }
 }

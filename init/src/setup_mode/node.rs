@@ -4,9 +4,9 @@
 use super::{CGROUP, Setup, UNREAD_RESULT_LIFETIME};
 use crate::identity::Keys;
 use crate::log::Log;
-use crate::summary::ClusterState;
 use crate::{DataDir, Init, host};
 use protocol::channel::ReceiveBuffer;
+use protocol::inspect::ClusterSummary;
 use setup::calls::{Outcome, Stage};
 use std::os::fd::AsFd;
 use std::time::Instant;
@@ -29,7 +29,7 @@ impl Init {
             let (name, cluster) = (&self.identity.name, appliance.summary.cluster.as_ref());
             match cluster {
                 _ if self.identity.founder => setup.finish(name, true, &self.daemons.ssh),
-                Some(ClusterState {
+                Some(ClusterSummary {
                     is_member: true, ..
                 }) => {
                     setup.finish(name, false, &self.daemons.ssh);

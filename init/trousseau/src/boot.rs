@@ -1,14 +1,10 @@
 //! The first process of an appliance: boots the machine, runs the node, and powers off or restarts
 //! the machine.
 
-use crate::control::{Request, Response};
 use crate::extra_services::Service;
 use crate::guest_reader::GuestReader;
 use crate::{output, text_file};
-use init::{
-    Claim, Config, ConfigSource, DataDir, Devices, Next, Setup, StatusSource, Summary,
-    UpgradeOutcome,
-};
+use init::{Claim, Config, ConfigSource, DataDir, Devices, Next, Setup, Summary, UpgradeOutcome};
 use machine::boot::{self, BootDisk, DATA};
 use machine::crypt::RecoveryKey;
 use machine::install::{CODE_FILE, Start};
@@ -16,13 +12,11 @@ use machine::tpm::Tpm;
 use machine::{Buttons, Console, End, Machine, NodeToml, Watchdog};
 use node_config::Platform;
 use protocol::inspect::Power;
-use rustix::net::RecvFlags;
 use std::fs::File;
 use std::io::Read;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::rc::Rc;
-use std::task::Poll;
 use system_files::slots::Upgrade;
 
 /// Runs the first stage, which the kernel starts. It executes the second stage.
@@ -142,7 +136,7 @@ fn run_machine(
         kernel_boot_time: machine.kernel_boot_time,
         systems: machine.systems,
         encrypted: machine.encrypted,
-        summary: Summary::new(status_source()),
+        summary: Summary::open(),
         setup,
     };
     loop {
@@ -166,25 +160,6 @@ fn run_machine(
             next => return Ok(next),
         }
     }
-}
-
-/// Asks the node for its status through the control socket, as the command line does.
-fn status_source() -> StatusSource {
-    let mut sent: Option<Request> = None;
-    Box::new(move || {
-        let send = || Request::send(Path::new(DATA), &["status"], true, None).ok();
-        let Some(mut request) = sent.take().or_else(send) else {
-            return Poll::Ready(None);
-        };
-        match request.receive(RecvFlags::DONTWAIT) {
-            Ok(Response::Complete(status, text)) => Poll::Ready((status == 0).then_some(text)),
-            Ok(Response::Pending | Response::Partial) => {
-                sent = Some(request);
-                Poll::Pending
-            }
-            Err(_) => Poll::Ready(None),
-        }
-    })
 }
 
 fn run_node(

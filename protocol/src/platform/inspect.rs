@@ -230,6 +230,9 @@ pub enum InspectCall {
         /// [`SignedSystem::digest`].
         digest: [u8; 32],
     },
+    /// To `init`: the state of the cluster, for an appliance's screen and its setup page →
+    /// [`InspectAnswer::DueInMs`]. `None` only asks when init needs it.
+    ShowCluster(Option<ClusterSummary>),
     /// To `init`: like [`InspectCall::Config`], within the limits of the web console.
     WebConfig(ConfigCall),
 }
@@ -241,6 +244,15 @@ pub enum Upgrade {
     Waits,
     /// It did not become ready, for this reason, and the previous program was started again.
     Failed(String),
+}
+
+/// What `status` reports about the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterSummary {
+    /// Whether the node belongs to a cluster with other nodes.
+    pub is_member: bool,
+    /// A few sentences for the screen.
+    pub description: String,
 }
 
 /// The action to take after all processes have stopped.
@@ -279,6 +291,8 @@ pub enum InspectAnswer {
     Piece(Piece),
     /// See [`Progress`].
     Progress(Progress),
+    /// The time until init needs the next [`ClusterSummary`]; `None`: never.
+    DueInMs(Option<u64>),
     /// See [`Drives`].
     Drives(Drives),
     /// See [`crate::apps::Report`].

@@ -32,6 +32,7 @@ pub mod reconnect;
 pub mod report;
 mod rollout;
 mod schedule;
+mod screen;
 mod sessions;
 pub mod slots;
 pub mod status;
@@ -122,6 +123,7 @@ pub fn run(
         let door = sessions::Door::new(door).map_err(Error::Socket)?;
         tokio::task::spawn_local(rollout::follow(console.clone()));
         tokio::task::spawn_local(withdrawal::follow(console.clone()));
+        tokio::task::spawn_local(screen::follow(console.clone()));
         prepare(&console).await;
         supervisor.ready("")?;
         let follow = |mut given: Given| {
