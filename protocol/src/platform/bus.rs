@@ -118,8 +118,10 @@ pub enum ConnectCall {
     /// ended, and SO_ERROR has the result). Refused unless the caller's manifest may dial this kind
     /// of address. `Unknown` if the operator has not configured the name. `System` if connect(2)
     /// fails at once (no route). If the operator has configured a host name, the bus asks the
-    /// resolver for its addresses first; `Unreachable` if there is none. A name server gets a
-    /// connected UDP socket instead.
+    /// resolver for its addresses first; `Unreachable` if there is none.
+    ///
+    /// For a UDP peer, such as a name server, the descriptor is a non-blocking packet socket. The
+    /// bus forwards each packet as one datagram, and sends an empty one if the peer is unreachable.
     Dial {
         /// The kind of address in the manifest: `webhook` or `nameserver`.
         kind: String,
@@ -160,6 +162,9 @@ pub enum ConnectAnswer {
     /// handles its TLS records. Only for a service with `session_keys` in its manifest, on a kernel
     /// without TLS support.
     OpenedWithKeys(SessionKeys),
+    /// Like [`ConnectAnswer::Opened`], for a built-in service that has dialled a UDP peer. The
+    /// value is the source address of its datagrams.
+    OpenedFrom(std::net::SocketAddr),
 }
 
 /// The conversation between the bus and a server. Each message announces a new, authorized

@@ -141,6 +141,7 @@ impl Broker {
                 }
             }
             self.remove_exited();
+            self.connections.forward_datagrams(&mut buffer);
             for (starter, call) in calls {
                 self.answer_supply(starter, call);
             }
@@ -160,6 +161,7 @@ impl Broker {
             .chain(self.clients.values().map(AsFd::as_fd))
             .chain(self.membership.iter().map(AsFd::as_fd))
             .chain(self.host_names.resolver.iter().map(AsFd::as_fd))
+            .chain(self.connections.datagram_descriptors())
             .map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN));
         // poll(2) always reports hang-ups. The bus must not read the data of these connections.
         let watched = self

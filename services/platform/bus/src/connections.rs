@@ -1,7 +1,10 @@
 //! Tracks the local, outbound and node-to-node connections that the bus has set up. The bus keeps a
-//! duplicate descriptor of each so that it can shut it down, but never reads from it.
+//! duplicate descriptor of each so that it can shut it down, but never reads from it. Only UDP
+//! datagrams pass through the bus.
 
+use crate::datagrams::Forwarder;
 use protocol::Channel;
+use protocol::channel::ReceiveBuffer;
 use protocol::cluster::NodeKey;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
@@ -43,6 +46,8 @@ pub(crate) struct RemotePeer {
 #[derive(Default)]
 pub(crate) struct Connections {
     all: Vec<Connection>,
+    /// The UDP sockets, each with its client.
+    forwarders: Vec<(String, Forwarder)>,
 }
 
 impl Connections {
@@ -74,6 +79,23 @@ impl Connections {
         Ok(())
     }
 
+    /// Keeps a UDP socket until its client hangs up.
+    pub(crate) fn keep_forwarder(&mut self, client: &str, forwarder: Forwarder) {
+        self.forwarders.push((client.into(), forwarder));
+    }
+
+    /// Forwards the waiting datagrams, and closes the sockets that are no longer used.
+    pub(crate) fn forward_datagrams(&mut self, buffer: &mut ReceiveBuffer) {
+        self.forwarders.retain(|(_, one)| one.forward(buffer));
+    }
+
+    /// The descriptors to poll for datagrams.
+    pub(crate) fn datagram_descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        self.forwarders
+            .iter()
+            .flat_map(|(_, one)| one.descriptors())
+    }
+
     /// Keeps duplicates of a node-to-node connection. The local service is either the client or the
     /// server. Both are `None` if this node only forwards the connection.
     pub(crate) fn keep_remote(
@@ -97,7 +119,8 @@ impl Connections {
     /// The number of open connections of the local service `client`.
     pub(crate) fn open_count(&self, client: &str) -> usize {
         let held = |one: &&Connection| one.client.as_deref() == Some(client);
-        self.all.iter().filter(held).count()
+        let forwarders = self.forwarders.iter().filter(|(name, _)| name == client);
+        self.all.iter().filter(held).count() + forwarders.count()
     }
 
     /// The number of connections from other nodes for which `matches` is true. Its arguments are
@@ -137,9 +160,12 @@ impl Connections {
     /// Cuts every connection of `service`, as client and as server: both ends see a hang-up.
     /// Returns how many were cut.
     pub(crate) fn cut(&mut self, service: &str) -> u32 {
-        self.cut_if(|one| {
-            one.client.as_deref() == Some(service) || one.server.as_deref() == Some(service)
-        })
+        let forwarders = self.forwarders.extract_if(.., |(name, _)| name == service);
+        let count = forwarders.count() as u32;
+        count
+            + self.cut_if(|one| {
+                one.client.as_deref() == Some(service) || one.server.as_deref() == Some(service)
+            })
     }
 
     /// Cuts all connections to and from other nodes for which `matches` is true.
@@ -198,7 +224,6 @@ pub(crate) fn hung_up<'a>(ends: impl IntoIterator<Item = BorrowedFd<'a>>) -> boo
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
     use super::*;
-    use protocol::channel::ReceiveBuffer;
     use rustix::net::{RecvFlags, SendFlags};
 
     #[test]

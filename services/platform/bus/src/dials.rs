@@ -1,8 +1,9 @@
 //! Outbound connections from services to addresses outside the cluster.
 
 use crate::broker::{Broker, system_error};
-use crate::sockets;
-use manifests::{Destination, Outside, WEB_PORTS};
+use crate::datagrams::{Access, Forwarder};
+use crate::sockets::{self, Dialled};
+use manifests::{Destination, Manifest, Outside, WEB_PORTS};
 use protocol::addresses::{is_public_address, is_same_home};
 use protocol::bus::{BusError, ConnectAnswer};
 use rustix::io::Errno;
@@ -41,7 +42,9 @@ impl Broker {
                 let own = self.policy.get(client).ok_or(BusError::Denied)?;
                 let is_declared = own.hosts().any(|one| one == destination);
                 match destination {
-                    Destination::Address(address) if is_declared => sockets::dial(address),
+                    Destination::Address(address) if is_declared => {
+                        sockets::dial(address).map(Dialled::Tcp)
+                    }
                     Destination::Host { name, port }
                         if is_declared || own.has_public_port(port) =>
                     {
@@ -60,15 +63,40 @@ impl Broker {
                 let is_udp = outside == Outside::Nameserver && over_tcp.is_none();
                 let destination = self.sockets.outside(outside, over_tcp.unwrap_or(name));
                 match destination.ok_or(BusError::Unknown)?.clone() {
-                    Destination::Address(address) if is_udp => sockets::dial_datagram(address),
-                    Destination::Address(address) => sockets::dial(address),
+                    Destination::Address(address) if is_udp => sockets::dial_datagram(address)
+                        .map(|socket| Dialled::Udp(socket, Access::SendAndReceive)),
+                    Destination::Address(address) => sockets::dial(address).map(Dialled::Tcp),
                     Destination::Host { name, port } => {
                         return self.dial_host(client, id, outside, name, port);
                     }
                 }
             }
         };
-        self.answer_dial(client, id, socket.map_err(system_error)?)
+        match socket.map_err(system_error)? {
+            Dialled::Tcp(socket) => self.answer_dial(client, id, socket),
+            Dialled::Udp(socket, access) => self
+                .answer_udp(client, id, socket, access)
+                .map_err(system_error),
+        }
+    }
+
+    /// Keeps a UDP socket, and sends its client a packet socket instead.
+    fn answer_udp(
+        &mut self,
+        client: &str,
+        id: u32,
+        socket: OwnedFd,
+        access: Access,
+    ) -> Result<(), Errno> {
+        // A guest that was built for an earlier release can decode only `Opened`.
+        let answer = match self.policy.get(client).is_some_and(Manifest::is_built_in) {
+            true => ConnectAnswer::OpenedFrom(rustix::net::getsockname(&socket)?.try_into()?),
+            false => ConnectAnswer::Opened,
+        };
+        let (forwarder, end) = Forwarder::new(socket, access)?;
+        self.connections.keep_forwarder(client, forwarder);
+        self.answer(client, id, Ok(answer), Some(&end.into()));
+        Ok(())
     }
 
     /// Whether an address is public, and outside the local networks of this host and of every
@@ -82,7 +110,7 @@ impl Broker {
             && sockets::source_for(address).is_some_and(is_other_network)
     }
 
-    /// Sends a dialled socket to its client, and keeps a duplicate.
+    /// Sends a dialled TCP socket to its client, and keeps a duplicate.
     pub(crate) fn answer_dial(
         &mut self,
         client: &str,

@@ -18,6 +18,7 @@
 
 mod broker;
 mod connections;
+mod datagrams;
 mod dials;
 mod doors;
 mod host_names;

@@ -1,14 +1,15 @@
 //! The home router: the gateway of the kernel's default route.
 
-use crate::sockets::{self, INTERNET_V4, INTERNET_V6};
+use crate::datagrams::Access;
+use crate::sockets::{self, Dialled, INTERNET_V4, INTERNET_V6};
 use netlink_packet_core::{NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use protocol::addresses::is_private_address;
 use rustix::io::{Errno, IoSlice, IoSliceMut};
 use rustix::net::{
-    RecvAncillaryBuffer, RecvFlags, SendAncillaryBuffer, SendFlags, Shutdown, connect, recvmsg,
-    sendmsg, sendmsg_addr, shutdown,
+    RecvAncillaryBuffer, RecvFlags, SendAncillaryBuffer, SendFlags, connect, recvmsg, sendmsg,
+    sendmsg_addr,
 };
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 use std::os::fd::OwnedFd;
@@ -34,23 +35,24 @@ impl Router {
 
     /// Connects to a service of the router: `port-control`, `port-control:6`, `search`, or
     /// `http:PORT`, since UPnP has no fixed port.
-    pub(crate) fn dial(&self, service: &str) -> Result<OwnedFd, Errno> {
+    pub(crate) fn dial(&self, service: &str) -> Result<Dialled, Errno> {
         let at = |port| self.address(INTERNET_V4.ip(), port);
+        let udp = |socket| Dialled::Udp(socket, Access::SendAndReceive);
         match service {
-            "port-control" => sockets::dial_datagram(at(PORT_CONTROL_PORT)?),
+            "port-control" => sockets::dial_datagram(at(PORT_CONTROL_PORT)?).map(udp),
             "port-control:6" => {
                 // The router opens its firewall for the sender's address, so the source must be the
                 // public address, not the link-local one. The socket keeps the source address from
                 // its first connect(2).
                 let socket = sockets::stable_ipv6_source()?;
                 connect(&socket, &self.address(INTERNET_V6.ip(), PORT_CONTROL_PORT)?)?;
-                Ok(socket)
+                Ok(udp(socket))
             }
-            "search" => search(at(SEARCH_PORT)?),
+            "search" => Ok(Dialled::Udp(search(at(SEARCH_PORT)?)?, Access::ReceiveOnly)),
             _ => {
                 let port = service.strip_prefix("http:").map(str::parse);
                 let port = port.and_then(Result::ok).ok_or(Errno::INVAL)?;
-                sockets::dial(at(port)?)
+                sockets::dial(at(port)?).map(Dialled::Tcp)
             }
         }
     }
@@ -95,7 +97,7 @@ impl Router {
     }
 }
 
-/// Sends a UPnP search, and returns a socket that can only receive the router's responses.
+/// Sends a UPnP search, and returns the socket that receives the router's responses.
 fn search(router: SocketAddr) -> Result<OwnedFd, Errno> {
     // Some routers respond from a random port. Linux lets a socket that is connected to port 0
     // receive from every port of that host, and from no other host.
@@ -114,7 +116,6 @@ fn search(router: SocketAddr) -> Result<OwnedFd, Errno> {
         )
     });
     multicast.or(unicast)?;
-    shutdown(&socket, Shutdown::Write)?;
     Ok(socket)
 }
 

@@ -1,5 +1,6 @@
 //! The sockets of the node. Only this file uses network addresses.
 
+use crate::datagrams::Access;
 use crate::router::Router;
 use crate::{Error, Settings};
 use manifests::{
@@ -47,6 +48,14 @@ const REBIND_INTERVAL: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 20_000_000,
 };
+
+/// A socket that was connected for a service.
+pub(crate) enum Dialled {
+    /// The service gets this socket.
+    Tcp(OwnedFd),
+    /// The bus keeps this socket.
+    Udp(OwnedFd, Access),
+}
 
 /// The open sockets. The bus keeps the listeners as long as it runs. So clients that connect while
 /// a service restarts wait in the listener's queue and are not refused.
@@ -208,7 +217,7 @@ pub(crate) fn dial(address: SocketAddr) -> Result<OwnedFd, Errno> {
     }
 }
 
-/// A UDP socket that exchanges datagrams with this address only.
+/// A UDP socket that is connected to this address.
 pub(crate) fn dial_datagram(address: SocketAddr) -> Result<OwnedFd, Errno> {
     let socket = inet_socket(&address, SocketType::DGRAM)?;
     connect(&socket, &address)?;
@@ -226,12 +235,15 @@ pub(crate) fn stable_ipv6_source() -> Result<OwnedFd, Errno> {
 
 /// Connects to `IP:PORT` of a web server on the internet. `source:4` and `source:6` are UDP sockets
 /// that reach no peer and only reveal this host's source address for internet traffic.
-pub(crate) fn dial_public_web(name: &str) -> Result<OwnedFd, Errno> {
+pub(crate) fn dial_public_web(name: &str) -> Result<Dialled, Errno> {
     let is_allowed = |at: &SocketAddr| is_public_address(at.ip()) && WEB_PORTS.contains(&at.port());
     match name {
-        "source:4" => dial_datagram(INTERNET_V4),
-        "source:6" => stable_ipv6_source(),
-        _ => dial(name.parse().ok().filter(is_allowed).ok_or(Errno::ACCESS)?),
+        "source:4" => Ok(Dialled::Udp(
+            dial_datagram(INTERNET_V4)?,
+            Access::ReceiveOnly,
+        )),
+        "source:6" => Ok(Dialled::Udp(stable_ipv6_source()?, Access::ReceiveOnly)),
+        _ => dial(name.parse().ok().filter(is_allowed).ok_or(Errno::ACCESS)?).map(Dialled::Tcp),
     }
 }
 

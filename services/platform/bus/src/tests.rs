@@ -7,6 +7,8 @@
     reason = "a panic is how a test fails"
 )]
 
+mod udp;
+
 use crate::Settings;
 use crate::broker::Broker;
 use crate::mesh::{Identity, TlsBackend};
@@ -50,7 +52,7 @@ impl TestBus {
         Self::start_with("")
     }
 
-    /// Starts a bus with these webhooks: `NAME=IP:PORT`, separated by spaces.
+    /// Starts a bus with these webhooks and name servers: `NAME=IP:PORT`, separated by spaces.
     fn start_with(webhooks: &str) -> Self {
         Self::start_as(webhooks, None, &[])
     }
@@ -65,7 +67,9 @@ impl TestBus {
         let directory = tempfile::tempdir().unwrap();
         let mut destinations = Destinations::default();
         for (name, at) in webhooks.split(' ').filter_map(|one| one.split_once('=')) {
-            destinations.add(Outside::Webhook, name, Destination::parse(at).unwrap());
+            for kind in [Outside::Webhook, Outside::Nameserver] {
+                destinations.add(kind, name, Destination::parse(at).unwrap());
+            }
         }
         let nameserver = Destination::parse("127.0.0.1:53").unwrap();
         destinations.add(Outside::Nameserver, "1", nameserver);

@@ -33,7 +33,7 @@ pub(crate) struct PortControlClient {
 impl PortControlClient {
     pub(crate) async fn connect(bus: &Bus, server: &str, secret: &Secret) -> Option<Self> {
         let socket = OutsideDatagrams::connect(bus, KIND, server).await.ok()?;
-        let own = socket.local_addr().ok()?;
+        let own = socket.source;
         Some(Self {
             socket,
             own,
@@ -110,14 +110,14 @@ impl PortControlClient {
         let mut datagram = [0; DATAGRAM_BYTES_MAX];
         // A late duplicate of an earlier response must not be mistaken for the response to this
         // request.
-        while self.socket.try_recv(&mut datagram).is_ok() {}
+        self.socket.discard_received();
         for attempt in 0..ATTEMPTS {
             // If the router's port is closed, the ICMP rejection surfaces as a socket error.
             let sent = self.socket.send(request).await;
             sent.or(Err(Failure::NoResponse))?;
             let answer = async {
                 loop {
-                    let count = self.socket.recv(&mut datagram).await;
+                    let count = self.socket.receive(&mut datagram).await;
                     let count = count.or(Err(Failure::NoResponse))?;
                     if let Some(answer) = read(datagram.get(..count).unwrap_or_default()) {
                         return answer;

@@ -5,7 +5,6 @@ use crate::upnp::{self, Control, Url};
 use crate::{DATAGRAM_BYTES_MAX, Failure, KIND, LEASE_S, Lease, Port};
 use outside::{OutsideDatagrams, OutsideStream};
 use runtime::Bus;
-use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -144,12 +143,7 @@ async fn search(bus: &Bus) -> Result<Url, Failure> {
         let socket = socket.or(Err(Failure::NoRouter))?;
         let response = async {
             loop {
-                let count = match socket.recv(&mut datagram).await {
-                    Ok(count) => count,
-                    // A router that rejects the unicast request can still answer the multicast.
-                    Err(error) if error.kind() == ErrorKind::ConnectionRefused => continue,
-                    Err(_) => return None,
-                };
+                let count = socket.receive(&mut datagram).await.ok()?;
                 let text = String::from_utf8_lossy(datagram.get(..count)?);
                 if let Some(url) = upnp::read_search(&text) {
                     return Some(url);

@@ -222,7 +222,7 @@ impl Watch {
         };
         let found = sources.iter().map(async |source| {
             let socket = OutsideDatagrams::connect(&self.bus, KIND, source).await;
-            Some(socket.ok()?.local_addr().ok()?.ip())
+            Some(socket.ok()?.source.ip())
         });
         join_all(found).await.into_iter().flatten().collect()
     }

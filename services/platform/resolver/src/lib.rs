@@ -216,7 +216,7 @@ impl Resolver {
         let until = Instant::now() + QUERY_TIMEOUT;
         let mut datagram = [0; DATAGRAM_BYTES_MAX];
         while queries.iter().any(|(_, answer)| answer.is_none()) {
-            let Ok(received) = timeout_at(until, socket.recv(&mut datagram)).await else {
+            let Ok(received) = timeout_at(until, socket.receive(&mut datagram)).await else {
                 break;
             };
             let count = received.map_err(io_error)?;

@@ -1,14 +1,18 @@
-//! A UDP socket that the bus has opened.
+//! Datagrams to and from one UDP peer. The bus holds the UDP socket, and forwards them.
 
 use runtime::{Bus, CallError};
-use rustix::net::{Shutdown, shutdown};
+use rustix::io::Errno;
 use std::io;
-use std::ops::Deref;
-use tokio::net::UdpSocket;
+use std::net::SocketAddr;
+use tokio::net::UnixDatagram;
 
-/// A socket that is shut down before it is closed, because the bus holds a duplicate.
+/// The service's end of the socket pair.
 #[derive(Debug)]
-pub struct OutsideDatagrams(UdpSocket);
+pub struct OutsideDatagrams {
+    socket: UnixDatagram,
+    /// The local address of the UDP socket.
+    pub source: SocketAddr,
+}
 
 impl OutsideDatagrams {
     /// Opens a socket that can exchange datagrams only with the named address. `kind` is the `kind`
@@ -17,23 +21,32 @@ impl OutsideDatagrams {
     /// # Errors
     /// The bus refuses, or the system has run out of sockets.
     pub async fn connect(bus: &Bus, kind: &str, name: &str) -> Result<Self, CallError> {
-        let socket = bus.dial(kind, name).await?;
-        let lost = |_: io::Error| CallError::Lost;
-        Ok(Self(UdpSocket::from_std(socket.into()).map_err(lost)?))
+        let (socket, source) = bus.dial_udp(kind, name).await?;
+        let socket = UnixDatagram::from_std(socket.into()).or(Err(CallError::Lost))?;
+        Ok(Self { socket, source })
     }
-}
 
-impl Deref for OutsideDatagrams {
-    type Target = UdpSocket;
-
-    fn deref(&self) -> &UdpSocket {
-        &self.0
+    /// Sends one datagram, which must not be empty.
+    ///
+    /// # Errors
+    /// The bus has closed the socket.
+    pub async fn send(&self, datagram: &[u8]) -> io::Result<()> {
+        self.socket.send(datagram).await.map(drop)
     }
-}
 
-impl Drop for OutsideDatagrams {
-    fn drop(&mut self) {
-        // An error means that the network is down.
-        let _ = shutdown(&self.0, Shutdown::Both);
+    /// Receives one datagram, truncated to the size of `buffer`, and returns its length.
+    ///
+    /// # Errors
+    /// The peer is unreachable, or the bus has closed the socket.
+    pub async fn receive(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self.socket.recv(buffer).await? {
+            0 => Err(Errno::CONNREFUSED.into()),
+            length => Ok(length),
+        }
+    }
+
+    /// Drops the datagrams that have already arrived.
+    pub fn discard_received(&self) {
+        while let Ok(1) = self.socket.try_recv(&mut [0]) {}
     }
 }

@@ -11,6 +11,7 @@ use protocol::trace::Side;
 use protocol::wire::{Conversation, DecodeError, Numbered};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::rc::Rc;
 use tokio::sync::{Mutex, oneshot};
@@ -265,9 +266,7 @@ impl Bus {
         };
         match self.request(&call).await? {
             (ConnectAnswer::Opened, connection) => Ok(connection),
-            (ConnectAnswer::OpenedAcross(_) | ConnectAnswer::OpenedWithKeys(_), _) => {
-                Err(CallError::Descriptors)
-            }
+            _ => Err(CallError::Descriptors),
         }
     }
 
@@ -298,7 +297,9 @@ impl Bus {
     async fn request_channel(&self, call: &ConnectCall) -> Result<AsyncChannel, CallError> {
         let (answer, descriptor) = self.request(call).await?;
         let channel = match answer {
-            ConnectAnswer::Opened => AsyncChannel::new(descriptor.into()),
+            ConnectAnswer::Opened | ConnectAnswer::OpenedFrom(_) => {
+                AsyncChannel::new(descriptor.into())
+            }
             ConnectAnswer::OpenedAcross(sealing) => {
                 self.sealing.set(Some(sealing));
                 AsyncChannel::on_stream(descriptor)
@@ -325,6 +326,20 @@ impl Bus {
         let (kind, name) = (kind.into(), name.into());
         self.request_descriptor(&ConnectCall::Dial { kind, name })
             .await
+    }
+
+    /// Like [`Bus::dial`] for a UDP peer, but also returns the source address of the datagrams.
+    /// For built-in services only.
+    pub async fn dial_udp(
+        &self,
+        kind: &str,
+        name: &str,
+    ) -> Result<(OwnedFd, SocketAddr), CallError> {
+        let (kind, name) = (kind.into(), name.into());
+        match self.request(&ConnectCall::Dial { kind, name }).await? {
+            (ConnectAnswer::OpenedFrom(source), socket) => Ok((socket, source)),
+            _ => Err(CallError::Bus(BusError::Unknown)),
+        }
     }
 
     async fn request_descriptor(&self, call: &ConnectCall) -> Result<OwnedFd, CallError> {

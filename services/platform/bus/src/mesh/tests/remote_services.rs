@@ -76,6 +76,7 @@ fn stream(caller: &Channel) -> UnixStream {
         (ConnectAnswer::OpenedAcross(_), end) => blocking(end),
         (ConnectAnswer::Opened, _) => panic!("it does not run here"),
         (ConnectAnswer::OpenedWithKeys(_), _) => panic!("its manifest has no `session_keys`"),
+        (ConnectAnswer::OpenedFrom(_), _) => panic!("it has dialled no UDP peer"),
     }
 }
 
