@@ -180,6 +180,22 @@ fn only_one_service_may_dial_each_kind_of_destination() {
 }
 
 #[test]
+fn only_holders_of_udp_sockets_send_to_any_address() {
+    let policy = built_in();
+    for name in ["bus", "membership", "http3", "clock", "network", "setup"] {
+        let reach = policy.can(name, "outside:any-udp");
+        assert!(
+            matches!(reach, Reach::Path(path) if path.len() == 1),
+            "{name}"
+        );
+    }
+    for name in ["resolver", "portmap", "reach", "names"] {
+        let reach = policy.can(name, "outside:any-udp");
+        assert!(matches!(reach, Reach::Never(_)), "{name}: {reach}");
+    }
+}
+
+#[test]
 fn importer_reaches_only_explicitly_allowed_addresses() {
     let hosts = |policy: &Policy| {
         let hosts = policy.get("importer").unwrap().hosts();

@@ -15,7 +15,8 @@ pub struct CapsOptions {
     /// service, or `stranger` (an unknown node). B is a service, a scope (`metadata:keys`),
     /// `elsewhere:SERVICE` (on another node), or a resource: `directory:NAME`, `folder:PATH`,
     /// `listener:NAME`, `file:NAME`, `record:NAME`, `datagram:NAME`, `outside:webhook`,
-    /// `interfaces`, `network` (any socket), `spawn` (any process).
+    /// `outside:any-udp` (UDP to any address), `interfaces`, `network` (any socket), `spawn` (any
+    /// process).
     #[arg(long, num_args = 2, value_names = ["A", "B"], action = clap::ArgAction::Set)]
     can: Vec<String>,
 }

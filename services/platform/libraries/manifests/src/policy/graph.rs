@@ -1,7 +1,8 @@
 //! The graph of what each process can reach, for `caps --can`.
 
 use super::{BUS, ELSEWHERE, Policy, STRANGER};
-use crate::{Isolation, Kind, Manifest, Outside, Serve};
+use crate::endpoint::UDP_LISTENER;
+use crate::{Grant, Isolation, Kind, Manifest, Outside, Serve};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
@@ -29,6 +30,7 @@ impl Policy {
     /// - `directory:<root>`, `listener:<name>`, `file:<name>`: granted descriptors.
     /// - `host-directory:<setting>`: the directory of a `host_root`, or the extra `disks`.
     /// - `outside:<kind>`: the addresses of that kind that the operator has configured.
+    /// - `outside:any-udp`: UDP datagrams to any address.
     /// - `network`: any socket (the bus). `spawn`: any process (the orchestrator).
     /// - [`STRANGER`]: a node outside of the cluster.
     ///
@@ -98,6 +100,10 @@ impl Policy {
                 Kind::Door | Kind::Bus => continue,
             };
             steps.push((target, format!("{from} is given {name}: {}", grant.why)));
+        }
+        if has_udp_socket(manifest) {
+            let how = format!("{from} has a UDP socket, which can send to any address");
+            steps.push(("outside:any-udp".into(), how));
         }
         if from == BUS {
             let how = "bus is the only service that may create sockets";
@@ -218,6 +224,20 @@ impl Policy {
         path.reverse();
         Reach::Path(path)
     }
+}
+
+/// Whether the process holds or may create a UDP socket of the host's network. No filter can limit
+/// its destinations, because sendmsg(2) takes the address from memory.
+fn has_udp_socket(manifest: &Manifest) -> bool {
+    let is_udp = |grant: &Grant| {
+        grant.kind == Kind::Datagram || grant.listen.as_deref() == Some(UDP_LISTENER)
+    };
+    let isolation = manifest.job.as_ref().map(|job| &job.isolation);
+    // Membership gets the gossip socket from the bus, without a grant.
+    [BUS, "membership"].contains(&manifest.name.as_str())
+        || manifest.grants.iter().any(is_udp)
+        || manifest.own_addresses().any(|address| address.is_udp)
+        || matches!(isolation, Some(Isolation::HostNetwork))
 }
 
 impl fmt::Display for Reach {
