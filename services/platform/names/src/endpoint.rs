@@ -2,10 +2,8 @@
 
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, USER_AGENT};
 use http::{Method, Request, StatusCode, Uri};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Bytes;
-use hyper::client::conn::http1::SendRequest;
-use outside::{OutsideStream, Tls};
+use http_body_util::Full;
+use outside::{HttpClient, OutsideStream, Tls};
 use runtime::Bus;
 use rustls_pki_types::ServerName;
 use std::borrow::Cow;
@@ -24,12 +22,12 @@ pub(crate) struct Endpoint {
 /// The requests that make up one DNS change. They share a connection if the provider keeps it open.
 pub(crate) struct Session<'a> {
     endpoint: &'a Endpoint,
-    idle: Option<SendRequest<Full<Bytes>>>,
+    http: HttpClient,
 }
 
 pub(crate) struct Response {
     pub(crate) status: StatusCode,
-    pub(crate) body: Bytes,
+    pub(crate) body: Vec<u8>,
 }
 
 impl Endpoint {
@@ -47,7 +45,7 @@ impl Endpoint {
     pub(crate) fn session(&self) -> Session<'_> {
         Session {
             endpoint: self,
-            idle: None,
+            http: HttpClient::default(),
         }
     }
 
@@ -96,28 +94,16 @@ impl Session<'_> {
         }
         let request = request.body(Full::from(json.to_owned()));
         let request = request.map_err(|error| error.to_string())?;
-        let mut sender = self.connection().await?;
-        let response = sender.send_request(request).await;
-        let (head, body) = response.map_err(|error| error.to_string())?.into_parts();
-        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| error.to_string())?.to_bytes();
-        self.idle = Some(sender);
-        let status = head.status;
-        Ok(Response { status, body })
-    }
-
-    async fn connection(&mut self) -> Result<SendRequest<Full<Bytes>>, String> {
-        if let Some(mut idle) = self.idle.take()
-            && idle.ready().await.is_ok()
-        {
-            return Ok(idle);
-        }
         let Endpoint {
             server, tls, bus, ..
         } = self.endpoint;
-        let stream = tls.connect(server, connect(bus).await?).await?;
-        let started = stream.start_http().await;
-        Ok(started.map_err(|error| error.to_string())?.0)
+        let stream = async { tls.connect(server, connect(bus).await?).await };
+        let response = self.http.fetch(request, stream, RESPONSE_BYTES_MAX).await;
+        let (head, body) = response.map_err(|error| error.to_string())?.into_parts();
+        Ok(Response {
+            status: head.status,
+            body: body.into(),
+        })
     }
 }
 

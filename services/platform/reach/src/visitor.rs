@@ -2,7 +2,7 @@
 
 use http::Request;
 use http::header::{HOST, USER_AGENT};
-use outside::{OutsideStream, Tls};
+use outside::{HttpClient, OutsideStream, Tls};
 use protocol::reach::Visit;
 use runtime::Bus;
 use std::net::{IpAddr, SocketAddr};
@@ -56,7 +56,7 @@ impl Prober {
     async fn request(&self, host: &str, stream: OutsideStream) -> Result<(), String> {
         let name = rustls_pki_types::ServerName::try_from(host.to_owned());
         let name = name.map_err(|error| error.to_string())?;
-        let stream = self.tls.connect(&name, stream).await?;
+        let stream = self.tls.connect(&name, stream);
         let host = match host.contains(':') {
             true => format!("[{host}]"),
             false => host.into(),
@@ -66,8 +66,9 @@ impl Prober {
             .header(USER_AGENT, "Trousseau")
             .body(Default::default());
         let request = request.map_err(|error| error.to_string())?;
-        match stream.http_request(request, 0).await? {
-            (status, _) if status.is_server_error() => Err(format!("HTTP status {status}")),
+        let response = HttpClient::default().send(request, stream).await;
+        match response.map_err(|error| error.to_string())?.status() {
+            status if status.is_server_error() => Err(format!("HTTP status {status}")),
             _ => Ok(()),
         }
     }

@@ -7,7 +7,7 @@ use crate::id_token::{Claims, IdToken, KeySet};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use http::{Request, Uri, header};
 use http_body_util::Full;
-use outside::{OutsideStream, Tls};
+use outside::{HttpClient, OutsideStream, Tls};
 use protocol::accounts::AccountsError;
 use protocol::metadata::OpenIdSubject;
 use runtime::Bus;
@@ -336,8 +336,10 @@ impl Provider {
         let exchange = async {
             let request = request.body(Full::from(form));
             let request = request.map_err(|error| error.to_string())?;
-            let stream = self.connect(&uri).await?;
-            let (status, body) = stream.http_request(request, RESPONSE_BYTES_MAX).await?;
+            let client = HttpClient::default();
+            let response = client.fetch(request, self.connect(&uri), RESPONSE_BYTES_MAX);
+            let response = response.await.map_err(|error| error.to_string())?;
+            let (status, body) = (response.status(), response.into_body());
             if status.is_success() {
                 return serde_json::from_slice(&body).map_err(|_| "unexpected response".into());
             }

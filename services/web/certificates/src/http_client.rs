@@ -7,10 +7,9 @@ use bytes::Bytes;
 use http::header::{HOST, RETRY_AFTER, USER_AGENT};
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderValue, Request, Response, StatusCode, Uri};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::SendRequest;
+use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
-use outside::{OutsideStream, Tls};
+use outside::{OutsideStream, Tls, read_body};
 use runtime::Bus;
 use rustls::pki_types::ServerName;
 use std::cell::Cell;
@@ -41,6 +40,7 @@ struct Server {
     bus: Bus,
     tls: Tls,
     host: Authority,
+    http: outside::HttpClient,
     not_before_ms: Rc<Cell<u64>>,
 }
 
@@ -66,12 +66,12 @@ impl Client {
             bus,
             tls,
             host,
+            http: outside::HttpClient::default(),
             not_before_ms,
         };
         tokio::task::spawn_local(async move {
-            let mut idle = None;
             while let Some((request, reply_sender)) = requests.recv().await {
-                let outcome = timeout(REQUEST_TIMEOUT, server.round_trip(request, &mut idle)).await;
+                let outcome = timeout(REQUEST_TIMEOUT, server.round_trip(request)).await;
                 let timed_out = format!("no response within {} s", REQUEST_TIMEOUT.as_secs());
                 let _ = reply_sender.send(outcome.unwrap_or(Err(timed_out)));
             }
@@ -98,11 +98,7 @@ impl HttpClient for Client {
 }
 
 impl Server {
-    async fn round_trip(
-        &self,
-        mut request: Request<Body>,
-        idle: &mut Option<SendRequest<Body>>,
-    ) -> HttpResult {
+    async fn round_trip(&self, mut request: Request<Body>) -> HttpResult {
         let parts = request.uri().clone().into_parts();
         if parts.authority.as_ref() != Some(&self.host) {
             return Err(format!("the CA sent a URL outside {}", self.host));
@@ -115,39 +111,28 @@ impl Server {
         // RFC 8555, 6.1
         let agent = HeaderValue::from_static(concat!("Trousseau/", env!("CARGO_PKG_VERSION")));
         headers.entry(USER_AGENT).or_insert(agent);
-        // A connection that the server has closed is noticed here, so the request is not lost.
-        let reusable = match idle.take() {
-            Some(mut sender) => sender.ready().await.is_ok().then_some(sender),
-            None => None,
-        };
-        let mut sender = match reusable {
-            Some(sender) => sender,
-            None => self.connect().await?,
-        };
-        let response = sender.send_request(request).await;
+        let (head, body) = request.into_parts();
+        let Ok(body) = body.collect().await;
+        let request = Request::from_parts(head, Full::new(body.to_bytes()));
+        let response = self.http.send(request, self.connect()).await;
         let response = response.map_err(|error| error.to_string())?;
-        let (head, body) = response.into_parts();
         if matches!(
-            head.status,
+            response.status(),
             StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE
-        ) && let Some(wait_s) = head.headers.get(RETRY_AFTER).and_then(seconds_until)
+        ) && let Some(wait_s) = response.headers().get(RETRY_AFTER).and_then(seconds_until)
         {
             self.not_before_ms
                 .set(runtime::unix_ms() + wait_s.min(WAIT_S_MAX) * 1_000);
         }
-        let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| error.to_string())?.to_bytes();
-        *idle = Some(sender);
-        Ok(Response::from_parts(head, Full::new(body)))
+        let response = read_body(response, BODY_BYTES_MAX).await;
+        Ok(response.map_err(|error| error.to_string())?.map(Full::new))
     }
 
-    async fn connect(&self) -> Result<SendRequest<Body>, String> {
+    async fn connect(&self) -> Result<OutsideStream, String> {
         let name = self.host.host().trim_matches(['[', ']']).to_owned();
         let name = ServerName::try_from(name).map_err(|error| error.to_string())?;
         let stream = OutsideStream::connect(&self.bus, KIND, NAME).await?;
-        let stream = self.tls.connect(&name, stream).await?;
-        let connection = stream.start_http().await;
-        Ok(connection.map_err(|error| error.to_string())?.0)
+        self.tls.connect(&name, stream).await
     }
 }
 

@@ -1,22 +1,15 @@
 //! A connection that the bus has opened: TCP, or TLS over it.
 
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::{Body, Bytes};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper::{Request, StatusCode};
-use hyper_util::rt::TokioIo;
 use protocol::bus::BusError;
 use protocol::text::os_error;
 use runtime::{Bus, CallError};
 use rustix::net::Shutdown;
-use std::error::Error;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::task::JoinHandle;
 use tokio_rustls::client::TlsStream;
 
 /// A connection that is shut down before it is closed: the bus holds a duplicate of the descriptor,
@@ -73,40 +66,6 @@ impl OutsideStream {
         let mut answer = vec![0; self.read_u16().await?.into()];
         self.read_exact(&mut answer).await?;
         Ok(answer)
-    }
-
-    /// Sends one HTTP request, and returns the status and the body of its response.
-    ///
-    /// # Errors
-    /// An error message, including when the body exceeds `bytes_max`.
-    pub async fn http_request(
-        self,
-        request: Request<Full<Bytes>>,
-        bytes_max: usize,
-    ) -> Result<(StatusCode, Bytes), String> {
-        let failed = |error: hyper::Error| error.to_string();
-        let (mut sender, _) = self.start_http().await.map_err(failed)?;
-        let response = sender.send_request(request).await.map_err(failed)?;
-        let (head, body) = response.into_parts();
-        let body = Limited::new(body, bytes_max).collect().await;
-        let body = body.map_err(|error| error.to_string())?;
-        Ok((head.status, body.to_bytes()))
-    }
-
-    /// Starts an HTTP/1.1 client. A task drives the connection until either side closes it.
-    ///
-    /// # Errors
-    /// The connection has ended.
-    pub async fn start_http<B>(self) -> hyper::Result<(SendRequest<B>, JoinHandle<()>)>
-    where
-        B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + 'static,
-    {
-        let (sender, connection) = http1::handshake(TokioIo::new(self)).await?;
-        let task = tokio::task::spawn_local(async move {
-            // The request sees the same error.
-            let _ = connection.await;
-        });
-        Ok((sender, task))
     }
 
     fn socket(&self) -> &TcpStream {

@@ -8,9 +8,11 @@
 
 mod connection;
 mod datagrams;
+mod http_client;
 mod tls;
 pub mod xml;
 
 pub use connection::{OutsideStream, dial_error};
 pub use datagrams::OutsideDatagrams;
+pub use http_client::{HttpClient, HttpError, read_body};
 pub use tls::Tls;

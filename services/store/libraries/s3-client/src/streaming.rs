@@ -7,8 +7,7 @@ use crate::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
-use hyper::client::conn::http1::SendRequest;
-use outside::{OutsideStream, Tls};
+use outside::{HttpClient, OutsideStream, Tls};
 use protocol::text::os_error;
 use runtime::Bus;
 use rustls::pki_types::ServerName;
@@ -17,7 +16,7 @@ use s3_wire::query::{encode, encode_into};
 use s3_wire::sigv4::PayloadHash;
 use s3_wire::sigv4::client::{Credentials, sign_request};
 use sha2::{Digest, Sha256};
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -95,8 +94,7 @@ pub struct Store {
     account: Account,
     options: Options,
     tls: Option<(Tls, ServerName<'static>)>,
-    /// Idle and busy connections.
-    pool: RefCell<Vec<SendRequest<Full<Bytes>>>>,
+    http: HttpClient,
     /// The start of the current run of failures. It is shared, so that a thousand requests do not
     /// each wait for the whole retry timeout.
     failing_since: Cell<Option<Instant>>,
@@ -116,7 +114,7 @@ impl Store {
             tls: account.is_secure().then(secure).transpose()?,
             account,
             options,
-            pool: RefCell::default(),
+            http: HttpClient::default(),
             failing_since: Cell::new(None),
         })
     }
@@ -204,12 +202,9 @@ impl Store {
             query => format!("{}?{query}", request.path),
         };
         *signed.uri_mut() = target.parse().map_err(failure)?;
-        let mut connection = self.with_stall_timeout(self.connection()).await??;
-        let response = self
-            .with_stall_timeout(connection.send_request(signed))
-            .await?;
-        self.pool.borrow_mut().push(connection);
-        response.map_err(failure)
+        let stream = async { self.connect().await.map_err(String::from) };
+        let response = self.with_stall_timeout(self.http.send(signed, stream));
+        response.await?.map_err(failure)
     }
 
     fn signed_headers(&self, request: &Request) -> Result<HeaderMap> {
@@ -247,12 +242,7 @@ impl Store {
         Ok(headers)
     }
 
-    async fn connection(&self) -> Result<SendRequest<Full<Bytes>>> {
-        // A connection whose response has just ended becomes ready when its task runs.
-        tokio::task::yield_now().await;
-        if let Some(idle) = self.take_idle() {
-            return Ok(idle);
-        }
+    async fn connect(&self) -> Result<OutsideStream> {
         let address = self.account.address();
         let mut stream = match &self.options.bus {
             Some(bus) => (OutsideStream::connect(bus, "host", &address).await).map_err(Failure)?,
@@ -266,14 +256,7 @@ impl Store {
         if let Some((tls, name)) = &self.tls {
             stream = tls.connect(name, stream).await.map_err(Failure)?;
         }
-        Ok(stream.start_http().await.map_err(failure)?.0)
-    }
-
-    fn take_idle(&self) -> Option<SendRequest<Full<Bytes>>> {
-        let mut pool = self.pool.borrow_mut();
-        pool.retain(|connection| !connection.is_closed());
-        let idle = pool.iter().rposition(SendRequest::is_ready)?;
-        Some(pool.remove(idle))
+        Ok(stream)
     }
 
     async fn with_stall_timeout<T>(&self, step: impl Future<Output = T>) -> Result<T> {
