@@ -6,13 +6,15 @@ mod rules;
 mod statements;
 
 use crate::{EXPORT_BYTES_MAX, Key, Plan, expiry_statement};
+use flate2::bufread::DeflateDecoder;
+use rawzip::{CompressionMethod, ZipArchive};
 use rules::Rule;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Cursor, Read};
-use zip::ZipArchive;
+use std::error::Error;
+use std::io::Read;
 
 /// The claims of a service account that belongs to a user of LDAP or OpenID.
 const EXTERNAL_CLAIMS: [&str; 4] = ["ldapUser", "sub", "iss", "roleArn"];
@@ -91,8 +93,6 @@ pub(crate) fn plan(archive: &[u8], root: Option<&str>, now_s: u64) -> Result<Pla
 
 impl Export {
     fn parse(archive: &[u8]) -> Result<Self, String> {
-        let archive = ZipArchive::new(Cursor::new(archive));
-        let archive = &mut archive.map_err(|error| error.to_string())?;
         Ok(Self {
             policies: read(archive, "policies")?,
             users: read(archive, "users")?,
@@ -208,18 +208,29 @@ fn is_enabled(status: &str) -> bool {
 }
 
 /// Parses one file of the archive. The zip checksum detects corruption.
-fn read<T: DeserializeOwned>(
-    archive: &mut ZipArchive<Cursor<&[u8]>>,
-    name: &str,
-) -> Result<T, String> {
+fn read<T: DeserializeOwned>(archive: &[u8], name: &str) -> Result<T, String> {
     let path = format!("iam-assets/{name}.json");
-    let mut parse = || -> Result<T, Box<dyn std::error::Error>> {
-        let mut text = Vec::new();
-        archive
-            .by_name(&path)?
-            .take(EXPORT_BYTES_MAX)
-            .read_to_end(&mut text)?;
-        Ok(serde_json::from_slice(&text)?)
-    };
-    parse().map_err(|error| format!("{path}: {error}"))
+    let parsed = unzip(archive, &path).and_then(|text| Ok(serde_json::from_slice(&text)?));
+    parsed.map_err(|error| format!("{path}: {error}"))
+}
+
+/// The first [`EXPORT_BYTES_MAX`] of one file in the archive.
+fn unzip(archive: &[u8], path: &str) -> Result<Vec<u8>, Box<dyn Error>> {
+    let archive = ZipArchive::from_slice(archive)?;
+    let mut entries = archive.entries();
+    while let Some(entry) = entries.next_entry()? {
+        if entry.file_path().as_ref() != path.as_bytes() {
+            continue;
+        }
+        let stored = archive.get_entry(entry.wayfinder())?;
+        let reader: Box<dyn Read> = match entry.compression_method() {
+            CompressionMethod::STORE => Box::new(stored.data()),
+            CompressionMethod::DEFLATE => Box::new(DeflateDecoder::new(stored.data())),
+            _ => return Err("only the zip methods store and deflate are supported".into()),
+        };
+        let (reader, mut bytes) = (stored.verifying_reader(reader), Vec::new());
+        reader.take(EXPORT_BYTES_MAX).read_to_end(&mut bytes)?;
+        return Ok(bytes);
+    }
+    Err("not found in the archive".into())
 }

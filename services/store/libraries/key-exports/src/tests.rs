@@ -62,7 +62,7 @@ fn minio_export(statements: &[Value], account: Value) -> Vec<u8> {
     app.as_object_mut()
         .unwrap()
         .extend(account.as_object().cloned().unwrap());
-    let mut archive = zip::ZipWriter::new(std::io::Cursor::new(Vec::new()));
+    let mut archive = rawzip::ZipArchiveWriter::new(Vec::new());
     for (name, content) in [
         ("policies", json!({"own": {"Statement": statements}})),
         (
@@ -74,13 +74,19 @@ fn minio_export(statements: &[Value], account: Value) -> Vec<u8> {
         ("user_mappings", json!({"ann": {"policy": "own"}})),
         ("group_mappings", json!({})),
     ] {
-        let options = zip::write::SimpleFileOptions::default();
-        archive
-            .start_file(format!("iam-assets/{name}.json"), options)
-            .unwrap();
-        archive.write_all(content.to_string().as_bytes()).unwrap();
+        let path = format!("iam-assets/{name}.json");
+        let file = archive
+            .new_file(path.as_str())
+            .compression_method(rawzip::CompressionMethod::DEFLATE);
+        let (mut entry, config) = file.start().unwrap();
+        let encoder = flate2::write::DeflateEncoder::new(&mut entry, Default::default());
+        let mut writer = config.wrap(encoder);
+        writer.write_all(content.to_string().as_bytes()).unwrap();
+        let (encoder, descriptor) = writer.finish().unwrap();
+        encoder.finish().unwrap();
+        entry.finish(descriptor).unwrap();
     }
-    archive.finish().unwrap().into_inner()
+    archive.finish().unwrap()
 }
 
 fn minio(statements: &[Value], account: Value) -> Plan {
