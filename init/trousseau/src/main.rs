@@ -12,6 +12,7 @@ mod keeper;
 mod listeners;
 mod namespaces;
 mod nodes;
+mod progress;
 mod ready;
 mod roles;
 mod sys;

@@ -3,6 +3,7 @@
 use super::SharedOptions;
 use crate::control::connect_for_backup;
 use crate::output::{Error, print};
+use crate::progress::ProgressLine;
 use crate::running_node::{field, query};
 use crate::{local_s3, old_stores};
 use bucket_import::{Arguments, Host, KeyList, Mode, Report};
@@ -14,14 +15,14 @@ use serde_json::Value;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 /// Locked while the command runs.
 const LOCK_FILE: &str = "import.lock";
-/// The interval between progress lines when the output is not a terminal, in seconds.
-const LOG_INTERVAL_S: u64 = 10;
+/// The interval between progress lines when the output is not a terminal.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of buckets or keys that a note lists in text output. --json lists all.
 const NAMES_MAX: usize = 5;
 
@@ -99,11 +100,10 @@ impl Options {
             data,
             status: query(data, &["status"])?,
             seconds: Cell::new(0),
+            progress: ProgressLine::new(LOG_INTERVAL),
         };
         let report = bucket_import::run(socket, &arguments, &host);
-        if std::io::stderr().is_terminal() {
-            eprint!("\r\x1b[K");
-        }
+        drop(host);
         let report = report.map_err(String::from)?;
         if arguments.mode == Mode::Check && report.skipped == report.buckets {
             return Err(Error::Failed(
@@ -124,6 +124,7 @@ struct LocalNode<'a> {
     /// The output of `status`.
     status: Value,
     seconds: Cell<u64>,
+    progress: ProgressLine,
 }
 
 impl Host for LocalNode<'_> {
@@ -173,11 +174,7 @@ impl Host for LocalNode<'_> {
             format_bytes(report.read_bytes),
             format_bytes(report.read_bytes / self.seconds.get()),
         );
-        if std::io::stderr().is_terminal() {
-            eprint!("\r\x1b[K{line}");
-        } else if self.seconds.get().is_multiple_of(LOG_INTERVAL_S) {
-            eprintln!("{line}");
-        }
+        self.progress.show(&line);
     }
 }
 

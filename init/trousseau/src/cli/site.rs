@@ -5,6 +5,7 @@ mod connection;
 
 use super::key_import::read_secret;
 use crate::output::{Output, notice};
+use crate::progress::ProgressLine;
 use clap::{Args, Subcommand, ValueHint};
 use command_syntax::{duration_ms, local};
 use connection::{Connection, Target};
@@ -13,10 +14,8 @@ use protocol::text::{count, os_error};
 use rustix::rand::{GetRandomFlags, getrandom};
 use serde_json::json;
 use site_deploy::{Progress, Request, Retention, Source};
-use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use stored_sites::{DEPLOYS_MAX, Deploy, Password};
 
 #[derive(Subcommand)]
@@ -135,15 +134,16 @@ fn deploy(data: &Path, options: &DeployOptions) -> Result<Output, String> {
     }
     site.enable_web()?;
     let addresses = site.addresses(description.addresses)?;
-    let last_printed = Mutex::new(Instant::now());
+    let line = ProgressLine::new(Duration::from_secs(3));
     let request = Request {
         source: &source,
         random: u64::from_ne_bytes(random()?),
         preview_ms: options.preview,
         is_forced: options.force,
-        on_progress: &|progress| show_progress(progress, &last_printed),
+        on_progress: &|progress| line.show(&describe_progress(progress)),
     };
     let mut outcome = site_deploy::deploy(site.store(), &request)?;
+    drop(line);
     if !description.is_public {
         let note = format!(
             "Visitors may get 403, because the bucket is not public; see `trousseau bucket public {name} on`."
@@ -179,28 +179,10 @@ fn deploy(data: &Path, options: &DeployOptions) -> Result<Output, String> {
     ))
 }
 
-/// Updates one line on a terminal. Elsewhere it prints a line every few seconds.
-fn show_progress(progress: Progress, last_printed: &Mutex<Instant>) {
-    let is_terminal = std::io::stderr().is_terminal();
-    let interval = Duration::from_millis(if is_terminal { 100 } else { 3_000 });
-    let Progress {
-        files,
-        total,
-        uploaded_bytes,
-        ..
-    } = progress;
-    if is_terminal && files == total {
-        eprint!("\r\x1b[K");
-    } else if let Ok(mut last_printed) = last_printed.lock()
-        && last_printed.elapsed() >= interval
-    {
-        *last_printed = Instant::now();
-        let end = if is_terminal { "\x1b[K\r" } else { "\n" };
-        eprint!(
-            "{files} of {total} files, {} uploaded{end}",
-            format_bytes(uploaded_bytes)
-        );
-    }
+fn describe_progress(progress: Progress) -> String {
+    let Progress { files, total, .. } = progress;
+    let uploaded = format_bytes(progress.uploaded_bytes);
+    format!("{files} of {total} files, {uploaded} uploaded")
 }
 
 fn list(site: &Connection<'_>) -> Result<Output, String> {
