@@ -56,14 +56,9 @@ impl HostFile {
 
     fn replace(&self, text: &str) -> io::Result<()> {
         let (mut file, new, target) = self.create_new()?;
-        let written = file
-            .write_all(text.as_bytes())
-            .and_then(|()| file.sync_all());
-        if let Err(error) = written.and_then(|()| fs::rename(&new, &target)) {
-            let _ = fs::remove_file(new);
-            return Err(error);
-        }
-        File::open(target.with_file_name("."))?.sync_all()
+        file.write_all(text.as_bytes())
+            .and_then(|()| file_trees::atomic::commit(&file, &new, &target))
+            .inspect_err(|_| _ = fs::remove_file(&new))
     }
 
     fn write_error(&self, error: &io::Error) -> String {

@@ -80,8 +80,7 @@ pub fn write_disk(
     write_sparse(&file, MIB, &partition).map_err(to_error())?;
     table::create(&file, SECTOR_BYTES, &PARTITIONS, identity.as_bytes())
         .map_err(|error| Error::Disk("partition table", error.to_string()))?;
-    file.sync_all().map_err(to_error())?;
-    std::fs::rename(temporary, path).map_err(Error::file(path))
+    file_trees::atomic::commit(&file, temporary, path).map_err(Error::file(path))
 }
 
 /// The bytes of the EFI partition. Most of them are zeros in memory that is never touched.

@@ -301,11 +301,7 @@ impl Change<'_> {
 pub fn replace<T>(path: &Path, write: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
     let new = path.with_extension("new");
     let written = write(&new)?;
-    File::open(&new)?.sync_all()?;
-    fs::rename(new, path)?;
-    File::open(path.with_file_name("."))?
-        .sync_all()
-        .map(|()| written)
+    file_trees::atomic::commit(&File::open(&new)?, &new, path).map(|()| written)
 }
 
 fn read(path: &Path) -> Result<Server, String> {

@@ -1,10 +1,11 @@
 //! Small files in the data directory, for node-local state.
 
-use rustix::fs::{CWD, Mode, OFlags, openat, renameat};
+use rustix::fs::{CWD, Mode, OFlags, openat};
 use rustix::io::Errno;
 use serde::{Serialize, de::DeserializeOwned};
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use tokio::sync::Mutex;
 
@@ -60,12 +61,5 @@ pub(crate) fn read(path: &Path, bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
 pub(crate) fn replace(data_dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let directory = openat(CWD, data_dir, flags, Mode::empty())?;
-    let unfinished = format!("{name}.new");
-    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::CLOEXEC;
-    let mode = Mode::RUSR | Mode::WUSR;
-    let mut file = File::from(openat(&directory, &unfinished, flags, mode)?);
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    renameat(&directory, &unfinished, &directory, name)?;
-    Ok(rustix::fs::fsync(&directory)?)
+    Ok(file_trees::atomic::replace(directory.as_fd(), name, bytes)?)
 }

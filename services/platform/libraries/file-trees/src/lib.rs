@@ -2,8 +2,10 @@
 //!
 //! Preserves links, holes, permissions and file times, and optionally [`Owners`]. Drops set-user-ID
 //! bits, devices and sockets. Never follows symlinks (unless a directory is modified concurrently)
-//! and never calls fsync.
+//! and never calls fsync. [`atomic`] replaces a single file durably.
 #![forbid(unsafe_code)]
+
+pub mod atomic;
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

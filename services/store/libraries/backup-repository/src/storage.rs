@@ -81,9 +81,7 @@ impl Storage {
                 .mode(0o600)
                 .open(&unfinished)?;
             file.write_all(bytes)?;
-            file.sync_all()?;
-            fs::rename(&unfinished, &path)?;
-            File::open(parent)?.sync_all()
+            file_trees::atomic::commit(&file, &unfinished, &path)
         };
         write().map_err(with_context(path.display()))
     }
