@@ -11,7 +11,6 @@ use command_syntax::{duration_ms, local};
 use connection::{Connection, Target};
 use console::report::{Report, format_bytes, format_date, printable};
 use protocol::text::{count, os_error};
-use rustix::rand::{GetRandomFlags, getrandom};
 use serde_json::json;
 use site_deploy::{Progress, Request, Retention, Source};
 use std::path::{Path, PathBuf};
@@ -137,7 +136,7 @@ fn deploy(data: &Path, options: &DeployOptions) -> Result<Output, String> {
     let line = ProgressLine::new(Duration::from_secs(3));
     let request = Request {
         source: &source,
-        random: u64::from_ne_bytes(random()?),
+        random: runtime::random_u64(),
         preview_ms: options.preview,
         is_forced: options.force,
         on_progress: &|progress| line.show(&describe_progress(progress)),
@@ -268,7 +267,7 @@ fn set_password(data: &Path, target: &Target, may_create: bool) -> Result<Output
             published => published?,
         }
     }
-    site.set_password(Some(&Password::new(password.as_bytes(), random()?)))?;
+    site.set_password(Some(&Password::new(password.as_bytes(), runtime::random())))?;
     let mut text = format!(
         "Site {} now asks for this password, with any user name.\n",
         site.name
@@ -288,11 +287,4 @@ fn set_password(data: &Path, target: &Target, may_create: bool) -> Result<Output
         Err(_) => text += "It does not cover functions; see `trousseau function list`.\n",
     }
     Ok((printable(&text), fields))
-}
-
-fn random<const N: usize>() -> Result<[u8; N], String> {
-    let mut bytes = [0; N];
-    getrandom(&mut bytes, GetRandomFlags::empty())
-        .map_err(|errno| format!("getrandom: {errno}"))?;
-    Ok(bytes)
 }

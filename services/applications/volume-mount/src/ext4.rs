@@ -123,8 +123,7 @@ impl Superblock {
 /// Creates an empty file system whose root directory belongs to the user and group `owner`. It has
 /// no `lost+found`, because some programs require an empty data directory.
 pub(crate) fn format(file: &File, bytes: u64, owner: u32) -> io::Result<()> {
-    let mut random = [0; 32];
-    rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty())?;
+    let random: [u8; 32] = runtime::random();
     let (uuid, hash_seed) = random.split_at(16);
     let now = (runtime::unix_ms() / 1_000) as u32;
     let bitmap = Group(0).bitmap_block();

@@ -18,7 +18,6 @@ use protocol::start::{HEARTBEAT_MS, SupervisorMessage};
 use runtime::{Given, Supervisor};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recvfrom, sendto};
-use rustix::rand::{GetRandomFlags, getrandom};
 use serde::{Deserialize, Serialize};
 use servers::{Refusal, Server};
 use sntp::{Correction, MESSAGE_BYTES, Response, Sample};
@@ -40,9 +39,6 @@ pub enum Error {
     /// The service did not get the grants in its manifest, or its supervisor has died.
     #[error(transparent)]
     Runtime(#[from] runtime::Error),
-    /// getrandom(2) failed.
-    #[error("getrandom: {0}")]
-    Random(Errno),
     /// poll(2) failed.
     #[error("poll: {0}")]
     Poll(Errno),
@@ -150,9 +146,7 @@ impl Clock {
             if server.next_query_at(now).is_none_or(|free| free > now) {
                 continue;
             }
-            let mut cookie = [0; 8];
-            getrandom(&mut cookie, GetRandomFlags::empty()).map_err(Error::Random)?;
-            let cookie = u64::from_ne_bytes(cookie);
+            let cookie = runtime::random_u64();
             let request = sntp::request(cookie);
             let sent = now_ns();
             // Without a network or without support for this IP version, the request cannot be sent.

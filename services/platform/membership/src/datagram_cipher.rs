@@ -14,7 +14,6 @@ use chacha20poly1305::aead::{Aead, KeyInit, Payload};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
 use curve25519_dalek::montgomery::MontgomeryPoint;
 use protocol::cluster::{ClusterId, GossipKey, NodeKey, Roster};
-use rustix::io::Errno;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The maximum datagram size, excluding IP and UDP headers. It fits every internet path that
@@ -89,25 +88,20 @@ impl DatagramCipher {
     }
 
     /// Encrypts a message for `to`. `None` if that node is not a peer, or the message is too long.
-    pub(crate) fn seal(&self, to: &NodeKey, message: &[u8]) -> Result<Option<Vec<u8>>, Errno> {
+    pub(crate) fn seal(&self, to: &NodeKey, message: &[u8]) -> Option<Vec<u8>> {
         let peer = self.peers.get(&sender_of(to));
-        let Some(peer) = peer.filter(|peer| peer.key == *to) else {
-            return Ok(None);
-        };
+        let peer = peer.filter(|peer| peer.key == *to)?;
         if message.len() > MESSAGE_BYTES_MAX {
-            return Ok(None);
+            return None;
         }
-        let mut nonce = [0; NONCE_BYTES];
-        rustix::rand::getrandom(&mut nonce, rustix::rand::GetRandomFlags::empty())?;
+        let nonce: [u8; NONCE_BYTES] = runtime::random();
         let sender = sender_of(&self.own);
         let payload = Payload {
             msg: message,
             aad: &sender,
         };
         let sealed = peer.cipher.encrypt(&XNonce::from(nonce), payload);
-        Ok(sealed
-            .ok()
-            .map(|sealed| [&sender[..], &nonce, &sealed].concat()))
+        Some([&sender[..], &nonce, &sealed.ok()?].concat())
     }
 
     /// Decrypts a datagram and returns the sender and the message. `None` unless a peer has
@@ -173,7 +167,7 @@ mod tests {
     }
 
     fn sealed(from: u8, to: u8, message: &[u8]) -> Vec<u8> {
-        node(from).seal(&entry(to).key, message).unwrap().unwrap()
+        node(from).seal(&entry(to).key, message).unwrap()
     }
 
     #[test]
@@ -187,7 +181,7 @@ mod tests {
             assert_eq!(node(1).open(&datagram), None, "sent back to its sender");
         }
         let long = node(1).seal(&entry(2).key, &[0; MESSAGE_BYTES_MAX + 1]);
-        assert_eq!(long.unwrap(), None);
+        assert_eq!(long, None);
         assert_ne!(sealed(1, 2, b"x"), sealed(1, 2, b"x"), "the nonce is fresh");
     }
 
@@ -198,9 +192,9 @@ mod tests {
             outsider.update_roster(&roster([entry(9), entry(2)]));
             outsider
         };
-        let datagram = outsider.seal(&entry(2).key, b"let me in").unwrap().unwrap();
+        let datagram = outsider.seal(&entry(2).key, b"let me in").unwrap();
         assert_eq!(node(2).open(&datagram), None);
-        assert_eq!(node(2).seal(&entry(9).key, b"no").unwrap(), None);
+        assert_eq!(node(2).seal(&entry(9).key, b"no"), None);
         // Spoofs a member's sender prefix.
         let mut forged = datagram;
         forged[..SENDER_BYTES].copy_from_slice(&entry(1).key.0[..SENDER_BYTES]);
@@ -216,10 +210,10 @@ mod tests {
             let (mut one, mut two) = (node(1), node(2));
             two.update_roster(&now);
             assert_eq!(two.open(&sealed(1, 2, b"still here")), None);
-            assert_eq!(two.seal(&entry(1).key, b"x").unwrap(), None);
+            assert_eq!(two.seal(&entry(1).key, b"x"), None);
             one.update_roster(&now);
             assert_eq!(one.open(&sealed(2, 1, b"x")), None);
-            assert_eq!(one.seal(&entry(2).key, b"x").unwrap(), None);
+            assert_eq!(one.seal(&entry(2).key, b"x"), None);
         }
     }
 
@@ -238,7 +232,7 @@ mod tests {
         weak.gossip_key = GossipKey([0; 32]);
         let mut one = node(1);
         one.update_roster(&roster([entry(1), weak]));
-        assert_eq!(one.seal(&entry(2).key, b"x").unwrap(), None);
+        assert_eq!(one.seal(&entry(2).key, b"x"), None);
     }
 
     /// The test vector of RFC 7748, 6.1.

@@ -14,7 +14,6 @@ use foca::{AccumulatingRuntime, Config, Foca, Member, State, Timer};
 use protocol::cluster::{NodeKey, Roster, address_of};
 use protocol::release;
 use rand::{SeedableRng, rngs::StdRng};
-use rustix::io::Errno;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
@@ -49,13 +48,6 @@ pub(crate) struct Gossip {
     /// The members that were suspect at the last check, each with its incarnation and the time it
     /// was first seen as suspect.
     suspects: Vec<(NodeId, u16, Instant)>,
-}
-
-/// A random seed for this process.
-pub(crate) fn random_seed() -> Result<u64, Errno> {
-    let mut bytes = [0; 8];
-    rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())?;
-    Ok(u64::from_le_bytes(bytes))
 }
 
 fn config() -> Config {

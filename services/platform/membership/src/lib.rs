@@ -30,7 +30,7 @@ pub use state_file::{own_addresses, stored_roster};
 pub use unlocking::{enrol, helpers_of};
 
 use datagram_cipher::{DATAGRAM_BYTES_MAX, DatagramCipher, Duplicates};
-use gossip::{Gossip, random_seed};
+use gossip::Gossip;
 use identity::NodeId;
 use joining::Joining;
 use known_paths::KnownPaths;
@@ -69,9 +69,6 @@ pub enum Error {
     /// The service did not get the grants in its manifest, or its supervisor has died.
     #[error(transparent)]
     Runtime(#[from] runtime::Error),
-    /// getrandom(2) failed.
-    #[error("getrandom: {0}")]
-    Random(Errno),
     /// The secret is not 32 bytes.
     #[error("the gossip key is not 32 bytes")]
     Key,
@@ -145,12 +142,10 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
         ..saved.content().clone()
     };
     saved.save(content).map_err(Error::Roster)?;
-    let seed = random_seed().map_err(Error::Random)?;
+    let seed = runtime::random_u64();
     let now = Instant::now();
     let id = NodeId::new(key, starts, &settings.version, &settings.services.join(" "));
-    let mut random = [0; 32];
-    rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty())
-        .map_err(Error::Random)?;
+    let random: [u8; 32] = runtime::random();
     let challenges = settings.challenges.unwrap_or_default();
     let mut node = Node {
         server: Some(server),
@@ -596,7 +591,7 @@ impl Node {
         while let Some(outgoing) = self.take_message() {
             let (to, transport) = (outgoing.to, outgoing.transport);
             let sealed = self.datagram_cipher.seal(&to, &outgoing.message);
-            let Some(datagram) = sealed.map_err(Error::Random)? else {
+            let Some(datagram) = sealed else {
                 continue;
             };
             let address = outgoing.address.filter(|_| transport != Transport::Bus);

@@ -26,7 +26,6 @@ use protocol::start::{HEARTBEAT_MS, SupervisorMessage};
 use routes::{KernelEvent, NetworkLink, Routes};
 use runtime::{Given, Supervisor};
 use rustix::io::Errno;
-use rustix::rand::{GetRandomFlags, getrandom};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -49,9 +48,6 @@ pub enum Error {
     /// The service did not get the grants in its manifest, or its supervisor has died.
     #[error(transparent)]
     Runtime(#[from] runtime::Error),
-    /// getrandom(2) failed.
-    #[error("getrandom: {0}")]
-    Random(Errno),
     /// The route socket failed.
     #[error("route socket: {0}")]
     Routes(Errno),
@@ -80,8 +76,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let routes = Routes::new(given.descriptor("routes")?);
     let dhcp = Datagrams(given.descriptor("dhcp")?);
     let supervisor = given.finish()?;
-    let mut seed = [0; 8];
-    getrandom(&mut seed, GetRandomFlags::empty()).map_err(Error::Random)?;
+    let seed: [u8; 8] = runtime::random();
     let network = Network {
         routes,
         dhcp,

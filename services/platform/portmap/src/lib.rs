@@ -141,7 +141,6 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), runtime::Error> {
     let door = given.channel("door")?;
     let bus = given.channel("bus")?;
     let secret = Secret::load(given.descriptor("nonce").ok().map(Into::into));
-    let secret = secret.map_err(|why| runtime::Error::Setting("nonce".into(), why.to_string()))?;
     let supervisor = given.finish()?;
     runtime::run(bus, async |bus| {
         let ports = settings.ports.iter();

@@ -12,20 +12,20 @@ pub(crate) struct Secret([u8; 32]);
 impl Secret {
     /// Reads the secret from its file, or generates and stores one. On a full disk the file can be
     /// missing or unwritable; the secret then lasts only as long as this process.
-    pub(crate) fn load(file: Option<File>) -> Result<Self, getrandom::Error> {
+    pub(crate) fn load(file: Option<File>) -> Self {
         let mut bytes = [0; 32];
         let file = file.as_ref().ok_or(io::ErrorKind::NotFound);
         let is_read = file.is_ok_and(|file| file.read_exact_at(&mut bytes, 0).is_ok());
         // After a power failure, a new file can have the right length but contain only zeros.
         if is_read && bytes != [0; 32] {
-            return Ok(Self(bytes));
+            return Self(bytes);
         }
-        getrandom::fill(&mut bytes)?;
+        bytes = runtime::random();
         let file = file.map_err(io::Error::from);
         if let Err(error) = file.and_then(|file| file.write_all_at(&bytes, 0)) {
             runtime::warn!("cannot store the PCP nonce: {error}");
         }
-        Ok(Self(bytes))
+        Self(bytes)
     }
 
     /// The nonce for the mappings of one local address. Each server must get a different nonce (RFC
@@ -46,13 +46,13 @@ mod tests {
     #[test]
     fn nonce_survives_a_restart_and_is_random() {
         let own = IpAddr::from([192, 168, 1, 20]);
-        let nonce = |file: &File, own| Secret::load(file.try_clone().ok()).unwrap().nonce(own);
+        let nonce = |file: &File, own| Secret::load(file.try_clone().ok()).nonce(own);
         let files = [0, 5, 32, 32].map(|length| {
             let file = tempfile::tempfile().unwrap();
             file.set_len(length).unwrap();
             file
         });
-        let mut seen = vec![Secret::load(None).unwrap().nonce(own)];
+        let mut seen = vec![Secret::load(None).nonce(own)];
         for file in &files {
             let first = nonce(file, own);
             assert_eq!(nonce(file, own), first);

@@ -205,9 +205,7 @@ impl Resolver {
         let socket = socket.map_err(|error| format!("cannot be queried: {error}"))?;
         let mut queries = Vec::new();
         for kind in kinds.iter().copied() {
-            let mut id = [0; 2];
-            getrandom::fill(&mut id).map_err(|_| "cannot be queried: getrandom failed")?;
-            let id = u16::from_ne_bytes(id);
+            let id = u16::from_ne_bytes(runtime::random());
             let question = Question { host, kind, id };
             let datagram = question.encode().ok_or("cannot be queried: invalid name")?;
             socket.send(&datagram).await.map_err(io_error)?;

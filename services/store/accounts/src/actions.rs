@@ -38,7 +38,7 @@ impl Service {
     pub(crate) async fn act(&self, request: &LoginRequest) -> Result<Value, AccountsError> {
         let body = request.body.as_slice();
         match request.action.as_str() {
-            "challenge" => Ok(json!({"challenge": self.issue_ticket(CHALLENGE)?})),
+            "challenge" => Ok(json!({"challenge": self.issue_ticket(CHALLENGE)})),
             "provider" => self.start_flow(parse(body)?, &request.origin).await,
             "session" => {
                 let (account, method) = self.authenticate(parse(body)?, false, request).await?;
@@ -61,7 +61,7 @@ impl Service {
 
     async fn start_flow(&self, start: StartFlow, origin: &str) -> Result<Value, AccountsError> {
         let provider = self.provider()?;
-        let ticket = self.issue_ticket(&flow_purpose(origin, start.fresh))?;
+        let ticket = self.issue_ticket(&flow_purpose(origin, start.fresh));
         let flow = Flow {
             ticket: &ticket,
             origin,
@@ -105,7 +105,7 @@ impl Service {
             let why = "these credentials belong to another user";
             return Err(AccountsError::Denied(why.into()));
         }
-        let ticket = self.issue_ticket(&confirmation_purpose(session))?;
+        let ticket = self.issue_ticket(&confirmation_purpose(session));
         Ok(json!({"confirmation": ticket}))
     }
 

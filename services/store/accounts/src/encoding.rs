@@ -1,9 +1,7 @@
-//! Base64url, in which WebAuthn and JSON Web Tokens write bytes, and random bytes.
+//! Base64url, in which WebAuthn and JSON Web Tokens write bytes.
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use protocol::accounts::AccountsError;
 use ring::digest::{SHA256, digest};
-use ring::rand::{SecureRandom, SystemRandom};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -37,12 +35,4 @@ pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
 
 pub(crate) fn sha256(bytes: impl AsRef<[u8]>) -> Vec<u8> {
     digest(&SHA256, bytes.as_ref()).as_ref().to_vec()
-}
-
-/// Cryptographically secure random bytes.
-pub(crate) fn random<const N: usize>() -> Result<[u8; N], AccountsError> {
-    let mut bytes = [0; N];
-    let filled = SystemRandom::new().fill(&mut bytes);
-    filled.map_err(|_| AccountsError::Unavailable("getrandom has failed".into()))?;
-    Ok(bytes)
 }

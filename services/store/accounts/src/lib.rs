@@ -58,7 +58,7 @@ pub enum Error {
     /// A grant of the manifest is missing, or the supervisor has exited.
     #[error(transparent)]
     Runtime(#[from] runtime::Error),
-    /// Random numbers or TLS are unavailable.
+    /// TLS is unavailable.
     #[error("{0}")]
     Start(String),
 }
@@ -97,7 +97,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let (door, bus) = (given.channel("door")?, given.channel("bus")?);
     let tls = Tls::new(&given.setting("authorities")?);
     let tls = tls.map_err(|error| Error::Start(error.to_string()))?;
-    let tickets = Tickets::new().map_err(|error| Error::Start(error.to_string()))?;
+    let tickets = Tickets::new();
     let supervisor = given.finish()?;
     runtime::run(bus, async |bus| {
         let provider = settings.provider;
@@ -192,7 +192,7 @@ impl Service {
         self.needed_until_ms.set(until_ms);
     }
 
-    fn issue_ticket(&self, purpose: &str) -> Result<String, AccountsError> {
+    fn issue_ticket(&self, purpose: &str) -> String {
         self.stay_for(TICKET_MS);
         self.tickets.borrow().issue(purpose, since_boot_ms())
     }

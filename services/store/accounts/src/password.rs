@@ -1,6 +1,6 @@
 //! Password hashes: Argon2id (RFC 9106) of the normalized text.
 
-use crate::encoding::{Bytes, random};
+use crate::encoding::Bytes;
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 use protocol::accounts::AccountsError;
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ impl PasswordHash {
     pub(crate) fn new(user: &str, password: &str) -> Result<Self, AccountsError> {
         check_strength(user, &normalize(password)).map_err(AccountsError::Invalid)?;
         let mut new = Self {
-            salt: Bytes(random::<16>()?.into()),
+            salt: Bytes(runtime::random::<16>().into()),
             ..Self::unmatchable()
         };
         new.hash = Bytes(new.compute(password)?.into());

@@ -4,8 +4,7 @@
 //! A ticket carries its own expiry and MAC, so issuing one stores nothing, and a flood of requests
 //! cannot displace the ticket of a user.
 
-use crate::encoding::{decode, encode, random};
-use protocol::accounts::AccountsError;
+use crate::encoding::{decode, encode};
 use ring::hmac::{self, HMAC_SHA256, Key};
 use std::collections::BTreeMap;
 
@@ -23,19 +22,19 @@ pub(crate) struct Tickets {
 }
 
 impl Tickets {
-    pub(crate) fn new() -> Result<Self, AccountsError> {
-        Ok(Self {
-            key: Key::new(HMAC_SHA256, &random::<32>()?),
+    pub(crate) fn new() -> Self {
+        Self {
+            key: Key::new(HMAC_SHA256, &runtime::random::<32>()),
             used: BTreeMap::new(),
-        })
+        }
     }
 
     /// A new ticket that is valid only for `purpose`.
-    pub(crate) fn issue(&self, purpose: &str, now_ms: u64) -> Result<String, AccountsError> {
+    pub(crate) fn issue(&self, purpose: &str, now_ms: u64) -> String {
         let expiry = (now_ms + TICKET_MS).to_be_bytes();
-        let content = [&expiry[..], &random::<16>()?].concat();
+        let content = [&expiry[..], &runtime::random::<16>()].concat();
         let tag = hmac::sign(&self.key, &[&content, purpose.as_bytes()].concat());
-        Ok(encode([&content, tag.as_ref()].concat()))
+        encode([&content, tag.as_ref()].concat())
     }
 
     /// Whether the ticket is authentic, unused and not expired.
@@ -71,9 +70,9 @@ mod tests {
 
     #[test]
     fn ticket_is_valid_once_for_its_purpose_until_it_expires() {
-        let mut tickets = Tickets::new().unwrap();
-        let ticket = tickets.issue("passkey", 0).unwrap();
-        assert!(!Tickets::new().unwrap().is_valid(&ticket, "passkey", 0));
+        let mut tickets = Tickets::new();
+        let ticket = tickets.issue("passkey", 0);
+        assert!(!Tickets::new().is_valid(&ticket, "passkey", 0));
         assert!(!tickets.redeem(&ticket, "provider", 0));
         assert!(!tickets.redeem(&ticket, "passkey", TICKET_MS));
         assert!(tickets.redeem(&ticket, "passkey", TICKET_MS - 1));

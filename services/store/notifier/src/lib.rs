@@ -54,9 +54,6 @@ pub enum Error {
     /// TLS cannot be used.
     #[error("cannot initialise TLS: {0}")]
     Tls(rustls::Error),
-    /// The kernel's random number generator failed.
-    #[error("getrandom(2) failed")]
-    Random,
 }
 
 /// The service's part of the node configuration.
@@ -86,7 +83,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let tls = Tls::new(&given.setting("authorities")?).map_err(Error::Tls)?;
     let supervisor = given.finish()?; // An unexpected descriptor is an error.
 
-    let holder = getrandom::u64().map_err(|_| Error::Random)?;
+    let holder = runtime::random_u64();
 
     runtime::run(bus, async |bus| {
         let metadata = Rc::new(Link::in_scope(bus.clone(), "metadata", EVENTS));

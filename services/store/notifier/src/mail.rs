@@ -54,7 +54,7 @@ fn compose(relay: &MailRelay, subject: &str, text: &str) -> Result<Message, Stri
     // Tells recipients not to answer with an out-of-office reply (RFC 3834).
     let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
     let mut message = Message::builder()
-        .message_id(Some(message_id(&relay.from)?))
+        .message_id(Some(message_id(&relay.from)))
         .from(Mailbox::new(Some("Trousseau".into()), relay.from.clone()))
         // Mail clients decode words that begin with `=?` (RFC 2047), possibly into a line feed.
         .subject(subject.replace("=?", "= ?"))
@@ -69,12 +69,11 @@ fn compose(relay: &MailRelay, subject: &str, text: &str) -> Result<Message, Stri
 }
 
 /// A random identifier in the domain of the sender (RFC 5322, 3.6.4), which must be ASCII.
-fn message_id(sender: &Address) -> Result<String, String> {
-    let mut random = [0; 16];
-    getrandom::fill(&mut random).map_err(|error| format!("getrandom(2): {error}"))?;
+fn message_id(sender: &Address) -> String {
+    let random: [u8; 16] = runtime::random();
     let domain = Some(sender.domain()).filter(|domain| domain.is_ascii());
     let domain = domain.unwrap_or("trousseau.invalid");
-    Ok(format!("<{:032x}@{domain}>", u128::from_le_bytes(random)))
+    format!("<{:032x}@{domain}>", u128::from_le_bytes(random))
 }
 
 #[cfg(test)]

@@ -7,7 +7,6 @@ use crate::request::{S3, record};
 use http::{Method, StatusCode};
 use object_http::authentication::verify_sts_call;
 use object_http::credentials::Authorized;
-use object_http::encryption::random;
 use object_http::metadata::Failure;
 use object_http::parsed_request::ParsedRequest;
 use object_http::response::{self, Response};
@@ -189,7 +188,7 @@ impl Caller {
             parent_expires_s: self.key_expires_ms.map(|at_ms| at_ms / 1000),
             session: self.session.as_ref(),
         };
-        let session = request.grant(origin, random()?, parsed.worker.now_s())?;
+        let session = request.grant(origin, runtime::random(), parsed.worker.now_s())?;
         let credentials = session.issue(&self.key.secret_key);
         Ok(credentials.to_xml(&self.key.name, web, request_id))
     }

@@ -7,7 +7,7 @@
 
 use crate::disk::Objects;
 use crate::retry::{Failure, retry};
-use crate::{Error, blocks, random};
+use crate::{Error, blocks};
 use object_encryption::{SALT_BYTES, Secret, open_secret, seal_secret};
 use protocol::applications::VolumeSettings;
 use protocol::block::{Blocks, scope::OBJECT_BLOCKS};
@@ -47,7 +47,7 @@ impl Bucket {
             metadata,
             blocks: Link::in_scope(bus, "block-store", OBJECT_BLOCKS),
             access,
-            holder: hex::encode(random::<12>()?),
+            holder: hex::encode(runtime::random::<12>()),
             epoch: Cell::new(0),
             raising: Mutex::new(()),
         };
@@ -235,7 +235,7 @@ impl Objects for Bucket {
     }
 
     async fn put(&self, key: &str, plain: &[u8]) -> Result<(), Error> {
-        let salt = random()?;
+        let salt = runtime::random();
         let stored = self
             .seal(key, salt, plain)
             .ok_or_else(|| Error::Store(format!("cannot encrypt {key}")))?;

@@ -120,11 +120,3 @@ async fn open(bus: Bus, settings: &VolumeSettings) -> Result<Disk<Bucket>, Error
         .map(|ms| Duration::from_millis(ms.into()));
     Disk::open(bucket, lag).await
 }
-
-fn random<const N: usize>() -> Result<[u8; N], Error> {
-    let mut bytes = [0; N];
-    match rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty()) {
-        Ok(count) if count == N => Ok(bytes),
-        _ => Err(Error::Store("the kernel returns no random bytes".into())),
-    }
-}

@@ -72,7 +72,7 @@ pub struct Settings {
 pub fn run(mut given: Given, settings: Settings) -> Result<()> {
     let (door, bus) = (given.channel("door")?, given.channel("bus")?);
     let supervisor = given.finish()?;
-    let random = getrandom::u64().map_err(|error| error.to_string())?;
+    let random = runtime::random_u64();
     runtime::run(bus, async |bus| {
         let service = Rc::new(Service {
             store: store::Store::new(bus.clone(), settings.region),

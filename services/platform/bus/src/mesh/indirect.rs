@@ -2,7 +2,6 @@
 //! arrive with a ticket.
 
 use super::outgoing::State;
-use super::session::new_ticket;
 use super::{Event, Mesh, MeshError};
 use crate::sockets;
 use protocol::cluster::NodeKey;
@@ -55,11 +54,10 @@ impl Mesh {
 
     /// Runs on the relaying node: expects the requester's connection, and asks `to` to connect too.
     fn prepare_crossing(&mut self, from: (NodeKey, Ticket), to: NodeKey, now: Instant) -> bool {
+        let ticket = runtime::random();
         self.links.has_link(&to)
-            && new_ticket().is_ok_and(|ticket| {
-                self.crossings.expect([from, (to, ticket)], now)
-                    && self.links.send(&to, &LinkMessage::CallBack(ticket))
-            })
+            && self.crossings.expect([from, (to, ticket)], now)
+            && self.links.send(&to, &LinkMessage::CallBack(ticket))
     }
 
     fn connect_to_relay(&mut self, relay: NodeKey, ticket: Ticket, is_accepted: bool) {

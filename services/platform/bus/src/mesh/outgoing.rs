@@ -4,7 +4,7 @@
 //! the TCP connection differs.
 
 use super::links::Links;
-use super::session::{Session, new_ticket, present_ticket};
+use super::session::{Session, present_ticket};
 use super::{Identity, MeshError};
 use crate::sockets;
 use protocol::bus::BusError;
@@ -85,12 +85,12 @@ impl State {
             }
             Path::Direct(address) => return Ok(Self::Connecting(sockets::dial(address)?, None)),
             Path::Reverse => {
-                let ticket = new_ticket()?;
+                let ticket = runtime::random();
                 let request = LinkMessage::CallBack(ticket);
                 (to, request, Self::AwaitingCallback(ticket))
             }
             Path::Relayed(relay) => {
-                let ticket = new_ticket()?;
+                let ticket = runtime::random();
                 let request = LinkMessage::Relay { ticket, to };
                 (relay, request, Self::AwaitingRelay(ticket))
             }

@@ -238,12 +238,6 @@ impl AsFd for Session {
     }
 }
 
-pub(super) fn new_ticket() -> Result<Ticket, Errno> {
-    let mut ticket = Ticket::default();
-    rustix::rand::getrandom(&mut ticket, rustix::rand::GetRandomFlags::empty())?;
-    Ok(ticket)
-}
-
 /// Sends a ticket as the first bytes of a connection, whose send buffer is therefore empty.
 pub(super) fn present_ticket(socket: BorrowedFd<'_>, ticket: Ticket) -> Result<(), Errno> {
     let sent = send_some(socket, &[&TICKET_HEADER, &ticket])?;

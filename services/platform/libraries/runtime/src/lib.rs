@@ -21,6 +21,7 @@ pub mod heap;
 pub mod log;
 mod operator;
 mod poll_server;
+mod random;
 mod records;
 mod serve;
 mod stream;
@@ -37,6 +38,7 @@ pub use clock::{since_boot_ms, unix_ms, until_tick};
 pub use given::{Error, Given, Supervisor};
 pub use operator::ask_console;
 pub use poll_server::PollServer;
+pub use random::{random, random_u64};
 pub use serve::{
     CALLS_MAX, Conversations, Serve, answer_door, event_loop, run, serve, serve_accepted,
     serve_all, supervise, supervise_with_handler, supervise_with_updates,

@@ -58,7 +58,7 @@ pub fn receive(messages: &[&[u8]]) -> bool {
         any_valid |= gossip.receive(key(2), message);
         gossip.tick(gossip.now + Duration::from_secs(1));
         while let Some((to, _, sent)) = gossip.take_message() {
-            let sealed = own.seal(&to, &sent).ok().flatten();
+            let sealed = own.seal(&to, &sent);
             let fits = sealed.is_none_or(|datagram| datagram.len() <= DATAGRAM_BYTES_MAX);
             assert!(
                 fits && sent.len() <= MESSAGE_BYTES_MAX,

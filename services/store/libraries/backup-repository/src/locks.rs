@@ -4,7 +4,6 @@
 //! command writes an object below `locks/`, then lists them all, and deletes its own if another
 //! lease conflicts. If two commands race, at least one sees the other.
 
-use crate::secret::random;
 use crate::storage::Storage;
 use crate::{Failure, Result, process, with_context};
 use rustix::fs::{FlockOperation, flock};
@@ -147,7 +146,7 @@ pub(crate) struct Lease {
 
 impl Lease {
     fn take(bucket: &Bucket, access: Access) -> Result<Option<Self>> {
-        let unique = hex::encode(random::<4>()?);
+        let unique = hex::encode(runtime::random::<4>());
         let name = format!("{}{unique}-{}", access.prefix(), process::tag());
         bucket.put(&name, &[])?;
         let mut lease = Self {

@@ -1,6 +1,5 @@
 //! A client for metadata and the block-store, over connections that the `backup` service provides.
 
-use crate::secret::random;
 use crate::{Failure, Result, with_context};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::backup_access::Access;
@@ -317,7 +316,7 @@ impl Node {
         let entry = VaultEntry {
             name: ORIGIN.into(),
             revision: 0,
-            value: random::<16>()?.into(),
+            value: runtime::random::<16>().into(),
             due_ms: None,
             secret: VaultSecret::Plain(Vec::new()),
         };

@@ -41,7 +41,7 @@ impl Secret {
     pub(crate) fn seal(&self, id: &Id, bytes: &[u8]) -> Result<Vec<u8>> {
         let compressed = zstd::bulk::compress(bytes, COMPRESSION_LEVEL);
         let mut compressed = compressed.map_err(with_context("compression"))?;
-        let nonce = random::<NONCE_LEN>()?;
+        let nonce = runtime::random::<NONCE_LEN>();
         let tag = self.key(id).and_then(|key| {
             let nonce = Nonce::assume_unique_for_key(nonce);
             key.seal_in_place_separate_tag(nonce, Aad::from(SECOND_FORMAT), &mut compressed)
@@ -111,7 +111,7 @@ pub(crate) struct Header {
 impl Header {
     /// The header of a new repository.
     pub(crate) fn new(passphrase: Option<&str>) -> Result<(Self, Secret)> {
-        let (secret, salt) = (Secret(random()?), random()?);
+        let (secret, salt) = (Secret(runtime::random()), runtime::random());
         let header = Self {
             format: Format::Second,
             salt: passphrase.map(|_| salt),
@@ -176,12 +176,6 @@ impl Header {
             false => Err(damaged()),
         }
     }
-}
-
-pub(crate) fn random<const N: usize>() -> Result<[u8; N]> {
-    let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).map_err(with_context("random numbers"))?;
-    Ok(bytes)
 }
 
 /// XORs `secret` with a key derived from the passphrase.

@@ -2,7 +2,7 @@
 //! interrupted command continues when it runs again.
 
 use crate::compare::Comparison;
-use crate::content::{abort_uploads, random};
+use crate::content::abort_uploads;
 use crate::plan::{self, Target};
 use crate::settings::Settings;
 use crate::{
@@ -393,7 +393,7 @@ impl Session<'_> {
         let create = CreateBucket {
             name: name.into(),
             owner: String::new(),
-            hash_key: HashKey(random()?),
+            hash_key: HashKey(runtime::random()),
             locked: false,
         };
         let bucket = self.node.get(create).await?;

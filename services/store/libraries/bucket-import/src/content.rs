@@ -53,8 +53,8 @@ impl BucketImport<'_> {
         let key = stored.key.clone();
         let description = (self.source.describe(&key, version).await).map_err(CopyError::Key)?;
         let is_encrypted = self.encrypts || description.is_encrypted;
-        let secret = is_encrypted.then(random).transpose()?.map(Secret);
-        let salt = Salt(random()?);
+        let secret = is_encrypted.then(runtime::random).map(Secret);
+        let salt = Salt(runtime::random());
         let encryption = secret.as_ref().map(|secret| Encryption {
             salt,
             source: KeySource::Managed(DataKey(secret.0)),
@@ -161,7 +161,7 @@ impl Transfer<'_> {
                 continue;
             }
             let download = running.get_or_insert_with(|| self.download(start..self.size));
-            let salt = Salt(random()?);
+            let salt = Salt(runtime::random());
             let Received { rest, md5 } = self.receive(download, size, salt).await?;
             self.store(rest).await?;
             let put = PutPart {
@@ -221,7 +221,7 @@ impl Transfer<'_> {
             None => {}
         }
         // Ids are never reused: after an upload ends, its parts are deleted later by upload ID.
-        let id = format!("{stem}{}", hex::encode(random::<8>()?));
+        let id = format!("{stem}{}", hex::encode(runtime::random::<8>()));
         let upload = Upload {
             upload: id.clone(),
             key: self.key.into(),
@@ -349,10 +349,4 @@ async fn abort(node: &Node, bucket: BucketId, key: String, upload: String) -> Re
         })
         .await?;
     Ok(())
-}
-
-pub(crate) fn random<const N: usize>() -> Result<[u8; N]> {
-    let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).map_err(with_context("getrandom(2)"))?;
-    Ok(bytes)
 }

@@ -131,7 +131,6 @@ impl ThreadPool {
         for (number, (sockets, accepted)) in senders.iter().cloned().zip(receivers).enumerate() {
             let (ours, theirs) =
                 Channel::pair().map_err(|errno| Error::System("socket pair", errno.into()))?;
-            let seed = getrandom::u64().map_err(|error| io::Error::other(error.to_string()));
             let status = Arc::new(ThreadStatus::default());
             let thread = Thread {
                 settings: settings.clone(),
@@ -147,7 +146,7 @@ impl ThreadPool {
                     cached_kib: CACHED_KIB / count,
                     freed_kib: FREED_KIB / count,
                 },
-                seed: seed.map_err(system("random seed"))?,
+                seed: runtime::random_u64(),
                 _end: end.clone(),
             };
             let (ready, readiness) = std_mpsc::channel();

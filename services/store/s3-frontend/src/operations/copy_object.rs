@@ -219,5 +219,5 @@ async fn make_copy(
     let stored = stored.and_then(|stored| Algorithm::from_name(&stored.algorithm));
     let algorithm = algorithm.or(stored).unwrap_or(DEFAULT_ALGORITHM);
     let (placed, summary) = copy_range(request, source, range, algorithm, true, cipher).await?;
-    Ok((new_object(&summary, placed.content, cipher)?, placed.hold))
+    Ok((new_object(&summary, placed.content, cipher), placed.hold))
 }

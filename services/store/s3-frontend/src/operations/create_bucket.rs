@@ -9,7 +9,6 @@ use super::bucket_settings::write_to;
 use crate::request::Request;
 use http::StatusCode;
 use object_http::credentials::ACCESS_LISTS;
-use object_http::encryption::random;
 use object_http::metadata::Failure;
 use object_http::response::{self, Response};
 use protocol::block::HashKey;
@@ -69,7 +68,7 @@ pub(super) async fn create_bucket(request: &mut Request<'_>) -> Result<Response,
     let operation = CreateBucket {
         name: name.clone(),
         owner: owner.clone(),
-        hash_key: HashKey(random()?),
+        hash_key: HashKey(runtime::random()),
         locked,
     };
     match request.admission.write(operation).await {

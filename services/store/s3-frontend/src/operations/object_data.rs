@@ -49,23 +49,20 @@ pub(super) fn upload_response(etag: &str, checksum: Option<&StoredChecksum>) -> 
 }
 
 /// A new object with this content. Headers and attributes are still empty.
-///
-/// # Errors
-/// The errors of [`encryption::etag`].
 pub(super) fn new_object(
     summary: &BodySummary,
     content: Content,
     cipher: Option<&Cipher>,
-) -> Result<NewObject, S3Error> {
-    Ok(NewObject {
+) -> NewObject {
+    NewObject {
         size: summary.bytes,
-        etag: encryption::etag(&summary.md5, cipher)?,
+        etag: encryption::etag(&summary.md5, cipher),
         headers: Vec::new(),
         checksum: summary.checksum.as_ref().map(stored_checksum),
         attributes: Attributes::default(),
         encryption: cipher.map(Cipher::row),
         content,
-    })
+    }
 }
 
 /// Checks that an object or part is not too large for one request.

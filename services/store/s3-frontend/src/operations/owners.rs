@@ -3,7 +3,6 @@
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_http::access_lists;
 use object_http::admission::Admission;
-use object_http::encryption::random;
 use protocol::metadata::VersionId;
 use s3_wire::error::S3Error;
 use s3_wire::xml::Owner;
@@ -62,9 +61,9 @@ pub(super) async fn of_objects(
 /// releases.
 ///
 /// # Errors
-/// The errors of [`random`].
+/// The errors of [`Admission::bucket`].
 pub(super) fn new_upload_id(admission: &Admission) -> Result<String, S3Error> {
-    let id = hex::encode(random::<16>()?);
+    let id = hex::encode(runtime::random::<16>());
     let caller = admission.caller_id();
     let is_recorded =
         (1..=INITIATOR_BYTES_MAX).contains(&caller.len()) && caller != admission.bucket()?.owner;

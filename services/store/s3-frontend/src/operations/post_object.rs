@@ -101,7 +101,7 @@ pub(crate) async fn post_object(
     let object = NewObject {
         headers: object.headers,
         attributes: object.attributes,
-        ..new_object(&summary, placed.content, cipher.as_ref())?
+        ..new_object(&summary, placed.content, cipher.as_ref())
     };
     let (etag, checksum) = (object.etag.clone(), object.checksum.clone());
     let change = PutObject {

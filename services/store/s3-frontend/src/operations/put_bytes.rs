@@ -34,7 +34,7 @@ pub(super) async fn put_bytes(
     writer.write(bytes).await?;
     let placed = writer.finish().await?;
 
-    let mut object = new_object(&summary, placed.content, cipher.as_ref())?;
+    let mut object = new_object(&summary, placed.content, cipher.as_ref());
     object.headers = vec![("content-type".into(), content_type.into())];
     object.headers.extend(access_list);
     let change = PutObject {

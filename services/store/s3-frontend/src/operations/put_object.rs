@@ -71,7 +71,7 @@ pub(super) async fn put_object(request: &mut Request<'_>) -> Result<Response, S3
     let object = NewObject {
         headers: input.object.headers,
         attributes: input.object.attributes,
-        ..new_object(&summary, placed.content, cipher.as_ref())?
+        ..new_object(&summary, placed.content, cipher.as_ref())
     };
     let (etag, checksum) = (object.etag.clone(), object.checksum.clone());
     let change = PutObject {

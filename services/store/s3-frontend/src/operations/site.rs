@@ -7,7 +7,6 @@ use crate::request::Request;
 use crate::site_archives::{Job, Task};
 use http::StatusCode;
 use object_http::budget::Share;
-use object_http::encryption::random;
 use object_http::response::{self, Chunk, Response, ResponseBody};
 use protocol::bucket_settings::SettingKind;
 use protocol::units::duration_ms;
@@ -88,7 +87,7 @@ pub(super) async fn deploy_archive(request: &mut Request<'_>) -> Result<Response
     let archive = archive.or(Err(S3Error::with(ErrorCode::RequestTimeout, too_slow)))??;
     let task = Task::Deploy {
         archive,
-        random: u64::from_ne_bytes(random()?),
+        random: runtime::random_u64(),
         preview_ms,
     };
     run(request, task, share).await

@@ -96,7 +96,7 @@ pub(super) fn new_part(
 ) -> Result<Part, S3Error> {
     Ok(Part {
         size: summary.bytes,
-        etag: encryption::etag(&summary.md5, cipher)?,
+        etag: encryption::etag(&summary.md5, cipher),
         checksum: summary.checksum.as_ref().map(stored_checksum),
         modified_ms: 0, // set by metadata
         salt: cipher.map(|cipher| cipher.stream.salt),

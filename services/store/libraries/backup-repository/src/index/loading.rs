@@ -6,7 +6,7 @@ use super::{Class, Index, summaries};
 use crate::Result;
 use crate::files::{Files, INDEX, Markers, PACKS, list_repository_files, marker_of};
 use crate::packs::Pack;
-use crate::secret::{Format, random};
+use crate::secret::Format;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ impl Index {
     pub(crate) fn load(files: &Files, markers: &Markers) -> Result<Self> {
         let sizes = list_repository_files(&files.storage, PACKS)?;
         let names = files.names(INDEX);
-        let start = u32::from_le_bytes(random()?) as usize % names.len().max(1);
+        let start = u32::from_le_bytes(runtime::random()) as usize % names.len().max(1);
         let sample = HashSet::<_>::from_iter(names.iter().cycle().skip(start).take(SAMPLE_FILES));
         let (mut index, mut unindexed) = (Self::new(), Vec::new());
         for name in &names {

@@ -5,7 +5,6 @@ use crate::Result;
 use crate::files::{Markers, marker_of};
 use crate::index::{Index, Location};
 use crate::packs::{PackSummary, name_of};
-use crate::secret::random;
 use crate::storage::Storage;
 
 /// The number of bytes that each backup verifies in a bucket, where downloads cost money.
@@ -42,7 +41,7 @@ impl Repository {
             Storage::Directory(_) => DIRECTORY_SAMPLE_BYTES.max(total / SAMPLE_DIVISOR),
             Storage::Bucket(_) => BUCKET_SAMPLE_BYTES,
         };
-        let start = u32::from_le_bytes(random()?) as usize % packs.len().max(1);
+        let start = u32::from_le_bytes(runtime::random()) as usize % packs.len().max(1);
         packs.rotate_left(start);
         for (position, pack) in packs {
             let file = pack.file();

@@ -5,7 +5,6 @@ use super::{Destination, Restore, RestoreResult};
 use crate::node::Node;
 use crate::records::{Loss, VersionCopy};
 use crate::repository::Repository;
-use crate::secret::random;
 use crate::{Result, with_context};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::block::BlockRef;
@@ -202,7 +201,7 @@ impl Writer<'_> {
                 Content::Inline(_) | Content::Remote(_) => {}
                 Content::Blocks(blocks) => written = self.blocks(blocks, &mut pinned).await?,
                 Content::Parts { upload, .. } => {
-                    *upload = hex::encode(random::<16>()?);
+                    *upload = hex::encode(runtime::random::<16>());
                     started = Some(upload.clone());
                     let begin = Upload {
                         upload: upload.clone(),

@@ -6,7 +6,7 @@ use crate::arguments::Arguments;
 use crate::files::{decode, encode};
 use crate::node::{Node, OWN_ENTRIES};
 use crate::repository::Repository;
-use crate::secret::{Id, random};
+use crate::secret::Id;
 use protocol::block::HashKey;
 use protocol::metadata::{VaultEntry, VaultSecret};
 use serde::{Deserialize, Serialize};
@@ -86,7 +86,7 @@ impl<'a> Progress<'a> {
             node: Some(node).filter(|_| !arguments.is_dry_run),
             name: entry_name(repository, arguments)?,
             backup: backup.into(),
-            seed: random()?,
+            seed: runtime::random(),
             stage: Stage::Settings,
             began_ms: runtime::unix_ms(),
         };

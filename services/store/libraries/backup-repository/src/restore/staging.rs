@@ -10,7 +10,6 @@ use crate::node::{Node, unexpected};
 use crate::record_parts::Detail;
 use crate::records::{Backup, Loss};
 use crate::repository::Repository;
-use crate::secret::random;
 use crate::volumes::{Application, is_key_of, secret_of};
 use crate::{Failure, Result, backup, catalog};
 use protocol::backup_writer::StageApplication;
@@ -288,7 +287,7 @@ async fn open_bucket(node: &Node, name: &str) -> Result<Bucket> {
             let create = CreateBucket {
                 name: name.into(),
                 owner: String::new(),
-                hash_key: HashKey(random()?),
+                hash_key: HashKey(runtime::random()),
                 locked: false,
             };
             node.get(create).await

@@ -98,13 +98,6 @@ impl Cipher {
     }
 }
 
-/// Random bytes for a key, a salt or an id; `InternalError` if the kernel returns none.
-pub fn random<const N: usize>() -> Result<[u8; N], S3Error> {
-    let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).map_err(|_| ErrorCode::InternalError)?;
-    Ok(bytes)
-}
-
 fn internal_error(error: object_encryption::Damaged) -> S3Error {
     runtime::error!("encryption: {error}");
     ErrorCode::InternalError.into()
@@ -113,7 +106,7 @@ fn internal_error(error: object_encryption::Damaged) -> S3Error {
 /// Chooses the encryption of a new object: what the request asks for, or the default of the bucket.
 ///
 /// # Errors
-/// `InternalError` if the kernel returns no random bytes; `InvalidArgument` for an unknown KMS key;
+/// `InvalidArgument` for an unknown KMS key;
 /// any metadata error.
 pub async fn for_new_object(
     requested: &Requested,
@@ -122,7 +115,7 @@ pub async fn for_new_object(
     if *requested == Requested::Default && !admission.encrypts_by_default() {
         return Ok(None);
     }
-    let salt = Salt(random()?);
+    let salt = Salt(runtime::random());
     let kms = match requested {
         Requested::Default => {
             let default = admission.setting(&ENCRYPTION).await?;
@@ -142,7 +135,7 @@ pub async fn for_new_object(
             }));
         }
     };
-    let key = random()?;
+    let key = runtime::random();
     let (headers, source) = match kms {
         None => (EncryptionHeaders::Managed, KeySource::Managed(DataKey(key))),
         Some(request) => {
@@ -218,7 +211,7 @@ pub fn for_part(sent: Option<&CustomerKey>, upload: &Upload) -> Result<Option<Ci
     let Some(((mut stream, headers), encryption)) = found.zip(encryption) else {
         return Ok(None);
     };
-    stream.salt = Salt(random()?);
+    stream.salt = Salt(runtime::random());
     Ok(Some(Cipher {
         stream,
         headers,
@@ -314,12 +307,9 @@ pub fn unlock(sent: Option<&CustomerKey>, object: &Object) -> Result<Decryption,
 
 /// The entity tag of a stored object: the MD5 of its bytes, or 16 random bytes if a customer's key
 /// protects the content.
-///
-/// # Errors
-/// `InternalError` if the kernel returns no random bytes.
-pub fn etag(md5: &[u8; 16], cipher: Option<&Cipher>) -> Result<String, S3Error> {
-    Ok(match cipher.map(|cipher| &cipher.headers) {
-        Some(EncryptionHeaders::Customer { .. }) => checksum::etag(&random()?),
+pub fn etag(md5: &[u8; 16], cipher: Option<&Cipher>) -> String {
+    match cipher.map(|cipher| &cipher.headers) {
+        Some(EncryptionHeaders::Customer { .. }) => checksum::etag(&runtime::random()),
         Some(EncryptionHeaders::Managed | EncryptionHeaders::Kms(_)) | None => checksum::etag(md5),
-    })
+    }
 }
