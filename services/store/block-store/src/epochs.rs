@@ -5,7 +5,6 @@
 //! with each Condemn and with each start, and costs one small file per start.
 
 use crate::data_dir::{DataDir, Incarnation};
-use crate::shared::random_bytes;
 use protocol::block::Epoch;
 use rustix::io::Errno;
 use std::cell::Cell;
@@ -22,7 +21,9 @@ pub(crate) struct Epochs {
 impl Epochs {
     /// Begins a new incarnation. It is on disk when this returns.
     pub(crate) fn begin(data_dir: &DataDir) -> Result<Self, Errno> {
-        let current = Cell::new(first_epoch(data_dir.begin_incarnation(random()?)?));
+        let current = Cell::new(first_epoch(
+            data_dir.begin_incarnation(runtime::random_u64())?,
+        ));
         Ok(Self { current })
     }
 
@@ -35,7 +36,7 @@ impl Epochs {
         sync_directory: impl FnOnce(OwnedFd) -> F,
     ) -> Result<(), Errno> {
         // The next start removes the files of earlier incarnations.
-        let (incarnation, _) = data_dir.create_incarnation(random()?, true)?;
+        let (incarnation, _) = data_dir.create_incarnation(runtime::random_u64(), true)?;
         sync_directory(data_dir.open_incarnations_directory()?).await?;
         self.current.set(first_epoch(incarnation));
         Ok(())
@@ -59,10 +60,6 @@ impl Epochs {
 fn first_epoch((incarnation, store): Incarnation) -> Epoch {
     let number = u64::from(incarnation) << COUNT_BITS;
     Epoch { store, number }
-}
-
-fn random() -> Result<u64, Errno> {
-    random_bytes().map(u64::from_le_bytes)
 }
 
 #[cfg(test)]

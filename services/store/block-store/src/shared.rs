@@ -330,14 +330,6 @@ pub(crate) fn cancelled<E>(_: E) -> BlockError {
     BlockError::Disk("the write was cancelled".into())
 }
 
-/// Random bytes. getrandom(2) fills up to 256 bytes in one call.
-pub(crate) fn random_bytes<const N: usize>() -> Result<[u8; N], Errno> {
-    const { assert!(N <= 256) };
-    let mut bytes = [0; N];
-    rustix::rand::getrandom(&mut bytes[..], rustix::rand::GetRandomFlags::empty())?;
-    Ok(bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,7 +8,7 @@ use crate::disk::{Disk, DiskFile, SyncMode};
 use crate::index::Index;
 use crate::pack_format::{HEAD_PAGES, Header, PAGE_BYTES, PackKey, encode_head, record_pages};
 use crate::pins::{LocalId, SessionId};
-use crate::shared::{Shared, cancelled, random_bytes};
+use crate::shared::{Shared, cancelled};
 use protocol::block::{BlockError, BlockId, BlockLocation, BlockRef, HashKey, PACKED_BYTES_MAX};
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
@@ -336,9 +336,7 @@ impl<D: Disk> Packs<D> {
         }
         .map_err(shared.on_error("reserving space for a pack"))?;
         data_dir.measure_pack(self.kind, number);
-        let key = random_bytes()
-            .map(PackKey)
-            .map_err(shared.on_error("getrandom"))?;
+        let key = PackKey(runtime::random());
         let (written, _) = file.write_at(encode_head(number, &key), 0).await;
         written.map_err(shared.on_error("writing a pack header"))?;
         let synced = file.sync(SyncMode::All).await;

@@ -107,11 +107,3 @@ pub trait Consensus {
     /// Returns the shard's status for the operator.
     fn status(&self) -> Status;
 }
-
-/// Returns a random number, for use as a unique ID.
-pub fn random_number() -> Result<u64, Error> {
-    let mut bytes = [0; 8];
-    getrandom::fill(&mut bytes)
-        .map_err(|error| Error::System(std::io::Error::other(error.to_string())))?;
-    Ok(u64::from_le_bytes(bytes))
-}

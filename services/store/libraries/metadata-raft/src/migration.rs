@@ -62,7 +62,7 @@ pub(super) fn create_or_migrate(
     }
     let node = match found.as_ref().map(|found| found.node).or(config.node) {
         Some(node) => node,
-        None => crate::random_number()?,
+        None => runtime::random_u64(),
     };
     let identity = Identity {
         format: metadata_state::FORMAT,

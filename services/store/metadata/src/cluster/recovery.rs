@@ -196,7 +196,7 @@ impl Coordinator<'_> {
         let term = replicas.iter().map(|replica| replica.term).max();
         let ballot = Ballot {
             term: term.unwrap_or_default().saturating_add(1),
-            number: metadata_raft::random_number().map_err(|error| error.to_string())?,
+            number: runtime::random_u64(),
         };
         let fenced = self.ask_all(&RecoveryStep::Fence { shard, ballot }).await?;
         let mut replicas = Vec::new();

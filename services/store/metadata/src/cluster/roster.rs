@@ -111,8 +111,7 @@ impl Cluster {
             let why = "other nodes cannot reach this one: start it with --mesh [::]:3901 (`mesh` of [cluster] in node.toml)";
             refused(why)
         })?;
-        let mut secret = [0; 32];
-        getrandom::fill(&mut secret).map_err(unavailable)?;
+        let secret: [u8; 32] = runtime::random();
         let expires_ms = self.proposer.now_ms().saturating_add(for_ms);
         let secret_hash = Token::secret_hash(&secret);
         let invite = ClusterChange::Invite {
@@ -291,8 +290,7 @@ impl Cluster {
             }
             Some(roster) => (roster.cluster, roster.version.saturating_add(1)),
             None => {
-                let mut id = [0; 16];
-                getrandom::fill(&mut id).map_err(unavailable)?;
+                let id: [u8; 16] = runtime::random();
                 (ClusterId(id), 1)
             }
         };

@@ -94,7 +94,7 @@ impl ServiceSchedule {
             app_spawner,
             blocks,
             assignment: RefCell::default(),
-            life: metadata_raft::random_number()?,
+            life: runtime::random_u64(),
             reports: Cell::new(0),
             answered: Cell::new(None),
             node_table: RefCell::default(),

@@ -96,8 +96,7 @@ impl Keyring {
 
     /// Writes a file with one random key, and returns its text.
     fn create(data_dir: &Path) -> std::io::Result<String> {
-        let mut random = [0; KEY_BYTES + 4];
-        getrandom::fill(&mut random).map_err(|error| std::io::Error::other(error.to_string()))?;
+        let random: [u8; KEY_BYTES + 4] = runtime::random();
         // The number is random, so that a key that replaces a lost file is not mistaken for the
         // lost key.
         let (number, key) = random.split_at(4);
@@ -157,12 +156,10 @@ impl Keyring {
         let VaultSecret::Plain(secret) = &entry.secret else {
             return Err(refused("the secret is already encrypted"));
         };
-        let mut salt = [0; SALT_BYTES];
+        let salt = runtime::random::<SALT_BYTES>();
         let keys = self.keys.borrow();
         let (master, key) = &keys.newest;
-        let sealed = getrandom::fill(&mut salt).ok().and_then(|()| {
-            object_encryption::seal_secret(key, &salt, entry.name.as_bytes(), secret).ok()
-        });
+        let sealed = object_encryption::seal_secret(key, &salt, entry.name.as_bytes(), secret).ok();
         entry.secret = VaultSecret::Sealed {
             master: *master,
             salt,

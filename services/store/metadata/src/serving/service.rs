@@ -234,7 +234,7 @@ impl Service {
         let mut change = match operation {
             Operation::Change(change) => change,
             Operation::ChangeUsers(change) => {
-                let fresh = fresh_key()?;
+                let fresh = fresh_key();
                 return Box::pin(self.register(AnyChange::Users { change, fresh }, revision)).await;
             }
             other => return Box::pin(self.administer(scope, other)).await,
@@ -529,14 +529,13 @@ impl Service {
     }
 }
 
-fn fresh_key() -> Result<FreshKey, MetadataError> {
-    let mut random = [0; 58];
-    getrandom::fill(&mut random).map_err(|_| refused("cannot generate a key"))?;
+fn fresh_key() -> FreshKey {
+    let random: [u8; 58] = runtime::random();
     let (access_key, secret_key) = AccessKey::credentials(&random);
-    Ok(FreshKey {
+    FreshKey {
         access_key,
         secret_key: Hidden(secret_key),
-    })
+    }
 }
 
 /// The protection of a write's blocks against the sweep.

@@ -37,8 +37,7 @@ async fn bucket_in(world: &World, shard: usize) -> BucketId {
 /// Puts objects of 8,000 incompressible bytes.
 async fn fill(world: &World, bucket: BucketId, keys: std::ops::Range<u64>) {
     for key in keys {
-        let mut data = vec![0; 8_000];
-        getrandom::fill(&mut data).unwrap();
+        let data = Vec::from_iter((0..40).flat_map(|_| runtime::random::<200>()));
         let put = put_content(bucket, &key.to_string(), 8_000, Content::Inline(data));
         let began = Instant::now();
         while let Err(error) = world.call("n1", Operation::Change(put.clone())).await {

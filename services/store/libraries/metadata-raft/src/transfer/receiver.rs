@@ -112,7 +112,7 @@ impl Group {
                     Some(current) if current.first_id == id => current,
                     _ => IncomingSnapshot {
                         first_id: id,
-                        id: crate::random_number()?,
+                        id: runtime::random_u64(),
                         next: 0,
                         staged: Staged::resume(&self.shard).await?,
                     },

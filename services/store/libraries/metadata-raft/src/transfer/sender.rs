@@ -121,9 +121,7 @@ impl Attempt<'_> {
             committed: view.shard.applied_index(),
         };
         let part = SnapshotPart::Sync(encode_to_vec(&begin)?);
-        let id = self
-            .ask(crate::random_number()?, part, BEGIN_TIMEOUT)
-            .await?;
+        let id = self.ask(runtime::random_u64(), part, BEGIN_TIMEOUT).await?;
         let mut plan = Plan::default();
         plan.add(vec![all_keys()]);
         Ok(Transfer {
@@ -161,7 +159,7 @@ impl Attempt<'_> {
 
     /// Like [`Self::send_differences`], for a node before release 0.4.
     async fn send_all_rows(&self, mut view: View) -> Result<(u64, u32), Interruption> {
-        let id = crate::random_number()?;
+        let id = runtime::random_u64();
         let part_bytes = self.peer_links.payload_bytes_max().min(window::BYTES_MAX);
         self.send(id, SnapshotPart::Begin, PART_TIMEOUT).await?;
         let (mut number, mut next) = (0, view.chunk().await?);

@@ -63,8 +63,7 @@ impl Buckets {
             Some(_) => format!("recovered-{number}"),
             None => bucket.name,
         };
-        let mut hash_key = [0; 32];
-        getrandom::fill(&mut hash_key).map_err(unavailable)?;
+        let hash_key: [u8; 32] = runtime::random();
         runtime::warn!("recovery: bucket {name:?} has lost its owner, rights and settings");
         let register = AnyChange::RegisterBucket {
             id: bucket.bucket,
