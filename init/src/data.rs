@@ -258,8 +258,7 @@ impl DataDir {
             (Some(stored), _) => stored.name.clone(),
             (None, Some(name)) => name.as_str().to_owned(),
             (None, None) => {
-                let mut random = [0; 3];
-                rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty())?;
+                let random: [u8; 3] = runtime::random();
                 format!("node-{}", hex::encode(random))
             }
         };

@@ -74,8 +74,7 @@ impl Keys {
 }
 
 fn generate(data: BorrowedFd<'_>) -> Result<Keys, Errno> {
-    let mut seed = [0; SEED_BYTES];
-    rustix::rand::getrandom(&mut seed, rustix::rand::GetRandomFlags::empty())?;
+    let seed: [u8; SEED_BYTES] = runtime::random();
     files::replace(
         data,
         SEED_FILE,

@@ -100,13 +100,13 @@ impl Setup {
             warn(&format!("trousseau: {CODE_FILE} is ignored: {why}"));
             None
         });
-        let host = format!("trousseau-{}", hex::encode(random::<3>()?));
+        let host = format!("trousseau-{}", hex::encode(runtime::random::<3>()));
         Ok(Self {
             medium: Arc::new(medium),
             tpm,
             check_key,
             is_code_from_file: chosen.is_some(),
-            code: chosen.unwrap_or(Code::generate(random()?)),
+            code: chosen.unwrap_or(Code::generate(runtime::random())),
             certificate: Certificate::generate(&host).map_err(|error| error.to_string())?,
             host,
             sockets: Sockets::open().map_err(|errno| format!("setup sockets: {errno}"))?,
@@ -295,11 +295,4 @@ fn waiting_after(error: Option<String>) -> Stage {
 
 fn working(step: impl Into<String>) -> Stage {
     Stage::Working { step: step.into() }
-}
-
-fn random<const N: usize>() -> Result<[u8; N], String> {
-    let mut bytes = [0; N];
-    rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())
-        .map_err(|errno| format!("getrandom: {errno}"))?;
-    Ok(bytes)
 }

@@ -74,8 +74,7 @@ fn host_key(dir: &OwnedFd) -> Result<Vec<u8>, Errno> {
         Err(Errno::NOENT) => {}
         other => return other,
     }
-    let mut seed = [0; 32];
-    rustix::rand::getrandom(&mut seed, rustix::rand::GetRandomFlags::empty())?;
+    let seed: [u8; 32] = runtime::random();
     let text = hex::encode(seed);
     files::replace(dir.as_fd(), HOST_KEY, text.as_bytes())?;
     Ok(text.into_bytes())
