@@ -1,6 +1,6 @@
 //! `key`: the access keys of S3 clients, and their rights.
 
-use crate::{buckets, key_import, key_list, key_policy, random, roles};
+use crate::{buckets, key_import, key_list, key_policy, roles};
 use command_syntax::{admin, admin_unaudited};
 use console::report::{Answer, CommandError, Report, done};
 use console::{Console, node};
@@ -332,7 +332,7 @@ pub(crate) fn new_key(
     root: bool,
     create_buckets: bool,
 ) -> Result<AccessKey, CommandError> {
-    let (access_key, secret_key) = AccessKey::credentials(&random::bytes()?);
+    let (access_key, secret_key) = AccessKey::credentials(&runtime::random());
     Ok(AccessKey {
         access_key,
         secret_key,

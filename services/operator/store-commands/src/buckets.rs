@@ -11,7 +11,7 @@ pub(crate) mod settings;
 pub(crate) mod sharing;
 pub(crate) mod website;
 
-use crate::{access_keys, caller, random};
+use crate::{access_keys, caller};
 use clap::{Args, Subcommand, ValueEnum};
 use command_syntax::{Audience, admin, admin_unaudited, inspect};
 use console::Console;
@@ -237,7 +237,7 @@ async fn register(console: &Console, name: &str, owner: String) -> Result<(), Co
     let request = request::CreateBucket {
         name: name.into(),
         owner,
-        hash_key: HashKey(random::bytes()?),
+        hash_key: HashKey(runtime::random()),
         locked: false,
     };
     change(console, name, request).await.map(drop)

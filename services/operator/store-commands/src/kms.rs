@@ -1,6 +1,5 @@
 //! `kms`: the keys of SSE-KMS.
 
-use crate::random;
 use command_syntax::{admin, admin_unaudited};
 use console::report::{Answer, CommandError, Report, done};
 use console::{Console, node};
@@ -99,7 +98,7 @@ fn to_json(key: &KmsKey, region: &str) -> Value {
 
 /// A random UUID (RFC 9562, version 4), like the key IDs of AWS.
 fn new_id() -> Result<String, CommandError> {
-    let bytes = random::bytes()?;
+    let bytes = runtime::random();
     let number = u128::from_be_bytes(bytes) & !(0xF << 76) & !(0x3 << 62) | 0x4 << 76 | 0x2 << 62;
     let digits = format!("{number:032x}");
     let (a, rest) = digits.split_at(8);

@@ -41,7 +41,6 @@ mod policy_survey;
 mod progress;
 mod prometheus;
 mod publish;
-mod random;
 mod reach;
 mod recovery;
 mod relaying;

@@ -9,8 +9,8 @@ mod whoami;
 use crate::access_keys::authorize;
 use crate::caller::{self, CallingUser};
 use crate::commands::APPLICATION;
+use crate::roles;
 use crate::web_console::{self, limits, quorum::NO_QUORUM};
-use crate::{random, roles};
 use challenges::Challenges;
 use console::report::{Answer, CommandError, Report};
 use console::{Caller, Console};
@@ -42,7 +42,7 @@ struct Signer {
 
 /// `signed [SIGNATURE ADDRESS]`.
 pub(crate) async fn run(console: &Console, arguments: &[String], input: Option<&str>) -> Answer {
-    let fresh: [u8; 16] = random::bytes()?;
+    let fresh: [u8; 16] = runtime::random();
     let now_ms = runtime::since_boot_ms();
     let challenge = CHALLENGES.with_borrow_mut(|all| all.current(now_ms, hex::encode(fresh)));
     let text = input.unwrap_or_default();

@@ -6,7 +6,7 @@
 
 use super::find;
 
-use crate::{access_keys, caller, random, roles, users};
+use crate::{access_keys, caller, roles, users};
 use command_syntax::{Audience, admin, admin_unaudited};
 use console::Console;
 use console::report::{Answer, CommandError, Report, done};
@@ -147,7 +147,7 @@ async fn add(console: &Console, bucket: &str, name: &str, write: bool) -> Answer
             "cannot add a key to bucket {bucket}: the limit is {KEYS_MAX} per bucket and {ALL_KEYS_MAX} per cluster"
         )));
     }
-    let suffix = hex::encode(random::bytes::<4>()?);
+    let suffix = hex::encode(runtime::random::<4>());
     let key = access_keys::new_key(&format!("@{bucket}:{name}:{suffix}"), false, false)?;
     let access_key = key.access_key.clone();
     let created = access_keys::create_key(console, key).await?;

@@ -3,7 +3,7 @@
 //! a user are named `domain//DOMAIN`. A domain that does not fit in the name is replaced by its hash.
 
 use crate::access_keys::authorize;
-use crate::{caller, random, users, vault};
+use crate::{caller, users, vault};
 use console::Console;
 use console::report::CommandError;
 use protocol::metadata::{
@@ -53,7 +53,7 @@ fn entry_name(prefix: String, domain: &str) -> String {
 }
 
 fn new_proof() -> Result<String, CommandError> {
-    let token: [u8; 16] = random::bytes()?;
+    let token: [u8; 16] = runtime::random();
     Ok(format!("{PROOF_PREFIX}{}", hex::encode(token)))
 }
 

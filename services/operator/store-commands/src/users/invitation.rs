@@ -1,7 +1,6 @@
 //! `user invite`: creates a user, and the link with which they set up or recover their login.
 
 use super::{QuotaBytes, ROLES, change, describe_quota, new_name, quota};
-use crate::random;
 use console::Console;
 use console::report::{Answer, CommandError, done, format_duration};
 use protocol::metadata::{INVITATION_MS_MAX, INVITATION_MS_MIN, MetadataError, request};
@@ -124,7 +123,7 @@ async fn create_or_update(console: &Console, options: &Options) -> Result<bool, 
 pub(super) async fn invite(console: &Console, options: Options) -> Answer {
     let name = options.user.as_str();
     let node = console::node::node(console).await?;
-    let token = hex::encode(random::bytes::<32>()?);
+    let token = hex::encode(runtime::random::<32>());
     let is_new = create_or_update(console, &options).await?;
     let invite = request::InviteUser {
         user: name.into(),
