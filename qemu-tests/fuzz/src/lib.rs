@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 mod blocks;
+mod compose_files;
 mod encryption;
 mod frames;
 mod gossip;
@@ -29,7 +30,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 14] = [
+pub const TARGETS: [Target; 18] = [
     Target {
         name: "protocol",
         run: messages::run,
@@ -99,6 +100,26 @@ pub const TARGETS: [Target; 14] = [
         name: "portmap",
         run: portmap::fuzz::answer,
         seeds: portmap::fuzz::seeds,
+    },
+    Target {
+        name: "accounts",
+        run: accounts::fuzz::log_in,
+        seeds: accounts::fuzz::seeds,
+    },
+    Target {
+        name: "http3",
+        run: http3::fuzz::receive,
+        seeds: http3::fuzz::seeds,
+    },
+    Target {
+        name: "site-deploy",
+        run: site_deploy::fuzz::unpack,
+        seeds: site_deploy::fuzz::seeds,
+    },
+    Target {
+        name: "compose",
+        run: compose_files::run,
+        seeds: compose_files::seeds,
     },
 ];
 

@@ -13,6 +13,8 @@
 
 mod actions;
 mod encoding;
+#[cfg(any(test, feature = "fuzz"))]
+pub mod fuzz;
 mod id_token;
 mod limits;
 mod methods;

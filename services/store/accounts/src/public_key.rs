@@ -89,8 +89,9 @@ impl PublicKey {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "fuzz"))]
 pub(crate) mod testing {
+    #![allow(clippy::unwrap_used, reason = "only tests call it")]
     use ring::signature::{Ed25519KeyPair, KeyPair};
 
     pub(crate) fn key_pair(seed: u8) -> Ed25519KeyPair {

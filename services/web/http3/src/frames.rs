@@ -126,17 +126,9 @@ fn encode(integers: &[u64]) -> Vec<u8> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
     use super::*;
-    use futures_util::FutureExt;
+    use crate::fuzz::filtered;
     use proptest::collection::vec;
     use proptest::prelude::*;
-
-    fn filtered(bytes: &[u8], is_unidirectional: bool) -> Result<Vec<Bytes>, ErrorKind> {
-        let memory = Rc::new(Semaphore::new(HEAD_BYTES_MAX));
-        let mut frames = Frames::new(bytes, memory, is_unidirectional);
-        let next = || frames.next().now_or_never().unwrap().transpose();
-        let all: io::Result<_> = std::iter::from_fn(next).collect();
-        all.map_err(|error| error.kind())
-    }
 
     #[test]
     fn only_whole_frames_of_known_types_pass() {

@@ -12,6 +12,8 @@
 
 mod connection;
 mod frames;
+#[cfg(any(test, feature = "fuzz"))]
+pub mod fuzz;
 mod handshake;
 mod limits;
 mod request;

@@ -78,34 +78,7 @@ impl NameReader {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
     use super::*;
-    use quinn_proto::ClientConfig;
-    use quinn_proto::crypto::rustls::QuicClientConfig;
-
-    const ADDRESS: SocketAddr =
-        SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 443);
-
-    /// The first datagrams of a client whose ClientHello needs two, as a browser's does.
-    fn first_datagrams(host: &str) -> Vec<BytesMut> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let mut tls = rustls::ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_root_certificates(rustls::RootCertStore::empty())
-            .with_no_client_auth();
-        tls.alpn_protocols = vec![vec![b'x'; 250]; 5];
-        let config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).unwrap()));
-        let (now, mut endpoint) = (
-            Instant::now(),
-            Endpoint::new(Arc::default(), None, false, None),
-        );
-        let (_, mut client) = endpoint.connect(now, config, ADDRESS, host).unwrap();
-        let next = || {
-            let mut datagram = Vec::new();
-            let _ = client.poll_transmit(now, 1, &mut datagram)?;
-            Some(BytesMut::from(datagram.as_slice()))
-        };
-        std::iter::from_fn(next).collect()
-    }
+    use crate::fuzz::{ADDRESS, first_datagrams};
 
     #[test]
     fn name_is_read_from_datagrams_in_any_order() {

@@ -80,7 +80,7 @@ impl Socket {
 }
 
 /// The destination connection id, if the datagram begins with an Initial packet (RFC 9000, 17.2.2).
-fn initial_destination(datagram: &[u8]) -> Option<&[u8]> {
+pub(crate) fn initial_destination(datagram: &[u8]) -> Option<&[u8]> {
     let ([first, _, _, _, _, length], rest) = datagram.split_first_chunk()?;
     let is_initial = first & 0b1011_0000 == 0b1000_0000 && INITIAL_BYTES.contains(&datagram.len());
     rest.get(..usize::from(*length)).filter(|_| is_initial)

@@ -9,6 +9,8 @@ mod archive;
 mod compression;
 mod deploy;
 mod directory;
+#[cfg(any(test, feature = "fuzz"))]
+pub mod fuzz;
 mod history;
 mod ignore;
 mod media_types;
