@@ -16,7 +16,9 @@ mod log;
 mod machines;
 mod manifest;
 mod messages;
+mod registry;
 mod s3;
+mod server_files;
 mod state;
 
 /// One group of decoders.
@@ -30,7 +32,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 18] = [
+pub const TARGETS: [Target; 20] = [
     Target {
         name: "protocol",
         run: messages::run,
@@ -120,6 +122,16 @@ pub const TARGETS: [Target; 18] = [
         name: "compose",
         run: compose_files::run,
         seeds: compose_files::seeds,
+    },
+    Target {
+        name: "registry-client",
+        run: registry::run,
+        seeds: registry::seeds,
+    },
+    Target {
+        name: "servers",
+        run: server_files::run,
+        seeds: server_files::seeds,
     },
 ];
 
