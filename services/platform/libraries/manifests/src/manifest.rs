@@ -407,9 +407,15 @@ impl Manifest {
 
     /// The offset of its uid from the node's first uid.
     pub fn user_number(&self) -> u32 {
-        // An operator's service can have any `user`, so jobs have a range of their own.
-        let first = self.job.as_ref().map_or(0, |_| 1 << u16::BITS);
-        first + self.user.map_or_else(|| self.rank.into(), u32::from)
+        // An operator's service can have any `user`, so later additions have their own range.
+        let has_own_range = self.job.is_some() || self.is_new_in_0_4();
+        (u32::from(has_own_range) << u16::BITS)
+            + self.user.map_or_else(|| self.rank.into(), u32::from)
+    }
+
+    /// Whether it is a built-in service whose name and `user` release 0.3 left to any guest.
+    pub(crate) fn is_new_in_0_4(&self) -> bool {
+        self.is_built_in() && self.name == "self-service"
     }
 
     /// See [`Job::creates_sockets`].

@@ -109,9 +109,11 @@ impl Policy {
     /// features of the built-in service.
     fn replace_built_in(&mut self, own: &Manifest) {
         let name = &own.name;
-        let is_replaceable =
-            |one: &Manifest| one.is_built_in() && one.user_number() > u8::MAX.into();
-        if own.program.is_none() || !self.get(name).is_some_and(is_replaceable) {
+        let is_replaceable = |one: &Manifest| match own.program {
+            Some(_) => one.is_built_in() && one.user_number() > u8::MAX.into(),
+            None => own.tree.is_some() && one.is_new_in_0_4(),
+        };
+        if !self.get(name).is_some_and(is_replaceable) {
             return;
         }
         self.manifests.remove(name);
