@@ -2,6 +2,7 @@
 authorized for."""
 
 import gzip
+import json
 import re
 import urllib.request
 
@@ -94,3 +95,15 @@ def test_owner_manages_only_their_own_bucket(home, tmp_path):
     policy.write_text('{"Statement": {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}}')
     home.run_json("key", "policy", "owner", "--file", policy)
     assert "denied" in command(home, owner, "bucket", "public", "own", "on"), "a policy replaces its rights"
+
+
+def test_explain_hides_strangers_from_a_key_without_a_role(home):
+    owner = home.run_json("key", "create", "nosy", "--create-buckets")
+    stranger = home.run_json("key", "create", "bystander")
+    statement = {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::nosy/*"}
+    statement["Principal"] = {"AWS": stranger["access_key"]}
+    home.client(owner).create_bucket(Bucket="nosy")
+    home.client(owner).put_bucket_policy(Bucket="nosy", Policy=json.dumps({"Statement": statement}))
+    assert "bystander" in [row["who"] for row in home.run_json("explain", "nosy/a")]
+    rows = {row["who"]: row["access_key"] for row in command(home, owner, "explain", "nosy/a")["done"]}
+    assert "bystander" not in rows and {"nosy", "others"} <= set(rows) and not any(rows.values())

@@ -23,31 +23,15 @@ const ENTRY_BYTES: usize = 512;
 const CALLER_BYTES_MAX: usize = 170;
 const COMMAND_BYTES_MAX: usize = 300;
 
-/// The caller of a command, with the name to log.
-#[derive(Clone, Copy)]
-pub enum Caller<'a> {
-    /// A caller whose role includes the command.
-    Operator(&'a str),
-    /// A caller that the application has authorized for this command only.
-    User(&'a str),
-}
-
-impl<'a> Caller<'a> {
-    pub(crate) fn name(self) -> &'a str {
-        let (Self::Operator(name) | Self::User(name)) = self;
-        name
-    }
-}
-
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Ring {
+pub(crate) enum Ring {
     Operators,
     Users,
     Denials,
 }
 
 impl Ring {
-    fn of(of_user: bool) -> Self {
+    pub(crate) fn of(of_user: bool) -> Self {
         if of_user {
             Self::Users
         } else {
@@ -141,11 +125,9 @@ impl AuditLog {
 
     /// Records a command before it runs, because some commands terminate this process. If the write
     /// fails, the command still runs, because it may be the one that repairs the disk.
-    pub(crate) fn begin(&self, caller: Caller<'_>, args: &[impl Borrow<str>]) -> Entry {
-        let (name, of_user) = (caller.name(), matches!(caller, Caller::User(_)));
-        let ring = Ring::of(of_user);
+    pub(crate) fn begin(&self, ring: Ring, name: &str, args: &[impl Borrow<str>]) -> Entry {
         let entry = Entry {
-            of_user,
+            of_user: ring == Ring::Users,
             number: self.advance(ring, 1),
             at_ms: runtime::unix_ms(),
             caller: truncate(name, CALLER_BYTES_MAX),
@@ -233,17 +215,18 @@ mod tests {
         let file = tempfile::tempfile().unwrap();
         let open = || AuditLog::new(Some(file.try_clone().unwrap().into()));
         let (log, long) = (open(), "é".repeat(1_000));
-        log.end(log.begin(Caller::Operator("a"), &["sweep"]), true);
+        log.end(log.begin(Ring::Operators, "a", &["sweep"]), true);
         log.advance(Ring::Users, u64::from(ENTRIES_MAX) - 1);
-        log.end(log.begin(Caller::User(&long), &[&long, "--public"]), true);
+        log.end(log.begin(Ring::Users, &long, &[&long, "--public"]), true);
         log.end(
             log.begin(
-                Caller::User("b"),
+                Ring::Users,
+                "b",
                 &[long.as_str(); protocol::inspect::WORDS_MAX],
             ),
             false,
         );
-        open().begin(Caller::User("c"), &["last"]);
+        open().begin(Ring::Users, "c", &["last"]);
         let text = open().last(9).render(false);
         let results: Vec<_> = text
             .lines()
@@ -257,7 +240,7 @@ mod tests {
     #[test]
     fn flood_of_denials_evicts_nothing() {
         let log = AuditLog::new(Some(tempfile::tempfile().unwrap().into()));
-        log.end(log.begin(Caller::User("a"), &["first"]), true);
+        log.end(log.begin(Ring::Users, "a", &["first"]), true);
         log.deny("b", &["second"], 0);
         for at_ms in 0..2 * u64::from(ENTRIES_MAX) {
             log.deny("c", &["flood"], at_ms);

@@ -1,7 +1,8 @@
 //! Runs commands: parses them, checks the operator's role, and queries the services that have the
 //! data. Arguments from an operator are untrusted: their number and length are bounded.
 
-use crate::audit::{AuditLog, Caller};
+use crate::audit::{AuditLog, Ring};
+use crate::caller::Caller;
 use crate::commands::Command;
 use crate::config;
 use crate::report::{Answer, CommandError, Report};
@@ -32,7 +33,8 @@ pub struct Application {
     /// replace a command, to add its own options and output fields.
     pub extend: fn(&clap::Command) -> clap::Command,
     /// Runs a parsed command. Returns `None` if the platform should run it instead.
-    pub run: for<'a> fn(&'a Console, &'a ArgMatches, &'a OperatorCommand) -> Running<'a>,
+    pub run:
+        for<'a> fn(&'a Console, &'a Caller, &'a ArgMatches, &'a OperatorCommand) -> Running<'a>,
 }
 
 impl Application {
@@ -132,17 +134,19 @@ impl Console {
         self.grants.borrow().clone()
     }
 
-    /// Runs a command for `caller`. Returns its exit status and its text.
-    pub(crate) async fn run(&self, caller: &str, command: &OperatorCommand) -> (u8, String) {
+    /// Runs a command for the operator `name`. Returns its exit status and its text.
+    pub(crate) async fn run(&self, name: &str, command: &OperatorCommand) -> (u8, String) {
         let answer = self
-            .execute(Caller::Operator(caller), Entrance::Terminal, command)
+            .execute(name, &Caller::Operator(None), Entrance::Terminal, command)
             .await;
         CommandError::render(answer, command.json)
     }
 
-    /// Runs a command of the web console, which the application has authorized.
-    pub async fn answer(&self, caller: Caller<'_>, command: &OperatorCommand) -> Answer {
-        self.execute(caller, Entrance::WebConsole, command).await
+    /// Runs a command of the web console, which the application has authorized. `name` is the
+    /// caller in the audit log.
+    pub async fn answer(&self, name: &str, caller: &Caller, command: &OperatorCommand) -> Answer {
+        self.execute(name, caller, Entrance::WebConsole, command)
+            .await
     }
 
     /// Records in the audit log that an authenticated caller may not run a command.
@@ -157,7 +161,8 @@ impl Console {
     /// Runs a command, and adds it to the audit log if it can change something.
     async fn execute(
         &self,
-        caller: Caller<'_>,
+        name: &str,
+        caller: &Caller,
         entrance: Entrance,
         command: &OperatorCommand,
     ) -> Answer {
@@ -188,7 +193,7 @@ impl Console {
             ..
         } = parsed;
         if access.role() > command.role {
-            self.audit_denial(caller.name(), &command.words);
+            self.audit_denial(name, &command.words);
             return Err(CommandError::Failed(format!(
                 "`{}` requires the {} role; this key has the {} role",
                 path.join(" "),
@@ -200,8 +205,11 @@ impl Console {
         let group = matches.subcommand_name().unwrap_or_default();
         let has_secrets = SECRET_ARGUMENTS.contains(&group);
         let audited = if has_secrets { &path } else { &command.words };
-        let entry = (access == Access::Admin).then(|| self.audit.begin(caller, audited));
-        let answer = match (self.application.run)(self, &matches, command).await {
+        let entry = (access == Access::Admin).then(|| {
+            self.audit
+                .begin(Ring::of(!caller.is_operator()), name, audited)
+        });
+        let answer = match (self.application.run)(self, caller, &matches, command).await {
             Some(answer) => answer,
             None => match Command::from_arg_matches(&matches) {
                 Ok(command) => command.run(self, entrance, input).await,

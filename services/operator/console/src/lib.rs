@@ -14,6 +14,7 @@
 pub mod apps;
 mod audit;
 mod bans;
+mod caller;
 mod can;
 pub mod cluster;
 mod commands;
@@ -44,7 +45,7 @@ mod trace;
 mod upload;
 mod withdrawal;
 
-pub use audit::Caller;
+pub use caller::{Caller, CallingUser};
 pub use can::{CapsOptions, can};
 pub use console::{Application, Console, Grants, Running, optional_with_timeout};
 pub use sessions::is_interrupted;

@@ -20,7 +20,7 @@ use std::rc::Rc;
 pub(crate) fn console(mock: &Rc<MockNode>) -> Rc<Console> {
     let application = Application {
         extend: Clone::clone,
-        run: |_, _, _| Box::pin(async { None }),
+        run: |_, _, _, _| Box::pin(async { None }),
     };
     testing::console(mock, application)
 }

@@ -11,11 +11,11 @@ pub(crate) mod settings;
 pub(crate) mod sharing;
 pub(crate) mod website;
 
-use crate::{access_keys, caller};
+use crate::access_keys;
 use clap::{Args, Subcommand, ValueEnum};
 use command_syntax::{Audience, admin, admin_unaudited, inspect};
-use console::Console;
 use console::report::{Answer, CommandError, LongTable, Report, done, format_bytes, insert};
+use console::{Caller, Console};
 use protocol::block::HashKey;
 use protocol::bucket_settings::{SettingKind, SettingKinds};
 use protocol::metadata::{
@@ -150,14 +150,19 @@ pub(crate) struct Switch {
 }
 
 impl Command {
-    pub(crate) async fn run(self, console: &Console, input: Option<&str>) -> Answer {
+    pub(crate) async fn run(
+        self,
+        console: &Console,
+        caller: &Caller,
+        input: Option<&str>,
+    ) -> Answer {
         match self {
-            Self::Create { name } => match caller::user() {
+            Self::Create { name } => match caller.user() {
                 Some(user) => create_for_user(console, &name, &user.name).await,
                 None => create(console, &name).await,
             },
-            Self::List(options) if options.details => details::list(console, options).await,
-            Self::List(_) => list(console).await,
+            Self::List(options) if options.details => details::list(console, caller, options).await,
+            Self::List(_) => list(console, caller).await,
             Self::CheckPolicy { bucket, .. } => {
                 public::check_policy(console, &bucket, crate::commands::file_content(input)?).await
             }
@@ -179,7 +184,7 @@ impl Command {
             Self::Log(Switch { bucket, state }) => {
                 switch_log(console, &bucket, state == "on").await
             }
-            Self::Key(command) => command.run(console).await,
+            Self::Key(command) => command.run(console, caller).await,
             Self::Share {
                 bucket,
                 grantee,
@@ -447,7 +452,7 @@ async fn info(console: &Console, name: &str) -> Answer {
     Ok(Report::Facts(fields))
 }
 
-async fn list(console: &Console) -> Answer {
+async fn list(console: &Console, caller: &Caller) -> Answer {
     let columns = &[
         "name",
         "aliases",
@@ -458,7 +463,7 @@ async fn list(console: &Console) -> Answer {
         "owner",
     ];
     let mut table = LongTable::new(columns);
-    let user = caller::confined_user().as_deref().map(user_id);
+    let user = caller.confined_user()?.map(user_id);
     listing::each(console, user.as_deref(), |bucket, usage| {
         table.push(&to_json(bucket, usage))
     })

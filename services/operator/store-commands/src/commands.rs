@@ -11,15 +11,15 @@ use clap::{FromArgMatches, Subcommand};
 use command_syntax::{Audience, admin, admin_unaudited, inspect};
 use console::cluster::NodeCommand;
 use console::report::{Answer, CommandError, Report};
-use console::{Application, Console};
+use console::{Application, Caller, Console};
 use protocol::inspect::OperatorCommand;
 
 /// The store as the application of the `console` service.
 pub const APPLICATION: Application = Application {
     extend: command_syntax::extend::<Command>,
-    run: |console, matches, call| {
+    run: |console, caller, matches, call| {
         let command = Command::from_arg_matches(matches);
-        Box::pin(async move { command.ok()?.run(console, call).await })
+        Box::pin(async move { command.ok()?.run(console, caller, call).await })
     },
 };
 
@@ -222,7 +222,12 @@ pub(crate) enum Command {
 
 impl Command {
     /// Runs the command. Returns `None` to defer to the platform.
-    async fn run(self, console: &Console, call: &OperatorCommand) -> Option<Answer> {
+    async fn run(
+        self,
+        console: &Console,
+        caller: &Caller,
+        call: &OperatorCommand,
+    ) -> Option<Answer> {
         let input = call.input.as_deref();
         Some(match self {
             Self::SiteUrl { site } => Ok(Report::Facts(
@@ -250,13 +255,13 @@ impl Command {
             },
             Self::Key(command) => command.run(console, input).await,
             Self::FirstKey => access_keys::first_key(console).await,
-            Self::User(command) => command.run(console).await,
-            Self::Group(command) => command.run(console).await,
-            Self::Bucket(command) => command.run(console, input).await,
+            Self::User(command) => command.run(console, caller).await,
+            Self::Group(command) => command.run(console, caller).await,
+            Self::Bucket(command) => command.run(console, caller, input).await,
             Self::Explain {
                 path: (bucket, key),
-            } => explain::explain(console, &bucket, &key).await,
-            Self::Snapshot(command) => command.run(console).await,
+            } => explain::explain(console, caller, &bucket, &key).await,
+            Self::Snapshot(command) => command.run(console, caller).await,
             Self::Backup(command) => command.run().await,
             Self::Backups(command) => command.run(console).await,
             Self::Kms(command) => command.run(console).await,
@@ -265,7 +270,7 @@ impl Command {
             } => publish::publish(console, &bucket, dry_run).await,
             Self::Unpublish { bucket } => buckets::publication::unpublish(console, &bucket).await,
             Self::Reach { host } => reach::reach(console, host.as_deref()).await,
-            Self::Domain(command) => command.run(console).await,
+            Self::Domain(command) => command.run(console, caller).await,
             Self::Certificate(command) => command.run(console, input).await,
             Self::Function(command) => command.run(console).await,
             Self::Disk(command) => command.run(console).await,

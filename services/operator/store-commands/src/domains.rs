@@ -13,11 +13,11 @@ mod verification;
 pub(crate) use claims::delete_claims_of;
 
 use crate::access_keys::authorize;
-use crate::{buckets, caller, publish, reserved_names, site_owners};
+use crate::{buckets, publish, reserved_names, site_owners};
 use claims::Claim;
 use command_syntax::{Audience, admin, admin_unaudited};
-use console::Console;
 use console::report::{Answer, CommandError, Report, done};
+use console::{Caller, Console};
 use protocol::metadata::{ALIASES_MAX, Bucket, request, user_id};
 use s3_wire::names::validate_bucket_name;
 use serde_json::json;
@@ -60,12 +60,12 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    pub(crate) async fn run(self, console: &Console) -> Answer {
+    pub(crate) async fn run(self, console: &Console, caller: &Caller) -> Answer {
         match self {
-            Self::Add { domain, site } => add(console, &domain, &site).await,
-            Self::Verify { domain } => verification::verify(console, &domain).await,
-            Self::List(options) => listing::list(console, options).await,
-            Self::Remove { domain } => remove(console, &domain).await,
+            Self::Add { domain, site } => add(console, caller, &domain, &site).await,
+            Self::Verify { domain } => verification::verify(console, caller, &domain).await,
+            Self::List(options) => listing::list(console, caller, options).await,
+            Self::Remove { domain } => remove(console, caller, &domain).await,
         }
     }
 }
@@ -80,17 +80,25 @@ async fn holder_of(console: &Console, name: &str) -> Result<Option<Bucket>, Comm
 }
 
 /// Whether the caller is an operator, or has the right `owner` on the bucket.
-async fn may_manage(console: &Console, bucket: &str) -> Result<bool, CommandError> {
-    let Some(user) = caller::confined_user() else {
+async fn may_manage(
+    console: &Console,
+    caller: &Caller,
+    bucket: &str,
+) -> Result<bool, CommandError> {
+    let Some(user) = caller.confined_user()? else {
         return Ok(true);
     };
-    let found = authorize(console, Some(&user_id(&user)), Some(bucket)).await?;
+    let found = authorize(console, Some(&user_id(user)), Some(bucket)).await?;
     Ok(found.rights.owner)
 }
 
 /// The bucket of a site that the caller may manage.
-async fn managed_site(console: &Console, site: &str) -> Result<Bucket, CommandError> {
-    if !may_manage(console, site).await? {
+async fn managed_site(
+    console: &Console,
+    caller: &Caller,
+    site: &str,
+) -> Result<Bucket, CommandError> {
+    if !may_manage(console, caller, site).await? {
         return fail(format!("you do not own a site named {site}"));
     }
     Ok(buckets::find(console, site).await?.0)
@@ -141,17 +149,17 @@ async fn detach(console: &Console, domain: &str, site: &Bucket) -> Result<(), Co
     buckets::change(console, &site.name, request::RemoveAlias { name, alias }).await
 }
 
-async fn add(console: &Console, domain: &str, site: &str) -> Answer {
+async fn add(console: &Console, caller: &Caller, domain: &str, site: &str) -> Answer {
     check_available(console, domain).await?;
     if let Some(application) = reserved_names::application_at(console, site).await {
         return fail(format!(
             "{site} is the site of the application {application}. To serve it at this domain, install it with --site {domain}"
         ));
     }
-    let site = managed_site(console, site).await?;
-    let user = caller::user().map(|user| user.name);
+    let site = managed_site(console, caller, site).await?;
+    let user = caller.user().map(|user| user.name.clone());
     let own = Claim::of_user(console, user.as_deref()).await?;
-    let is_full = caller::confined_user().is_some() && own.len() >= USER_DOMAINS_MAX;
+    let is_full = !caller.is_operator() && own.len() >= USER_DOMAINS_MAX;
     let mut claim = match own.into_iter().find(|claim| claim.domain == domain) {
         Some(claim) => claim,
         None if is_full => {
@@ -166,14 +174,14 @@ async fn add(console: &Console, domain: &str, site: &str) -> Answer {
         let holder = holder_of(console, domain).await?;
         if let Some(holder) = holder.filter(|one| one.name == claim.site && one.name != domain)
             // Otherwise the right `owner` on a shared site would replace the proof.
-            && (holder.owner == site.owner || caller::confined_user().is_none())
-            && may_manage(console, &holder.name).await?
+            && (holder.owner == site.owner || caller.is_operator())
+            && may_manage(console, caller, &holder.name).await?
         {
             detach(console, domain, &holder).await?;
             attach(console, domain, &site).await?;
         }
     }
-    claim.assign(console, &site).await?;
+    claim.assign(console, caller, &site).await?;
     let targets = listing::targets(console).await;
     let row = listing::Row::read(console, &claim, &targets).await?;
     if row.proof == listing::Proof::Verified {
@@ -193,13 +201,13 @@ async fn add(console: &Console, domain: &str, site: &str) -> Answer {
     Ok(Report::Page(page, json!(row)))
 }
 
-async fn remove(console: &Console, domain: &str) -> Answer {
-    let claims = Claim::visible(console, |claim| claim.domain == domain).await?;
+async fn remove(console: &Console, caller: &Caller, domain: &str) -> Answer {
+    let claims = Claim::visible(console, caller, |claim| claim.domain == domain).await?;
     let mut detached = None;
     if let Some(holder) = holder_of(console, domain).await?
         && holder.name != domain
     {
-        if may_manage(console, &holder.name).await? {
+        if may_manage(console, caller, &holder.name).await? {
             detach(console, domain, &holder).await?;
             detached = Some(holder.name);
         } else if claims.iter().any(|claim| claim.site == holder.name) {

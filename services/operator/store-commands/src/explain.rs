@@ -6,8 +6,8 @@
 
 use crate::access_keys::authorize;
 use crate::{access_keys, buckets, users, vault};
-use console::Console;
 use console::report::{Answer, CommandError, Report};
+use console::{Caller, Console};
 use futures_util::{StreamExt, stream};
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::identity::{FIRST_USER_PREFIX, acl_name};
@@ -53,9 +53,9 @@ pub(crate) fn object_path(path: &str) -> Result<(String, String), &'static str> 
 
 /// `explain`. The row `everybody` also covers unlisted users and keys.
 ///
-/// A user without a role writes the bucket's policy and ACLs, which can match every caller. So
-/// these never decide whom such a user sees, and the row `others` stands for those who are hidden.
-pub(crate) async fn explain(console: &Console, bucket: &str, key: &str) -> Answer {
+/// An owner without a role writes the bucket's policy and ACLs, which can match every caller. So
+/// these never decide whom they see, and the row `others` stands for those who are hidden.
+pub(crate) async fn explain(console: &Console, caller: &Caller, bucket: &str, key: &str) -> Answer {
     let (bucket, kinds) = buckets::find(console, bucket).await?;
     let is_alias = kinds.has(SettingKind::LeadingSlashes)
         && buckets::object(console, bucket.id, key.into())
@@ -63,7 +63,7 @@ pub(crate) async fn explain(console: &Console, bucket: &str, key: &str) -> Answe
             .is_none();
     let key = key.trim_start_matches(|one| is_alias && one == '/');
     let mut object = read(console, &bucket, key).await?;
-    let is_confined = crate::caller::confined_user().is_some();
+    let is_confined = !caller.is_operator();
     let without_documents = Object {
         tags: object.tags.clone(),
         list: None,

@@ -12,7 +12,6 @@ mod alerts;
 mod applications;
 mod backup_times;
 mod buckets;
-mod caller;
 mod certificate_status;
 mod certificate_survey;
 mod certificates;

@@ -7,13 +7,12 @@ mod challenges;
 mod whoami;
 
 use crate::access_keys::authorize;
-use crate::caller::{self, CallingUser};
 use crate::commands::APPLICATION;
 use crate::roles;
 use crate::web_console::{self, limits, quorum::NO_QUORUM};
 use challenges::Challenges;
 use console::report::{Answer, CommandError, Report};
-use console::{Caller, Console};
+use console::{Caller, CallingUser, Console};
 use hmac::{Hmac, Mac};
 use protocol::bans::Reason::FailedLogins;
 use protocol::inspect::{OperatorCommand, SIGNED};
@@ -161,16 +160,15 @@ impl Signer {
             input: signed.input,
             role: Role::Admin,
         };
-        let caller = match has_role {
-            true => Caller::Operator(&name),
-            false => Caller::User(&name),
-        };
         let user = self.user.as_ref().map(|user| CallingUser {
             name: user.name.clone(),
             access_key: self.key.access_key.clone(),
-            has_role,
         });
-        let answer = caller::on_behalf_of(user, console.answer(caller, &command));
+        let caller = match has_role {
+            true => Caller::Operator(user),
+            false => user.map_or(Caller::Key, Caller::User),
+        };
+        let answer = console.answer(&name, &caller, &command);
         Ok(match answer.await {
             Ok(report) => SignedAnswer::Done(report.into_json()),
             Err(error) => SignedAnswer::Failed(error.to_string()),

@@ -3,10 +3,9 @@
 mod deploys;
 
 use crate::buckets::{self, find};
-use crate::caller;
 use command_syntax::{Audience, admin, duration_ms, inspect};
-use console::Console;
 use console::report::{Answer, CommandError, Report, done, format_duration};
+use console::{Caller, Console};
 use protocol::metadata::reply::Reverted;
 use protocol::metadata::{Bucket, SNAPSHOT_NAME_BYTES_MAX, Snapshot, is_snapshot_name, request};
 use protocol::text::count;
@@ -69,13 +68,22 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    pub(crate) async fn run(self, console: &Console) -> Answer {
+    pub(crate) async fn run(self, console: &Console, caller: &Caller) -> Answer {
         match self {
             Self::Create {
                 bucket,
                 name,
                 for_ms,
-            } => create(console, &bucket, name.unwrap_or_else(time_as_name), for_ms).await,
+            } => {
+                create(
+                    console,
+                    caller,
+                    &bucket,
+                    name.unwrap_or_else(time_as_name),
+                    for_ms,
+                )
+                .await
+            }
             Self::List { bucket } => {
                 let rows = all(console, &find(console, &bucket).await?.0).await?;
                 let columns = &["name", "at_ms", "until_ms", "objects", "bytes"];
@@ -85,8 +93,8 @@ impl Command {
                 bucket,
                 name,
                 prefix,
-            } => restore(console, &bucket, &name, &prefix.unwrap_or_default()).await,
-            Self::Delete { bucket, name } => delete(console, &bucket, &name).await,
+            } => restore(console, caller, &bucket, &name, &prefix.unwrap_or_default()).await,
+            Self::Delete { bucket, name } => delete(console, caller, &bucket, &name).await,
         }
     }
 }
@@ -101,9 +109,9 @@ fn snapshot_name(name: &str) -> Result<String, String> {
 }
 
 /// Keeps users away from the snapshots of backups and restores, which would fail without them.
-fn check_not_reserved(name: &str) -> Result<(), CommandError> {
+fn check_not_reserved(caller: &Caller, name: &str) -> Result<(), CommandError> {
     let is_reserved = name.starts_with("backup-") || name.starts_with("restore-");
-    match is_reserved && caller::confined_user().is_some() {
+    match is_reserved && !caller.is_operator() {
         true => Err(CommandError::Failed(
             "snapshots whose names begin with backup- or restore- are reserved for operators"
                 .into(),
@@ -112,8 +120,8 @@ fn check_not_reserved(name: &str) -> Result<(), CommandError> {
     }
 }
 
-async fn delete(console: &Console, bucket: &str, name: &str) -> Answer {
-    check_not_reserved(name)?;
+async fn delete(console: &Console, caller: &Caller, bucket: &str, name: &str) -> Answer {
+    check_not_reserved(caller, name)?;
     let (bucket, found) = find_snapshot(console, bucket, name).await?;
     let change = request::DropSnapshot {
         bucket: bucket.id,
@@ -157,10 +165,16 @@ fn time_as_name() -> String {
     dates::iso8601(runtime::unix_ms()).replace(':', "-")
 }
 
-async fn create(console: &Console, bucket: &str, name: String, for_ms: Option<u64>) -> Answer {
-    check_not_reserved(&name)?;
+async fn create(
+    console: &Console,
+    caller: &Caller,
+    bucket: &str,
+    name: String,
+    for_ms: Option<u64>,
+) -> Answer {
+    check_not_reserved(caller, &name)?;
     let bucket = find(console, bucket).await?.0;
-    let snapshot = create_snapshot(console, &bucket, name, for_ms).await?;
+    let snapshot = create_snapshot(console, caller, &bucket, name, for_ms).await?;
     let mut sentence = format!(
         "Created snapshot {} of bucket {}.",
         snapshot.name, bucket.name
@@ -171,12 +185,12 @@ async fn create(console: &Console, bucket: &str, name: String, for_ms: Option<u6
 
 async fn create_snapshot(
     console: &Console,
+    caller: &Caller,
     bucket: &Bucket,
     name: String,
     for_ms: Option<u64>,
 ) -> Result<Snapshot, CommandError> {
-    if caller::confined_user().is_some() && all(console, bucket).await?.len() >= USER_SNAPSHOTS_MAX
-    {
+    if !caller.is_operator() && all(console, bucket).await?.len() >= USER_SNAPSHOTS_MAX {
         return Err(CommandError::Failed(format!(
             "bucket {} has reached the limit of {USER_SNAPSHOTS_MAX} snapshots; delete one first",
             bucket.name
@@ -195,7 +209,13 @@ async fn create_snapshot(
     Ok(snapshot)
 }
 
-async fn restore(console: &Console, bucket: &str, name: &str, prefix: &str) -> Answer {
+async fn restore(
+    console: &Console,
+    caller: &Caller,
+    bucket: &str,
+    name: &str,
+    prefix: &str,
+) -> Answer {
     let (bucket, snapshot) = find_snapshot(console, bucket, name).await?;
     if let Some(application) = protocol::volumes::application_of(&bucket.name) {
         return Err(CommandError::Failed(format!(
@@ -203,7 +223,7 @@ async fn restore(console: &Console, bucket: &str, name: &str, prefix: &str) -> A
         )));
     }
     let before = format!("before-restore-{}", time_as_name());
-    let before = create_snapshot(console, &bucket, before, Some(BEFORE_RESTORE_MS)).await?;
+    let before = create_snapshot(console, caller, &bucket, before, Some(BEFORE_RESTORE_MS)).await?;
     // Visitors leave the live deploy before its files are deleted.
     deploys::restore(console, &bucket, &snapshot, prefix).await?;
     let start = Instant::now();

@@ -9,8 +9,8 @@ mod sessions;
 
 use crate::buckets;
 use command_syntax::{Audience, admin, admin_unaudited};
-use console::Console;
 use console::report::{Answer, CommandError, done, format_bytes};
+use console::{Caller, Console};
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::{MetadataError, Request, USER_NAME_BYTES_MAX, User, UserKey, request};
 use protocol::roles::Role;
@@ -112,7 +112,7 @@ fn new_name(name: &str) -> Result<String, String> {
 }
 
 impl Command {
-    pub(crate) async fn run(self, console: &Console) -> Answer {
+    pub(crate) async fn run(self, console: &Console, caller: &Caller) -> Answer {
         match self {
             Self::Invite(options) => invitation::invite(console, options).await,
             Self::List(options) => listing::list(console, options).await,
@@ -122,8 +122,8 @@ impl Command {
             Self::Suspend { user } => suspend(console, &user).await,
             Self::Resume { user } => resume(console, &user).await,
             Self::Delete { user } => deletion::delete(console, &user).await,
-            Self::Session(command) => command.run(console).await,
-            Self::Key(command) => command.run(console).await,
+            Self::Session(command) => command.run(console, caller).await,
+            Self::Key(command) => command.run(console, caller).await,
         }
     }
 }

@@ -3,8 +3,8 @@
 use super::{listing, public, to_json};
 use crate::access_keys::authorize;
 use command_syntax::number;
-use console::Console;
 use console::report::{Answer, CommandError, Report, insert};
+use console::{Caller, Console};
 use futures_util::future::try_join_all;
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::{Bucket, BucketState, PAGE_MAX, StateDetail};
@@ -42,8 +42,8 @@ pub(crate) struct Options {
     limit: Option<u32>,
 }
 
-pub(super) async fn list(console: &Console, options: Options) -> Answer {
-    let (page, next) = page(console, options).await?;
+pub(super) async fn list(console: &Console, caller: &Caller, options: Options) -> Answer {
+    let (page, next) = page(console, caller, options).await?;
     let page = listing::with_states(console, page, StateDetail::LastChange).await?;
     let reserved = crate::reserved_names::read(console)
         .await
@@ -64,13 +64,12 @@ pub(super) async fn list(console: &Console, options: Options) -> Answer {
 /// The matching buckets, and the position at which the next page starts.
 async fn page(
     console: &Console,
+    caller: &Caller,
     options: Options,
 ) -> Result<(Vec<Bucket>, Option<String>), CommandError> {
     let limit = options.limit.unwrap_or(LIMIT_DEFAULT);
     let search = options.search.unwrap_or_default().to_ascii_lowercase();
-    let access_key = crate::caller::confined_user()
-        .as_deref()
-        .map(super::user_id);
+    let access_key = caller.confined_user()?.map(super::user_id);
     let (mut found, mut after) = (Vec::new(), options.after);
     loop {
         let size = if search.is_empty() {

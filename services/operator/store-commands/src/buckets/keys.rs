@@ -6,10 +6,10 @@
 
 use super::find;
 
-use crate::{access_keys, caller, roles, users};
+use crate::{access_keys, roles, users};
 use command_syntax::{Audience, admin, admin_unaudited};
-use console::Console;
 use console::report::{Answer, CommandError, Report, done};
+use console::{Caller, Console};
 use protocol::metadata::{KeyLimit, Rights, UserKey, request};
 use serde_json::json;
 
@@ -53,14 +53,14 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    pub(super) async fn run(self, console: &Console) -> Answer {
+    pub(super) async fn run(self, console: &Console, caller: &Caller) -> Answer {
         match self {
             Self::List { bucket } => list(console, &bucket).await,
             Self::Add {
                 bucket,
                 name,
                 write,
-            } => add(console, &bucket, &name, write).await,
+            } => add(console, caller, &bucket, &name, write).await,
             Self::Remove { bucket, name } => remove(console, &bucket, &name).await,
         }
     }
@@ -109,7 +109,7 @@ async fn list(console: &Console, bucket: &str) -> Answer {
     Ok(Report::Table(columns, rows))
 }
 
-async fn add(console: &Console, bucket: &str, name: &str, write: bool) -> Answer {
+async fn add(console: &Console, caller: &Caller, bucket: &str, name: &str, write: bool) -> Answer {
     if name.is_empty() || name.starts_with("--") {
         return Err(CommandError::Usage(format!(
             "{name:?} is not a valid name for a key"
@@ -121,7 +121,7 @@ async fn add(console: &Console, bucket: &str, name: &str, write: bool) -> Answer
         write,
         owner: false,
     };
-    if let Some(user) = caller::user() {
+    if let Some(user) = caller.user() {
         // An administrator may lack rights on the bucket, and the key would not work.
         let own = access_keys::authorize(console, Some(&user.access_key), Some(&bucket)).await?;
         if own.rights.intersection(rights) != rights {
@@ -132,7 +132,7 @@ async fn add(console: &Console, bucket: &str, name: &str, write: bool) -> Answer
         }
         let bucket = Some(bucket);
         let limit = Some(KeyLimit { bucket, rights });
-        return users::keys::create(console, &user.name, name, limit, None).await;
+        return users::keys::create(console, caller, &user.name, name, limit, None).await;
     }
     let keys = access_keys::all_keys(console).await?;
     let names = keys.iter().map(|(key, _)| &key.name);

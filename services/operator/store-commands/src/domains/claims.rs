@@ -3,9 +3,9 @@
 //! a user are named `domain//DOMAIN`. A domain that does not fit in the name is replaced by its hash.
 
 use crate::access_keys::authorize;
-use crate::{caller, users, vault};
-use console::Console;
+use crate::{users, vault};
 use console::report::CommandError;
+use console::{Caller, Console};
 use protocol::metadata::{
     Bucket, MetadataError, User, VAULT_NAME_BYTES_MAX, VaultEntry, VaultSecret, request, user_id,
 };
@@ -87,9 +87,10 @@ impl Claim {
     pub(super) async fn assign(
         &mut self,
         console: &Console,
+        caller: &Caller,
         site: &Bucket,
     ) -> Result<(), CommandError> {
-        if caller::confined_user().is_none() {
+        if caller.is_operator() {
             let owner = owner_of(console, site).await?;
             if self.site_owner.is_some() && self.site_owner != owner {
                 self.proof = new_proof()?;
@@ -145,10 +146,11 @@ impl Claim {
     /// Like [`Self::all`], but a user without a role sees only their own.
     pub(super) async fn visible(
         console: &Console,
+        caller: &Caller,
         filter: impl Fn(&Self) -> bool,
     ) -> Result<Vec<Self>, CommandError> {
-        let prefix = match caller::confined_user() {
-            Some(user) => prefix_of(console, Some(&user)).await?,
+        let prefix = match caller.confined_user()? {
+            Some(user) => prefix_of(console, Some(user)).await?,
             None => PREFIX.into(),
         };
         Self::select(console, &prefix, filter).await

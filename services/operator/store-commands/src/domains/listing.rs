@@ -4,8 +4,8 @@ use super::claims::Claim;
 use super::name::proof_record;
 use super::{holder_of, managed_site};
 use crate::{buckets, certificates, publish, reach, vault};
-use console::Console;
 use console::report::{Answer, CommandError, LongTable, Report};
+use console::{Caller, Console};
 use futures_util::future::try_join_all;
 use protocol::metadata::PAGE_MAX;
 use s3_wire::hosts::is_public;
@@ -214,16 +214,16 @@ pub(super) fn target_advice(targets: &[Target]) -> &'static str {
     }
 }
 
-pub(super) async fn list(console: &Console, options: Options) -> Answer {
+pub(super) async fn list(console: &Console, caller: &Caller, options: Options) -> Answer {
     let search = options.search.unwrap_or_default().to_ascii_lowercase();
     let site = match &options.site {
-        Some(site) => Some(managed_site(console, site).await?),
+        Some(site) => Some(managed_site(console, caller, site).await?),
         None => None,
     };
     let is_wanted = |claim: &Claim| {
         claim.domain.contains(&search) && site.as_ref().is_none_or(|site| site.name == claim.site)
     };
-    let mut claims = Claim::visible(console, is_wanted).await?;
+    let mut claims = Claim::visible(console, caller, is_wanted).await?;
     claims.sort_by(|one, other| one.domain.cmp(&other.domain));
     let attachments = if claims.len() <= LOOKED_UP_MAX {
         let of_claims = claims.iter();

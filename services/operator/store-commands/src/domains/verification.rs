@@ -5,9 +5,9 @@ use super::listing::{self, CertificateState, Row};
 use super::name::{proof_parent, proof_record};
 use super::rate_limit::RateLimit;
 use super::{attach, check_available, check_room, detach, fail, holder_of, managed_site};
-use crate::{buckets, caller, certificates, publish};
-use console::Console;
+use crate::{buckets, certificates, publish};
 use console::report::{Answer, CommandError, done, format_duration_up};
+use console::{Caller, Console};
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::Bucket;
 use protocol::resolver::{DomainProofs, FindProofs};
@@ -30,23 +30,27 @@ thread_local! {
 }
 
 /// Counts one use by a user without a role.
-fn admit(limit: &'static LocalKey<RefCell<RateLimit>>, what: &str) -> Result<(), CommandError> {
-    let Some(user) = caller::confined_user() else {
+fn admit(
+    caller: &Caller,
+    limit: &'static LocalKey<RefCell<RateLimit>>,
+    what: &str,
+) -> Result<(), CommandError> {
+    let Some(user) = caller.confined_user()? else {
         return Ok(());
     };
-    let admitted = limit.with_borrow_mut(|limit| limit.admit(&user, runtime::since_boot_ms()));
+    let admitted = limit.with_borrow_mut(|limit| limit.admit(user, runtime::since_boot_ms()));
     admitted.or_else(|wait_ms| {
         let wait = format_duration_up(wait_ms);
         fail(format!("too many {what}; try again in {wait}"))
     })
 }
 
-pub(super) async fn verify(console: &Console, domain: &str) -> Answer {
+pub(super) async fn verify(console: &Console, caller: &Caller, domain: &str) -> Answer {
     check_available(console, domain).await?;
     let holder = holder_of(console, domain).await?;
     let is_attached = |claim: &Claim| holder.as_ref().is_some_and(|one| one.name == claim.site);
     let mut claims = Vec::new();
-    for claim in Claim::visible(console, |claim| claim.domain == domain).await? {
+    for claim in Claim::visible(console, caller, |claim| claim.domain == domain).await? {
         if is_attached(&claim) || !claim.is_orphaned(console).await? {
             claims.push(claim);
         }
@@ -60,20 +64,20 @@ pub(super) async fn verify(console: &Console, domain: &str) -> Answer {
         [claim] if is_attached(claim) => claim,
         _ => {
             // An operator sees the claims of all users. A proved one that is not attached wins.
-            let proved = proved(console, domain, &claims).await?;
+            let proved = proved(console, caller, domain, &claims).await?;
             let newcomer = proved.iter().find(|claim| !is_attached(claim));
             *newcomer
                 .or(proved.first())
                 .ok_or(CommandError::Mismatch("resolver"))?
         }
     };
-    let site = managed_site(console, &claim.site).await?;
+    let site = managed_site(console, caller, &claim.site).await?;
     let is_new = !is_attached(claim);
     if is_new {
-        admit(&ORDERS, "new domains today")?;
+        admit(caller, &ORDERS, "new domains today")?;
         take(console, claim, &site, holder.as_ref()).await?;
     }
-    let certificate = request_certificate(console, domain, is_new).await?;
+    let certificate = request_certificate(console, caller, domain, is_new).await?;
     let row = Row::read(console, claim, &listing::targets(console).await).await?;
     let sentence = format!(
         "{domain} is verified, and attached to site {}. {certificate}",
@@ -85,10 +89,11 @@ pub(super) async fn verify(console: &Console, domain: &str) -> Answer {
 /// The claims whose proofs are in DNS: at least one.
 async fn proved<'a>(
     console: &Console,
+    caller: &Caller,
     domain: &str,
     claims: &'a [Claim],
 ) -> Result<Vec<&'a Claim>, CommandError> {
-    admit(&LOOKUPS, "checks")?;
+    admit(caller, &LOOKUPS, "checks")?;
     let call = FindProofs {
         domain: proof_parent(domain).into(),
     };
@@ -151,6 +156,7 @@ async fn take(
 /// Orders the certificate of an attached domain if it needs one. Returns a sentence about it.
 async fn request_certificate(
     console: &Console,
+    caller: &Caller,
     domain: &str,
     is_new: bool,
 ) -> Result<String, CommandError> {
@@ -170,7 +176,7 @@ async fn request_certificate(
         CertificateState::Ordering => ordering.into(),
         CertificateState::None | CertificateState::Failed => {
             if !is_new {
-                admit(&ORDERS, "certificate orders today")?;
+                admit(caller, &ORDERS, "certificate orders today")?;
             }
             match certificates::order(console, domain).await {
                 Ok(_) => ordering.into(),

@@ -1,10 +1,9 @@
 //! `group`: sets of users, with which buckets can be shared.
 
 use super::{find, new_name, with_user_name};
-use crate::caller;
 use command_syntax::{Audience, admin, admin_unaudited};
-use console::Console;
 use console::report::{Answer, CommandError, Report, done};
+use console::{Caller, Console};
 use protocol::metadata::{MetadataError, request};
 use protocol::text::count;
 use serde_json::json;
@@ -47,10 +46,10 @@ pub(crate) struct Members {
 }
 
 impl Command {
-    pub(crate) async fn run(self, console: &Console) -> Answer {
+    pub(crate) async fn run(self, console: &Console, caller: &Caller) -> Answer {
         match self {
             Self::Create { group } => create(console, &group).await,
-            Self::List => list(console).await,
+            Self::List => list(console, caller).await,
             Self::Add(members) => set_members(console, &members, true).await,
             Self::Remove(members) => set_members(console, &members, false).await,
             Self::Delete { group } => delete(console, &group).await,
@@ -82,10 +81,10 @@ async fn create(console: &Console, name: &str) -> Answer {
     )
 }
 
-async fn list(console: &Console) -> Answer {
+async fn list(console: &Console, caller: &Caller) -> Answer {
     let mut groups = console.read(request::ListGroups).await?;
-    if let Some(user) = caller::confined_user() {
-        let own = find(console, &user).await?.groups;
+    if let Some(user) = caller.confined_user()? {
+        let own = find(console, user).await?.groups;
         groups.retain(|group| own.contains(&group.name));
     }
     let rows = groups.iter().map(|group| {

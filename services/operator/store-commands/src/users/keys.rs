@@ -2,10 +2,10 @@
 
 use super::{change, find, sessions_and_keys};
 use crate::buckets::sharing::RightsOptions;
-use crate::{access_keys, buckets, caller, key_uses};
+use crate::{access_keys, buckets, key_uses};
 use command_syntax::{Audience, admin, admin_unaudited, duration_ms};
-use console::Console;
 use console::report::{Answer, CommandError, Report, done};
+use console::{Caller, Console};
 use protocol::metadata::{KeyLimit, MetadataError, Rights, UserKey, request, user_id};
 use serde_json::{Value, json};
 
@@ -49,7 +49,7 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    pub(super) async fn run(self, console: &Console) -> Answer {
+    pub(super) async fn run(self, console: &Console, caller: &Caller) -> Answer {
         match self {
             Self::Create {
                 user,
@@ -63,7 +63,7 @@ impl Command {
                     bucket,
                     rights: rights.unwrap_or(Rights::ALL),
                 });
-                create(console, &user, &name, limit, for_ms).await
+                create(console, caller, &user, &name, limit, for_ms).await
             }
             Self::List { user } => list(console, &user).await,
             Self::Delete { user, key } => delete(console, &user, &key).await,
@@ -74,6 +74,7 @@ impl Command {
 /// Creates a key of a user, and shows it with its secret.
 pub(crate) async fn create(
     console: &Console,
+    caller: &Caller,
     user: &str,
     name: &str,
     limit: Option<KeyLimit>,
@@ -82,7 +83,7 @@ pub(crate) async fn create(
     access_keys::check_name(name)?;
     let bucket = limit.as_ref().and_then(|limit| limit.bucket.clone());
     if let Some(bucket) = &bucket {
-        check_has_rights(console, bucket).await?;
+        check_has_rights(console, caller, bucket).await?;
     }
     let create = request::CreateUserKey {
         user: user.into(),
@@ -111,11 +112,15 @@ pub(crate) async fn create(
 }
 
 /// Keeps users from filling the key list of a bucket on which they have no right.
-async fn check_has_rights(console: &Console, bucket: &str) -> Result<(), CommandError> {
-    let Some(user) = caller::confined_user() else {
+async fn check_has_rights(
+    console: &Console,
+    caller: &Caller,
+    bucket: &str,
+) -> Result<(), CommandError> {
+    let Some(user) = caller.confined_user()? else {
         return Ok(());
     };
-    let found = access_keys::authorize(console, Some(&user_id(&user)), Some(bucket)).await?;
+    let found = access_keys::authorize(console, Some(&user_id(user)), Some(bucket)).await?;
     match found.rights == Rights::default() {
         true => Err(buckets::unknown(bucket)),
         false => Ok(()),

@@ -1,10 +1,9 @@
 //! `user session`: the logins of a user.
 
 use super::{change, sessions_and_keys};
-use crate::caller;
 use command_syntax::{Audience, admin, admin_unaudited};
-use console::Console;
 use console::report::{Answer, CommandError, Report, done};
+use console::{Caller, Console};
 use protocol::metadata::{Sessions, UserKey, request};
 use protocol::text::count;
 use serde_json::json;
@@ -36,18 +35,20 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    pub(super) async fn run(self, console: &Console) -> Answer {
+    pub(super) async fn run(self, console: &Console, caller: &Caller) -> Answer {
         match self {
-            Self::List { user } => list(console, &user).await,
+            Self::List { user } => list(console, caller, &user).await,
             Self::End {
                 user,
                 session,
                 others,
                 ..
             } => {
-                let sessions = match (session, caller::user()) {
+                let sessions = match (session, caller.user()) {
                     (Some(session), _) => Sessions::One(session),
-                    (None, Some(caller)) if others => Sessions::AllExcept(caller.access_key),
+                    (None, Some(caller)) if others => {
+                        Sessions::AllExcept(caller.access_key.clone())
+                    }
                     (None, _) => Sessions::All,
                 };
                 end(console, &user, sessions).await
@@ -56,15 +57,15 @@ impl Command {
     }
 }
 
-async fn list(console: &Console, user: &str) -> Answer {
+async fn list(console: &Console, caller: &Caller, user: &str) -> Answer {
     let (sessions, _) = sessions_and_keys(console, user).await?;
-    let current = caller::user().map(|caller| caller.access_key);
+    let current = caller.user().map(|caller| &caller.access_key);
     let rows = sessions.iter().filter_map(|key| {
         let info = key.session.as_ref()?;
         Some(json!({
             "session": key.access_key, "method": info.method, "address": info.address,
             "browser": info.browser, "created_ms": key.created_ms, "expires_ms": key.expires_ms,
-            "current": current.as_ref() == Some(&key.access_key),
+            "current": current == Some(&key.access_key),
         }))
     });
     let columns = &[
