@@ -134,7 +134,10 @@ impl Conversation for Metadata {
     const BATCHES: bool = true;
     const SCOPES: &'static [&'static str] = scope::ALL;
     fn is_in_scope(scope: &str, call: &Call) -> bool {
-        call.operation.scopes().contains(&scope)
+        match scope {
+            scope::SELF_SERVICE => call.operation.is_self_service(),
+            _ => call.operation.scopes().contains(&scope),
+        }
     }
     fn kind(call: &Call) -> &dyn std::fmt::Debug {
         match &call.operation {

@@ -1,5 +1,7 @@
 //! The scopes of metadata. Manifests grant them, and this table lists the calls of each.
 
+mod self_service;
+
 use super::identity::FIRST_USER_PREFIX;
 use super::{Change, DELIVERY_DUTY, Operation, ROLE_PREFIX, UserChange, UserRead, VaultEntry};
 use crate::bucket_settings::SettingKind;
@@ -31,6 +33,8 @@ pub const VOLUME: &str = "volume";
 pub const IMPORT: &str = "import";
 /// The login data and the sessions of users.
 pub const ACCOUNTS: &str = "accounts";
+/// What users may ask for themselves: a part of the [`OPERATOR`] scopes, without stored secrets.
+pub const SELF_SERVICE: &str = "self-service";
 
 /// The calls that a node without a metadata replica makes to another node on its own behalf. No
 /// manifest grants it.
@@ -50,12 +54,13 @@ pub const ALL: &[&str] = &[
     VOLUME,
     IMPORT,
     ACCOUNTS,
+    SELF_SERVICE,
 ];
 /// The scopes that operator commands use.
 pub const OPERATOR: [&str; 4] = [KEYS, BUCKETS, CLUSTER, VAULT];
 
 impl Operation {
-    /// The scopes that include this operation.
+    /// The scopes that include this operation, apart from [`SELF_SERVICE`].
     pub fn scopes(&self) -> &'static [&'static str] {
         match self {
             Self::Authorize {
@@ -283,7 +288,10 @@ mod tests {
             access_key: access_key.map(str::to_owned),
             bucket: None,
         };
-        check(authorize(Some("GK1")), &["objects", "keys", "backup"]);
+        check(
+            authorize(Some("GK1")),
+            &["objects", "keys", "backup", "self-service"],
+        );
         check(
             authorize(None),
             &[
@@ -293,6 +301,7 @@ mod tests {
                 "backup",
                 "functions",
                 "import",
+                "self-service",
             ],
         );
         check(
@@ -301,11 +310,17 @@ mod tests {
         );
         check(
             setting(SettingKind::Website),
-            &["objects", "public-objects", "buckets", "backup"],
+            &[
+                "objects",
+                "public-objects",
+                "buckets",
+                "backup",
+                "self-service",
+            ],
         );
         check(
             setting(SettingKind::Policy),
-            &["objects", "buckets", "backup"],
+            &["objects", "buckets", "backup", "self-service"],
         );
         check(
             Operation::NextEvents {
@@ -316,7 +331,7 @@ mod tests {
         let (buckets, detail) = (vec![bucket], crate::metadata::StateDetail::None);
         check(
             Operation::GetBucketStates { buckets, detail },
-            &["buckets", "backup"],
+            &["buckets", "backup", "self-service"],
         );
         let buckets = vec![bucket];
         check(Operation::GetTriggerStates { buckets }, &["functions"]);
@@ -330,7 +345,7 @@ mod tests {
         let delete = Change::DeleteKey {
             access_key: "GK1".into(),
         };
-        check(delete.into(), &["keys"]);
+        check(delete.into(), &["keys", "self-service"]);
         let role = VaultEntry {
             name: "role/GK1".into(),
             revision: 0,

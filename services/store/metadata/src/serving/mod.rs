@@ -15,6 +15,7 @@
 //! - `last_changes.rs`: when each bucket was last written
 //! - `last_copy.rs`: operators' reads without a quorum
 //! - `program_buckets.rs`: how the functions of a bucket are deleted with it
+//! - `self_service.rs`: how secrets are kept from the service that runs users' commands
 //! - `site_passwords.rs`: when the password of an application's site is acknowledged
 //! - `snapshots.rs`: how a bucket is reverted to a snapshot
 //! - `upload_entries.rs`: upload listings while some nodes run an older release
@@ -34,6 +35,7 @@ mod program_buckets;
 pub(crate) mod read_leases;
 pub(crate) mod registry_lease;
 pub(crate) mod routing;
+mod self_service;
 pub(crate) mod service;
 mod site_passwords;
 pub(crate) mod snapshots;

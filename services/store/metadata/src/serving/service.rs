@@ -87,6 +87,10 @@ impl Serve<Metadata> for Service {
             let answer = Box::pin(self.answer_web_from_last_copy(call.operation)).await;
             return (answer, Vec::new());
         }
+        if scope == scope::SELF_SERVICE {
+            let outcome = Box::pin(self.answer_self_service(call.operation)).await;
+            return (self.answer_with(outcome), Vec::new());
+        }
         // Operator calls are served even before the node knows the block placement.
         let is_operator = scope::OPERATOR.contains(&scope.as_str());
         if !is_operator && !self.proposer.is_alone() && !self.block_layout.has_placement().await {
@@ -529,7 +533,7 @@ impl Service {
     }
 }
 
-fn fresh_key() -> FreshKey {
+pub(super) fn fresh_key() -> FreshKey {
     let random: [u8; 58] = runtime::random();
     let (access_key, secret_key) = AccessKey::credentials(&random);
     FreshKey {

@@ -27,6 +27,7 @@ mod quotas;
 mod read_leases;
 mod recovery;
 mod rights;
+mod self_service;
 mod sweeps;
 mod traffic;
 mod voters;

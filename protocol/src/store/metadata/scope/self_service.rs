@@ -1,0 +1,84 @@
+//! The operations of the scope [`super::SELF_SERVICE`]. None of them grants a role, creates a
+//! session or a root key, or changes the cluster.
+
+use super::{Change, FIRST_USER_PREFIX, Operation, ROLE_PREFIX, UserChange, UserRead};
+use crate::bucket_settings::SettingKind::{AccessLists, Policy, PublicAccessBlock, Site, Website};
+use crate::metadata::RESERVED_NAMES_PREFIX;
+
+/// The vault entries that it may read, write and delete: claims of domains, and the deploys of a
+/// site's snapshots.
+const OWNED: [&str; 2] = ["domain/", "backup/site-snapshot/"];
+/// Those that it may read and write, to order a certificate.
+const WRITTEN: [&str; 2] = ["certificate/", "wanted/"];
+/// Those that it may only read.
+const READ: [&str; 3] = [ROLE_PREFIX, FIRST_USER_PREFIX, RESERVED_NAMES_PREFIX];
+
+impl Operation {
+    /// Whether a command of a caller without a role can need this operation.
+    pub(crate) fn is_self_service(&self) -> bool {
+        match self {
+            Self::Authorize { .. }
+            | Self::ListKeys { .. }
+            | Self::GetKeyUses { .. }
+            | Self::Roster
+            | Self::CreateBucket { .. }
+            | Self::DeleteBucket { .. }
+            | Self::ListBuckets { .. }
+            | Self::GetUsage { .. }
+            | Self::GetUploadUsage { .. }
+            | Self::GetBucketStates { .. }
+            | Self::GetFootprint { .. }
+            | Self::Snapshots { .. }
+            | Self::RevertBucket { .. }
+            | Self::GetBucketSetting {
+                kind: Policy | Website | Site | PublicAccessBlock | AccessLists,
+                ..
+            }
+            | Self::ReadUsers(
+                UserRead::GetUser { .. }
+                | UserRead::ListUsers { .. }
+                | UserRead::ListGroups
+                | UserRead::ListShares { .. }
+                | UserRead::ListUserKeys { .. }
+                | UserRead::ListUserRights { .. }
+                | UserRead::ListBucketKeys { .. },
+            )
+            | Self::ChangeUsers(
+                UserChange::CreateUserKey { .. }
+                | UserChange::DeleteUserKey { .. }
+                | UserChange::EndSessions { .. }
+                | UserChange::ShareBucket { .. },
+            ) => true,
+            Self::VaultEntry { name } | Self::ListVault { prefix: name, .. } => {
+                is_below(name, &OWNED) || is_below(name, &WRITTEN) || is_below(name, &READ)
+            }
+            Self::Change(change) => includes(change),
+            _ => false,
+        }
+    }
+}
+
+fn includes(change: &Change) -> bool {
+    match change {
+        Change::AddAlias { .. }
+        | Change::RemoveAlias { .. }
+        | Change::TakeSnapshot { .. }
+        | Change::DropSnapshot { .. }
+        | Change::DeleteKey { .. }
+        | Change::SetBucketSetting {
+            kind: Policy | Website | Site,
+            ..
+        } => true,
+        Change::CreateKey { key } => !key.root && !key.create_buckets,
+        Change::SetRights { rights, .. } => !rights.owner,
+        Change::PutVaultEntry(entry) => {
+            is_below(&entry.name, &OWNED) || is_below(&entry.name, &WRITTEN)
+        }
+        Change::DeleteVaultEntry { name, .. } => is_below(name, &OWNED),
+        _ => false,
+    }
+}
+
+fn is_below(name: &str, prefixes: &[&str]) -> bool {
+    prefixes.iter().any(|prefix| name.starts_with(prefix))
+}
