@@ -39,6 +39,7 @@ from public_homes import home_behind_carrier_nat, public_homes
 from replicated import output, shell_image
 from samples import KIB, MIB, PART_MIN, bytes_of
 from scheduled_backups import backup_section, bucket_keys, wait_for_backup
+from self_service import exercise_self_service
 from ssh import Keys, SshHome
 from time_server import TimeServer
 from unconfigured import SETUP, Laptop, generic_stick, switched_on
@@ -134,6 +135,7 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, 
         reports += home.log() + exercise_public_homes(learner) + exercise_machine_daemons(learner, tmp_path)
         reports += exercise_volume(learner, tmp_path) + exercise_scheduled_backups(learner, tmp_path)
         reports += exercise_setup(learner, tmp_path / "setup") + exercise_logins(learner, tmp_path)
+        reports += exercise_self_service(learner, PRIORITY)
         others = ["function", "script", "guest", "server", "container", "app-spawner"]  # For third-party programs.
         others.append("apps")  # Its filter has no listener, so test_apps.py checks it with strace.
         command = [learner / "examples/learn", *others, f"orchestrator={home.directory / 'calls'}"]

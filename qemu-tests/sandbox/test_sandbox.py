@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import logins
-from console import console_options, fetch
+from console import console_options, fetch, result
 from guests import install
 from home import REPOSITORY, USERS, Home, is_alive, wait_until
 from idle_services import connect_to_backup
@@ -41,7 +41,7 @@ SERVICES = sorted(name for name in RUNNING if MANIFESTS[name]["rank"] >= 4)
 FILTERED = sorted(RUNNING - {"init"})
 OWN_NAMESPACES = ["user", "mnt", "pid", "ipc", "uts", "cgroup"]
 CAP_DAC_READ_SEARCH, CAP_SYS_ADMIN, CAP_SYS_RESOURCE = 1 << 2, 1 << 21, 1 << 24
-PIDS, NEXT_CHALLENGE = {}, {}
+PIDS, NEXT_CHALLENGE, NEXT_COMMAND = {}, {}, {}
 
 
 @pytest.fixture(scope="module", params=USERS)
@@ -78,6 +78,9 @@ def pid_of(home, name):
     elif name == "accounts" and time.monotonic() >= NEXT_CHALLENGE.get(home, 0):
         logins.post(home, "challenge")  # It keeps the service running for ten minutes.
         NEXT_CHALLENGE[home] = time.monotonic() + 60
+    elif name == "self-service" and time.monotonic() >= NEXT_COMMAND.get(home, 0):
+        result(home, home.run_json("key", "create", f"plain-{time.monotonic_ns()}"), "whoami")
+        NEXT_COMMAND[home] = time.monotonic() + 10
     if (home, name) not in PIDS or not is_alive(PIDS[home, name]):
         PIDS[home, name] = home.pid(name)
     return PIDS[home, name]

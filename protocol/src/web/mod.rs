@@ -5,4 +5,5 @@ pub mod clients;
 pub mod functions;
 pub mod handshakes;
 pub mod passage;
+pub mod self_service;
 pub mod signed;

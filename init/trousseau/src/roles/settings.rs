@@ -413,11 +413,25 @@ pub(super) fn console(facts: &Facts<'_>) -> store_commands::Settings {
             url: url(&node.console.url),
         },
         backup: node.backup.as_ref().map(backup_schedule),
-        web_console: store_commands::WebConsoleSettings {
-            s3_url: url(&node.s3.url),
-            allow: node.console.allow.clone(),
-        },
+        web_console: web_console(facts),
         alerts: node.alerts.clone(),
+    }
+}
+
+pub(super) fn self_service(facts: &Facts<'_>) -> self_service::Settings {
+    self_service::Settings {
+        address: public_address(facts.node),
+        web_console: web_console(facts),
+    }
+}
+
+fn web_console(facts: &Facts<'_>) -> store_commands::WebConsoleSettings {
+    store_commands::WebConsoleSettings {
+        node: facts.identity.name.clone(),
+        region: region(facts.node),
+        is_appliance: is_appliance(facts),
+        s3_url: url(&facts.node.s3.url),
+        allow: facts.node.console.allow.clone(),
     }
 }
 

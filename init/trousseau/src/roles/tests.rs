@@ -24,7 +24,7 @@ fn each_role_has_the_name_in_its_manifest() {
 #[test]
 fn built_in_manifests_are_consistent() {
     let policy = built_in();
-    assert_eq!(policy.services().len(), 20);
+    assert_eq!(policy.services().len(), 21);
     assert!(policy.allows("s3-frontend", "metadata", "objects"));
     assert!(!policy.allows("metadata", "s3-frontend", "objects"));
     assert!(!policy.allows("s3-frontend", "metadata", "blocks"));
@@ -42,7 +42,7 @@ fn reachability_is_proved_or_disproved() {
         panic!("the block-store must never reach the network");
     };
     assert!(!all.contains("metadata"));
-    for service in ["s3-frontend", "metadata"] {
+    for service in ["s3-frontend", "metadata", "self-service"] {
         let Reach::Never(all) = policy.can(service, "spawn") else {
             panic!("{service} must never start a process");
         };
@@ -84,6 +84,7 @@ fn each_client_gets_only_its_own_store_scopes() {
         ("backup-writer", &["backup"], &["object-blocks"]),
         ("importer", &["import"], &["object-blocks"]),
         ("accounts", &["accounts"], &[]),
+        ("self-service", &["self-service", "public-objects"], &[]),
     ] {
         assert_eq!(
             conversations_of(client, "metadata"),

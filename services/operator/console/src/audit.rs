@@ -31,7 +31,7 @@ pub(crate) enum Ring {
 }
 
 impl Ring {
-    pub(crate) fn of(of_user: bool) -> Self {
+    fn of(of_user: bool) -> Self {
         if of_user {
             Self::Users
         } else {

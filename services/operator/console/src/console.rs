@@ -2,14 +2,14 @@
 //! data. Arguments from an operator are untrusted: their number and length are bounded.
 
 use crate::audit::{AuditLog, Ring};
-use crate::caller::Caller;
+use crate::caller::{Caller, CallingUser};
 use crate::commands::Command;
 use crate::config;
-use crate::report::{Answer, CommandError, Report};
+use crate::report::{Answer, CommandError, of_rejection};
 use crate::rollout::Rollout;
 use crate::withdrawal::RolledOut;
 use clap::{ArgMatches, FromArgMatches};
-use command_syntax::{Access, Parsed, Rejection};
+use command_syntax::{Access, Parsed};
 use manifests::{APP_SPAWNER, Destinations, Policy};
 use protocol::Conversation;
 use protocol::inspect::{
@@ -88,8 +88,8 @@ pub struct Console {
     orchestrator: Link<Inspect>,
     app_spawner: Link<Inspect>,
     pub(crate) membership: Link<Membership>,
-    /// One metadata link per operator scope.
-    metadata: [(&'static str, Link<Metadata>); scope::OPERATOR.len()],
+    /// One metadata link per scope.
+    metadata: Vec<(&'static str, Link<Metadata>)>,
     pub(crate) grants: RefCell<Rc<Grants>>,
     pub(crate) audit: AuditLog,
     /// Abuse reporting for logins that the application authenticates.
@@ -112,7 +112,7 @@ impl Console {
     ) -> Self {
         let metadata = |scope| (scope, Link::in_scope(bus.clone(), "metadata", scope));
         Self {
-            metadata: scope::OPERATOR.map(metadata),
+            metadata: scope::OPERATOR.map(metadata).into(),
             init: Link::new(bus.clone(), "init"),
             orchestrator: Link::new(bus.clone(), "orchestrator"),
             app_spawner: Link::new(bus.clone(), APP_SPAWNER),
@@ -129,6 +129,18 @@ impl Console {
         }
     }
 
+    /// The context of commands in `self-service`: one scope of metadata, no manifests and no audit
+    /// log. The bus refuses its calls to supervisors.
+    pub fn for_self_service(bus: Bus, application: Application) -> Result<Self, crate::Error> {
+        let policy = Policy::parse([]).map_err(crate::Error::Manifest)?;
+        let link = Link::in_scope(bus.clone(), "metadata", scope::SELF_SERVICE);
+        let (addresses, audit) = (Destinations::default(), AuditLog::new(None));
+        Ok(Self {
+            metadata: vec![(scope::SELF_SERVICE, link)],
+            ..Self::new(bus, policy, addresses, audit, application)
+        })
+    }
+
     /// The current policy.
     pub fn grants(&self) -> Rc<Grants> {
         self.grants.borrow().clone()
@@ -136,16 +148,19 @@ impl Console {
 
     /// Runs a command for the operator `name`. Returns its exit status and its text.
     pub(crate) async fn run(&self, name: &str, command: &OperatorCommand) -> (u8, String) {
-        let answer = self
-            .execute(name, &Caller::Operator(None), Entrance::Terminal, command)
-            .await;
+        let answer = self.execute(name, None, Entrance::Terminal, command).await;
         CommandError::render(answer, command.json)
     }
 
-    /// Runs a command of the web console, which the application has authorized. `name` is the
-    /// caller in the audit log.
-    pub async fn answer(&self, name: &str, caller: &Caller, command: &OperatorCommand) -> Answer {
-        self.execute(name, caller, Entrance::WebConsole, command)
+    /// Runs an operator's command from the web console, within the role that the command states.
+    /// `name` is the caller in the audit log.
+    pub async fn answer(
+        &self,
+        name: &str,
+        user: Option<CallingUser>,
+        command: &OperatorCommand,
+    ) -> Answer {
+        self.execute(name, user, Entrance::WebConsole, command)
             .await
     }
 
@@ -162,28 +177,16 @@ impl Console {
     async fn execute(
         &self,
         name: &str,
-        caller: &Caller,
+        user: Option<CallingUser>,
         entrance: Entrance,
         command: &OperatorCommand,
     ) -> Answer {
-        let mut words = command.words.iter();
-        if command.words.len() > WORDS_MAX || words.any(|word| word.len() > WORD_BYTES_MAX) {
-            let error =
-                format!("a command may have {WORDS_MAX} words of {WORD_BYTES_MAX} bytes at most");
-            return Err(CommandError::Usage(error));
-        }
         let input = command.input.as_deref();
-        if input.is_some_and(|input| input.len() > INPUT_BYTES_MAX) {
-            let error = format!("the file is larger than {INPUT_BYTES_MAX} bytes");
-            return Err(CommandError::Usage(error));
-        }
+        check_bounds(&command.words, input)?;
         let definitions = self.application.definitions();
         let parsed = match command_syntax::parse(&definitions, &command.words, command.role) {
             Ok(parsed) => parsed,
-            Err(Rejection::Usage(error)) => return Err(CommandError::Usage(error)),
-            Err(Rejection::Help(text)) => {
-                return Ok(Report::Lines(text.lines().map(str::to_owned).collect()));
-            }
+            Err(rejection) => return of_rejection(rejection),
         };
         drop(definitions);
         let Parsed {
@@ -205,11 +208,10 @@ impl Console {
         let group = matches.subcommand_name().unwrap_or_default();
         let has_secrets = SECRET_ARGUMENTS.contains(&group);
         let audited = if has_secrets { &path } else { &command.words };
-        let entry = (access == Access::Admin).then(|| {
-            self.audit
-                .begin(Ring::of(!caller.is_operator()), name, audited)
-        });
-        let answer = match (self.application.run)(self, caller, &matches, command).await {
+        let entry =
+            (access == Access::Admin).then(|| self.audit.begin(Ring::Operators, name, audited));
+        let caller = Caller::Operator(user);
+        let answer = match (self.application.run)(self, &caller, &matches, command).await {
             Some(answer) => answer,
             None => match Command::from_arg_matches(&matches) {
                 Ok(command) => command.run(self, entrance, input).await,
@@ -293,7 +295,7 @@ impl Console {
         let mut links = self.metadata.iter();
         let link = links.find(|(scope, _)| Metadata::is_in_scope(scope, call));
         let link = link.map(|(_, link)| link);
-        link.ok_or_else(|| CommandError::Failed("operators may not make this call".into()))
+        link.ok_or_else(|| CommandError::Failed("this service may not make this call".into()))
     }
 
     /// Calls init. Never retried.
@@ -350,6 +352,20 @@ impl Console {
             Supervisor::Orchestrator => (&self.orchestrator, "orchestrator"),
         }
     }
+}
+
+/// Refuses a command that is too large.
+pub(crate) fn check_bounds(words: &[String], input: Option<&str>) -> Result<(), CommandError> {
+    if words.len() > WORDS_MAX || words.iter().any(|word| word.len() > WORD_BYTES_MAX) {
+        let error =
+            format!("a command may have {WORDS_MAX} words of {WORD_BYTES_MAX} bytes at most");
+        return Err(CommandError::Usage(error));
+    }
+    if input.is_some_and(|input| input.len() > INPUT_BYTES_MAX) {
+        let error = format!("the file is larger than {INPUT_BYTES_MAX} bytes");
+        return Err(CommandError::Usage(error));
+    }
+    Ok(())
 }
 
 fn inspect_response(

@@ -34,6 +34,7 @@ pub mod report;
 mod rollout;
 mod schedule;
 mod screen;
+mod self_service;
 mod sessions;
 pub mod slots;
 pub mod status;

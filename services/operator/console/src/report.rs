@@ -1,5 +1,6 @@
 //! The result of a command, written as JSON for programs, or as columns and lines for people.
 
+use command_syntax::Rejection;
 use protocol::metadata::MetadataError;
 use serde_json::{Map, Value};
 
@@ -42,6 +43,14 @@ pub enum CommandError {
 /// The result of a command that has changed something: [`Report::Done`].
 pub fn done(message: impl Into<String>, facts: Value) -> Answer {
     Ok(Report::Done(message.into(), facts))
+}
+
+/// The help or the usage error for arguments that name no command to run.
+pub fn of_rejection(rejection: Rejection) -> Answer {
+    match rejection {
+        Rejection::Usage(error) => Err(CommandError::Usage(error)),
+        Rejection::Help(text) => Ok(Report::Lines(text.lines().map(str::to_owned).collect())),
+    }
 }
 
 /// Adds a field to a JSON object.

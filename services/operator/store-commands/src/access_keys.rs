@@ -199,9 +199,21 @@ pub(crate) fn check_name(name: &str) -> Result<(), CommandError> {
 
 /// Stores a new key, and shows it with its secret.
 pub(crate) async fn create_key(console: &Console, new: AccessKey) -> Answer {
-    let name = new.name.clone();
-    check_name(&name)?;
-    let key = console.change(request::CreateKey { key: new }).await?;
+    show_new_key(&store_key(console, new).await?)
+}
+
+/// Stores a new key, and returns it. For `self-service`, metadata replaces its credentials.
+pub(crate) async fn store_key(
+    console: &Console,
+    key: AccessKey,
+) -> Result<AccessKey, CommandError> {
+    check_name(&key.name)?;
+    console.change(request::CreateKey { key }).await
+}
+
+/// A key with its secret.
+pub(crate) fn show_new_key(key: &AccessKey) -> Answer {
+    let name = &key.name;
     let sentence = format!(
         "key {name}\n  access key  {}\n  secret key  {}\nThe secret key is not shown again.",
         key.access_key, key.secret_key

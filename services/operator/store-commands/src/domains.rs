@@ -11,6 +11,7 @@ mod rate_limit;
 mod verification;
 
 pub(crate) use claims::delete_claims_of;
+pub use verification::rate_limits_end_ms;
 
 use crate::access_keys::authorize;
 use crate::{buckets, publish, reserved_names, site_owners};

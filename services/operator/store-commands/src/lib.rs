@@ -2,7 +2,7 @@
 //! is.
 //!
 //! The `console` service runs them alongside the platform's commands. `status` and `metrics` add
-//! the store's output to the platform's.
+//! the store's output to the platform's. `self-service` runs those of users: see [`confined`].
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -75,6 +75,7 @@ use std::rc::Rc;
 
 pub use buckets::public::public_policy;
 pub use publish::PublicAddress;
+pub use signed::confined;
 pub use users::invitation::ConsoleAddress;
 pub use web_console::WebConsoleSettings;
 

@@ -1,9 +1,9 @@
-//! Verifies commands that an access key has signed ([`protocol::signed`]), and runs them with the
-//! rights of that key. A command runs if the key's role includes it, or if the key belongs to the
-//! [`command_syntax::Audience`] that the command declares.
+//! Verifies commands that an access key has signed ([`protocol::signed`]). A command runs here only
+//! if the key's role includes it. Otherwise `self-service` decides on it: see [`confined`].
 
 mod audiences;
 mod challenges;
+pub mod confined;
 mod whoami;
 
 use crate::access_keys::authorize;
@@ -11,13 +11,15 @@ use crate::commands::APPLICATION;
 use crate::roles;
 use crate::web_console::{self, limits, quorum::NO_QUORUM};
 use challenges::Challenges;
+use command_syntax::{Access, Audience, Parsed, Rejection};
 use console::report::{Answer, CommandError, Report};
-use console::{Caller, CallingUser, Console};
+use console::{CallingUser, Console};
 use hmac::{Hmac, Mac};
 use protocol::bans::Reason::FailedLogins;
 use protocol::inspect::{OperatorCommand, SIGNED};
 use protocol::metadata::{AccessKey, KeyUser, MetadataError};
 use protocol::roles::Role;
+use protocol::self_service::UserCommand;
 use protocol::signed::{KEY_PREFIX, SignedAnswer, SignedCommand};
 use serde_json::{Value, json};
 use sha2::Sha256;
@@ -56,10 +58,12 @@ pub(crate) async fn run(console: &Console, arguments: &[String], input: Option<&
                 _ => {}
             }
             match verified {
-                Ok(Signer { role: None, .. }) if !web_console::has_quorum() => {
+                Ok(signer)
+                    if !web_console::has_quorum() && !signer.may_use_last_copy(&command.words) =>
+                {
                     SignedAnswer::Failed(NO_QUORUM.into())
                 }
-                Ok(caller) => caller.run(console, command, address).await?,
+                Ok(signer) => signer.run(console, command, address).await?,
                 Err(why) => SignedAnswer::Denied(why.into()),
             }
         }
@@ -68,15 +72,30 @@ pub(crate) async fn run(console: &Console, arguments: &[String], input: Option<&
     Ok(Report::Facts(json!(answer)))
 }
 
-/// The key that has signed `text`, or why the command is denied.
-async fn verify(
+fn parse(words: &[String]) -> Result<Parsed, Rejection> {
+    command_syntax::parse(&APPLICATION.definitions(), words, Role::Admin)
+}
+
+/// Whether an operator has signed `text`, and its command can run without a quorum.
+pub(crate) async fn is_operators_read(
     console: &Console,
     command: &SignedCommand,
     text: &str,
     signature: &str,
-) -> Result<Result<Signer, &'static str>, CommandError> {
+) -> bool {
+    let signer = Console::with_last_copy(identify(console, command, text, signature)).await;
+    matches!(signer, Ok(Some(signer)) if signer.may_use_last_copy(&command.words))
+}
+
+/// The key that has signed `text`; `None` if the key or the signature is wrong.
+async fn identify(
+    console: &Console,
+    command: &SignedCommand,
+    text: &str,
+    signature: &str,
+) -> Result<Option<Signer>, CommandError> {
     let found = match authorize(console, Some(&command.access_key), None).await {
-        Err(CommandError::Metadata(MetadataError::NoSuchAccessKey)) => return Ok(Err(WRONG_KEY)),
+        Err(CommandError::Metadata(MetadataError::NoSuchAccessKey)) => return Ok(None),
         found => found?,
     };
     let signature = hex::decode(signature).unwrap_or_default();
@@ -86,7 +105,7 @@ async fn verify(
         mac.is_ok_and(|mac| mac.chain_update(text).verify_slice(&signature).is_ok())
     };
     let Some(key) = found.key.filter(has_signed) else {
-        return Ok(Err(WRONG_KEY));
+        return Ok(None);
     };
     let has_policy = found.documents.key_policy.is_some();
     let role = match &found.user {
@@ -98,11 +117,30 @@ async fn verify(
             roles.unwrap_or_default().remove(&key.access_key)
         }
     };
-    let limit = match role {
+    Ok(Some(Signer {
+        key,
+        user: found.user,
+        role,
+        has_policy,
+    }))
+}
+
+/// Accepts a signature once. Returns its key, or why the command is denied.
+async fn verify(
+    console: &Console,
+    command: &SignedCommand,
+    text: &str,
+    signature: &str,
+) -> Result<Result<Signer, &'static str>, CommandError> {
+    let Some(signer) = identify(console, command, text, signature).await? else {
+        return Ok(Err(WRONG_KEY));
+    };
+    let (key, signature) = (&signer.key, hex::decode(signature).unwrap_or_default());
+    let limit = match signer.role {
         Some(Role::Admin) => challenges::ADMIN_COMMANDS_MAX,
         _ => challenges::COMMANDS_MAX,
     };
-    let account = challenges::account_of(&key.access_key, found.user.as_ref());
+    let account = challenges::account_of(&key.access_key, signer.user.as_ref());
     let used_signatures = CHALLENGES
         .with_borrow_mut(|all| all.mark_used(&command.challenge, &account, signature, limit));
     if let Err(why) = used_signatures {
@@ -111,12 +149,14 @@ async fn verify(
     if web_console::has_quorum() {
         crate::key_uses::note(console, &key.access_key).await;
     }
-    Ok(Ok(Signer {
-        key,
-        user: found.user,
-        role,
-        has_policy,
-    }))
+    Ok(Ok(signer))
+}
+
+fn to_signed(answer: Answer) -> SignedAnswer<Value> {
+    match answer {
+        Ok(report) => SignedAnswer::Done(report.into_json()),
+        Err(error) => SignedAnswer::Failed(error.to_string()),
+    }
 }
 
 impl Signer {
@@ -126,52 +166,69 @@ impl Signer {
         signed: SignedCommand,
         address: &str,
     ) -> Result<SignedAnswer<Value>, CommandError> {
-        let arguments = signed.words;
-        if arguments == ["whoami"] {
+        let name = self.describe(address);
+        // This process parses only the arguments of operators.
+        let Some(role) = self.role else {
+            return self.pass_on(console, &name, signed).await;
+        };
+        if signed.words == ["whoami"] {
             return self.whoami(console).await.map(SignedAnswer::Done);
         }
-        let name = self.describe(address);
-        let parsed = command_syntax::parse(&APPLICATION.definitions(), &arguments, Role::Admin);
-        let has_role = match &parsed {
-            // `trace` is denied because it would occupy one of the `pages` service's few slots for
-            // a minute.
-            Ok(parsed) if parsed.path == [SIGNED] || parsed.path == ["trace"] => false,
-            Ok(parsed) => Some(parsed.access.role()) <= self.role,
-            // Operators and users get the usage error.
-            Err(_) => self.role.is_some() || self.session_user().is_some(),
-        };
-        let is_allowed = match &parsed {
-            Ok(parsed) if !has_role => self.is_in_audience(console, parsed).await?,
-            _ => has_role,
-        };
-        if !is_allowed {
-            console.audit_denial(&name, &arguments);
-            return Ok(SignedAnswer::Denied(self.denial().into()));
-        }
-        if let Ok(parsed) = &parsed
-            && let Err(why) = limits::check(console, parsed, signed.input.is_some()).await
-        {
-            console.audit_denial(&name, &arguments);
-            return Ok(SignedAnswer::Denied(why));
+        if let Ok(parsed) = parse(&signed.words) {
+            let has_role = parsed.access.role() <= role;
+            if !has_role && parsed.audience != Audience::Operators {
+                return self.pass_on(console, &name, signed).await;
+            }
+            // `trace` would occupy one of the `pages` service's few slots for a minute.
+            let allowed = match has_role && parsed.path != [SIGNED] && parsed.path != ["trace"] {
+                true => limits::check(console, &parsed, signed.input.is_some()).await,
+                false => Err(self.denial().into()),
+            };
+            if let Err(why) = allowed {
+                console.audit_denial(&name, &signed.words);
+                return Ok(SignedAnswer::Denied(why));
+            }
         }
         let command = OperatorCommand {
-            words: arguments,
+            words: signed.words,
             json: true,
             input: signed.input,
-            role: Role::Admin,
+            role,
         };
-        let user = self.user.as_ref().map(|user| CallingUser {
+        let answer = console.answer(&name, self.calling_user(), &command).await;
+        Ok(to_signed(answer))
+    }
+
+    /// Leaves the command to `self-service`.
+    async fn pass_on(
+        &self,
+        console: &Console,
+        name: &str,
+        signed: SignedCommand,
+    ) -> Result<SignedAnswer<Value>, CommandError> {
+        let command = UserCommand {
+            access_key: self.key.access_key.clone(),
+            words: signed.words.clone(),
+            input: signed.input,
+            origins: web_console::origins(),
+        };
+        let Some(answer) = console.ask_self_service(name, command).await? else {
+            console.audit_denial(name, &signed.words);
+            return Ok(SignedAnswer::Denied(self.denial().into()));
+        };
+        Ok(to_signed(answer))
+    }
+
+    /// Without a quorum, only operators may run commands, and only those that read.
+    fn may_use_last_copy(&self, words: &[String]) -> bool {
+        let only_reads = || parse(words).is_ok_and(|parsed| parsed.access == Access::Inspect);
+        self.role.is_some() && (words == ["whoami"] || only_reads())
+    }
+
+    fn calling_user(&self) -> Option<CallingUser> {
+        self.user.as_ref().map(|user| CallingUser {
             name: user.name.clone(),
             access_key: self.key.access_key.clone(),
-        });
-        let caller = match has_role {
-            true => Caller::Operator(user),
-            false => user.map_or(Caller::Key, Caller::User),
-        };
-        let answer = console.answer(&name, &caller, &command);
-        Ok(match answer.await {
-            Ok(report) => SignedAnswer::Done(report.into_json()),
-            Err(error) => SignedAnswer::Failed(error.to_string()),
         })
     }
 

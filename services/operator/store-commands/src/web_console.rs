@@ -6,16 +6,21 @@ pub(crate) mod quorum;
 
 use crate::{publish, signed};
 use console::Console;
-use console::report::{Answer, Report};
+use console::report::Answer;
 use protocol::config::Permission;
-use protocol::signed::SignedAnswer;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::cell::RefCell;
 
 /// The web console's part of the node configuration.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct WebConsoleSettings {
+    /// The name of this node.
+    pub node: String,
+    /// `s3.region`.
+    pub region: String,
+    /// Whether this node is an appliance.
+    pub is_appliance: bool,
     /// `s3.url`.
     pub s3_url: Option<String>,
     /// `console.allow`.
@@ -49,19 +54,27 @@ pub(crate) async fn serve(console: &Console, arguments: &[String], input: Option
         [rest @ .., own, s3] if rest.len() == 2 => (rest, Some((own.clone(), s3.clone()))),
         _ => (arguments, None),
     };
-    let has_quorum = match quorum::check(console, input.unwrap_or_default()).await {
-        Ok(has_quorum) => has_quorum,
-        Err(why) => return Ok(Report::Facts(json!(SignedAnswer::<()>::Failed(why.into())))),
-    };
-    let browser = Browser {
-        origins,
-        has_quorum,
-    };
-    let answer = Box::pin(BROWSER.scope(browser, signed::run(console, arguments, input)));
+    let signature = arguments.first().map_or("", String::as_str);
+    let has_quorum = quorum::check(console, input.unwrap_or_default(), signature).await;
+    let answer = Box::pin(signed::run(console, arguments, input));
+    let answer = for_browser(origins, has_quorum, answer);
     match has_quorum {
         true => answer.await,
         false => Console::with_last_copy(answer).await,
     }
+}
+
+/// Runs a command that a browser has sent.
+pub(crate) async fn for_browser(
+    origins: Option<(String, String)>,
+    has_quorum: bool,
+    command: impl Future<Output = Answer>,
+) -> Answer {
+    let browser = Browser {
+        origins,
+        has_quorum,
+    };
+    BROWSER.scope(browser, command).await
 }
 
 /// False if the key of the current command is verified against a registry that may be outdated.
@@ -71,7 +84,8 @@ pub(crate) fn has_quorum() -> bool {
         .unwrap_or(true)
 }
 
-fn origins() -> Option<(String, String)> {
+/// The origins that the sender of the current command uses for the console and for S3.
+pub(crate) fn origins() -> Option<(String, String)> {
     BROWSER.try_with(|browser| browser.origins.clone()).ok()?
 }
 
@@ -111,16 +125,19 @@ fn is_local(url: &str) -> bool {
 }
 
 /// The fields of `whoami` that do not depend on the key.
-pub(crate) fn fields(node: &protocol::inspect::Node) -> [(&'static str, Value); 4] {
-    let allowed = SETTINGS.with_borrow(|settings| settings.allow.clone());
+pub(crate) fn fields() -> [(&'static str, Value); 7] {
+    let settings = SETTINGS.with_borrow(Clone::clone);
     let allowed = Permission::ALL
         .into_iter()
-        .filter(|one| one.is_in(&allowed));
+        .filter(|one| one.is_in(&settings.allow));
     let s3_url = public_s3_url().or(origins().map(|(_, s3)| s3));
     [
         ("quorum", has_quorum().into()),
         ("allow", allowed.map(Permission::as_str).collect()),
-        ("appliance", node.machine.is_some().into()),
+        ("appliance", settings.is_appliance.into()),
+        ("node", settings.node.as_str().into()),
+        ("version", env!("CARGO_PKG_VERSION").into()),
+        ("region", settings.region.as_str().into()),
         ("s3_url", s3_url.into()),
     ]
 }

@@ -149,10 +149,9 @@ async fn add(console: &Console, caller: &Caller, bucket: &str, name: &str, write
     }
     let suffix = hex::encode(runtime::random::<4>());
     let key = access_keys::new_key(&format!("@{bucket}:{name}:{suffix}"), false, false)?;
-    let access_key = key.access_key.clone();
-    let created = access_keys::create_key(console, key).await?;
-    access_keys::grant(console, &access_key, &bucket, rights).await?;
-    Ok(created)
+    let key = access_keys::store_key(console, key).await?;
+    access_keys::grant(console, &key.access_key, &bucket, rights).await?;
+    access_keys::show_new_key(&key)
 }
 
 async fn remove(console: &Console, bucket: &str, name: &str) -> Answer {

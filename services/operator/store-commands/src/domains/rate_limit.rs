@@ -19,6 +19,12 @@ impl RateLimit {
         }
     }
 
+    /// The end of the last window; 0 if there is none.
+    pub(super) fn end_ms(&self) -> u64 {
+        let ends = self.windows.values().map(|(end_ms, _)| *end_ms);
+        ends.max().unwrap_or(0)
+    }
+
     /// Counts one use. The error is the time until the next one is allowed, in milliseconds.
     pub(super) fn admit(&mut self, user: &str, now_ms: u64) -> Result<(), u64> {
         self.windows.retain(|_, (end_ms, _)| *end_ms > now_ms);
@@ -43,6 +49,7 @@ mod tests {
         assert_eq!(limit.admit("ana", 10), Ok(()));
         assert_eq!(limit.admit("ana", 30), Err(70));
         assert_eq!(limit.admit("ben", 30), Ok(()));
+        assert_eq!(limit.end_ms(), 130);
         assert_eq!(limit.admit("ana", 100), Ok(()));
     }
 }

@@ -29,6 +29,12 @@ thread_local! {
         const { RefCell::new(RateLimit::new(ORDERS_PER_DAY_MAX, 86_400_000)) };
 }
 
+/// When the limits on users' domains have nothing left to remember, in milliseconds since boot.
+pub fn rate_limits_end_ms() -> u64 {
+    let lookups_ms = LOOKUPS.with_borrow(RateLimit::end_ms);
+    lookups_ms.max(ORDERS.with_borrow(RateLimit::end_ms))
+}
+
 /// Counts one use by a user without a role.
 fn admit(
     caller: &Caller,

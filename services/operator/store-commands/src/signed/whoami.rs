@@ -22,16 +22,14 @@ impl Signer {
                 self.account(console).await?,
             ),
         };
-        let node = console::node::node(console).await?;
         let mut fields = json!({
             "name": key.name, "role": self.role.map(Role::as_str), "root": key.root,
             "create_buckets": key.create_buckets, "has_policy": self.has_policy, "rights": rights,
             "user": user, "session": self.session_user().is_some(),
             "expires_ms": self.user.as_ref().and_then(|user| user.expires_ms),
-            "node": node.name, "version": node.version, "region": node.region,
             "public_s3": web_console::public_s3_url(),
         });
-        for (name, value) in web_console::fields(&node) {
+        for (name, value) in web_console::fields() {
             insert(&mut fields, name, value);
         }
         Ok(fields)

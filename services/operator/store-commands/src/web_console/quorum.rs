@@ -1,10 +1,8 @@
 //! Lets operators see what is wrong on a node that cannot reach a majority of its cluster.
 
-use crate::commands::APPLICATION;
-use command_syntax::Access;
+use crate::signed::is_operators_read;
 use console::{Console, optional_with_timeout};
 use protocol::metadata::request;
-use protocol::roles::Role;
 use protocol::signed::SignedCommand;
 use std::cell::Cell;
 use std::time::Duration;
@@ -24,24 +22,23 @@ thread_local! {
     static LAST_TIMEOUT: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Whether the signed command in `text` runs as usual. Otherwise it only reads, and must use the
+/// Whether the signed command in `text` runs as usual. Otherwise it may only read, from the
 /// node's last copy of the registry.
-pub(super) async fn check(console: &Console, text: &str) -> Result<bool, &'static str> {
-    let Ok(SignedCommand { words, .. }) = serde_json::from_str(text) else {
-        return Ok(true);
+pub(super) async fn check(console: &Console, text: &str, signature: &str) -> bool {
+    let Ok(command) = serde_json::from_str::<SignedCommand>(text) else {
+        return true;
     };
     if !console.lacks_registry_lease().await {
-        return Ok(true);
+        return true;
     }
-    let only_reads = words == ["whoami"]
-        || command_syntax::parse(&APPLICATION.definitions(), &words, Role::Admin)
-            .is_ok_and(|parsed| parsed.access == Access::Inspect);
+    let only_reads =
+        command.words == ["whoami"] || is_operators_read(console, &command, text, signature).await;
     if only_reads
         && LAST_TIMEOUT
             .get()
             .is_some_and(|at| at.elapsed() < RETRY_DELAY)
     {
-        return Ok(false);
+        return false;
     }
     let limit = if only_reads {
         READ_TIMEOUT
@@ -52,12 +49,8 @@ pub(super) async fn check(console: &Console, text: &str) -> Result<bool, &'stati
         .await
         .is_some()
     {
-        return Ok(true);
+        return true;
     }
     LAST_TIMEOUT.set(Some(Instant::now()));
-    if only_reads {
-        Ok(false)
-    } else {
-        Err(NO_QUORUM)
-    }
+    false
 }
