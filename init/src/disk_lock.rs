@@ -3,8 +3,8 @@
 //! the key sealed to the TPM while the node is alone.
 
 use crate::{DataDir, Init, appliance_facts};
-use machine::crypt::RecoveryKey;
-use machine::tpm::{self, Tpm};
+use disks::crypt::RecoveryKey;
+use disks::tpm::{self, Tpm};
 use machine::{EncryptedData, FileTimes, Helper, KeyPrompt};
 use node_config::NodeConfig;
 use protocol::cluster::{NodeEntry, NodeKey, Roster};

@@ -8,10 +8,10 @@ mod mounter;
 mod watched;
 
 use crate::log::Log;
-use crate::{Config, Init, disks};
+use crate::{Config, Init};
+use disks::drives::data_disk::{self, DataDisk};
+use disks::drives::{self, Mounts};
 use job::Change;
-use machine::drives::data_disk::{self, DataDisk};
-use machine::drives::{self, Mounts};
 use mounter::{Mounter, Running};
 use node_config::{NodeConfig, Platform};
 use protocol::disks::{DISKS_MAX, RegisteredDisk};
@@ -38,7 +38,7 @@ pub fn add_drive(data: &Path, name: &str, fingerprint: &str) -> Result<Registere
     let (drive, fingerprint) = (name.into(), fingerprint.into());
     let disk = DataDisk::generate()?;
     Change::Format { drive, fingerprint }.apply(data, disk)?;
-    disks::register(data, &disk.mount_point(), false)
+    crate::disks::register(data, &disk.mount_point(), false)
 }
 
 /// The drives of a running node.
@@ -60,7 +60,7 @@ impl Drives {
         let mut mounter = (config.platform == Platform::Appliance).then(|| Mounter::new(data));
         if let Some(mounter) = &mut mounter {
             // `Disks::open` reports a damaged list.
-            let listed = disks::list(data).unwrap_or_default();
+            let listed = crate::disks::list(data).unwrap_or_default();
             let wanted = Vec::from_iter(listed.iter().filter_map(data_disk_of));
             while !wanted.is_empty() && started.elapsed() < MOUNT_TIMEOUT {
                 while let Some((ended, result)) = mounter.next_ended() {
@@ -301,7 +301,7 @@ impl Init {
             (self.disks.all.iter()).any(|one| data_disk_of(&one.entry) == Some(ended.disk));
         if ended.is_new && ended.disk != DataDisk::Backups && !is_listed {
             let (data, path) = (self.config.data.path(), ended.disk.mount_point());
-            result = result.and_then(|()| disks::register(data, &path, false).map(drop));
+            result = result.and_then(|()| crate::disks::register(data, &path, false).map(drop));
         }
         result = result.and(self.reload_disks());
         log_change(&mut self.log, ended, &result);

@@ -16,12 +16,12 @@ pub use waiting::Claim;
 
 use crate::appliance_facts;
 use crate::log::Log;
+use disks::tpm::Tpm;
 use early_daemon::EarlyDaemon;
 use guesses::Guesses;
 use inventory::Inventory;
 use machine::boot::BootDisk;
 use machine::install::{CODE_FILE, Medium};
-use machine::tpm::Tpm;
 use plan::Installation;
 use protocol::Channel;
 use protocol::channel::ReceiveBuffer;

@@ -18,7 +18,7 @@ from samples import MIB
 
 DISK_MIB = 768
 BYTES_PER_INODE = 65_536
-"""The same inode ratio as on an appliance (machine/ext4/make-template.py)."""
+"""The same inode ratio as on an appliance (disks/ext4/make-template.py)."""
 
 
 class Disk:

@@ -1,4 +1,4 @@
-"""A single appliance whose TPM unlocks its disk. The unit tests of `machine::tpm` cover the TPM's
+"""A single appliance whose TPM unlocks its disk. The unit tests of `disks::tpm` cover the TPM's
 commands."""
 
 import json

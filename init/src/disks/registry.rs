@@ -8,7 +8,7 @@ use super::Problem;
 use crate::data::{DIRECTORY, mark_disks};
 use crate::files;
 use crate::identity::Keys;
-use machine::drives::data_disk::DataDisk;
+use disks::drives::data_disk::DataDisk;
 use protocol::cluster::NodeKey;
 use protocol::disks::{DISKS_MAX, DiskId, RegisteredDisk};
 use protocol::text::os_error;

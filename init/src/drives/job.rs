@@ -1,8 +1,8 @@
 //! Runs work that waits for a disk in a short-lived process with init's privileges, so that a slow
 //! or hung disk never blocks init's loop.
 
-use machine::drives::data_disk::DataDisk;
-use machine::drives::{self, Access, Reading};
+use disks::drives::data_disk::DataDisk;
+use disks::drives::{self, Access, Reading};
 use protocol::drives::Health;
 use protocol::inspect::Inspect;
 use protocol::text::os_error;

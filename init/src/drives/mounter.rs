@@ -2,8 +2,8 @@
 //! unmounts one that has disappeared or is no longer wanted.
 
 use super::job::{Change, Job, Task};
-use machine::drives::Mounts;
-use machine::drives::data_disk::{self, DataDisk, Location};
+use disks::drives::Mounts;
+use disks::drives::data_disk::{self, DataDisk, Location};
 use std::path::{Path, PathBuf};
 
 pub(super) struct Mounter {

@@ -1,7 +1,7 @@
 //! The last readings of one drive, and when the next are due.
 
 use super::job::{Job, Output, Task};
-use machine::drives::Drive;
+use disks::drives::Drive;
 use protocol::drives::{self, DriveContents, Health};
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,8 @@
 //! Describes the disks to the owner. A failing disk can block a read for minutes, so threads read
 //! the contents, and init waits for them only briefly.
 
-use machine::drives::data_disk::DRIVE_BYTES_MIN;
-use machine::drives::{self, Contents, Drive, Inspection};
+use disks::drives::data_disk::DRIVE_BYTES_MIN;
+use disks::drives::{self, Contents, Drive, Inspection};
 use machine::install::Medium;
 use protocol::text::os_error;
 use setup::calls::Disk;

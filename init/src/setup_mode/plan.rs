@@ -1,9 +1,9 @@
 //! Validates the owner's plan before anything is erased.
 
 use super::KeyCheck;
-use machine::crypt::RecoveryKey;
-use machine::drives::Drive;
-use machine::tpm::Tpm;
+use disks::crypt::RecoveryKey;
+use disks::drives::Drive;
+use disks::tpm::Tpm;
 use node_config::{Document, NodeConfig};
 use protocol::disks::DISKS_MAX;
 use protocol::text::os_error;

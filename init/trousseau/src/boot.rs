@@ -4,11 +4,11 @@
 use crate::extra_services::Service;
 use crate::guest_reader::GuestReader;
 use crate::{output, text_file};
+use disks::crypt::RecoveryKey;
+use disks::tpm::Tpm;
 use init::{Claim, Config, ConfigSource, DataDir, Devices, Next, Setup, Summary, UpgradeOutcome};
 use machine::boot::{self, BootDisk, DATA};
-use machine::crypt::RecoveryKey;
 use machine::install::{CODE_FILE, Start};
-use machine::tpm::Tpm;
 use machine::{Buttons, Console, End, Machine, NodeToml, Watchdog};
 use node_config::Platform;
 use protocol::inspect::Power;
@@ -69,7 +69,7 @@ fn run(boot_disk: BootDisk) -> Result<Power, String> {
             if machine.encrypted.as_mut().is_some_and(|one| one.try_tpm()) {
                 console.line("trousseau: the TPM has unlocked the disk");
             }
-            let tpm = Tpm::finish_boot()?;
+            let tpm = Tpm::finish_boot(machine::secure_boot::is_enabled)?;
             let controls = open_controls(&mut console);
             return match run_machine(machine, &tpm, controls, None, &embedded)? {
                 Next::Power(power) => Ok(power),
@@ -79,7 +79,7 @@ fn run(boot_disk: BootDisk) -> Result<Power, String> {
     };
     let code = medium.code_file.clone();
     let code = code.map(|bytes| text_file::decode(bytes, CODE_FILE));
-    let tpm = Tpm::finish_boot()?;
+    let tpm = Tpm::finish_boot(machine::secure_boot::is_enabled)?;
     let mut setup = Setup::new(medium, tpm.clone(), code, debug_ssh::check_key, |warning| {
         console.line(warning)
     })?;

@@ -3,10 +3,10 @@
 
 use crate::Error;
 use crate::fat32::{self, Entry};
+use disks::table::{self, NewPartition, PartitionKind};
 use machine::layout::{
     DATA_BYTES_MIN, DATA_NAME, EFI_NAME, GENERIC_MARKER, GENERIC_TEXT, NODE_TOML,
 };
-use machine::table::{self, NewPartition, PartitionKind};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;

@@ -7,9 +7,7 @@
 //! The second stage is that copy.
 
 use crate::console::Console;
-use crate::crypt::RecoveryKey;
 use crate::disk::{self, Disk};
-use crate::drives::{Mounts, data_disk};
 use crate::encrypted_data::EncryptedData;
 use crate::error::Error;
 use crate::firmware;
@@ -20,6 +18,8 @@ use crate::screen;
 use crate::services;
 use crate::sys;
 use crate::systems::Systems;
+use disks::crypt::RecoveryKey;
+use disks::drives::{Mounts, data_disk};
 use nix::sys::reboot::{RebootMode, reboot, set_cad_enabled};
 use protocol::text::os_error;
 use rustix::fs::{Mode, mkdir, unlink};

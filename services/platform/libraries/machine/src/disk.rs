@@ -1,12 +1,13 @@
 //! Finds the machine's partitions by GPT name, and prepares the data partition at first boot.
 
 use crate::boot::DATA;
-use crate::crypt::RecoveryKey;
 use crate::encrypted_data::EncryptedData;
 use crate::error::Error;
-use crate::ext4::{self, Content};
 use crate::layout::{BLANK_BYTES, DATA_BYTES_MIN, DATA_NAME, EFI_NAME};
-use crate::{sys, table};
+use crate::table;
+use disks::crypt::RecoveryKey;
+use disks::drives::named_partitions::{Partition, partitions};
+use disks::ext4::{self, Content};
 use node_config::NodeConfig;
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
@@ -21,12 +22,6 @@ pub(crate) struct Disk {
     pub(crate) data: Option<String>,
     /// The size of a sector.
     sector_bytes: u64,
-}
-
-pub(crate) struct Partition {
-    pub(crate) device: String,
-    pub(crate) disk: String,
-    pub(crate) label: String,
 }
 
 /// The disks in `class` (/sys/class/block) that have a Trousseau EFI partition.
@@ -47,29 +42,6 @@ pub(crate) fn all(class: &Path) -> Vec<Disk> {
     };
     let efi = partitions.iter().filter(|one| one.label == EFI_NAME);
     efi.map(disk).collect()
-}
-
-/// All partitions with a GPT name, sorted by device.
-pub(crate) fn partitions(class: &Path) -> Vec<Partition> {
-    let entries = std::fs::read_dir(class).into_iter().flatten().flatten();
-    let mut all: Vec<Partition> = entries
-        .filter_map(|entry| {
-            let uevent = std::fs::read_to_string(entry.path().join("uevent")).ok()?;
-            let label = uevent
-                .lines()
-                .find_map(|line| line.strip_prefix("PARTNAME="))?;
-            // The entry is a link to …/block/DISK/PARTITION.
-            let target = entry.path().canonicalize().ok()?;
-            let disk = target.parent()?.file_name()?.to_str()?;
-            Some(Partition {
-                device: entry.file_name().to_str()?.to_owned(),
-                disk: disk.to_owned(),
-                label: label.to_owned(),
-            })
-        })
-        .collect();
-    all.sort_by(|one, other| one.device.cmp(&other.device));
-    all
 }
 
 /// The result of [`prepare`].
@@ -98,7 +70,7 @@ pub(crate) fn prepare(
     let disk = File::options().read(true).write(true).open(&path);
     let disk = disk.map_err(disk_error(&boot_disk.name))?;
     if table::grow(&disk, boot_disk.sector_bytes)? {
-        sys::reread_partitions(&disk)
+        disks::reread_partitions(&disk)
             .map_err(|errno| Error::Table(format!("the kernel cannot reread it: {errno}")))?;
     }
     drop(disk);

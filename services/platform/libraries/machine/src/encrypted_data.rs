@@ -4,14 +4,14 @@
 //! clear in a token of the LUKS2 header. Nothing from that tmpfs reaches the unlocked node.
 
 use crate::boot::{DATA, RESTRICTED};
-use crate::crypt::{self, Header, KEY_BYTES, RecoveryKey, VolumeKey};
 use crate::error::Error;
-use crate::ext4;
 use crate::layout::DATA_NAME;
 use crate::node_toml::{NodeToml, Place};
-use crate::tpm::{self, SealedKey, Tpm};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use disks::crypt::{self, Header, KEY_BYTES, RecoveryKey, VolumeKey};
+use disks::ext4;
+use disks::tpm::{self, SealedKey, Tpm};
 use protocol::encryption::{Challenge, Share};
 use rustix::mount::{UnmountFlags, mount, unmount};
 use serde::{Deserialize, Serialize};

@@ -58,7 +58,7 @@ pub enum Error {
     /// Reading or writing the disk.
     #[error("{}: {}", .0, os_error(.1))]
     Disk(String, std::io::Error),
-    /// Growing the data file system.
-    #[error("cannot grow the data file system: {}", os_error(.0))]
-    Grow(Errno),
+    /// Mounting or growing the data file system.
+    #[error(transparent)]
+    FileSystem(#[from] disks::ext4::Error),
 }

@@ -7,15 +7,16 @@
 
 use crate::boot::{BootDisk, unmount_data};
 use crate::disk::{self, Disk};
-use crate::drives::{self, Drive, Mounts, NewPartition, PartitionKind, data_disk};
 use crate::error::Error;
-use crate::ext4::{self, Content};
 use crate::layout::{
     BLANK_BYTES, DATA_BYTES_MIN, DATA_NAME, EFI_NAME, GENERIC_MARKER, GENERIC_TEXT, NODE_TOML,
 };
 use crate::node_toml::Place;
 use crate::systems::with_mounted;
-use crate::{Console, NodeToml, boot_entry, crypt, table};
+use crate::{Console, NodeToml, boot_entry};
+use disks::drives::{self, Drive, Mounts, NewPartition, PartitionKind, data_disk};
+use disks::ext4::{self, Content};
+use disks::{crypt, table};
 use protocol::text::os_error;
 use rustix::fs::{Advice, fadvise};
 use rustix::mount::MountFlags;

@@ -19,7 +19,7 @@ pub fn databases() -> io::Result<[Vec<u8>; 2]> {
 }
 
 /// Whether the firmware enforces Secure Boot.
-pub(crate) fn is_enabled() -> bool {
+pub fn is_enabled() -> bool {
     with_variables(MountFlags::RDONLY, |root| variable(root, SECURE_BOOT))
         .is_ok_and(|value| value == [1])
 }

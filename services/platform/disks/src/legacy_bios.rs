@@ -23,7 +23,7 @@ const MESSAGE: &[u8] =
     b"Trousseau needs UEFI: enable it in the firmware setup, and disable legacy/CSM.\r\n";
 
 /// The first 440 bytes of a boot disk.
-pub(crate) fn boot_code() -> [u8; 440] {
+pub fn boot_code() -> [u8; 440] {
     let mut bytes = CODE.iter().chain(MESSAGE).copied();
     std::array::from_fn(|_| bytes.next().unwrap_or(0))
 }

@@ -9,6 +9,7 @@ pub mod data_disk;
 mod erase;
 mod health;
 mod mounts;
+pub mod named_partitions;
 mod partitions;
 mod region;
 mod volume;

@@ -10,7 +10,6 @@ mod commands;
 mod tests;
 
 use crate::crypt::{KEY_BYTES, VolumeKey};
-use crate::secure_boot;
 use commands::{Connection, Digest};
 use protocol::text::os_error;
 use serde::{Deserialize, Serialize};
@@ -65,7 +64,7 @@ impl From<io::Error> for Error {
 
 /// A volume key that only one TPM can decrypt: its `TPM2B_PRIVATE` and `TPM2B_PUBLIC`, in hex.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct SealedKey {
+pub struct SealedKey {
     private: String,
     public: String,
 }
@@ -90,13 +89,13 @@ impl Tpm {
     ///
     /// # Errors
     /// Secure Boot is on, and the TPM may still release a key. The boot must not continue.
-    pub fn finish_boot() -> Result<Self, String> {
+    pub fn finish_boot(has_secure_boot: impl FnOnce() -> bool) -> Result<Self, String> {
         let measurement = match open() {
             Ok(mut tpm) => finish_boot(&mut tpm),
             Err(Error::Missing) => Err(Error::Missing),
             Err(error) => Err(Error::NotExtended(error.into())),
         };
-        Self::after_boot(measurement, secure_boot::is_enabled)
+        Self::after_boot(measurement, has_secure_boot)
     }
 
     /// Without Secure Boot any system can unseal the key, so stopping this one protects nothing.
@@ -121,7 +120,7 @@ impl Tpm {
     }
 
     /// Seals `key` for each boot that is measured like this one. A chip can take a few seconds.
-    pub(crate) fn seal(&self, key: &VolumeKey) -> Result<SealedKey, Error> {
+    pub fn seal(&self, key: &VolumeKey) -> Result<SealedKey, Error> {
         let measurement = self.measurement.clone()?;
         seal(&mut open()?, &measurement, key)
     }
@@ -129,7 +128,7 @@ impl Tpm {
 
 impl SealedKey {
     /// Works only before [`Tpm::finish_boot`].
-    pub(crate) fn unseal(&self) -> Result<VolumeKey, Error> {
+    pub fn unseal(&self) -> Result<VolumeKey, Error> {
         unseal(&mut open()?, self)
     }
 }

@@ -154,12 +154,12 @@ impl Header {
     }
 
     /// The content of the token of this type.
-    pub(crate) fn token(&self, kind: &str) -> Option<&Value> {
+    pub fn token(&self, kind: &str) -> Option<&Value> {
         self.find_token(kind)?.1.get("content")
     }
 
     /// Adds or replaces the token of this type. [`Header::write`] stores it.
-    pub(crate) fn set_token(&mut self, kind: &str, content: Value) -> io::Result<()> {
+    pub fn set_token(&mut self, kind: &str, content: Value) -> io::Result<()> {
         let mut ids = (0..=self.entries("tokens").count()).map(|id| id.to_string());
         let unused = ids.find(|id| self.entries("tokens").all(|(used, _)| used != id));
         let id = self.find_token(kind).map(|(id, _)| id.clone()).or(unused);
@@ -168,7 +168,7 @@ impl Header {
     }
 
     /// Overwrites both copies, one after the other.
-    pub(crate) fn write(&mut self, file: &File) -> io::Result<()> {
+    pub fn write(&mut self, file: &File) -> io::Result<()> {
         self.sequence = self.sequence.saturating_add(1);
         let mut copies = COPIES;
         if !self.is_first_outdated {

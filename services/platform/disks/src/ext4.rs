@@ -6,8 +6,8 @@
 //! of panicking: a reboot would not repair the disk, and a node that still accepts ssh connections
 //! can report the damage.
 
-use crate::error::Error;
 use crate::sys;
+use protocol::text::os_error;
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, open};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, mount, mount_remount};
@@ -29,11 +29,25 @@ const LABEL: (usize, &[u8]) = (SUPERBLOCK + 0x78, b"trousseau-data\0\0");
 /// recognises the mark and starts again.
 const FORMATTING_MARKER: &[u8] = b"trousseau: this file system is being made";
 
-const FLAGS: MountFlags = crate::boot::RESTRICTED.union(MountFlags::NOATIME);
+const FLAGS: MountFlags = MountFlags::NOSUID
+    .union(MountFlags::NODEV)
+    .union(MountFlags::NOEXEC)
+    .union(MountFlags::NOATIME);
+
+/// Why a file system is not available.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// Mounting this device.
+    #[error("cannot mount {}: {}", .0, os_error(.1))]
+    Mount(String, Errno),
+    /// Growing it.
+    #[error("cannot grow the data file system: {}", os_error(.0))]
+    Grow(Errno),
+}
 
 /// The content of a partition.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Content {
+pub enum Content {
     /// Unused, or with an unfinished file system.
     Blank,
     /// A Trousseau file system.
@@ -45,7 +59,7 @@ pub(crate) enum Content {
 }
 
 /// Classifies the first bytes of a partition (at least [`crate::layout::BLANK_BYTES`] of them).
-pub(crate) fn content(first: &[u8]) -> Content {
+pub fn content(first: &[u8]) -> Content {
     let has_bytes = |(at, bytes): (usize, &[u8])| first.get(at..at + bytes.len()) == Some(bytes);
     if has_bytes((MAGIC.0, &MAGIC.1)) && has_bytes(LABEL) {
         Content::Trousseau
@@ -60,7 +74,7 @@ pub(crate) fn content(first: &[u8]) -> Content {
 
 /// Writes the empty file system. The superblock comes last, so that the next boot repeats an
 /// interrupted write.
-pub(crate) fn format(partition: &File) -> Result<(), std::io::Error> {
+pub fn format(partition: &File) -> Result<(), std::io::Error> {
     mark_unfinished(partition)?;
     // Stale data in the journal area could look like journal entries.
     zero(partition, BLOCK_BYTES, TEMPLATE_BYTES)?;
@@ -77,7 +91,7 @@ pub(crate) fn format(partition: &File) -> Result<(), std::io::Error> {
 }
 
 /// Makes the partition count as blank until its first block is written.
-pub(crate) fn mark_unfinished(partition: &File) -> Result<(), std::io::Error> {
+pub fn mark_unfinished(partition: &File) -> Result<(), std::io::Error> {
     partition.write_all_at(FORMATTING_MARKER, 0)?;
     partition.sync_all()
 }
@@ -92,7 +106,7 @@ fn pieces() -> impl Iterator<Item = (u64, &'static [u8])> {
 }
 
 /// Writes zeros; offloaded to the disk if it supports that.
-pub(crate) fn zero(partition: &File, from: u64, to: u64) -> Result<(), std::io::Error> {
+pub fn zero(partition: &File, from: u64, to: u64) -> Result<(), std::io::Error> {
     if fallocate(partition, FallocateFlags::ZERO_RANGE, from, to - from).is_ok() {
         return Ok(());
     }
@@ -108,7 +122,7 @@ pub(crate) fn zero(partition: &File, from: u64, to: u64) -> Result<(), std::io::
 
 /// Mounts the file system of `device` at `target`, without set-user-ID, devices or execution, and
 /// grows it to `bytes`.
-pub(crate) fn mount_and_grow(device: &Path, target: &Path, bytes: u64) -> Result<(), Error> {
+pub fn mount_and_grow(device: &Path, target: &Path, bytes: u64) -> Result<(), Error> {
     let mount_error = |errno| Error::Mount(device.display().to_string(), errno);
     mount(device, target, "ext4", FLAGS, c"errors=remount-ro,usrquota").map_err(mount_error)?;
     let root =

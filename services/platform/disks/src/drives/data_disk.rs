@@ -5,10 +5,11 @@
 //! in [`KEYS`]. All functions that take `data` wait for the disk; errors are messages for the
 //! operator.
 
+use super::named_partitions::{Partition, partitions};
 use super::{CLASS, Drive, Mounts, NewPartition, PartitionKind, erase};
 use crate::crypt::{self, Header, VolumeKey};
+use crate::ext4;
 use crate::layout::{BACKUP_NAME, DATA_BYTES_MIN, EXTRA_NAME_PREFIX};
-use crate::{disk, ext4};
 use protocol::disks::DiskId;
 use protocol::drives::BACKUP_MOUNT_POINT;
 use protocol::text::os_error;
@@ -53,7 +54,7 @@ pub struct Location {
 
 /// The extra disks that are connected, including those of other nodes. Reads only sysfs.
 pub fn connected() -> Vec<Location> {
-    let location = |partition: disk::Partition| {
+    let location = |partition: Partition| {
         let disk = match partition.label.strip_prefix(EXTRA_NAME_PREFIX) {
             Some(id) => DataDisk::Blocks(DiskId::parse(id)?),
             None => (partition.label == BACKUP_NAME).then_some(DataDisk::Backups)?,
@@ -64,7 +65,7 @@ pub fn connected() -> Vec<Location> {
             partition: partition.device,
         })
     };
-    let partitions = disk::partitions(Path::new(CLASS));
+    let partitions = partitions(Path::new(CLASS));
     partitions.into_iter().filter_map(location).collect()
 }
 
