@@ -4,22 +4,33 @@ use crate::task_file::TaskFile;
 use crate::{Error, Task};
 use manifests::{Manifest, TASK_FILE};
 use protocol::channel::ReceiveBuffer;
+use rustix::process::{Pid, WaitOptions, waitpid};
 use std::cell::RefCell;
 use std::marker::PhantomData;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 use supervision::{Event, Reason, Spawner, StartError, StartOptions, SupervisedProcess};
 
-/// How long a killed job may take to exit. One that hangs in the kernel is left to PID 1.
+/// How long a killed job may take to exit. One that hangs in the kernel is reaped later.
 const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
 thread_local! {
     static RUNNING: RefCell<Vec<u32>> = const { RefCell::new(Vec::new()) };
+    /// The dropped jobs that have not exited yet.
+    static KILLED: RefCell<Vec<u32>> = const { RefCell::new(Vec::new()) };
 }
 
-/// The process ids of this thread's jobs. PID 1 must not reap them as orphans.
+/// The process ids of this thread's jobs. PID 1 must neither reap them as orphans nor wait for
+/// them. This reaps the dropped ones that have exited.
 pub fn running() -> Vec<u32> {
-    RUNNING.with_borrow(Vec::clone)
+    let is_alive = |pid: &u32| {
+        let pid = Pid::from_raw(pid.cast_signed());
+        pid.is_some() && matches!(waitpid(pid, WaitOptions::NOHANG), Ok(None))
+    };
+    KILLED.with_borrow_mut(|all| all.retain(is_alive));
+    [&RUNNING, &KILLED]
+        .map(|list| list.with_borrow(Vec::clone))
+        .concat()
 }
 
 /// What a job gets besides its task. Its manifest must declare each.
@@ -36,6 +47,7 @@ pub struct Job<T> {
     process: SupervisedProcess,
     pid: Option<u32>,
     file: TaskFile,
+    kill_timeout: Duration,
     task: PhantomData<*const T>,
 }
 
@@ -86,10 +98,16 @@ impl<T: Task> Job<T> {
             pid: process.pid(),
             process,
             file,
+            kill_timeout: KILL_TIMEOUT,
             task: PhantomData,
         };
         started.map_err(|error| Error::Start(manifest.name, error))?;
         Ok(job)
+    }
+
+    /// Dropping this value will not wait for the process, which may hang in the kernel.
+    pub fn drop_without_waiting(&mut self) {
+        self.kill_timeout = Duration::ZERO;
     }
 
     /// The descriptors that become readable when [`Job::turn`] has something to do.
@@ -155,11 +173,12 @@ impl<T> Job<T> {
 impl<T> Drop for Job<T> {
     fn drop(&mut self) {
         self.process.kill(Reason::Stopped);
-        let deadline = Instant::now() + KILL_TIMEOUT;
+        let deadline = Instant::now() + self.kill_timeout;
         while self.process.is_running() && Instant::now() < deadline {
             let _ = runtime::wait(self.process.descriptors(), deadline);
             self.process.turn(Instant::now(), &mut ReceiveBuffer::new());
         }
+        KILLED.with_borrow_mut(|all| all.extend(self.process.pid()));
         self.forget_pid();
     }
 }

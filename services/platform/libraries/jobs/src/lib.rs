@@ -56,9 +56,21 @@ pub enum Error {
 
 /// The body of a job's process, after it has taken its descriptors from `given`. `work` runs
 /// without the start-up calls of the profile.
-pub fn serve<T: Task>(mut given: Given, work: impl FnOnce(T) -> T::Output) -> Result<(), Error> {
+pub fn serve<T: Task>(given: Given, work: impl FnOnce(T) -> T::Output) -> Result<(), Error> {
+    serve_opened(given, |_| (), |task, ()| work(task))
+}
+
+/// Like [`serve`], for a device that the job opens itself because open(2) can block. `open` still
+/// has the start-up calls, so it must not read from the device.
+pub fn serve_opened<T: Task, D>(
+    mut given: Given,
+    open: impl FnOnce(&T) -> D,
+    work: impl FnOnce(T, D) -> T::Output,
+) -> Result<(), Error> {
     let file = TaskFile::from(given.descriptor(TASK_FILE)?);
     let supervisor = given.finish()?;
+    let task = file.read()?;
+    let device = open(&task);
     supervisor.ready("")?;
-    file.write(&work(file.read()?))
+    file.write(&work(task, device))
 }
