@@ -4,6 +4,8 @@
 mod channels;
 mod resources;
 
+pub(crate) use resources::spawner;
+
 use crate::disks::{Disk, Disks};
 use crate::identity::Keys;
 use crate::log::Log;
@@ -21,9 +23,10 @@ use protocol::start::SupervisorMessage;
 use resources::DaemonResources;
 use runtime::PollServer;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use supervision::{
-    Cgroups, Event, Isolation, Reason, STOP_TIMEOUT, StartOptions, SupervisedProcess,
+    Event, Isolation, Reason, STOP_TIMEOUT, Spawner, StartOptions, SupervisedProcess,
 };
 
 /// All daemons in start order.
@@ -100,11 +103,11 @@ impl Daemons {
         identity: &Identity,
         disks: &[Disk],
         keys: Keys,
-        cgroups: Cgroups,
+        spawner: Arc<Spawner>,
         challenges: Option<Vec<Challenge>>,
         is_appliance: bool,
     ) -> Result<Self, Error> {
-        let resources = DaemonResources::new(config, identity, disks, keys, cgroups, challenges)?;
+        let resources = DaemonResources::new(config, identity, disks, keys, spawner, challenges)?;
         let policy = &config.guests.policy;
         Ok(Self {
             daemons: DAEMONS

@@ -4,8 +4,9 @@
 
 use crate::{DataDir, Init, appliance_facts};
 use disks::crypt::RecoveryKey;
+use disks::crypt::token::Helper;
 use disks::tpm::{self, Tpm};
-use machine::{EncryptedData, FileTimes, Helper, KeyPrompt};
+use machine::{EncryptedData, FileTimes, KeyPrompt};
 use node_config::NodeConfig;
 use protocol::cluster::{NodeEntry, NodeKey, Roster};
 use protocol::encryption::{Challenge, DiskEncryption, Share, TpmUnlock};
@@ -229,7 +230,15 @@ impl Init {
             } else if let Err(why) = self.unlock(&line) {
                 self.log.announce(&format!("trousseau: {why}"));
             }
-        } else if self.stopping.is_none() && shares.iter().any(|share| lock.data.try_share(share)) {
+            return;
+        }
+        let unlocks = |share| {
+            let result = lock.data.try_share(share);
+            let result =
+                result.inspect_err(|why| self.log.error(format!("cannot try a share: {why}")));
+            result.unwrap_or(false)
+        };
+        if self.stopping.is_none() && shares.iter().any(unlocks) {
             self.log
                 .announce("trousseau: a member has unlocked the disk");
             self.restart_node();

@@ -1,9 +1,8 @@
 //! The physical disks below the node's directories: polls their health and, on an appliance,
 //! formats and mounts them. [`crate::disks`] then finds them at their mount points.
 //!
-//! This module reads only sysfs. Everything that waits for a drive is a [`job`].
+//! This module reads only sysfs. Everything that waits for a drive is a job of the crate `disks`.
 
-pub mod job;
 mod mounter;
 mod watched;
 
@@ -11,8 +10,8 @@ use crate::log::Log;
 use crate::{Config, Init};
 use disks::drives::data_disk::{self, DataDisk};
 use disks::drives::{self, Mounts};
-use job::Change;
-use mounter::{Mounter, Running};
+use disks::{Error, Runner};
+use mounter::{Change, Mounter, Running};
 use node_config::{NodeConfig, Platform};
 use protocol::disks::{DISKS_MAX, RegisteredDisk};
 use protocol::drives::{APPLIANCE_ONLY, DRIVES_MAX, DriveCall, Drives as Report};
@@ -34,15 +33,22 @@ const MOUNT_TIMEOUT: Duration = Duration::from_secs(90);
 ///
 /// # Errors
 /// A message for the operator.
-pub fn add_drive(data: &Path, name: &str, fingerprint: &str) -> Result<RegisteredDisk, String> {
-    let (drive, fingerprint) = (name.into(), fingerprint.into());
-    let disk = DataDisk::generate()?;
-    Change::Format { drive, fingerprint }.apply(data, disk)?;
+pub(crate) fn add_drive(
+    jobs: &Runner,
+    data: &Path,
+    name: &str,
+    fingerprint: &str,
+) -> Result<RegisteredDisk, String> {
+    let drive = drives::find(name).ok_or_else(|| not_connected(name))?;
+    let disk = new_disk()?;
+    let formatted = jobs.block_on(drive.make_extra_disk(jobs, fingerprint, disk, data));
+    formatted.map_err(|why| why.to_string())?;
     crate::disks::register(data, &disk.mount_point(), false)
 }
 
 /// The drives of a running node.
 pub(crate) struct Drives {
+    pub(crate) jobs: Runner,
     watched: Vec<Watched>,
     /// `None` on a host, which mounts its disks itself.
     mounter: Option<Mounter>,
@@ -55,9 +61,15 @@ pub(crate) struct Drives {
 
 impl Drives {
     /// On an appliance, mounts the extra disks. `tick` is called while it waits for them.
-    pub(crate) fn open(config: &Config, log: &mut Log, mut tick: impl FnMut()) -> Self {
+    pub(crate) fn open(
+        config: &Config,
+        jobs: Runner,
+        log: &mut Log,
+        mut tick: impl FnMut(),
+    ) -> Self {
         let (data, started) = (config.data.path(), Instant::now());
-        let mut mounter = (config.platform == Platform::Appliance).then(|| Mounter::new(data));
+        let mut mounter =
+            (config.platform == Platform::Appliance).then(|| Mounter::new(&jobs, data));
         if let Some(mounter) = &mut mounter {
             // `Disks::open` reports a damaged list.
             let listed = crate::disks::list(data).unwrap_or_default();
@@ -66,31 +78,25 @@ impl Drives {
                 while let Some((ended, result)) = mounter.next_ended() {
                     log_change(log, &ended, &result);
                 }
-                let are_connected = mounter.reconcile(&wanted) == Ok(true);
+                let are_connected = mounter.reconcile(&wanted);
                 let has_waited = are_connected || started.elapsed() > APPEAR_TIMEOUT;
                 if has_waited && mounter.running().is_empty() {
                     break;
                 }
                 tick();
-                std::thread::sleep(Duration::from_millis(50));
+                jobs.wait(Instant::now() + Duration::from_millis(50));
             }
             // The loop repeats a failed attempt once, and keeps its error for `disk list`.
             mounter.forget_failures();
         }
         Self {
+            jobs,
             watched: Vec::new(),
             mounter,
             polled: Default::default(),
             next_poll: started,
             next_mount: started,
         }
-    }
-
-    /// Whether the process `pid` is a job, and so a part of init.
-    pub(crate) fn has_job(&self, pid: u32) -> bool {
-        let changes = self.changes().iter().map(|one| &one.job);
-        let mut jobs = self.watched.iter().flat_map(Watched::jobs).chain(changes);
-        jobs.any(|job| job.pid == pid)
     }
 
     fn changes(&self) -> &[Running] {
@@ -201,8 +207,8 @@ impl Init {
         let listed = self.disks.all.iter().map(|disk| &disk.entry);
         let wanted = listed.filter_map(data_disk_of);
         let wanted = Vec::from_iter(wanted.chain(backup_disk(&self.config.node)));
-        if let Some(Err(why)) = (self.drives.mounter.as_mut()).map(|one| one.reconcile(&wanted)) {
-            self.log.error(format!("cannot mount the disks: {why}"));
+        if let Some(mounter) = &mut self.drives.mounter {
+            mounter.reconcile(&wanted);
         }
     }
 
@@ -213,11 +219,11 @@ impl Init {
         self.drives.next_poll = Instant::now() + HEALTH_INTERVAL;
         let changing = Vec::from_iter(self.drives.changes().iter().map(|one| one.drive.clone()));
         for one in &mut self.drives.watched {
-            one.read_health(policy, is_requested);
+            one.read_health(&self.drives.jobs, policy, is_requested);
             if one.drive.in_use || changing.contains(&one.drive.name) {
                 one.forget_contents();
             } else if is_requested && policy.is_appliance {
-                one.read_contents();
+                one.read_contents(&self.drives.jobs);
             }
         }
     }
@@ -255,7 +261,7 @@ impl Init {
         self.drives.scan(&self.directories());
         let (data, is_changing) = (self.config.data.path(), self.drives.is_changing(name));
         let one = self.drives.find(name);
-        let one = one.ok_or_else(|| job::not_connected(name))?;
+        let one = one.ok_or_else(|| not_connected(name))?;
         if one.drive.in_use || is_changing {
             return Err(format!("{name} is in use"));
         }
@@ -269,14 +275,12 @@ impl Init {
         if !is_for_backups && self.disks.all.len() >= DISKS_MAX {
             return Err(format!("a node can have at most {DISKS_MAX} extra disks"));
         }
-        let drive = name.to_owned();
+        let drive = one.drive.clone();
         let (disk, change) = match (erase, former) {
             (Some(fingerprint), _) if is_for_backups => {
                 (DataDisk::Backups, Change::Format { drive, fingerprint })
             }
-            (Some(fingerprint), _) => {
-                (DataDisk::generate()?, Change::Format { drive, fingerprint })
-            }
+            (Some(fingerprint), _) => (new_disk()?, Change::Format { drive, fingerprint }),
             (None, Some(location)) if !is_for_backups => {
                 let partition = mounter::device(&location);
                 (location.disk, Change::Mount { partition })
@@ -293,7 +297,8 @@ impl Init {
                 path.display()
             ));
         }
-        mounter.start(disk, name, change, true)
+        mounter.start(disk, name, change, true);
+        Ok(())
     }
 
     fn finish_change(&mut self, ended: &Running, mut result: Result<(), String>) {
@@ -310,6 +315,14 @@ impl Init {
             one.error = Some(why);
         }
     }
+}
+
+fn new_disk() -> Result<DataDisk, String> {
+    DataDisk::generate().map_err(|why| why.to_string())
+}
+
+fn not_connected(name: &str) -> String {
+    Error::NotConnected(name.into()).to_string()
 }
 
 fn log_change(log: &mut Log, ended: &Running, result: &Result<(), String>) {

@@ -87,7 +87,6 @@ impl Init {
                 if with_descriptors {
                     processes.add_descriptors(&mut all);
                 }
-                all.retain(|process| !self.drives.has_job(process.pid));
                 InspectAnswer::Processes(all)
             }
             InspectCall::ShowCluster(cluster) => {

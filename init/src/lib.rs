@@ -18,7 +18,7 @@ mod daemons;
 mod data;
 mod disk_lock;
 pub mod disks;
-pub mod drives;
+mod drives;
 mod files;
 mod guests;
 mod host;
@@ -45,7 +45,7 @@ pub use guests::{Guests, Listen};
 pub use name_files::NameFiles;
 pub use renewal::{InstalledProgram, UpgradeOutcome};
 pub use settings::{Facts, ServicesOf, SettingsOf};
-pub use setup_mode::{Claim, Setup};
+pub use setup_mode::{Claim, Setup, boot_jobs};
 pub use summary::Summary;
 
 use appliance::Appliance;
@@ -245,7 +245,10 @@ impl Init {
         }
         let (mut appliance, console) = config.devices.take().map(Appliance::new).unzip();
         let mut log = log::Log::new(console);
-        let drives = drives::Drives::open(&config, &mut log, || {
+        let spawner = daemons::spawner(&config, cgroups)?;
+        let jobs = ::disks::Runner::new(spawner.clone());
+        let jobs = jobs.map_err(|errno| Error::Host("epoll", errno))?;
+        let drives = drives::Drives::open(&config, jobs, &mut log, || {
             if let Some(appliance) = &mut appliance {
                 appliance.ping_watchdog(Instant::now(), true);
             }
@@ -272,7 +275,7 @@ impl Init {
             &identity,
             &disks.all,
             keys,
-            cgroups,
+            spawner,
             challenges,
             appliance.is_some(),
         )?;
@@ -378,6 +381,7 @@ impl Init {
         let descriptors = std::iter::once(self.signals.as_fd())
             .chain(self.daemons.descriptors())
             .chain(self.apps.descriptors())
+            .chain([self.drives.jobs.as_fd()])
             .chain(buttons);
         runtime::wait(descriptors, deadline).map_err(|errno| Error::Host("poll", errno))
     }

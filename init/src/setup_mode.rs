@@ -12,6 +12,7 @@ mod plan;
 mod sockets;
 mod waiting;
 
+pub use early_daemon::boot_jobs;
 pub use waiting::Claim;
 
 use crate::appliance_facts;

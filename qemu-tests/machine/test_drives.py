@@ -1,11 +1,12 @@
 """Extra drives of an appliance: contents, formatting, identity, health, and backups to USB."""
 
+import json
 import re
 import subprocess
 
 from drives import blockdev, disks, drives, extra_disk, new_drive
 from home import wait_until
-from machine import Image, Machine, node_toml, public, ssh_key
+from machine import READY, Image, Machine, node_toml, public, ssh_key
 from samples import bytes_of
 
 OBJECTS = {f"large-{number}": bytes_of(2_000_000 + number) for number in range(2)}
@@ -77,12 +78,35 @@ def back_up_to_usb(machine):
     assert "mounted?" in run(machine, "backup", "now", status=1)
 
 
+def restart_beside_a_hung_drive(machine):
+    """A virtio drive has no timeout, so its job hangs in the kernel until the limit is lifted."""
+    def limit(bytes_per_s):
+        others = dict.fromkeys(["bps_rd", "bps_wr", "iops", "iops_rd", "iops_wr"], 0)
+        machine._monitor("block_set_io_throttle", id="hung/virtio-backend", bps=bytes_per_s, **others)
+
+    def readers():
+        return [row for row in json.loads(machine.command("caps", "--json")) if row["name"] == "drive-reader"]
+
+    limit(1)
+    name = drives(machine)["hung"]["name"]
+    [reader] = wait_until(lambda: len(found := readers()) == 1 and found, 120, "the other drives are read")
+    assert (reader["capabilities"], reader["seccomp"], reader["alarm"]) == ("0", 2, False)
+    assert re.findall(r"/dev/(?!null)(\w+)", str(reader["actual"])) == [name]
+    assert "openat" not in reader["system_calls"]
+    machine.ssh(ssh_key(), "restart", "--node")
+    machine.wait_until_console(READY)
+    limit(0)
+    wait_until(lambda: not readers(), 60, "init reaps the killed job")
+
+
 def test_drives_are_added_found_again_watched_and_removed(tmp_path):
     image = Image(node_toml(more='[backup]\ntarget = "/disks/backup"', admin=[public(ssh_key())]), directory=tmp_path)
     photos, other, ssd, usb = (new_drive(tmp_path / name) for name in ("photos", "other", "ssd", "usb"))
     subprocess.run(["/sbin/mkfs.ext4", "-q", "-L", "Photos", photos], check=True)
     nvme = extra_disk(ssd, "nvme")
-    with Machine.start(image.path, memory_mb=1024, devices=[*sata(photos, 0), *nvme]) as machine:
+    hung = [*blockdev(new_drive(tmp_path / "hung")), "-device", "virtio-blk-pci,id=hung,drive=hung,serial=hung"]
+    with Machine.start(image.path, memory_mb=1024, devices=[*sata(photos, 0), *nvme, *hung]) as machine:
+        restart_beside_a_hung_drive(machine)
         path = add_a_used_drive(machine)
         assert blocks_on(machine, path) > 0
         machine.press_power_button()

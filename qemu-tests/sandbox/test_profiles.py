@@ -27,6 +27,7 @@ from browser import browse
 from cable import CLIENT, DhcpCable
 from console import console_options, fetch, scrape
 from crash_load import Load
+from drive_workload import exercise_drives
 from guests import counter_in, install, probe_in
 from home import REPOSITORY, TARGET, TRIPLE, Home, wait_until
 from identity_provider import IdentityProvider
@@ -136,6 +137,7 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, 
         reports += exercise_volume(learner, tmp_path) + exercise_scheduled_backups(learner, tmp_path)
         reports += exercise_setup(learner, tmp_path / "setup") + exercise_logins(learner, tmp_path)
         reports += exercise_self_service(learner, PRIORITY)
+        reports += exercise_drives(learner, tmp_path / "drives")
         others = ["function", "script", "guest", "server", "container", "app-spawner"]  # For third-party programs.
         others.append("apps")  # Its filter has no listener, so test_apps.py checks it with strace.
         command = [learner / "examples/learn", *others, f"orchestrator={home.directory / 'calls'}"]

@@ -13,11 +13,12 @@ use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
+use std::sync::Arc;
 use supervision::{Cgroups, Spawner};
 
 /// The resources of all daemons.
 pub(super) struct DaemonResources {
-    pub(super) spawner: Spawner,
+    pub(super) spawner: Arc<Spawner>,
     keys: Keys,
     /// See [`Facts::challenges`].
     challenges: Option<Vec<Challenge>>,
@@ -40,29 +41,33 @@ pub(super) struct DaemonResources {
     pub(super) guest_listeners: GuestListeners,
 }
 
+/// The spawner of the node's daemons and jobs.
+pub(crate) fn spawner(config: &Config, cgroups: Cgroups) -> Result<Arc<Spawner>, Error> {
+    Ok(Arc::new(Spawner {
+        program: duplicate(config.program.as_fd())?,
+        empty: config.data.subdirectory("empty")?,
+        network: sandbox_profiles::empty_network()
+            .map_err(|error| Error::Failed(format!("empty network namespace: {error}")))?,
+        cgroups,
+        first_user: if config.root { FIRST_USER } else { 0 },
+    }))
+}
+
 impl DaemonResources {
     pub(super) fn new(
         config: &Config,
         identity: &Identity,
         disks: &[Disk],
         keys: Keys,
-        cgroups: Cgroups,
+        spawner: Arc<Spawner>,
         challenges: Option<Vec<Challenge>>,
     ) -> Result<Self, Error> {
         let ssh = match &config.ssh() {
             Some(ssh) => Some((ssh.clone(), crate::ssh::subdirectory(&config.data)?)),
             None => None,
         };
-        let first_user = if config.root { FIRST_USER } else { 0 };
         let mut resources = Self {
-            spawner: Spawner {
-                program: duplicate(config.program.as_fd())?,
-                empty: config.data.subdirectory("empty")?,
-                network: sandbox_profiles::empty_network()
-                    .map_err(|error| Error::Failed(format!("empty network namespace: {error}")))?,
-                cgroups,
-                first_user,
-            },
+            spawner,
             settings: BTreeMap::new(),
             opens_ports: config.node.https.open_ports == Some(true),
             keys,

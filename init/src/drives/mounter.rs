@@ -1,12 +1,13 @@
 //! Keeps the extra disks of an appliance mounted: mounts a wanted disk when it appears, and
 //! unmounts one that has disappeared or is no longer wanted.
 
-use super::job::{Change, Job, Task};
-use disks::drives::Mounts;
 use disks::drives::data_disk::{self, DataDisk, Location};
+use disks::drives::{Drive, Mounts};
+use disks::{Error, Operation, Runner};
 use std::path::{Path, PathBuf};
 
 pub(super) struct Mounter {
+    jobs: Runner,
     data: PathBuf,
     running: Vec<Running>,
     /// The disks that could not be mounted. Each is tried again after it has been reconnected.
@@ -19,12 +20,19 @@ pub(super) struct Running {
     pub(super) drive: String,
     /// Whether an operator is adding the disk.
     pub(super) is_new: bool,
-    pub(super) job: Job,
+    job: Operation<Result<(), Error>>,
+}
+
+pub(super) enum Change {
+    Format { drive: Drive, fingerprint: String },
+    Mount { partition: PathBuf },
+    Unmount { partition: Option<PathBuf> },
 }
 
 impl Mounter {
-    pub(super) fn new(data: &Path) -> Self {
+    pub(super) fn new(jobs: &Runner, data: &Path) -> Self {
         Self {
+            jobs: jobs.clone(),
             data: data.into(),
             running: Vec::new(),
             failed: Vec::new(),
@@ -36,7 +44,7 @@ impl Mounter {
     }
 
     /// Starts the jobs that make `wanted` the mounted disks. Returns whether all are connected.
-    pub(super) fn reconcile(&mut self, wanted: &[DataDisk]) -> Result<bool, String> {
+    pub(super) fn reconcile(&mut self, wanted: &[DataDisk]) -> bool {
         let (connected, mounts) = (data_disk::connected(), Mounts::read());
         let mounted = data_disk::mounted(&mounts);
         let locations = |disk: DataDisk| connected.iter().filter(move |one| one.disk == disk);
@@ -48,7 +56,7 @@ impl Mounter {
             if !self.is_running(disk) && (location.is_none() || !wanted.contains(&disk)) {
                 let drive = location.map_or("", |one| &one.drive);
                 let partition = location.map(device);
-                self.start(disk, drive, Change::Unmount { partition }, false)?;
+                self.start(disk, drive, Change::Unmount { partition }, false);
             }
         }
         for &disk in wanted {
@@ -58,31 +66,27 @@ impl Mounter {
                 && let Some(location) = locations(disk).find(is_untried)
             {
                 let partition = device(location);
-                self.start(disk, &location.drive, Change::Mount { partition }, false)?;
+                self.start(disk, &location.drive, Change::Mount { partition }, false);
             }
         }
-        Ok(wanted.iter().all(|disk| locations(*disk).next().is_some()))
+        wanted.iter().all(|disk| locations(*disk).next().is_some())
     }
 
-    pub(super) fn start(
-        &mut self,
-        disk: DataDisk,
-        drive: &str,
-        change: Change,
-        is_new: bool,
-    ) -> Result<(), String> {
-        let job = Job::start(&Task::Change {
-            data: self.data.clone(),
-            mount_point: disk.mount_point(),
-            change,
-        })?;
+    pub(super) fn start(&mut self, disk: DataDisk, drive: &str, change: Change, is_new: bool) {
+        let data = self.data.clone();
+        let job = self.jobs.start(async move |jobs| match change {
+            Change::Format { drive, fingerprint } => {
+                drive.make_extra_disk(jobs, &fingerprint, disk, &data).await
+            }
+            Change::Mount { partition } => disk.mount(jobs, &data, &partition).await,
+            Change::Unmount { partition } => disk.unmount(jobs, partition).await,
+        });
         self.running.push(Running {
             disk,
             drive: drive.into(),
             is_new,
             job,
         });
-        Ok(())
     }
 
     /// Removes a job that has ended, and returns it with its result.
@@ -93,7 +97,7 @@ impl Mounter {
         let attempt = (ended.disk, ended.drive.clone());
         self.failed.retain(|failed| *failed != attempt);
         self.failed.extend(result.is_err().then_some(attempt));
-        Some((ended, result.map(drop)))
+        Some((ended, result.map_err(|why| why.to_string())))
     }
 
     pub(super) fn forget_failures(&mut self) {

@@ -1,7 +1,7 @@
 //! The last readings of one drive, and when the next are due.
 
-use super::job::{Job, Output, Task};
-use disks::drives::Drive;
+use disks::drives::{Access, Drive, Inspection, Reading};
+use disks::{Cause, Error, Operation, Runner};
 use protocol::drives::{self, DriveContents, Health};
 use std::time::{Duration, Instant};
 
@@ -34,8 +34,8 @@ pub(super) struct Watched {
     asked: Option<Instant>,
     activity: u64,
     standby_s: Option<u64>,
-    health_job: Option<Job>,
-    contents_job: Option<Job>,
+    health_job: Option<Operation<Result<Reading, Error>>>,
+    contents_job: Option<Operation<Result<Inspection, Cause>>>,
 }
 
 impl Watched {
@@ -58,7 +58,7 @@ impl Watched {
     }
 
     /// Starts to read the health, if that is due or `is_requested`.
-    pub(super) fn read_health(&mut self, policy: Policy, is_requested: bool) {
+    pub(super) fn read_health(&mut self, jobs: &Runner, policy: Policy, is_requested: bool) {
         let needs_root = || (!policy.is_root).then(|| "the node does not run as root".into());
         if let Some(reason) = self.drive.lacks_health().or_else(needs_root) {
             self.no_health = Some(reason);
@@ -74,16 +74,13 @@ impl Watched {
         }
         (self.asked, self.activity) = (Some(Instant::now()), activity);
         self.standby_s = standby_s;
-        let task = Task::ReadHealth {
-            drive: self.drive.name.clone(),
+        let access = Access {
             was_active,
             may_enable: policy.is_appliance,
             standby_s,
         };
-        match Job::start(&task) {
-            Ok(job) => self.health_job = Some(job),
-            Err(why) => self.no_health = Some(why),
-        }
+        let drive = self.drive.clone();
+        self.health_job = Some(jobs.start(async move |jobs| drive.read_health(jobs, access).await));
     }
 
     /// Reading SMART restarts the standby timer, so an idle hard disk is left alone.
@@ -98,13 +95,10 @@ impl Watched {
     }
 
     /// Starts to read the contents. They are read once, so an unused disk can stay asleep.
-    pub(super) fn read_contents(&mut self) {
+    pub(super) fn read_contents(&mut self, jobs: &Runner) {
         if self.contents.is_none() && self.contents_job.is_none() {
-            let drive = self.drive.name.clone();
-            match Job::start(&Task::ReadContents { drive }) {
-                Ok(job) => self.contents_job = Some(job),
-                Err(why) => self.error = Some(why),
-            }
+            let drive = self.drive.clone();
+            self.contents_job = Some(jobs.start(async move |jobs| drive.inspect(jobs).await));
         }
     }
 
@@ -116,41 +110,38 @@ impl Watched {
     /// Takes the results of the jobs that have ended.
     pub(super) fn collect(&mut self) {
         match take_result(&mut self.health_job) {
-            Some(Ok(Output::Health(health))) => {
+            Some(Ok(Reading::Health(health))) => {
                 (self.health, self.no_health, self.is_asleep) = (Some(health), None, false);
             }
-            Some(Ok(_)) => {
+            Some(Ok(Reading::Asleep)) => {
                 (self.no_health, self.is_asleep) = (None, true);
                 if let Some(health) = &mut self.health {
                     (health.temperature_c, health.is_too_hot) = (None, false);
                 }
             }
             // The last reading stays, so that a failing drive does not appear to recover.
-            Some(Err(why)) => (self.no_health, self.is_asleep) = (Some(why), false),
+            Some(Err(why)) => (self.no_health, self.is_asleep) = (Some(why.to_string()), false),
             None => {}
         }
         match take_result(&mut self.contents_job) {
-            Some(Ok(Output::Contents {
-                summary,
-                fingerprint,
-            })) => {
+            Some(Ok(found)) => {
                 self.contents = Some(DriveContents {
-                    summary,
-                    fingerprint,
+                    fingerprint: found.fingerprint(),
+                    summary: found.summary,
                     is_former_disk: false,
                 });
             }
-            Some(Err(why)) => self.error = Some(why),
-            _ => {}
+            Some(Err(why)) => {
+                self.error = Some(Error::Read(self.drive.name.clone(), why).to_string())
+            }
+            None => {}
         }
     }
 
-    pub(super) fn jobs(&self) -> impl Iterator<Item = &Job> {
-        self.health_job.iter().chain(&self.contents_job)
-    }
-
     pub(super) fn report(&self) -> drives::Drive {
-        let is_hung = self.jobs().any(|job| job.started.elapsed() > HUNG_AFTER);
+        let starts = self.health_job.iter().map(|job| job.started);
+        let oldest = (starts.chain(self.contents_job.iter().map(|job| job.started))).min();
+        let is_hung = oldest.is_some_and(|at| at.elapsed() > HUNG_AFTER);
         let hung = is_hung.then(|| "the drive does not respond".into());
         drives::Drive {
             name: self.drive.name.clone(),
@@ -164,14 +155,14 @@ impl Watched {
             health: self.health.clone(),
             is_asleep: self.is_asleep,
             no_health: hung.or_else(|| self.no_health.clone()),
-            is_being_read: !is_hung && self.jobs().next().is_some(),
+            is_being_read: !is_hung && oldest.is_some(),
             is_changing: false,
             error: self.error.clone().filter(|_| self.paths.is_empty()),
         }
     }
 }
 
-fn take_result(job: &mut Option<Job>) -> Option<Result<Output, String>> {
+fn take_result<T>(job: &mut Option<Operation<T>>) -> Option<T> {
     let result = job.as_mut()?.result()?;
     *job = None;
     Some(result)

@@ -1,13 +1,13 @@
-//! Describes the disks to the owner. A failing disk can block a read for minutes, so threads read
+//! Describes the disks to the owner. A failing disk can block a read for minutes, so jobs read
 //! the contents, and init waits for them only briefly.
 
+use disks::Cause;
 use disks::drives::data_disk::DRIVE_BYTES_MIN;
-use disks::drives::{self, Contents, Drive, Inspection};
+use disks::drives::{self, Drive, Inspection};
 use machine::install::Medium;
-use protocol::text::os_error;
 use setup::calls::Disk;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
 /// All disks must respond within this time. It is below the timeouts of the server and the watchdog.
@@ -16,42 +16,46 @@ const READ_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Default)]
 pub(super) struct Inventory {
     /// The [`Drive::sequence`] of each disk that has timed out. It is not read again.
-    unresponsive: Vec<u64>,
+    unresponsive: BTreeSet<u64>,
 }
 
 impl Inventory {
     /// All disks, with their current contents.
     pub(super) fn disks(&mut self, medium: &Medium) -> Vec<(Disk, Drive)> {
         let deadline = Instant::now() + READ_TIMEOUT;
-        let (mut reads, mut disks) = (Vec::new(), Vec::new());
-        for drive in drives::list() {
-            reads.push((self.start_read(&drive), drive));
+        let drives = drives::list();
+        let (mut reads, mut results) = (BTreeMap::new(), BTreeMap::new());
+        for drive in drives.iter().cloned() {
+            if !self.unresponsive.contains(&drive.sequence) {
+                let name = drive.name.clone();
+                let read = medium
+                    .jobs
+                    .start(async move |jobs| drive.inspect(jobs).await);
+                reads.insert(name, read);
+            }
         }
-        for (read, drive) in reads {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let found = read.recv_timeout(left).unwrap_or_else(|_| {
-                if !self.unresponsive.contains(&drive.sequence) {
-                    self.unresponsive.push(drive.sequence);
-                }
-                Err(io::Error::other("it does not respond"))
+        loop {
+            for (name, read) in &mut reads {
+                results.extend(read.result().map(|result| (name.clone(), result)));
+            }
+            reads.retain(|name, _| !results.contains_key(name));
+            if reads.is_empty() || Instant::now() >= deadline {
+                break;
+            }
+            medium.jobs.wait(deadline);
+        }
+        let described = |drive: Drive| {
+            let found = results.remove(&drive.name).unwrap_or_else(|| {
+                self.unresponsive.insert(drive.sequence);
+                Err(io::Error::other("it does not respond").into())
             });
-            disks.push((describe(&drive, found, medium), drive));
-        }
-        disks
-    }
-
-    fn start_read(&self, drive: &Drive) -> Receiver<io::Result<Inspection>> {
-        let (sender, receiver) = mpsc::channel();
-        if !self.unresponsive.contains(&drive.sequence) {
-            let drive = drive.clone();
-            // Without a thread, the channel closes, and the disk counts as unresponsive.
-            let _ = std::thread::Builder::new().spawn(move || sender.send(drive.inspect()).is_ok());
-        }
-        receiver
+            (describe(&drive, found, medium), drive)
+        };
+        drives.into_iter().map(described).collect()
     }
 }
 
-fn describe(drive: &Drive, found: io::Result<Inspection>, medium: &Medium) -> Disk {
+fn describe(drive: &Drive, found: Result<Inspection, Cause>, medium: &Medium) -> Disk {
     let data_obstacle = if medium.is_boot_disk(drive) {
         Some("it contains the setup image")
     } else if drive.read_only {
@@ -72,12 +76,12 @@ fn describe(drive: &Drive, found: io::Result<Inspection>, medium: &Medium) -> Di
     };
     match found {
         Ok(found) => {
-            disk.id = found.fingerprint;
-            disk.contents = found.contents.to_string();
-            disk.is_empty = found.contents == Contents::Empty;
+            disk.id = found.fingerprint();
+            disk.contents = found.summary;
+            disk.is_empty = found.is_empty;
         }
         Err(error) => {
-            let obstacle = format!("it cannot be read: {}", os_error(&error));
+            let obstacle = format!("it cannot be read: {error}");
             (disk.obstacle, disk.data_obstacle) = (Some(obstacle.clone()), Some(obstacle));
         }
     }

@@ -165,7 +165,8 @@ impl Loop<'_> {
     }
 
     /// A thread does the work, which can take minutes on a large disk. Meanwhile this one serves the
-    /// page and the watchdog. It starts no process, because a fork needs a single thread.
+    /// page and the watchdog. It starts no process, because the worker starts jobs, and
+    /// each start changes the umask for a moment.
     fn install(&mut self, installation: &Installation) -> Result<Machine, String> {
         let (medium, (steps, progress)) = (self.setup.medium.clone(), mpsc::channel());
         let mut installed = None;
@@ -275,11 +276,11 @@ fn install(
     let key = recovery_key
         .clone()
         .ok_or_else(|| io::Error::other("the plan has none"));
-    let machine = boot::open_disk(console, installed.insert(disk), |_| key);
+    let machine = boot::open_disk(&medium.jobs, console, installed.insert(disk), |_| key);
     let machine = machine.map_err(|error| error.to_string())?;
     for disk in data_disks {
         report(format!("Creating the file system on {}", disk.name));
-        crate::drives::add_drive(boot::DATA.as_ref(), &disk.name, &disk.id)?;
+        crate::drives::add_drive(&medium.jobs, boot::DATA.as_ref(), &disk.name, &disk.id)?;
     }
     Ok(machine)
 }

@@ -59,17 +59,21 @@ pub(crate) fn second_stage(kernel_ms: Option<&str>) -> ! {
 fn run(boot_disk: BootDisk) -> Result<Power, String> {
     let mut console = Console::open();
     let embedded = image_services()?;
-    let medium = match Start::detect(boot_disk, &mut console).map_err(|error| error.to_string())? {
+    let jobs = init::boot_jobs()?;
+    let finish_boot =
+        || Tpm::finish_boot(&jobs, machine::secure_boot::is_enabled).map_err(|why| why.to_string());
+    let start = Start::detect(&jobs, boot_disk, &mut console);
+    let medium = match start.map_err(|error| error.to_string())? {
         Start::Setup(medium) => medium,
         Start::Node(disk) => {
-            let machine = boot::open_disk(&mut console, &disk, |console| {
+            let machine = boot::open_disk(&jobs, &mut console, &disk, |console| {
                 RecoveryKey::generate().inspect(|key| console.line(&key.announcement()))
             });
             let mut machine = machine.map_err(|error| error.to_string())?;
             if machine.encrypted.as_mut().is_some_and(|one| one.try_tpm()) {
                 console.line("trousseau: the TPM has unlocked the disk");
             }
-            let tpm = Tpm::finish_boot(machine::secure_boot::is_enabled)?;
+            let tpm = finish_boot()?;
             let controls = open_controls(&mut console);
             return match run_machine(machine, &tpm, controls, None, &embedded)? {
                 Next::Power(power) => Ok(power),
@@ -79,7 +83,7 @@ fn run(boot_disk: BootDisk) -> Result<Power, String> {
     };
     let code = medium.code_file.clone();
     let code = code.map(|bytes| text_file::decode(bytes, CODE_FILE));
-    let tpm = Tpm::finish_boot(machine::secure_boot::is_enabled)?;
+    let tpm = finish_boot()?;
     let mut setup = Setup::new(medium, tpm.clone(), code, debug_ssh::check_key, |warning| {
         console.line(warning)
     })?;

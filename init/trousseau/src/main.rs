@@ -39,9 +39,6 @@ fn main() -> ExitCode {
             return output::show(1, &format!("cannot start the program: {error}\n"));
         }
         containers::LAUNCH => return containers::launch(&arguments.next().unwrap_or_default()),
-        init::drives::job::ROLE => {
-            return init::drives::job::run(&arguments.next().unwrap_or_default());
-        }
         _ => {}
     }
     match roles::find(&name) {

@@ -89,6 +89,13 @@ const ROLES: &[Role] = &[
     Role { name: "script-init", manifest: None, entry: activation::script, settings: |_| None },
     role!("config", config::MANIFEST, config::run),
     role!("updater", updater::MANIFEST, updater::run),
+    role!("drive-reader", disks::drives::reader::MANIFEST, disks::drives::reader::run),
+    role!("drive-commands", disks::drives::commands::MANIFEST, disks::drives::commands::run),
+    role!("drive-health", disks::drives::health::MANIFEST, disks::drives::health::run),
+    role!("drive-format", disks::drives::format::MANIFEST, disks::drives::format::run),
+    role!("drive-mount", disks::drives::mount::MANIFEST, disks::drives::mount::run),
+    role!("luks-header", disks::crypt::header_job::MANIFEST, disks::crypt::header_job::run),
+    role!("tpm", disks::tpm::job::MANIFEST, disks::tpm::job::run),
     role!("network", network::MANIFEST, network::run, settings::network),
     role!("clock", clock::MANIFEST, clock::run, settings::clock),
     // Setup mode derives its settings, because no node exists yet.

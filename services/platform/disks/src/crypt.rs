@@ -1,24 +1,23 @@
 //! Encrypted volumes: dm-crypt with AES-256-XTS, and a LUKS2 header that `cryptsetup` opens.
 //!
-//! ```text
-//! let key = VolumeKey::generate()?;
-//! let device = crypt::open("trousseau-x", path, &key)?; // /dev/dm-N: create the file system here
-//! Header::new("label", &key)?.create(&file, &key, passphrase)?; // commits the volume
-//!
-//! let key = Header::read(&file)?.unlock(&file, passphrase)?;
-//! ```
+//! [`Volume`] accesses the header through a job, and [`open`] maps the data with the key.
 //!
 //! A passphrase must be random, with at least 128 bits: key derivation is as cheap as LUKS2 allows.
 
 mod header;
+pub mod header_job;
 mod keyslot;
 mod mapping;
 mod recovery_key;
+pub mod token;
+mod volume;
 
-pub use header::{DATA_OFFSET, Header, is_luks};
+pub(crate) use header::{DATA_OFFSET, Header, is_luks};
 pub use mapping::{close, open};
 pub use recovery_key::RecoveryKey;
+pub use volume::Volume;
 
+use serde::{Deserialize, Serialize};
 use std::io;
 use zeroize::Zeroizing;
 
@@ -31,7 +30,8 @@ const CIPHER: &str = "aes-xts-plain64";
 const SECTOR_BYTES: u64 = 4_096;
 
 /// The key with which the kernel encrypts a volume.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(into = "Vec<u8>", try_from = "Vec<u8>")]
 pub struct VolumeKey(Zeroizing<[u8; KEY_BYTES]>);
 
 impl VolumeKey {
@@ -58,13 +58,27 @@ impl From<[u8; KEY_BYTES]> for VolumeKey {
     }
 }
 
+impl From<VolumeKey> for Vec<u8> {
+    fn from(key: VolumeKey) -> Self {
+        key.as_bytes().into()
+    }
+}
+
+impl TryFrom<Vec<u8>> for VolumeKey {
+    type Error = std::array::TryFromSliceError;
+
+    fn try_from(bytes: Vec<u8>) -> Result<Self, Self::Error> {
+        <[u8; KEY_BYTES]>::try_from(Zeroizing::new(bytes).as_slice()).map(Self::from)
+    }
+}
+
 fn xor_into(target: &mut [u8], other: &[u8]) {
     for (byte, other) in target.iter_mut().zip(other) {
         *byte ^= other;
     }
 }
 
-fn random<const N: usize>() -> io::Result<[u8; N]> {
+pub(crate) fn random<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     fill_random(&mut bytes).map(|()| bytes)
 }

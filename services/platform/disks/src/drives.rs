@@ -1,30 +1,29 @@
 //! The whole disks of this machine: what they are, what they contain, and how one is erased.
 //!
-//! [`list`] reads only sysfs, so it neither wakes a disk nor waits for one. [`Drive::inspect`] and
-//! [`erase`] access the disk, and can block for minutes if it is failing.
+//! [`list`] reads only sysfs, so it neither wakes a disk nor waits for one. Any access to a failing
+//! disk can block for minutes, even open(2), so only jobs open one.
 
 mod ata;
+pub mod commands;
 mod contents;
 pub mod data_disk;
 mod erase;
-mod health;
+pub mod format;
+pub mod health;
+pub mod mount;
 mod mounts;
 pub mod named_partitions;
 mod partitions;
+pub mod reader;
 mod region;
 mod volume;
 
-pub use crate::table::{NewPartition, PartitionKind};
-pub use contents::Contents;
-pub use erase::{EraseError, erase};
-pub use health::{Access, Reading};
+pub use commands::Access;
+pub use health::Reading;
 pub use mounts::Mounts;
-pub use partitions::{Partition, Scheme};
-pub use volume::{Format, Volume};
+pub use reader::Inspection;
 
-use region::Region;
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 
 const CLASS: &str = "/sys/class/block";
@@ -33,6 +32,8 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 const SYSFS_SECTOR_BYTES: u64 = 512;
 /// The most characters of a model, a serial number or a label.
 const TEXT_CHARS_MAX: usize = 64;
+/// The longest text from a job, so that those of all drives fit in a message.
+const LINE_CHARS_MAX: usize = 500;
 
 /// A whole disk. Its texts are printable, and may be empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,16 +90,6 @@ impl std::fmt::Display for Bus {
     }
 }
 
-/// What a disk contained when it was read.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Inspection {
-    /// To be shown before the disk is erased.
-    pub contents: Contents,
-    /// 12 hexadecimal digits that [`erase`] needs. They cover the name, model, serial number, size
-    /// and contents, and change if the disk is replaced, reconnected or formatted, and at a reboot.
-    pub fingerprint: String,
-}
-
 /// All disks with a medium, sorted by name. Optical drives and virtual devices are left out.
 pub fn list() -> Vec<Drive> {
     list_in(Path::new(CLASS), &Mounts::read())
@@ -133,26 +124,13 @@ impl Drive {
         Vec::from_iter([Some(kind), model, serial].into_iter().flatten()).join(", ")
     }
 
-    /// Reads the contents. This wakes a sleeping disk.
-    pub fn inspect(&self) -> std::io::Result<Inspection> {
-        self.inspect_file(&File::open(self.path())?)
-    }
-
-    fn inspect_file(&self, file: &File) -> std::io::Result<Inspection> {
-        let disk = Region::whole(file, self.bytes);
-        let contents = Contents::read(disk, self.sector_bytes)?;
+    /// A hash that changes if the disk is replaced or reconnected, and at a reboot.
+    fn identity(&self) -> std::io::Result<[u8; 32]> {
         let (name, model, serial) = (&self.name, &self.model, &self.serial);
-        let described = (name, model, serial, self.bytes, self.sequence, &contents);
-        let mut hasher = blake3::Hasher::new();
-        hasher.update(format!("{described:?}").as_bytes());
         // The sequence number repeats after a reboot.
-        hasher.update(&std::fs::read(BOOT_ID)?);
-        // The GUIDs and serial numbers of the table or the file system.
-        hasher.update(&disk.read(0, 128 << 10)?);
-        Ok(Inspection {
-            contents,
-            fingerprint: hasher.finalize().to_hex().chars().take(12).collect(),
-        })
+        let boot = std::fs::read_to_string(BOOT_ID)?;
+        let described = (name, model, serial, self.bytes, self.sequence, boot);
+        Ok(blake3::hash(format!("{described:?}").as_bytes()).into())
     }
 
     /// `directory` is the disk's directory in /sys/devices.
@@ -271,13 +249,27 @@ fn printable_bytes(bytes: &[u8]) -> Option<String> {
 /// spaces and ASCII punctuation becomes `?`, so it cannot control a terminal. `None` if it is empty.
 fn printable(text: &str) -> Option<String> {
     let text = text.split('\0').next()?.trim();
-    let safe = |one: char| match one {
+    let text: String = text
+        .chars()
+        .take(TEXT_CHARS_MAX)
+        .map(printable_char)
+        .collect();
+    (!text.is_empty()).then_some(text)
+}
+
+/// The same for text from a job, which is trusted no more than the disk that it has read.
+pub(crate) fn printable_line(text: &str) -> String {
+    let mut chars = text.chars().map(printable_char);
+    let line: String = chars.by_ref().take(LINE_CHARS_MAX).collect();
+    line + chars.next().map_or("", |_| "… and more")
+}
+
+fn printable_char(one: char) -> char {
+    match one {
         ' '..='~' => one,
         _ if one.is_alphanumeric() => one,
         _ => '?',
-    };
-    let text: String = text.chars().take(TEXT_CHARS_MAX).map(safe).collect();
-    (!text.is_empty()).then_some(text)
+    }
 }
 
 /// A capacity in the decimal units that are printed on disks: `512 MB`, `4.0 TB`.

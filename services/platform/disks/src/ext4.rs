@@ -8,7 +8,7 @@
 
 use crate::sys;
 use protocol::text::os_error;
-use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, open};
+use rustix::fs::{CWD, FallocateFlags, Mode, OFlags, fallocate, openat};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, mount, mount_remount};
 use std::fs::File;
@@ -125,8 +125,8 @@ pub fn zero(partition: &File, from: u64, to: u64) -> Result<(), std::io::Error> 
 pub fn mount_and_grow(device: &Path, target: &Path, bytes: u64) -> Result<(), Error> {
     let mount_error = |errno| Error::Mount(device.display().to_string(), errno);
     mount(device, target, "ext4", FLAGS, c"errors=remount-ro,usrquota").map_err(mount_error)?;
-    let root =
-        open(target, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).map_err(mount_error)?;
+    let root = openat(CWD, target, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
+        .map_err(mount_error)?;
     match sys::resize_ext4(&root, bytes / BLOCK_BYTES) {
         Ok(()) => Ok(()),
         // Not fatal: the file system is usable at its old size, and a damaged one is read-only.

@@ -1,6 +1,6 @@
 //! Creates a GPT (UEFI specification, 5.3).
 
-use crate::layout::DATA_TYPE;
+use crate::layout::{DATA_NAME, DATA_TYPE, EFI_NAME};
 use crate::legacy_bios;
 use gpt::GptConfig;
 use gpt::disk::LogicalBlockSize;
@@ -32,6 +32,15 @@ pub enum PartitionKind {
     Efi,
     /// [`DATA_TYPE`].
     Data,
+}
+
+/// The partitions of a system disk.
+pub fn system_partitions(efi_bytes: u64, data_bytes: Option<u64>) -> [NewPartition<'static>; 2] {
+    let partition = |name, kind, bytes| NewPartition { name, kind, bytes };
+    [
+        partition(EFI_NAME, PartitionKind::Efi, Some(efi_bytes)),
+        partition(DATA_NAME, PartitionKind::Data, data_bytes),
+    ]
 }
 
 /// The byte ranges of `partitions`, one after the other from 1 MiB on. `None` if they do not fit.

@@ -6,23 +6,22 @@
 //! can unseal the key from then on.
 
 mod commands;
+pub mod job;
 #[cfg(test)]
 mod tests;
 
 use crate::crypt::{KEY_BYTES, VolumeKey};
+use crate::{Cause, Runner};
 use commands::{Connection, Digest};
-use protocol::text::os_error;
+use job::{Answer, Task};
 use serde::{Deserialize, Serialize};
-use std::fs::File;
 use std::io::{self, Read, Write};
 
-/// The kernel's resource manager. It exists only for a TPM 2.0.
-const DEVICE: &str = "/dev/tpmrm0";
 /// Any value invalidates the policy.
 const END_OF_BOOT: Digest = *b"trousseau: the boot has finished";
 
 /// Why the TPM does not seal or unseal a key.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum Error {
     /// There is no device.
     #[error("this machine has no TPM 2.0, or it is disabled in the firmware's setup")]
@@ -41,7 +40,7 @@ pub enum Error {
     Owned,
     /// The register may still have the value that releases a sealed key.
     #[error("cannot extend PCR 7: {0}")]
-    NotExtended(Box<Error>),
+    NotExtended(Cause),
     /// Any other response code.
     #[error("the TPM reports the error {0:#x}")]
     Code(u32),
@@ -50,14 +49,21 @@ pub enum Error {
     Invalid,
     /// Reading or writing the device.
     #[error("cannot reach the TPM: {0}")]
-    Device(String),
+    Device(Cause),
 }
+
+/// Secure Boot is on, and the register was not extended.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0}. The boot stops, because the TPM could still release a disk's key. If this happens again, disable the TPM in the firmware's setup"
+)]
+pub struct UnsafeBoot(Error);
 
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::NotFound => Self::Missing,
-            _ => Self::Device(os_error(&error)),
+            _ => Self::Device(error.into()),
         }
     }
 }
@@ -89,11 +95,14 @@ impl Tpm {
     ///
     /// # Errors
     /// Secure Boot is on, and the TPM may still release a key. The boot must not continue.
-    pub fn finish_boot(has_secure_boot: impl FnOnce() -> bool) -> Result<Self, String> {
-        let measurement = match open() {
-            Ok(mut tpm) => finish_boot(&mut tpm),
+    pub fn finish_boot(
+        jobs: &Runner,
+        has_secure_boot: impl FnOnce() -> bool,
+    ) -> Result<Self, UnsafeBoot> {
+        let measurement = match job::call(jobs, &Task::FinishBoot) {
+            Ok(Answer::Measurement(measurement)) => measurement,
             Err(Error::Missing) => Err(Error::Missing),
-            Err(error) => Err(Error::NotExtended(error.into())),
+            other => Err(Error::NotExtended(unexpected(other).into())),
         };
         Self::after_boot(measurement, has_secure_boot)
     }
@@ -102,11 +111,9 @@ impl Tpm {
     fn after_boot(
         measurement: Result<Digest, Error>,
         has_secure_boot: impl FnOnce() -> bool,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, UnsafeBoot> {
         match measurement {
-            Err(error @ Error::NotExtended(_)) if has_secure_boot() => Err(format!(
-                "{error}. The boot stops, because the TPM could still release a disk's key. If this happens again, disable the TPM in the firmware's setup"
-            )),
+            Err(error @ Error::NotExtended(_)) if has_secure_boot() => Err(UnsafeBoot(error)),
             measurement => Ok(Self { measurement }),
         }
     }
@@ -120,22 +127,27 @@ impl Tpm {
     }
 
     /// Seals `key` for each boot that is measured like this one. A chip can take a few seconds.
-    pub fn seal(&self, key: &VolumeKey) -> Result<SealedKey, Error> {
+    pub fn seal(&self, jobs: &Runner, key: &VolumeKey) -> Result<SealedKey, Error> {
         let measurement = self.measurement.clone()?;
-        seal(&mut open()?, &measurement, key)
+        match job::call(jobs, &Task::Seal(measurement, key.clone())) {
+            Ok(Answer::Sealed(sealed)) => Ok(sealed),
+            other => Err(unexpected(other)),
+        }
     }
 }
 
 impl SealedKey {
     /// Works only before [`Tpm::finish_boot`].
-    pub fn unseal(&self) -> Result<VolumeKey, Error> {
-        unseal(&mut open()?, self)
+    pub fn unseal(&self, jobs: &Runner) -> Result<VolumeKey, Error> {
+        match job::call(jobs, &Task::Unseal(self.clone())) {
+            Ok(Answer::Key(key)) => Ok(key),
+            other => Err(unexpected(other)),
+        }
     }
 }
 
-fn open() -> Result<Connection<File>, Error> {
-    let device = File::options().read(true).write(true).open(DEVICE)?;
-    Ok(Connection::new(device))
+fn unexpected(result: Result<Answer, Error>) -> Error {
+    result.err().unwrap_or(Error::Invalid)
 }
 
 fn finish_boot(tpm: &mut Connection<impl Read + Write>) -> Result<Digest, Error> {

@@ -2,6 +2,7 @@
 //! text, each with a checksum and a sequence number. A power cut leaves at least one copy valid.
 
 use super::{CIPHER, SECTOR_BYTES, VolumeKey, keyslot, random};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::fs::File;
@@ -10,7 +11,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
 /// The encrypted data begins here.
-pub const DATA_OFFSET: u64 = 2 << 20;
+pub(crate) const DATA_OFFSET: u64 = 2 << 20;
 /// The size of each copy. It has room for the token of the largest cluster.
 const COPY_BYTES: usize = 256 << 10;
 const BINARY_BYTES: usize = 4_096;
@@ -33,12 +34,12 @@ const OFFSET_AT: usize = 256;
 const CHECKSUM: Range<usize> = 448..480;
 
 /// The header of a volume. Keyslots and tokens that `cryptsetup` has added are preserved.
-#[derive(Clone)]
-pub struct Header {
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Header {
     /// The label that `blkid` shows.
-    pub label: String,
+    pub(crate) label: String,
     /// The UUID that `blkid` shows.
-    pub uuid: String,
+    pub(crate) uuid: String,
     sequence: u64,
     json: Value,
     /// Whether the second copy is the only current one, so that the first must be written first.
@@ -46,14 +47,14 @@ pub struct Header {
 }
 
 /// Whether the first bytes of a partition (at least 1 MiB) contain either copy of a header.
-pub fn is_luks(first: &[u8]) -> bool {
+pub(crate) fn is_luks(first: &[u8]) -> bool {
     let has_magic = |(at, magic): &(usize, &[u8])| first.get(*at..at + magic.len()) == Some(magic);
     COPIES.iter().any(has_magic)
 }
 
 impl Header {
     /// A header for `key` that is not on the disk yet. `label` has at most 47 bytes.
-    pub fn new(label: &str, key: &VolumeKey) -> io::Result<Self> {
+    pub(crate) fn new(label: &str, key: &VolumeKey) -> io::Result<Self> {
         if label.len() >= LABEL.len() {
             return Err(io::ErrorKind::InvalidInput.into());
         }
@@ -78,14 +79,19 @@ impl Header {
 
     /// Writes a new header with one keyslot. The first 4 KiB of `file` are written last, so a
     /// marker there identifies an interrupted call.
-    pub fn create(&mut self, file: &File, key: &VolumeKey, passphrase: &[u8]) -> io::Result<()> {
+    pub(crate) fn create(
+        &mut self,
+        file: &File,
+        key: &VolumeKey,
+        passphrase: &[u8],
+    ) -> io::Result<()> {
         let slot = keyslot::write(file, KEYSLOTS.start, key, passphrase)?;
         self.set("keyslots", "0", slot)?;
         self.write(file)
     }
 
     /// Reads the newest valid copy.
-    pub fn read(file: &File) -> io::Result<Self> {
+    pub(crate) fn read(file: &File) -> io::Result<Self> {
         let [first, second] = COPIES.map(|(at, magic)| {
             let mut bytes = vec![0; COPY_BYTES];
             file.read_exact_at(&mut bytes, at as u64).ok()?;
@@ -107,7 +113,7 @@ impl Header {
     }
 
     /// The volume key; `None` if no keyslot accepts the passphrase.
-    pub fn unlock(&self, file: &File, passphrase: &[u8]) -> io::Result<Option<VolumeKey>> {
+    pub(crate) fn unlock(&self, file: &File, passphrase: &[u8]) -> io::Result<Option<VolumeKey>> {
         for (_, slot) in self.entries("keyslots") {
             let key = keyslot::read(file, slot, passphrase)?;
             if let Some(key) = key.filter(|key| self.accepts(key)) {
@@ -118,7 +124,7 @@ impl Header {
     }
 
     /// Whether `key` is the key of this volume.
-    pub fn accepts(&self, key: &VolumeKey) -> bool {
+    pub(crate) fn accepts(&self, key: &VolumeKey) -> bool {
         self.entries("digests").any(|(_, entry)| {
             let digest = keyslot::digest_of(entry, key);
             digest.is_some() && digest.as_deref() == entry.get("digest").and_then(Value::as_str)
@@ -127,7 +133,7 @@ impl Header {
 
     /// Replaces keyslot 0, and overwrites the old one. After a power cut, either passphrase is the
     /// valid one.
-    pub fn replace_passphrase(
+    pub(crate) fn replace_passphrase(
         &mut self,
         file: &File,
         key: &VolumeKey,
@@ -154,12 +160,12 @@ impl Header {
     }
 
     /// The content of the token of this type.
-    pub fn token(&self, kind: &str) -> Option<&Value> {
+    pub(crate) fn token(&self, kind: &str) -> Option<&Value> {
         self.find_token(kind)?.1.get("content")
     }
 
     /// Adds or replaces the token of this type. [`Header::write`] stores it.
-    pub fn set_token(&mut self, kind: &str, content: Value) -> io::Result<()> {
+    pub(crate) fn set_token(&mut self, kind: &str, content: Value) -> io::Result<()> {
         let mut ids = (0..=self.entries("tokens").count()).map(|id| id.to_string());
         let unused = ids.find(|id| self.entries("tokens").all(|(used, _)| used != id));
         let id = self.find_token(kind).map(|(id, _)| id.clone()).or(unused);
@@ -168,7 +174,7 @@ impl Header {
     }
 
     /// Overwrites both copies, one after the other.
-    pub fn write(&mut self, file: &File) -> io::Result<()> {
+    pub(crate) fn write(&mut self, file: &File) -> io::Result<()> {
         self.sequence = self.sequence.saturating_add(1);
         let mut copies = COPIES;
         if !self.is_first_outdated {

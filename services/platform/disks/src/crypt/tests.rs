@@ -60,6 +60,46 @@ fn either_copy_of_the_header_is_enough() {
 }
 
 #[test]
+fn token_keeps_its_stored_form() {
+    let (_, mut header, _) = volume();
+    let stored = json!({
+        "helpers": [], "files": {"node": "UGF0dGlj"}, "tpm": {"private": "01", "public": "02"},
+    });
+    header
+        .set_token("trousseau-unlock", stored.clone())
+        .unwrap();
+    let token = token::Token::of(&header);
+    assert_eq!(token.files["node"], b"attic");
+    let (_, mut other, _) = volume();
+    token.put_into(&mut other).unwrap();
+    assert_eq!(other.token("trousseau-unlock"), Some(&stored));
+}
+
+#[test]
+fn state_survives_a_failed_job_and_repairs_the_header() {
+    use header_job::{Action, Task};
+    let (file, _, key) = volume();
+    let perform = |state, action, opened| {
+        let device = file.path().into();
+        Task {
+            device,
+            state,
+            action,
+        }
+        .perform(opened)
+    };
+    let store = || Action::Store(token::Token::default());
+    let (state, refused) = perform(Vec::new(), store(), std::fs::File::open(file.path()));
+    assert!(refused.is_err());
+    for at in [0, SECOND_COPY] {
+        file.as_file().write_all_at(&[0xA5; 512], at).unwrap();
+    }
+    assert!(perform(Vec::new(), store(), file.reopen()).1.is_err());
+    assert!(perform(state, store(), file.reopen()).1.is_ok());
+    assert_eq!(unlock(&file, b"first"), Some(*key.0));
+}
+
+#[test]
 fn cryptsetup_derives_the_same_volume_key() {
     let (file, mut header, key) = volume();
     header

@@ -1,10 +1,11 @@
 //! SMART and the standby timer of an ATA disk, through ATA PASS-THROUGH (16) of SAT, which SATA
 //! controllers and most USB bridges accept. The commands are those of ACS-3.
 
-use super::health::{Access, Reading};
+use super::Access;
 use super::region::{field, number};
 use protocol::drives::Health;
 use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
 
 const CHECK_POWER_MODE: u8 = 0xe5;
 const IDLE: u8 = 0xe3;
@@ -24,6 +25,15 @@ const SECTOR_BYTES: usize = 512;
 /// A disk that runs SCSI commands, as [`crate::sys::drive_commands::scsi`] does.
 pub(super) struct Ata<F>(pub(super) F);
 
+/// The responses to the SMART commands, not yet parsed.
+#[derive(Serialize, Deserialize)]
+pub(super) struct SmartLogs {
+    data: Vec<u8>,
+    status: Option<[u8; 2]>,
+    statistics: Vec<u8>,
+    is_rotational: bool,
+}
+
 /// The registers after a command.
 #[derive(Debug, PartialEq, Eq)]
 struct Registers {
@@ -33,8 +43,12 @@ struct Registers {
 }
 
 impl<F: FnMut(&[u8; 16], &mut [u8]) -> Result<Vec<u8>, Errno>> Ata<F> {
-    /// Sends nothing but CHECK POWER MODE to a disk that may be asleep.
-    pub(super) fn read(&mut self, is_rotational: bool, access: Access) -> Result<Reading, Errno> {
+    /// Sends nothing but CHECK POWER MODE to a disk that may be asleep, and then returns `None`.
+    pub(super) fn read(
+        &mut self,
+        is_rotational: bool,
+        access: Access,
+    ) -> Result<Option<SmartLogs>, Errno> {
         let power = self.run(CHECK_POWER_MODE, [0; 3], &mut []);
         let is_asleep = match power.ok().flatten() {
             Some(registers) => matches!(registers.count, 0x00 | 0x01 | 0x40),
@@ -42,7 +56,7 @@ impl<F: FnMut(&[u8; 16], &mut [u8]) -> Result<Vec<u8>, Errno>> Ata<F> {
             None => is_rotational && !access.was_active,
         };
         if is_asleep {
-            return Ok(Reading::Asleep);
+            return Ok(None);
         }
         if let Some(seconds) = access.standby_s {
             // Not every disk has the timer.
@@ -55,21 +69,22 @@ impl<F: FnMut(&[u8; 16], &mut [u8]) -> Result<Vec<u8>, Errno>> Ata<F> {
             result = self.run(SMART, [SMART_READ_DATA, 1, 0], &mut data);
         }
         result?;
-        let mut health = attributes(&data).ok_or(Errno::BADMSG)?;
+        // A USB bridge that has ignored the command gets no further ones.
+        if data == [0; SECTOR_BYTES] {
+            return Err(Errno::BADMSG);
+        }
         let status = self.run(SMART, [SMART_RETURN_STATUS, 0, 0], &mut []);
-        if matches!(status, Ok(Some(registers)) if registers.lba_mid_high == THRESHOLD_EXCEEDED) {
-            health.failure = Some("its SMART self-assessment predicts a failure".into());
+        let mut statistics = vec![0; (SSD_PAGE + 1) * SECTOR_BYTES];
+        let inputs = [SMART_READ_LOG, SSD_PAGE as u8 + 1, DEVICE_STATISTICS];
+        if is_rotational || self.run(SMART, inputs, &mut statistics).is_err() {
+            statistics.clear();
         }
-        if !is_rotational {
-            let mut log = [0; (SSD_PAGE + 1) * SECTOR_BYTES];
-            let inputs = [SMART_READ_LOG, SSD_PAGE as u8 + 1, DEVICE_STATISTICS];
-            let result = self.run(SMART, inputs, &mut log);
-            health.wear_percent = result.ok().and_then(|_| wear_percent(&log));
-        }
-        // The upper limits in the data sheets of most disks.
-        let limit_c = if is_rotational { 60 } else { 70 };
-        health.is_too_hot = health.temperature_c.is_some_and(|now| now >= limit_c);
-        Ok(Reading::Health(health))
+        Ok(Some(SmartLogs {
+            data: data.into(),
+            status: status.ok().flatten().map(|one| one.lba_mid_high),
+            statistics,
+            is_rotational,
+        }))
     }
 
     /// Runs a command that fills `data`, or else asks for the registers.
@@ -104,6 +119,21 @@ impl<F: FnMut(&[u8; 16], &mut [u8]) -> Result<Vec<u8>, Errno>> Ata<F> {
     }
 }
 
+impl SmartLogs {
+    /// `None` if the data is damaged.
+    pub(super) fn health(&self) -> Option<Health> {
+        let mut health = attributes(self.data.first_chunk()?)?;
+        if self.status == Some(THRESHOLD_EXCEEDED) {
+            health.failure = Some("its SMART self-assessment predicts a failure".into());
+        }
+        health.wear_percent = wear_percent(&self.statistics);
+        // The upper limits in the data sheets of most disks.
+        let limit_c = if self.is_rotational { 60 } else { 70 };
+        health.is_too_hot = health.temperature_c.is_some_and(|now| now >= limit_c);
+        Some(health)
+    }
+}
+
 /// The sense key, and the registers if they are present and valid.
 fn parse_sense(sense: &[u8]) -> (u8, Option<Registers>) {
     const READY: u8 = 0x40;
@@ -134,10 +164,10 @@ fn parse_sense(sense: &[u8]) -> (u8, Option<Registers>) {
     (key & 0x0f, found.filter(|one| one.status & READY != 0))
 }
 
-/// The attributes that mean the same for all makers. `None` if the data is damaged or blank.
+/// The attributes that mean the same for all makers. `None` if the data is damaged.
 fn attributes(data: &[u8; SECTOR_BYTES]) -> Option<Health> {
     let checksum = data.iter().fold(0u8, |sum, byte| sum.wrapping_add(*byte));
-    if checksum != 0 || *data == [0; SECTOR_BYTES] {
+    if checksum != 0 {
         return None;
     }
     // Makers keep other values in the upper bytes of the six.
@@ -203,7 +233,7 @@ mod tests {
 
     /// Reads a failing hard disk that answers CHECK POWER MODE with `power`. Also returns the ATA
     /// commands that it received, with their counts.
-    fn read(power: Vec<u8>, access: Access) -> (Reading, Vec<(u8, u8)>) {
+    fn read(power: Vec<u8>, access: Access) -> (Option<Health>, Vec<(u8, u8)>) {
         let mut received = Vec::new();
         let mut disk = Ata(|block: &[u8; 16], data: &mut [u8]| {
             received.push((block[14], block[6]));
@@ -217,21 +247,22 @@ mod tests {
                 _ => descriptor_sense(0, THRESHOLD_EXCEEDED),
             })
         });
-        (disk.read(true, access).unwrap(), received)
+        let logs = disk.read(true, access).unwrap();
+        (logs.map(|logs| logs.health().unwrap()), received)
     }
 
     #[test]
     fn a_disk_that_may_be_asleep_gets_no_other_command() {
         let fixed = vec![0xf0, 0, 1, 0, 0x50, 0, 0, 10, 0, 0, 0, 0, 0, 0x1d];
         for power in [descriptor_sense(0, [0; 2]), fixed, Vec::new()] {
-            let expected = (Reading::Asleep, vec![(CHECK_POWER_MODE, 0)]);
+            let expected = (None, vec![(CHECK_POWER_MODE, 0)]);
             assert_eq!(read(power, APPLIANCE), expected);
         }
     }
 
     #[test]
     fn a_spinning_disk_gets_its_timer_and_reports_health() {
-        let expected = Reading::Health(Health {
+        let expected = Some(Health {
             failure: Some("its SMART self-assessment predicts a failure".into()),
             is_too_hot: true,
             temperature_c: Some(61),
@@ -282,8 +313,8 @@ mod tests {
                 }
                 Ok([&[format], &sense[..]].concat())
             });
-            if let Ok(Reading::Health(health)) = disk.read(is_rotational, APPLIANCE) {
-                prop_assert!(health.temperature_c < Some(128));
+            if let Ok(Some(logs)) = disk.read(is_rotational, APPLIANCE) {
+                prop_assert!(logs.health().unwrap().temperature_c < Some(128));
             }
         }
     }

@@ -14,7 +14,7 @@ const SAMPLE_BYTES: usize = 64 << 10;
 /// The contents of a disk. `Display` gives one line, such as
 /// `FAT "EFI" (105 MB), NTFS "Photos" (2.0 TB)`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Contents {
+pub(super) enum Contents {
     /// Both ends and all samples between them are blank.
     Empty,
     /// A partition table.
@@ -51,7 +51,7 @@ impl Contents {
     }
 
     /// The partitions, if there is a table.
-    pub fn partitions(&self) -> &[Partition] {
+    pub(super) fn partitions(&self) -> &[Partition] {
         match self {
             Self::Partitions(_, partitions) => partitions,
             _ => &[],

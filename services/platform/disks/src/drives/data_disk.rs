@@ -2,25 +2,15 @@
 //! mounted, so sysfs alone identifies it, whatever the name of its device.
 //!
 //! If the data partition is encrypted, so is each disk for blocks. Its LUKS passphrase is in a file
-//! in [`KEYS`]. All functions that take `data` wait for the disk; errors are messages for the
-//! operator.
+//! in [`KEYS`].
 
 use super::named_partitions::{Partition, partitions};
-use super::{CLASS, Drive, Mounts, NewPartition, PartitionKind, erase};
-use crate::crypt::{self, Header, VolumeKey};
-use crate::ext4;
+use super::{CLASS, Mounts};
 use crate::layout::{BACKUP_NAME, DATA_BYTES_MIN, EXTRA_NAME_PREFIX};
 use protocol::disks::DiskId;
 use protocol::drives::BACKUP_MOUNT_POINT;
-use protocol::text::os_error;
-use rustix::fs::{major, minor};
-use rustix::mount::{UnmountFlags, unmount};
-use std::fs::{DirBuilder, File};
-use std::io::{self, Seek, SeekFrom, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
-use zeroize::Zeroizing;
 
 /// The directory of the mount points.
 pub const MOUNT_POINTS: &str = "/disks";
@@ -29,11 +19,9 @@ pub const MOUNT_POINTS: &str = "/disks";
 const KEYS: &str = "disk-keys";
 /// Room for the partition tables and a LUKS header.
 pub const DRIVE_BYTES_MIN: u64 = DATA_BYTES_MIN + (8 << 20);
-/// The service that used a disk must release it within this time.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An extra disk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DataDisk {
     /// A disk for blocks.
     Blocks(DiskId),
@@ -46,7 +34,7 @@ pub enum DataDisk {
 pub struct Location {
     /// What the partition's name says.
     pub disk: DataDisk,
-    /// The [`Drive::name`].
+    /// The [`super::Drive::name`].
     pub drive: String,
     /// The device name of the partition.
     pub partition: String,
@@ -77,8 +65,8 @@ pub fn mounted(mounts: &Mounts) -> Vec<DataDisk> {
 
 impl DataDisk {
     /// A disk for blocks with a random id.
-    pub fn generate() -> Result<Self, String> {
-        let id = getrandom::u32().map_err(|error| error.to_string())?;
+    pub fn generate() -> std::io::Result<Self> {
+        let id = u32::from_le_bytes(crate::crypt::random()?);
         Ok(Self::Blocks(DiskId(id)))
     }
 
@@ -102,137 +90,20 @@ impl DataDisk {
         self.key_file(data).is_some_and(|file| file.exists())
     }
 
-    /// Erases `drive` as [`erase`] does, and makes it this disk. Returns its partition.
-    pub fn format(self, data: &Path, drive: &Drive, fingerprint: &str) -> Result<PathBuf, String> {
-        if drive.bytes < DRIVE_BYTES_MIN {
-            return Err(super::EraseError::TooSmall(drive.name.clone()).to_string());
-        }
-        let partition = NewPartition {
-            name: &self.name(),
-            kind: PartitionKind::Data,
-            bytes: None,
-        };
-        let erased = erase(drive, fingerprint, &[partition]).map_err(|why| why.to_string())?;
-        let partition = erased.into_iter().next().unwrap_or_default();
-        self.create_file_system(data, &partition)
-            .map_err(|error| format!("cannot format {}: {}", drive.name, os_error(&error)))?;
-        Ok(partition)
-    }
-
-    /// The key file comes last, so a disk that [`Self::belongs_to`] the node is complete.
-    fn create_file_system(self, data: &Path, partition: &Path) -> io::Result<()> {
-        let open = |device: &Path| File::options().read(true).write(true).open(device);
-        let Some(key_file) = self.key_file(data) else {
-            return ext4::format(&open(partition)?);
-        };
-        if !is_encrypted(data)? {
-            ext4::format(&open(partition)?)?;
-            return write_key_file(&key_file, b"");
-        }
-        let mut random = Zeroizing::new([0; 32]);
-        getrandom::fill(&mut *random).map_err(|error| io::Error::other(error.to_string()))?;
-        let passphrase = Zeroizing::new(hex::encode(random.as_slice()));
-        let key = VolumeKey::generate()?;
-        Header::new(&self.name(), &key)?.create(&open(partition)?, &key, passphrase.as_bytes())?;
-        let decrypted = crypt::open(&self.name(), partition, &key)?;
-        let formatted = open(&decrypted).and_then(|device| ext4::format(&device));
-        crypt::close(&self.name()).and(formatted)?;
-        write_key_file(&key_file, passphrase.as_bytes())
-    }
-
-    /// Unlocks and mounts `partition`. The first time, this grows the file system, which takes
-    /// minutes on a large hard disk.
-    pub fn mount(self, data: &Path, partition: &Path) -> Result<(), String> {
-        let context = |error| format!("cannot open {}: {}", partition.display(), os_error(&error));
-        let device = self.unlock(data, partition).map_err(context)?;
-        let bytes = File::open(&device).and_then(|mut file| file.seek(SeekFrom::End(0)));
-        let (bytes, target) = (bytes.map_err(context)?, self.mount_point());
-        std::fs::create_dir_all(&target).map_err(context)?;
-        let mounted = ext4::mount_and_grow(&device, &target, bytes)
-            .and_then(|()| ext4::skip_inode_table_zeroing(&target));
-        mounted.map_err(|error| {
-            let _ = self.unmount(None);
-            error.to_string()
-        })
-    }
-
-    /// The device with the file system.
-    fn unlock(self, data: &Path, partition: &Path) -> io::Result<PathBuf> {
-        let passphrase = self.key_file(data).map(std::fs::read).transpose()?;
-        let passphrase = Zeroizing::new(passphrase.unwrap_or_default());
-        if passphrase.is_empty() {
-            return Ok(partition.into());
-        }
-        let file = File::open(partition)?;
-        let key = Header::read(&file)?.unlock(&file, &passphrase)?;
-        let key = key.ok_or_else(|| io::Error::other("this node's key does not unlock it"))?;
-        // A mapping is left if the disk was unplugged while a service had it open.
-        let _ = crypt::close(&self.name());
-        crypt::open(&self.name(), partition, &key)
-    }
-
-    /// Unmounts the disk, and waits until nothing uses its `partition`, if that is still connected.
-    pub fn unmount(self, partition: Option<&Path>) -> Result<(), String> {
-        // Detached, because a service has its own mount of the disk until it restarts.
-        let _ = unmount(self.mount_point(), UnmountFlags::DETACH);
-        let _ = std::fs::remove_dir(self.mount_point());
-        let is_busy = |result: io::Result<()>| {
-            result.is_err_and(|error| error.kind() == io::ErrorKind::ResourceBusy)
-        };
-        let mut exclusive = File::options();
-        exclusive.read(true).custom_flags(libc::O_EXCL);
-        let deadline = Instant::now() + RELEASE_TIMEOUT;
-        while is_busy(crypt::close(&self.name()))
-            || partition.is_some_and(|device| is_busy(exclusive.open(device).map(drop)))
-        {
-            if Instant::now() > deadline {
-                return Err("the disk is still in use".into());
-            }
-            std::thread::sleep(Duration::from_millis(100));
-        }
-        Ok(())
-    }
-
     /// The name of its partition, and of its dm-crypt mapping.
-    fn name(self) -> String {
+    pub(super) fn name(self) -> String {
         match self {
             Self::Blocks(id) => format!("{EXTRA_NAME_PREFIX}{id}"),
             Self::Backups => BACKUP_NAME.into(),
         }
     }
 
-    fn key_file(self, data: &Path) -> Option<PathBuf> {
+    pub(super) fn key_file(self, data: &Path) -> Option<PathBuf> {
         match self {
             Self::Blocks(id) => Some(data.join(KEYS).join(id.to_string())),
             Self::Backups => None,
         }
     }
-}
-
-/// dm-crypt is the only target of an appliance's device mapper.
-fn is_encrypted(data: &Path) -> io::Result<bool> {
-    let device = data.metadata()?.dev();
-    Path::new(&format!(
-        "/sys/dev/block/{}:{}/dm",
-        major(device),
-        minor(device)
-    ))
-    .try_exists()
-}
-
-fn write_key_file(path: &Path, passphrase: &[u8]) -> io::Result<()> {
-    let directory = path.parent().unwrap_or(path);
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(directory)?;
-    // Several disks can be formatted at once.
-    let temporary = path.with_extension("new");
-    let mut file = File::create(&temporary)?;
-    file.write_all(passphrase)?;
-    file.sync_all()?;
-    std::fs::rename(temporary, path)?;
-    Ok(rustix::fs::syncfs(file)?)
 }
 
 #[cfg(test)]

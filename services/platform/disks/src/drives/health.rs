@@ -1,23 +1,27 @@
-//! Reads the health of a disk: SMART of an ATA disk, or the health log of an NVMe disk.
+//! The job `drive-health`: parses SMART of an ATA disk, or the health log of an NVMe disk.
 
-use super::ata::Ata;
+use super::ata::SmartLogs;
 use super::region::number;
-use super::{Bus, CLASS, Drive, attribute};
-use crate::sys::drive_commands;
+use super::{Access, Bus, CLASS, Drive, attribute, commands, printable_line};
+use crate::{Error, Runner};
 use protocol::drives::Health;
-use protocol::text::os_error;
-use std::fs::File;
+use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// What the reader knows about an ATA disk, and may change on it.
-#[derive(Debug, Clone, Copy)]
-pub struct Access {
-    /// It has just read or written, so it spins even if it cannot report that.
-    pub was_active: bool,
-    /// Enable SMART if it is disabled.
-    pub may_enable: bool,
-    /// Set the standby timer to these seconds; 0 turns it off.
-    pub standby_s: Option<u64>,
+/// The text of the job's manifest.
+pub const MANIFEST: &str = include_str!("../../manifests/drive-health.toml");
+
+/// The raw responses of a drive.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Logs {
+    Ata(SmartLogs),
+    Nvme(Vec<u8>),
+}
+
+impl jobs::Task for Logs {
+    const MANIFEST: &'static str = MANIFEST;
+    type Output = Option<Health>;
 }
 
 /// The result of asking a disk.
@@ -43,23 +47,21 @@ impl Drive {
         }
     }
 
-    /// Asks the disk, without waking it. Needs root, and can block for minutes if the disk hangs.
-    pub fn read_health(&self, access: Access) -> Result<Reading, String> {
-        if let Some(reason) = self.lacks_health() {
-            return Err(reason);
-        }
-        // Read-only, because udev probes a disk after a writer has closed it.
-        let file = File::open(self.path());
-        let file = file.map_err(|error| format!("cannot open the disk: {}", os_error(&error)))?;
-        let reading = match self.bus {
-            Bus::Nvme => drive_commands::nvme_health_log(&file)
-                .map(|log| Reading::Health(parse_nvme_log(&log))),
-            _ => Ata(|command: &[u8; 16], data: &mut [u8]| {
-                drive_commands::scsi(&file, command, data)
-            })
-            .read(self.rotational, access),
+    /// Asks a disk that does not [lack it](Self::lacks_health), without waking it. Needs root.
+    pub async fn read_health(&self, jobs: &Runner, access: Access) -> Result<Reading, Error> {
+        let task = commands::Task {
+            device: self.path(),
+            is_nvme: self.bus == Bus::Nvme,
+            is_rotational: self.rotational,
+            access,
         };
-        reading.map_err(|errno| format!("the disk does not report it: {}", os_error(&errno)))
+        let Some(logs) = jobs.run(&task).await.map_err(Error::Unreachable)?? else {
+            return Ok(Reading::Asleep);
+        };
+        let health = jobs.run(&logs).await.map_err(Error::NoHealth)?;
+        let mut health = health.ok_or_else(|| Error::NoHealth(Errno::BADMSG.into()))?;
+        health.failure = health.failure.as_deref().map(printable_line);
+        Ok(Reading::Health(health))
     }
 
     /// The number of sectors that were read and written since the boot.
@@ -69,6 +71,14 @@ impl Drive {
         let field = |index| stat.split_whitespace().nth(index)?.parse::<u64>().ok();
         [2, 6].into_iter().filter_map(field).sum()
     }
+}
+
+/// The entry point of the job.
+pub fn run(given: runtime::Given) -> Result<(), jobs::Error> {
+    jobs::serve(given, |logs| match logs {
+        Logs::Ata(logs) => logs.health(),
+        Logs::Nvme(log) => Some(parse_nvme_log(&log)),
+    })
 }
 
 /// SMART / Health Information of the NVMe Base Specification.

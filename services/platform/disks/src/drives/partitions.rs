@@ -1,12 +1,12 @@
 //! Reads the GPT or MBR of a foreign disk. The appliance's kernel knows no MBR, and the `gpt` crate
-//! trusts the sizes in a header, which PID 1 must not do.
+//! trusts the sizes in a header.
 
 use super::region::{Region, field, has, number, utf16};
 use super::volume::Volume;
 use crate::layout::{BACKUP_NAME, DATA_NAME, EFI_NAME, EXTRA_NAME_PREFIX};
 use std::io::Result;
 
-const PARTITIONS_MAX: usize = 128;
+pub(super) const PARTITIONS_MAX: usize = 128;
 /// The usual array of GPT entries has 16 KiB.
 const ENTRIES_BYTES_MAX: u64 = 1 << 20;
 const MBR_PROTECTIVE: u64 = 0xee;
@@ -14,7 +14,7 @@ const MBR_EXTENDED: [u64; 3] = [0x05, 0x0f, 0x85];
 
 /// The kind of a partition table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Scheme {
+pub(super) enum Scheme {
     /// GUID partition table.
     Gpt,
     /// Master boot record.
@@ -23,15 +23,15 @@ pub enum Scheme {
 
 /// An entry of a partition table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Partition {
+pub(super) struct Partition {
     /// Its offset on the disk, in bytes.
-    pub start: u64,
+    pub(super) start: u64,
     /// Its size.
-    pub bytes: u64,
+    pub(super) bytes: u64,
     /// Its name in a GPT, made printable.
-    pub name: Option<String>,
+    pub(super) name: Option<String>,
     /// What it contains, if that is a known format.
-    pub volume: Option<Volume>,
+    pub(super) volume: Option<Volume>,
 }
 
 impl std::fmt::Display for Partition {

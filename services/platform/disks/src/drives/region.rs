@@ -27,6 +27,12 @@ impl<'a> Region<'a> {
         }
     }
 
+    /// A hash of the first bytes, which have the GUIDs and serial numbers of a table or a file
+    /// system.
+    pub(super) fn digest(self, key: &[u8; 32]) -> std::io::Result<[u8; 32]> {
+        Ok(blake3::keyed_hash(key, &self.read(0, 128 << 10)?).into())
+    }
+
     /// The result is shorter than `bytes` at the end of the region.
     pub(super) fn read(self, at: u64, bytes: usize) -> std::io::Result<Vec<u8>> {
         let part = self.part(at, bytes as u64);

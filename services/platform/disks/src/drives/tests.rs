@@ -1,6 +1,8 @@
 //! Inspects files that the usual tools have formatted, where those are installed.
 
 use super::*;
+use crate::Error;
+use crate::table::{NewPartition, PartitionKind};
 use proptest::prelude::*;
 use std::io::Write;
 use std::os::unix::fs::{FileExt, symlink};
@@ -41,15 +43,18 @@ impl Disk {
     }
 
     fn inspect(&self) -> Inspection {
-        self.0.inspect_file(self.1.as_file()).unwrap()
+        reader::Task::new(&self.0)
+            .unwrap()
+            .inspect(self.1.as_file())
+            .unwrap()
     }
 
     fn contents(&self) -> String {
-        self.inspect().contents.to_string()
+        self.inspect().summary
     }
 
-    fn erase(&self, fingerprint: &str) -> Result<(), EraseError> {
-        erase::erase_file(&self.0, self.1.as_file(), fingerprint, &WHOLE)
+    fn erase(&self, confirmed: &Inspection) -> Result<(), Error> {
+        erase::erase_file(&self.0, self.1.as_file(), confirmed, &WHOLE)
     }
 
     /// Runs a tool on the disk, and returns its output. `None` if it is not installed.
@@ -130,7 +135,7 @@ fn partitions_of_both_schemes_are_listed() {
 #[test]
 fn a_backup_table_counts_unless_a_volume_replaced_it() {
     let disk = Disk::new(64 * MIB);
-    disk.erase(&disk.inspect().fingerprint).unwrap();
+    disk.erase(&disk.inspect()).unwrap();
     disk.write(0, &[0; 32 << 10]);
     assert_eq!(disk.contents(), "Trousseau data (65 MB)");
     disk.write(0, b"XFSB");
@@ -150,17 +155,43 @@ fn a_disk_with_wiped_ends_is_not_empty() {
 #[test]
 fn only_the_confirmed_disk_is_erased() {
     let mut disk = Disk::new(64 * MIB);
-    let while_empty = disk.inspect().fingerprint;
+    let while_empty = disk.inspect();
     disk.write(0, b"XFSB");
-    let before_reconnecting = disk.inspect().fingerprint;
+    let before_reconnecting = disk.inspect();
     disk.0.sequence += 1;
-    for stale in [&while_empty, &before_reconnecting, ""] {
-        assert!(matches!(disk.erase(stale), Err(EraseError::Changed(_))));
+    for stale in [&while_empty, &before_reconnecting] {
+        assert!(disk.inspect().confirm(&stale.fingerprint()).is_none());
+        assert!(matches!(disk.erase(stale), Err(Error::Changed(_))));
     }
     assert_eq!(disk.contents(), "XFS");
+    assert!(disk.inspect().confirm("").is_none());
     let tiny = Disk::new(2 * MIB);
-    let refused = tiny.erase(&tiny.inspect().fingerprint);
-    assert!(matches!(refused, Err(EraseError::TooSmall(_))));
+    let refused = tiny.erase(&tiny.inspect());
+    assert!(matches!(refused, Err(Error::TooSmall(_))));
+}
+
+#[test]
+fn same_disk_with_new_contents_is_not_erased() {
+    let disk = Disk::new(64 * MIB);
+    let while_empty = disk.inspect();
+    disk.write(32 * MIB, b"x");
+    assert!(disk.inspect().confirm(&while_empty.fingerprint()).is_none());
+    disk.write(0, b"XFSB");
+    assert!(matches!(disk.erase(&while_empty), Err(Error::Changed(_))));
+}
+
+#[test]
+fn forged_results_of_the_reader_are_harmless() {
+    let disk = Disk::new(64 * MIB);
+    let mut forged = disk.inspect();
+    let ranges = [(9 * MIB, MIB), (63 * MIB, u64::MAX), (99 * MIB, u64::MAX)];
+    forged.partitions = ranges.map(|(start, end)| start..end).into();
+    disk.erase(&forged).unwrap();
+    assert_eq!(disk.1.as_file().metadata().unwrap().len(), 64 * MIB);
+    assert_eq!(
+        printable_line(&"\x1b".repeat(501)),
+        "?".repeat(500) + "… and more"
+    );
 }
 
 #[test]
@@ -169,9 +200,11 @@ fn large_disks_of_both_sector_sizes_get_a_valid_table() {
         let mut disk = Disk::new(4_000_787_030_016);
         disk.0.sector_bytes = sector_bytes;
         disk.write(MIB, b"XFSB");
-        disk.erase(&disk.inspect().fingerprint).unwrap();
+        disk.erase(&disk.inspect()).unwrap();
         assert_eq!(disk.contents(), "Trousseau data (4.0 TB)");
-        assert_eq!(disk.inspect().contents.partitions()[0].volume, None);
+        let whole = region::Region::whole(disk.1.as_file(), disk.0.bytes);
+        let contents = contents::Contents::read(whole, sector_bytes).unwrap();
+        assert_eq!(contents.partitions()[0].volume, None);
         if let Some(listed) = disk.run(&format!("fdisk -l -b {sector_bytes}"), "") {
             assert!(
                 listed.contains("type: gpt") && listed.contains("3.6T"),

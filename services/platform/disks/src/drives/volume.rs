@@ -11,17 +11,16 @@ const DIRECTORY_BYTES: usize = 16 << 10;
 
 /// A file system, or another format that fills a disk or a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Volume {
+pub(super) struct Volume {
     /// Its format.
-    pub format: Format,
+    pub(super) format: Format,
     /// Its label, made printable. Labels of LVM, APFS, HFS+ and BitLocker are not read.
-    pub label: Option<String>,
+    pub(super) label: Option<String>,
 }
 
 /// The formats that are recognised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names of the formats")]
-pub enum Format {
+pub(super) enum Format {
     Ext2,
     Ext3,
     Ext4,

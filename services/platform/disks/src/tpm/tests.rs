@@ -145,6 +145,7 @@ fn failed_extension_stops_a_secure_boot() {
     let failed = finish_boot(&mut Constant::connection(0x101, &[]));
     assert_eq!(failed, Err(Error::NotExtended(Error::Code(0x101).into())));
     let message = Tpm::after_boot(failed.clone(), || true).unwrap_err();
+    let message = message.to_string();
     assert!(message.starts_with("cannot extend PCR 7: the TPM reports the error 0x101."));
     assert!(Tpm::after_boot(failed, || false).unwrap().check().is_err());
     for harmless in [

@@ -18,6 +18,7 @@ use crate::screen;
 use crate::services;
 use crate::sys;
 use crate::systems::Systems;
+use disks::Runner;
 use disks::crypt::RecoveryKey;
 use disks::drives::{Mounts, data_disk};
 use nix::sys::reboot::{RebootMode, reboot, set_cad_enabled};
@@ -235,6 +236,7 @@ pub fn second_stage(console: &mut Console, kernel_ms: Option<&str>) -> Result<Bo
 /// Mounts the data partition, which is created or grown first if necessary. `recovery_key` provides
 /// the key before a new partition is encrypted; the owner must be able to see it by then.
 pub fn open_disk(
+    jobs: &Runner,
     console: &mut Console,
     boot: &BootDisk,
     recovery_key: impl FnOnce(&mut Console) -> std::io::Result<RecoveryKey>,
@@ -245,7 +247,7 @@ pub fn open_disk(
     };
     let text = node_toml.read();
     let new_key = || recovery_key(console);
-    let disk::Prepared { note, encrypted } = disk::prepare(&boot.disk, text, new_key)?;
+    let disk::Prepared { note, encrypted } = disk::prepare(jobs, &boot.disk, text, new_key)?;
     if let Some(note) = note {
         console.line(&format!("trousseau: {note}"));
     }

@@ -5,6 +5,7 @@ use crate::encrypted_data::EncryptedData;
 use crate::error::Error;
 use crate::layout::{BLANK_BYTES, DATA_BYTES_MIN, DATA_NAME, EFI_NAME};
 use crate::table;
+use disks::Runner;
 use disks::crypt::RecoveryKey;
 use disks::drives::named_partitions::{Partition, partitions};
 use disks::ext4::{self, Content};
@@ -22,6 +23,13 @@ pub(crate) struct Disk {
     pub(crate) data: Option<String>,
     /// The size of a sector.
     sector_bytes: u64,
+}
+
+impl Disk {
+    fn data_partition(&self) -> Result<&String, Error> {
+        let data = self.data.as_ref();
+        data.ok_or_else(|| Error::NoDataPartition(self.name.clone()))
+    }
 }
 
 /// The disks in `class` (/sys/class/block) that have a Trousseau EFI partition.
@@ -56,12 +64,12 @@ pub(crate) struct Prepared {
 /// mounts it at [`DATA`] and grows the file system. A new file system is encrypted if `node_toml`
 /// asks for that. Before that, `recovery_key` must show the operator the key that it returns.
 pub(crate) fn prepare(
+    jobs: &Runner,
     boot_disk: &Disk,
     node_toml: std::io::Result<String>,
     recovery_key: impl FnOnce() -> std::io::Result<RecoveryKey>,
 ) -> Result<Prepared, Error> {
-    let data = boot_disk.data.as_ref();
-    let data = data.ok_or_else(|| Error::NoDataPartition(boot_disk.name.clone()))?;
+    let data = boot_disk.data_partition()?;
     let path = Path::new("/dev").join(&boot_disk.name);
     let disk_error = |what: &str| {
         let what = what.to_owned();
@@ -91,12 +99,15 @@ pub(crate) fn prepare(
     };
     let (note, encrypted) = match ext4::content(&first) {
         Content::Trousseau => (None, None),
-        Content::Encrypted => (None, Some(EncryptedData::open(&device, &boot_disk.efi)?)),
+        Content::Encrypted => (
+            None,
+            Some(EncryptedData::open(jobs, &device, &boot_disk.efi)?),
+        ),
         Content::Blank => {
             let text = text_for_first_boot(node_toml)?;
             if wants_encryption(&text)? {
                 let key = recovery_key().map_err(disk_error("cannot generate a recovery key"))?;
-                let encrypted = EncryptedData::create(&device, &boot_disk.efi, &text, &key)?;
+                let encrypted = EncryptedData::create(jobs, &device, &boot_disk.efi, &text, &key)?;
                 (Some(created("encrypted data file system")), Some(encrypted))
             } else {
                 ext4::format(&partition)
@@ -198,11 +209,7 @@ mod tests {
     fn disks_without_both_partitions_are_refused() {
         assert_eq!(disks_in(&[("sda", "sda1", "EFI")]), []);
         let found = disks_in(&[("sda", "sda1", EFI_NAME), ("sdb", "sdb1", DATA_NAME)]);
-        let prepared = prepare(
-            found.first().unwrap(),
-            Ok(String::new()),
-            RecoveryKey::generate,
-        );
-        assert!(matches!(prepared, Err(Error::NoDataPartition(disk)) if disk == "sda"));
+        let data = found.first().unwrap().data_partition();
+        assert!(matches!(data, Err(Error::NoDataPartition(disk)) if disk == "sda"));
     }
 }

@@ -7,14 +7,13 @@ use crate::boot::{DATA, RESTRICTED};
 use crate::error::Error;
 use crate::layout::DATA_NAME;
 use crate::node_toml::{NodeToml, Place};
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
-use disks::crypt::{self, Header, KEY_BYTES, RecoveryKey, VolumeKey};
+use disks::Runner;
+use disks::crypt::token::{CLEAR_FILES, FILE_BYTES_MAX, Helper, NONCE, Token};
+use disks::crypt::{self, KEY_BYTES, RecoveryKey, Volume, VolumeKey};
 use disks::ext4;
 use disks::tpm::{self, SealedKey, Tpm};
 use protocol::encryption::{Challenge, Share};
 use rustix::mount::{UnmountFlags, mount, unmount};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -22,16 +21,8 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-/// The type of the token.
-const TOKEN: &str = "trousseau-unlock";
-/// The files of the data directory that a locked node needs: its key, its name, the members, its
-/// ssh host key, and the nonce of its port mappings.
-const CLEAR_FILES: [&str; 5] = ["seed", "node", "roster", "ssh/host_key", NONCE];
-const NONCE: &str = "portmap.nonce.record";
 /// `portmap` can write anything to its file, and must not be able to fill the header.
 const NONCE_BYTES_MAX: usize = 16 << 10;
-/// The size of the largest of them, the roster.
-const FILE_BYTES_MAX: i32 = 128 << 10;
 /// A file can change again within this time, and keep its modification time.
 const TIMESTAMP_RESOLUTION: Duration = Duration::from_secs(1);
 /// The context of BLAKE3's key derivation. It must never change.
@@ -42,8 +33,8 @@ pub struct EncryptedData {
     device: PathBuf,
     /// The device of the EFI partition.
     efi: String,
-    file: File,
-    header: Header,
+    jobs: Runner,
+    volume: Volume,
     /// The token's content; `None` after a failed write.
     stored: Option<Token>,
     /// The members that can unlock the partition.
@@ -65,16 +56,6 @@ pub struct EncryptedData {
     proposed_key: Option<RecoveryKey>,
 }
 
-/// The volume key, wrapped for one member.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub struct Helper {
-    /// The member's name.
-    pub name: String,
-    /// The request for its share.
-    pub challenge: Challenge,
-    wrapped_key: Vec<u8>,
-}
-
 /// The modification times of the files that the header has copies of, including the roster.
 #[derive(Debug, PartialEq)]
 pub struct FileTimes(Vec<Option<SystemTime>>);
@@ -94,60 +75,46 @@ impl FileTimes {
     }
 }
 
-#[derive(Default, PartialEq, Serialize, Deserialize)]
-struct Token {
-    helpers: Vec<Helper>,
-    /// By name, in LZ4 and Base64.
-    files: BTreeMap<String, String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    tpm: Option<SealedKey>,
-}
-
 impl EncryptedData {
     /// Encrypts a blank partition, and mounts its new file system, which contains `node_toml`. The
     /// header comes last: until then, the partition counts as blank.
     pub(crate) fn create(
+        jobs: &Runner,
         device: &Path,
         efi: &str,
         node_toml: &str,
         recovery_key: &RecoveryKey,
     ) -> Result<Self, Error> {
-        let file = open_for_writing(device)?;
-        ext4::mark_unfinished(&file).map_err(cannot_create)?;
+        ext4::mark_unfinished(&open_for_writing(device)?).map_err(cannot_create)?;
         let key = VolumeKey::generate().map_err(cannot_create)?;
-        let header = Header::new(DATA_NAME, &key).map_err(cannot_create)?;
-        let mut data = Self::new(device, efi, file, header);
+        let volume = Volume::new(jobs, device);
+        let mut data = Self::new(jobs, device, efi, volume, Token::default());
         let decrypted = data.map(&key)?;
         ext4::format(&open_for_writing(&decrypted)?).map_err(cannot_create)?;
         data.mount_decrypted(&decrypted)?;
         NodeToml::write_encrypted(node_toml).map_err(cannot_create)?;
-        let created = data
-            .header
-            .create(&data.file, &key, recovery_key.passphrase());
-        created.map_err(cannot_create)?;
+        let created = (data.volume).create(DATA_NAME, &key, recovery_key.passphrase());
+        jobs.block_on(created).map_err(cannot_create)?;
         (data.key, data.new_recovery_key) = (Some(key), Some(recovery_key.clone()));
         Ok(data)
     }
 
     /// Reads the header of an existing partition, which is locked.
-    pub(crate) fn open(device: &Path, efi: &str) -> Result<Self, Error> {
-        let file = open_for_writing(device)?;
-        let header = Header::read(&file).map_err(disk_error(device))?;
-        if header.label != DATA_NAME {
+    pub(crate) fn open(jobs: &Runner, device: &Path, efi: &str) -> Result<Self, Error> {
+        let mut volume = Volume::new(jobs, device);
+        let (label, token) = jobs.block_on(volume.read()).map_err(disk_error(device))?;
+        if label != DATA_NAME {
             return Err(Error::Foreign(device.display().to_string()));
         }
-        Ok(Self::new(device, efi, file, header))
+        Ok(Self::new(jobs, device, efi, volume, token))
     }
 
-    fn new(device: &Path, efi: &str, file: File, header: Header) -> Self {
-        // Without a valid token, the recovery key still works.
-        let token = header.token(TOKEN).map(Token::deserialize);
-        let token = token.and_then(Result::ok).unwrap_or_default();
+    fn new(jobs: &Runner, device: &Path, efi: &str, volume: Volume, token: Token) -> Self {
         Self {
             device: device.into(),
             efi: efi.into(),
-            file,
-            header,
+            jobs: jobs.clone(),
+            volume,
             helpers: token.helpers.clone(),
             tpm: Tpm::default(),
             sealed_key: token.tpm.clone(),
@@ -206,12 +173,9 @@ impl EncryptedData {
 
     fn restore_files(&self) -> io::Result<()> {
         for name in CLEAR_FILES {
-            let text = self.stored.as_ref().and_then(|token| token.files.get(name));
-            let packed = text.and_then(|text| BASE64_STANDARD.decode(text).ok());
-            let unpack =
-                |packed: Vec<u8>| lz4::block::decompress(&packed, Some(FILE_BYTES_MAX)).ok();
+            let bytes = self.stored.as_ref().and_then(|token| token.files.get(name));
             let path = Path::new(DATA).join(name);
-            if let (Some(bytes), Some(parent)) = (packed.and_then(unpack), path.parent()) {
+            if let (Some(bytes), Some(parent)) = (bytes, path.parent()) {
                 DirBuilder::new()
                     .recursive(true)
                     .mode(0o700)
@@ -221,37 +185,43 @@ impl EncryptedData {
                     .create_new(true)
                     .mode(0o600)
                     .open(&path);
-                file?.write_all(&bytes)?;
+                file?.write_all(bytes)?;
             }
         }
         Ok(())
     }
 
     /// Whether a helper's share gives the key. If so, [`EncryptedData::mount`] uses it.
-    pub fn try_share(&mut self, share: &Share) -> bool {
+    pub fn try_share(&mut self, share: &Share) -> io::Result<bool> {
         let unwrap = |helper: &Helper| {
             let wrapped = VolumeKey::from(<[u8; KEY_BYTES]>::try_from(&*helper.wrapped_key).ok()?);
             Some(VolumeKey::from(wrapped.xor(&pad(share))))
         };
-        let mut keys = self.helpers.iter().filter_map(unwrap);
-        self.accept(keys.find(|key| self.header.accepts(key)))
+        let keys = self.helpers.iter().filter_map(unwrap).collect();
+        let key = self.jobs.block_on(self.volume.find_key(keys))?;
+        Ok(self.accept(key))
     }
 
     /// The same for a recovery key.
     pub fn try_recovery_key(&mut self, recovery_key: &RecoveryKey) -> io::Result<bool> {
-        let key = self.header.unlock(&self.file, recovery_key.passphrase())?;
+        let key = self.volume.unlock(recovery_key.passphrase());
+        let key = self.jobs.block_on(key)?;
         Ok(self.accept(key))
     }
 
     /// The same for the TPM, if the header has a sealed key. This works only before
     /// [`Tpm::finish_boot`].
     pub fn try_tpm(&mut self) -> bool {
-        match self.sealed_key.as_ref().map(SealedKey::unseal) {
-            Some(Ok(key)) if self.header.accepts(&key) => {
-                (self.key, self.is_seal_current) = (Some(key), true);
-            }
-            Some(result) => self.tpm_refusal = Some(result.err().unwrap_or(tpm::Error::Invalid)),
-            None => {}
+        let Some(sealed) = &self.sealed_key else {
+            return false;
+        };
+        let key = sealed.unseal(&self.jobs).and_then(|key| {
+            let found = self.jobs.block_on(self.volume.find_key(vec![key]))?;
+            found.ok_or(tpm::Error::Invalid)
+        });
+        match key {
+            Ok(key) => (self.key, self.is_seal_current) = (Some(key), true),
+            Err(refusal) => self.tpm_refusal = Some(refusal),
         }
         self.is_seal_current
     }
@@ -265,7 +235,7 @@ impl EncryptedData {
     /// sealed key stays, because its TPM may work again.
     pub fn seal_key(&mut self) -> Result<(), tpm::Error> {
         let key = self.key.as_ref().ok_or(tpm::Error::Invalid)?;
-        self.sealed_key = Some(self.tpm.seal(key)?);
+        self.sealed_key = Some(self.tpm.seal(&self.jobs, key)?);
         self.is_seal_current = true;
         Ok(())
     }
@@ -291,10 +261,9 @@ impl EncryptedData {
         if self.proposed_key.as_ref().map(RecoveryKey::passphrase) != Some(new.passphrase()) {
             return Ok(false);
         }
-        // After an error, the next write of the token must not commit the new key.
-        let mut header = self.header.clone();
-        header.replace_passphrase(&self.file, key, new.passphrase())?;
-        (self.header, self.new_recovery_key) = (header, None);
+        let replaced = self.volume.replace_passphrase(key, new.passphrase());
+        self.jobs.block_on(replaced)?;
+        self.new_recovery_key = None;
         Ok(true)
     }
 
@@ -316,19 +285,13 @@ impl EncryptedData {
             tpm: self.sealed_key.clone(),
         };
         for name in CLEAR_FILES {
-            let Some(bytes) = read_clear_file(Path::new(DATA), name)? else {
-                continue;
-            };
-            let packed = lz4::block::compress(&bytes, None, false)?;
-            token
-                .files
-                .insert(name.into(), BASE64_STANDARD.encode(packed));
+            if let Some(bytes) = read_clear_file(Path::new(DATA), name)? {
+                token.files.insert(name.into(), bytes);
+            }
         }
         if self.stored.as_ref() != Some(&token) {
             self.stored = None;
-            self.header
-                .set_token(TOKEN, serde_json::to_value(&token)?)?;
-            self.header.write(&self.file)?;
+            self.jobs.block_on(self.volume.store(token.clone()))?;
             self.stored = Some(token);
         }
         Ok(())

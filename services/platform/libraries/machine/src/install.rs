@@ -9,14 +9,14 @@ use crate::boot::{BootDisk, unmount_data};
 use crate::disk::{self, Disk};
 use crate::error::Error;
 use crate::layout::{
-    BLANK_BYTES, DATA_BYTES_MIN, DATA_NAME, EFI_NAME, GENERIC_MARKER, GENERIC_TEXT, NODE_TOML,
+    BLANK_BYTES, DATA_BYTES_MIN, DATA_NAME, GENERIC_MARKER, GENERIC_TEXT, NODE_TOML,
 };
 use crate::node_toml::Place;
 use crate::systems::with_mounted;
 use crate::{Console, NodeToml, boot_entry};
-use disks::drives::{self, Drive, Mounts, NewPartition, PartitionKind, data_disk};
+use disks::drives::{Drive, Mounts, data_disk};
 use disks::ext4::{self, Content};
-use disks::{crypt, table};
+use disks::{Runner, crypt, table};
 use protocol::text::os_error;
 use rustix::fs::{Advice, fadvise};
 use rustix::mount::MountFlags;
@@ -48,6 +48,8 @@ pub enum Start {
 /// An unconfigured boot disk.
 #[derive(Debug)]
 pub struct Medium {
+    /// Runs the jobs of setup.
+    pub jobs: Runner,
     boot: BootDisk,
     location: Location,
     efi_bytes: u64,
@@ -58,7 +60,7 @@ pub struct Medium {
 impl Start {
     /// Decides between setup and a node. An unconfigured stick that was left in an installed machine
     /// starts the installed node.
-    pub fn detect(boot: BootDisk, console: &mut Console) -> Result<Self, Error> {
+    pub fn detect(jobs: &Runner, boot: BootDisk, console: &mut Console) -> Result<Self, Error> {
         let (Some(location), true) = (boot.running, is_unconfigured(&boot.disk)) else {
             return Ok(Self::Node(boot));
         };
@@ -78,6 +80,7 @@ impl Start {
         }
         let size = File::open(device(efi)).and_then(|mut file| file.seek(SeekFrom::End(0)));
         Ok(Self::Setup(Medium {
+            jobs: jobs.clone(),
             efi_bytes: size.map_err(disk_error)?,
             boot,
             location,
@@ -148,7 +151,7 @@ impl Medium {
 
     /// Why `drive` cannot be the system disk.
     pub fn obstacle(&self, drive: &Drive) -> Option<&'static str> {
-        let partitions = self.partitions(Some(DATA_BYTES_MIN));
+        let partitions = table::system_partitions(self.efi_bytes, Some(DATA_BYTES_MIN));
         if drive.read_only {
             Some("it is write-protected")
         } else if table::place(drive.bytes, &partitions).is_none() {
@@ -209,7 +212,8 @@ impl Medium {
     pub fn undo(&self, installed: &BootDisk) -> io::Result<()> {
         let disk = &installed.disk;
         for extra in data_disk::mounted(&Mounts::read()) {
-            extra.unmount(None).map_err(io::Error::other)?;
+            let unmounted = self.jobs.block_on(extra.unmount(&self.jobs, None));
+            unmounted.map_err(io::Error::other)?;
         }
         unmount_data()?;
         // This fails if the partition is not encrypted.
@@ -228,14 +232,6 @@ impl Medium {
         })
     }
 
-    fn partitions(&self, data_bytes: Option<u64>) -> [NewPartition<'static>; 2] {
-        let partition = |name, kind, bytes| NewPartition { name, kind, bytes };
-        [
-            partition(EFI_NAME, PartitionKind::Efi, Some(self.efi_bytes)),
-            partition(DATA_NAME, PartitionKind::Data, data_bytes),
-        ]
-    }
-
     fn copy_to(
         &self,
         drive: &Drive,
@@ -248,7 +244,8 @@ impl Medium {
             ));
         }
         let source = File::open(device(&self.boot.disk.efi))?;
-        drives::erase(drive, fingerprint, &self.partitions(None)).map_err(io::Error::other)?;
+        let erased = drive.make_system_disk(&self.jobs, fingerprint, self.efi_bytes);
+        self.jobs.block_on(erased).map_err(io::Error::other)?;
         let mut disks = disk::all(Path::new(CLASS)).into_iter();
         let disk = disks.find(|disk| disk.name == drive.name);
         let disk = disk.ok_or(io::ErrorKind::NotFound)?;

@@ -26,7 +26,7 @@ mod watchdog;
 pub use boot::{End, Machine, since_boot};
 pub use console::Console;
 pub use disks::layout;
-pub use encrypted_data::{EncryptedData, FileTimes, Helper};
+pub use encrypted_data::{EncryptedData, FileTimes};
 pub use error::Error;
 pub use key_prompt::KeyPrompt;
 pub use node_toml::NodeToml;
