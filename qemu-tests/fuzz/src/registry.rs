@@ -1,12 +1,13 @@
-//! Image references, Docker credentials, and the manifests and configurations of a registry.
+//! Image references, and the manifests and configurations of a registry.
 //!
 //! Every document comes from the cache, so no pull opens a connection.
 #![allow(clippy::unwrap_used, reason = "a panic is how a target fails")]
 
-use registry_client::{Cache, Credentials, Error, Reference};
+use registry_client::{Access, Cache, Connect, Error, Reference};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::io::{Read, Write};
+use std::sync::Arc;
 
 const LAYER: &[u8] = b"layer";
 /// A configuration that ends the pull before its layers, whose sizes may be wrong.
@@ -36,9 +37,8 @@ pub(crate) fn run(bytes: &[u8]) -> bool {
             assert_eq!(reference.to_string().parse().ok(), Some(reference));
             true
         }
-        [1, text @ ..] => Credentials::from_docker_config(&String::from_utf8_lossy(text)).is_ok(),
-        [2, config @ ..] => pull(&manifest(config), &[config, LAYER]).is_ok(),
-        [3, document @ ..] => {
+        [1, config @ ..] => pull(&manifest(config), &[config, LAYER]).is_ok(),
+        [2, document @ ..] => {
             let others = [FOREIGN, LAYER, &manifest(FOREIGN)];
             let digests = others.map(digest);
             serde_json::from_slice(document).is_ok_and(|value| names_only(&value, &digests))
@@ -52,18 +52,21 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let index = json!({"manifests": [descriptor(&manifest(FOREIGN))]});
     vec![
         format!("\0example.org:5000/team/app:1@{}", digest(LAYER)).into(),
-        format!("\x01{}", json!({"auths": {"a.org": {"auth": "YTpi"}}})).into(),
-        format!("\x02{}", json!({"os": "linux", "variant": "v1"})).into(),
-        [vec![3], manifest(FOREIGN)].concat(),
-        format!("\x03{index}").into(),
+        format!("\x01{}", json!({"os": "linux", "variant": "v1"})).into(),
+        [vec![2], manifest(FOREIGN)].concat(),
+        format!("\x02{index}").into(),
     ]
 }
 
 fn pull(manifest: &[u8], others: &[&[u8]]) -> Result<String, Error> {
     let reference = format!("localhost/app@{}", digest(manifest)).parse()?;
     let cache = Documents(&[&[manifest], others].concat());
-    let (credentials, mut to) = (Credentials::default(), tempfile::tempfile().unwrap());
-    registry_client::pull(&reference, &credentials, "", &cache, &mut to, &mut drop)
+    // Keeps the developer's own logins out of the test.
+    let variable = |name: &str| (name == "DOCKER_CONFIG").then(|| "/dev/null".into());
+    let access = Access::from_variables(variable, "");
+    let connect: Connect = Arc::new(|_| unreachable!("nothing is downloaded"));
+    let mut to = tempfile::tempfile().unwrap();
+    registry_client::pull(&reference, &access, connect, &cache, &mut to, &mut drop)
 }
 
 /// Whether each digest in `value` is one of `digests`.

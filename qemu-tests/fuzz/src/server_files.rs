@@ -41,11 +41,12 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
 
 /// Whether the archive is an image or a Compose project.
 fn is_recognised(archive: &[u8]) -> bool {
-    let mut file = tempfile::NamedTempFile::new().unwrap();
+    let mut file = tempfile::tempfile().unwrap();
     file.write_all(archive).unwrap();
-    let names = servers::image_names(file.path());
+    let contents = unpacker::Contents::of(file);
+    let names = &contents.image_names;
     assert!(!names.iter().flatten().any(String::is_empty));
-    servers::compose_file_in(file.path()).is_some() || names.is_some()
+    contents.compose_file().is_some() || names.is_some()
 }
 
 fn archive(names: &[&str], content: &[u8]) -> Vec<u8> {

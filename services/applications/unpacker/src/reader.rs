@@ -20,6 +20,14 @@ pub struct Contents {
 }
 
 impl Contents {
+    /// Parses the file in this process, which must be the job or a fuzzer. Others use [`describe`].
+    pub fn of(file: File) -> Self {
+        Self {
+            image_names: archives::image_names(&file),
+            compose_file: archives::compose_file_in(&file),
+        }
+    }
+
     /// The name of the Compose file at the top of an uncompressed tar archive.
     pub fn compose_file(&self) -> Option<&'static str> {
         archives::COMPOSE_FILES.get(self.compose_file?).copied()
@@ -58,11 +66,7 @@ pub fn describe(files: &[PathBuf]) -> Result<Vec<Contents>, Error> {
 /// The entry point of the job.
 pub fn run(given: Given) -> Result<(), jobs::Error> {
     standalone::serve(given, |task: Describe, starter| {
-        let describe = |file: File| Contents {
-            image_names: archives::image_names(&file),
-            compose_file: archives::compose_file_in(&file),
-        };
         let files = (0..task.file_count).map(|index| starter.open(&index).map(File::from));
-        Vec::from_iter(files.map(|file| file.map(describe).unwrap_or_default()))
+        Vec::from_iter(files.map(|file| file.map(Contents::of).unwrap_or_default()))
     })
 }
