@@ -42,7 +42,7 @@ pub(crate) fn target_path(text: &str) -> Outcome<String> {
     Ok(format!("/{}", normalised(text)?))
 }
 
-fn normalised(text: &str) -> Outcome<String> {
+pub(crate) fn normalised(text: &str) -> Outcome<String> {
     if text.len() > PATH_BYTES_MAX || text.contains(char::is_control) {
         let message =
             format!("a path has at most {PATH_BYTES_MAX} bytes, and no control characters");

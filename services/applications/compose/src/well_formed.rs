@@ -1,6 +1,6 @@
 //! Checks a project that another process has parsed, before its names become paths.
 
-use crate::scalars::{self, HOST_NAME_BYTES_MAX, project_path, target_path};
+use crate::scalars::{self, HOST_NAME_BYTES_MAX, normalised, target_path};
 use crate::{PUBLISHED_PORTS_MAX, Project, SERVICES_MAX};
 use container_spec::{Container, Mount, Source};
 
@@ -23,7 +23,7 @@ impl Project {
 
 /// Whether `path` is relative, and has no `.` or `..`.
 pub fn is_project_path(path: &str) -> bool {
-    project_path(path).is_ok_and(|normal| normal == path)
+    normalised(path).is_ok_and(|normal| normal == path) && path.split('/').all(|part| part != "..")
 }
 
 fn is_mount(mount: &Mount) -> bool {

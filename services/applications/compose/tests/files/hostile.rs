@@ -41,6 +41,24 @@ fn variables_cannot_grow_exponentially() {
     assert_contains(&error.to_string(), "expands to more than");
 }
 
+#[test]
+fn forged_project_cannot_name_a_path_of_the_host() {
+    let valid = || crate::project(&file("volumes: ['./~a:/a']"));
+    for path in ["../a", "a/../..", "/etc", ""] {
+        let mut project = valid();
+        project.inline_files.insert(path.into(), String::new());
+        assert!(!project.is_well_formed(), "{path}");
+        let mut project = valid();
+        project.containers.insert(path.into(), Default::default());
+        assert!(!project.is_well_formed(), "{path}");
+        for source in [Source::Project(path.into()), Source::Volume(path.into())] {
+            let mut project = valid();
+            project.containers.get_mut("app").unwrap().mounts[0].source = source;
+            assert!(!project.is_well_formed(), "{path}");
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
@@ -53,6 +71,7 @@ proptest! {
         match compose::parse(&file(&format!("{key}: \"{value}\"")), &Given::default()) {
             Err(error) => prop_assert!(!error.to_string().contains('\x1b')),
             Ok(project) => {
+                prop_assert!(project.is_well_formed());
                 let app = &project.containers["app"];
                 prop_assert!(!app.aliases.iter().any(|name| name.contains(char::is_whitespace)));
                 for mount in &app.mounts {

@@ -74,7 +74,9 @@ fn file(keys: &str) -> String {
 }
 
 fn project(text: &str) -> Project {
-    compose::parse(text, &Given::default()).unwrap()
+    let project = compose::parse(text, &Given::default()).unwrap();
+    assert!(project.is_well_formed());
+    project
 }
 
 fn container(keys: &str) -> Container {

@@ -167,22 +167,21 @@ pub(super) struct MemoryCache {
 }
 
 impl Cache for MemoryCache {
-    fn get(&self, digest: &str, to: &mut dyn Write) -> Result<bool, String> {
+    fn get(&self, digest: &str, to: &mut dyn Write) -> std::io::Result<bool> {
         if self.is_broken {
             to.write_all(b"x").unwrap();
-            return Err("offline".into());
+            return Err(std::io::Error::other("offline"));
         }
         let entries = self.entries.borrow();
         let written = entries.get(digest).map(|content| to.write_all(content));
         Ok(written
-            .transpose()
-            .map_err(|why| why.to_string())?
+            .transpose()?
             .is_some())
     }
 
-    fn put(&self, digest: &str, content: &mut dyn Read, bytes: u64) -> Result<(), String> {
+    fn put(&self, digest: &str, content: &mut dyn Read, bytes: u64) -> std::io::Result<()> {
         if self.is_broken {
-            return Err("offline".into());
+            return Err(std::io::Error::other("offline"));
         }
         let mut all = Vec::new();
         assert_eq!(content.read_to_end(&mut all).unwrap() as u64, bytes);
