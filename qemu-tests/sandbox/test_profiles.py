@@ -32,6 +32,7 @@ from guests import counter_in, install, probe_in
 from home import REPOSITORY, TARGET, TRIPLE, Home, wait_until
 from identity_provider import IdentityProvider
 from idle_services import connect_to_backup
+from installer_jobs import exercise_installer_jobs
 from machine import Image, Machine, node_toml, public, ssh_key
 from multiplexed import Http2, Http3
 from outside import DOMAIN, Outside
@@ -134,6 +135,7 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, 
         )
         assert home.stop(60) == 0
         reports += home.log() + exercise_public_homes(learner) + exercise_machine_daemons(learner, tmp_path)
+        reports += exercise_installer_jobs(learner, tmp_path / "installer")
         reports += exercise_volume(learner, tmp_path) + exercise_scheduled_backups(learner, tmp_path)
         reports += exercise_setup(learner, tmp_path / "setup") + exercise_logins(learner, tmp_path)
         reports += exercise_self_service(learner, PRIORITY)
