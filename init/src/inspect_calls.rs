@@ -7,7 +7,6 @@ use protocol::config::Permission;
 use protocol::inspect::{InspectAnswer, InspectCall, Node, Power};
 use protocol::systems::Progress;
 use protocol::text::os_error;
-use std::os::fd::AsFd;
 use std::{fs, io};
 
 /// The response to `reboot` on a host.
