@@ -98,7 +98,8 @@ def test_own_service_is_run_and_stopped(node, tmp_path):
 def test_administrator_cannot_access_host_files(node, tmp_path):
     (folder := tmp_path / "private").mkdir()
     file = image(tmp_path / "image.tar", HTTPD, name="a:1")
-    compose = json.dumps({"services": {"a": {"image": "a:1", "volumes": ["./link:/x"]}}}).encode()
+    absent = f"127.0.0.1:{free_port()}/a:1"
+    compose = json.dumps({"services": {"a": {"image": absent, "volumes": ["./link:/x"]}}}).encode()
     for command, files, error in [
         (f"install {file} --name a --yes", None, "comes from `server upload`"),
         (f"install --name a --yes {file}", {"x": b""}, "comes from `server upload`"),

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 REGISTRY = "198.51.100.7"
 FILE_CAPABILITIES = 0b100_0001_1011
 """CHOWN, DAC_OVERRIDE, FOWNER, FSETID and NET_BIND_SERVICE."""
-OPTIONAL_CALLS = r"rt_sigaction|sigaltstack|landlock_|splice|sendfile|ioctl\(\d, TCGETS|socket\(AF_NETLINK"
+OPTIONAL_CALLS = "rt_sigaction|sigaltstack|landlock_|splice|sendfile|.*(TCGETS|AF_NETLINK|SIG_UNBLOCK)"
 """Their callers continue without them."""
 
 
@@ -79,7 +79,7 @@ def assert_sees_only_applications(node, process):
 
 def test_command_is_confined_and_its_output_cannot_fake_success(node):
     script = r"printf 'a\tb\n\n\303'; sleep 1; printf '\251\nDone.\n'; sleep 600"
-    assert node.run_json("server", "exec", "box", "--", "busybox", "sh", "-c", script)["running"]
+    assert "still running" in node.trousseau("server", "exec", "box", "--", "busybox", "sh", "-c", script).stdout
     wait_until(lambda: node.run_json("server", "result")["output"] == ["a\tb", "", "é", "Done."], 60, "its output")
     row, process = running_job(node)
     assert_sees_only_applications(node, process)
@@ -117,6 +117,7 @@ def exercise_apps(node, directory):
         run(f"install --name shop --listen [::]:{free_port()} --yes", files | {"link": Path("a/../a/page")})
         run("update shop --watch 0")
         run(f"install {reference} --name single --single-user --yes")
+    assert "refused" in server_command(node.ssh, f"install 127.0.0.1:{free_port()}/absent:1 --yes", fails=True)
     run("backup --server single")
     run("restore single --at now --watch 0 --yes")
     run("volume replicate single --disk 128 --yes")

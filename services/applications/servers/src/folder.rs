@@ -31,9 +31,14 @@ impl Secrets {
         }
     }
 
+    /// Whether a path belongs to a project that an administrator has uploaded.
+    pub(crate) fn is_upload(&self, path: &Path) -> bool {
+        path.starts_with(&self.uploads)
+    }
+
     /// Checks a canonical path in the directory of a Compose file.
     pub(crate) fn check_project_file(&self, path: &Path) -> Result<(), String> {
-        match path.starts_with(&self.uploads) {
+        match self.is_upload(path) {
             true => Ok(()),
             false => self.check(&path.to_string_lossy()).map(drop),
         }

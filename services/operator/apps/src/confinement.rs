@@ -49,6 +49,8 @@ const NAME_FILES: [&str; 4] = [
     "/etc/nsswitch.conf",
     "/etc/gai.conf",
 ];
+/// It is part of the name of a backup's lock, so that the lock of a crashed command is recognised.
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// The installer only checks that these exist, so the job gets empty files.
 pub(crate) const VOLUME_DEVICES: [&str; 2] = ["/dev/fuse", "/dev/loop-control"];
 
@@ -104,10 +106,11 @@ pub(crate) fn enter(
     let mounts: io::Result<Vec<_>> = shown.iter().map(|path| copy_mounts(path)).collect();
     let (mounts, files) = (mounts?, small_files(nameservers));
     enter_empty_root()?;
-    ["/etc", COVER]
-        .into_iter()
-        .try_for_each(fs::create_dir_all)?;
+    fs::create_dir_all(COVER)?;
     for (path, content) in files {
+        Path::new(path)
+            .parent()
+            .map_or(Ok(()), fs::create_dir_all)?;
         fs::write(path, content)?;
     }
     for (mount, path) in mounts.iter().zip(&shown) {
@@ -137,6 +140,7 @@ fn is_own(name: &str) -> bool {
 fn small_files(nameservers: Option<&[IpAddr]>) -> Vec<(&'static str, Vec<u8>)> {
     let copies = NAME_FILES
         .into_iter()
+        .chain([BOOT_ID])
         .filter_map(|path| Some((path, fs::read(path).ok()?)));
     let devices = VOLUME_DEVICES
         .into_iter()

@@ -30,7 +30,13 @@ pub(super) fn read(
     let mut files = BTreeSet::new();
     // Records a path that the application can access, if it exists.
     let mut request = |path: &str| {
-        let found = find(file.parent().unwrap_or(file), path)?;
+        let directory = file.parent().unwrap_or(file);
+        let found = find(directory, path)?;
+        // `apps` does not see the host's files, so a link to one of them has no target there.
+        let is_dangling = |part: &Path| part.is_symlink() && !part.exists();
+        if secrets.is_upload(file) && directory.join(path).ancestors().any(is_dangling) {
+            return Err(leads_outside(path));
+        }
         if let Some(found) = &found {
             secrets.check_project_file(found)?;
             files.insert(path.to_owned());
@@ -66,12 +72,14 @@ fn find(directory: &Path, path: &str) -> Result<Option<PathBuf>, String> {
     );
     match joined.canonicalize() {
         Ok(found) if found.starts_with(directory) => Ok(Some(found)),
-        Ok(_) => Err(format!(
-            "{path:?} is a link to something outside of the Compose file's directory"
-        )),
+        Ok(_) => Err(leads_outside(path)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(at(&joined)(error)),
     }
+}
+
+fn leads_outside(path: &str) -> String {
+    format!("{path:?} is a link to something outside of the Compose file's directory")
 }
 
 /// Copies everything that the containers mount into the server's root filesystem.
