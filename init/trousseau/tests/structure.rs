@@ -64,3 +64,27 @@ fn parts_are_listed_from_the_platform_up() {
     let parts = members.iter().filter_map(|(folder, ..)| part(folder));
     assert!(parts.is_sorted());
 }
+
+/// The crates that run in PID 1 must use `supervision` or `jobs`, which need a manifest. This also
+/// covers the code that runs only on an appliance.
+#[test]
+fn init_starts_no_process_without_a_manifest() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let folders = [
+        "init/src",
+        "services/platform/libraries/machine/src",
+        "services/platform/disks/src",
+    ];
+    let mut pending = Vec::from(folders.map(|folder| root.join(folder)));
+    while let Some(path) = pending.pop() {
+        if path.is_dir() {
+            pending.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+        } else if !path.ends_with("tests.rs") {
+            let text = std::fs::read_to_string(&path).unwrap();
+            let product = text.split("mod tests {").next().unwrap();
+            for call in ["Command::new(", "fork(", "sandbox_profiles::spawn("] {
+                assert!(!product.contains(call), "{path:?} has {call}");
+            }
+        }
+    }
+}
