@@ -6,8 +6,10 @@
 //! service connections, so when the bus exits, init also stops the daemons that use it, and
 //! restarts all of them. Membership and the orchestrator restart individually, and the bus gets the
 //! new channel ends. Init passes the launcher's listeners on to the bus, and opens the guests'
-//! listeners. By design, it has no other sockets, stays out of the data path, and knows nothing
-//! about S3.
+//! listeners. It stays out of the data path, and calls no service.
+//!
+//! It also keeps the state of the configuration, the disks, the disk lock, system upgrades and
+//! setup. Confined jobs parse the input of those, and access the drives.
 #![forbid(unsafe_code)]
 
 mod appliance;
