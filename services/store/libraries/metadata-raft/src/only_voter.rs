@@ -1,11 +1,18 @@
 //! Records the shards of which this node is the only voter, so that a repair does not remove their
-//! only copy. The log and the tables cannot tell once they are damaged.
+//! only copy. The log and the tables may not tell once they are damaged.
 
-use super::data_dir::DataDir;
+use super::data_dir::{self, DataDir, Identity};
+use super::encoding;
 use super::group::Group;
 use super::store::OtherMembers;
+use super::tables::{Tables, bookkeeping_key};
+use super::types::{Entry, StoredMembership};
+use crate::Error;
 use futures_util::future::join_all;
+use openraft::EntryPayload;
 use openraft::async_runtime::WatchReceiver;
+use raft_log::{DamagedLog, Log, OnDiskFile};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -32,4 +39,44 @@ async fn follow_voters(data_dir: &DataDir, group: &Group) {
             return;
         }
     }
+}
+
+/// Whether this node is the only voter of a shard, and shares the votes of none. Then a vote that it
+/// has lost does not matter.
+///
+/// For a node without records, as at its first start after release 0.3.
+pub(super) fn is_shown_by_files(data_dir: &DataDir, identity: &Identity) -> Result<bool, Error> {
+    if !data_dir.has_log()? {
+        return Ok(false);
+    }
+    let tables = data_dir.open_tables()?;
+    let salvaged = Log::read_damaged(&data_dir.log()?)?;
+    let mut sizes = BTreeSet::new();
+    for number in (0..identity.shards).filter_map(|number| u16::try_from(number).ok()) {
+        let voters = latest_voters(&tables, &salvaged, number)?;
+        sizes.extend(voters.contains(&identity.node).then_some(voters.len()));
+    }
+    Ok(sizes.last() == Some(&1))
+}
+
+/// The voters of a shard, according to the tables and the readable entries after them.
+fn latest_voters(
+    tables: &Tables,
+    salvaged: &DamagedLog<OnDiskFile>,
+    number: u16,
+) -> Result<BTreeSet<u64>, Error> {
+    let key = bookkeeping_key(number, b'm');
+    let stored = encoding::read::<StoredMembership>(&tables.state, &key, "membership")?;
+    let mut voters = stored.unwrap_or_default().voter_ids().collect();
+    let next = data_dir::last_applied(tables, number)?.map_or(0, |applied| applied.index + 1);
+    let indexes = salvaged.indexes.get(&number).into_iter();
+    for index in indexes.flat_map(|indexes| indexes.range(next..)) {
+        if let Some(entry) = salvaged.reader.entry(number, *index)?
+            && let EntryPayload::Membership(members) =
+                encoding::decode::<Entry>(&entry, "log entry")?.payload
+        {
+            voters = members.voter_ids().collect();
+        }
+    }
+    Ok(voters)
 }

@@ -7,11 +7,11 @@
 
 use super::data_dir::{self, DataDir, Identity, NodeConfig, OpenFiles};
 use super::encoding;
-use super::migration;
 use super::superblock::Superblock;
 use super::tables::Tables;
 use super::types::{Entry, LogId, Vote};
 use super::writer::to_purged;
+use super::{migration, only_voter};
 use crate::Error;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
@@ -63,12 +63,18 @@ pub(super) fn repair(
         own_shards,
         other_shards,
     };
+    let may_be_rejoining =
+        !contents.lost_shards.is_empty() || contents.damage.as_deref() == Some(MEMORY_MISSING);
     if !contents.has_peers {
         repair.run_standalone()
-    } else if repair.own_shards.is_empty() {
-        repair.run_as_replica()
-    } else {
+    } else if !repair.own_shards.is_empty() {
         repair.run_as_only_voter()
+    } else if !may_be_rejoining
+        && only_voter::is_shown_by_files(data_dir, &repair.identity).is_ok_and(|is| is)
+    {
+        repair.run_as_probable_only_voter()
+    } else {
+        repair.run_as_replica()
     }
 }
 
@@ -119,6 +125,17 @@ impl Repair<'_> {
         runtime::error!("{damage}; this node copies its metadata from the other nodes");
         self.set_lost(&self.other_shards, &damage.to_string())?;
         self.start_empty()
+    }
+
+    /// A lost entry could have added a voter, so the files count only if they are complete.
+    fn run_as_probable_only_voter(mut self) -> Result<OpenFiles, Error> {
+        self.own_shards.append(&mut self.other_shards);
+        match self.salvage() {
+            Ok(Salvage::Complete(opened)) => return Ok(opened),
+            Err(error) if !error.is_damage() => return Err(error),
+            _ => self.other_shards.append(&mut self.own_shards),
+        }
+        self.run_as_replica()
     }
 
     fn run_as_only_voter(&self) -> Result<OpenFiles, Error> {

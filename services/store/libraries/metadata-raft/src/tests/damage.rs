@@ -210,11 +210,14 @@ fn unneeded_token_does_not_accept_a_later_loss() {
 
 #[test]
 fn only_voter_of_a_cluster_keeps_its_rows_after_log_damage() {
-    let directory = tempfile::tempdir().unwrap();
-    fill(directory.path(), 60, false);
-    pretend_to_be_only_voter(directory.path(), 0..4);
-    damage(&segments(directory.path())[0]);
-    assert_eq!(count(directory.path(), "").unwrap(), 60);
+    // Release 0.3 has recorded no shard.
+    for recorded in [0..0, 0..4] {
+        let directory = tempfile::tempdir().unwrap();
+        fill(directory.path(), 60, false);
+        pretend_to_be_only_voter(directory.path(), recorded);
+        damage(&segments(directory.path())[0]);
+        assert_eq!(count(directory.path(), "").unwrap(), 60);
+    }
 }
 
 #[test]
