@@ -17,6 +17,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 use std::time::{Duration, Instant};
 use supervision::Spawner;
+use system_files::secure_boot::is_signed;
 use system_files::slots::{self, LOADER};
 use updater::{BootChain, Installation, Task};
 
@@ -185,7 +186,8 @@ impl Upgrades<'_> {
 
     fn update_loader(&mut self) -> Result<(), Error> {
         let chain = self.boot_chain()?;
-        match self.appliance.systems.has_other_loader(&chain.loader) {
+        // Only a signed one is worth the write. These bytes are from the running system.
+        match is_signed(&chain.loader) && self.appliance.systems.has_other_loader(&chain.loader) {
             true => self.run(&Task::UpdateLoader(chain), None),
             false => Ok(()),
         }

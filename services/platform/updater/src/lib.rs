@@ -14,7 +14,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 use system_files::Refusal;
-use system_files::secure_boot::{Database, is_signed};
+use system_files::secure_boot::Database;
 use system_files::slots::{self, Location};
 use system_files::system_file::{self, SYSTEM_BYTES_MAX};
 
@@ -30,7 +30,7 @@ pub enum Task {
     CheckOffer(SignedSystem, Vec<SigningKey>),
     /// Installs [`SYSTEM`] for the next boot.
     Install(Installation),
-    /// Installs the running system's systemd-boot if that is signed for Secure Boot, so that an
+    /// Installs the running system's systemd-boot if the firmware would start it, so that an
     /// upgrade can prepare a disk for Secure Boot, or for a new certificate.
     UpdateLoader(BootChain),
 }
@@ -113,7 +113,7 @@ impl Installation {
 
 impl BootChain {
     fn update_loader(&self, root: &Path) -> Result<(), Error> {
-        if !is_signed(&self.loader) || self.check(&self.loader, Error::LoaderNotBootable).is_err() {
+        if self.check(&self.loader, Error::LoaderNotBootable).is_err() {
             return Ok(());
         }
         slots::replace(&Location::Loader.file(root), &self.loader).map_err(write_error)
