@@ -237,6 +237,7 @@ fn has_udp_socket(manifest: &Manifest) -> bool {
     [BUS, "membership"].contains(&manifest.name.as_str())
         || manifest.grants.iter().any(is_udp)
         || manifest.own_addresses().any(|address| address.is_udp)
+        || manifest.creates_sockets()
         || matches!(isolation, Some(Isolation::HostNetwork))
 }
 
