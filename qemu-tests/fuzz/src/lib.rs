@@ -154,6 +154,7 @@ mod tests {
     #[test]
     fn truncated_or_mutated_seeds_violate_no_invariant() {
         for target in TARGETS {
+            let started = std::time::Instant::now();
             for seed in (target.seeds)() {
                 // At most 150 positions of a longer seed; the fuzzer tries the others.
                 for at in (0..seed.len()).step_by(seed.len() / 150 + 1) {
@@ -165,6 +166,7 @@ mod tests {
                     }
                 }
             }
+            eprintln!("{} passed in {:.1?}", target.name, started.elapsed());
         }
     }
 }

@@ -6,7 +6,7 @@
 use registry_client::{Access, Cache, Connect, Error, Reference};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 const LAYER: &[u8] = b"layer";
@@ -16,13 +16,13 @@ const FOREIGN: &[u8] = br#"{"os":"plan9"}"#;
 struct Documents<'a>(&'a [&'a [u8]]);
 
 impl Cache for Documents<'_> {
-    fn get(&self, wanted: &str, to: &mut dyn Write) -> Result<bool, String> {
+    fn get(&self, wanted: &str, to: &mut dyn Write) -> io::Result<bool> {
         let found = self.0.iter().find(|one| digest(one) == wanted);
         to.write_all(found.unwrap()).unwrap();
         Ok(true)
     }
 
-    fn put(&self, _: &str, _: &mut dyn Read, _: u64) -> Result<(), String> {
+    fn put(&self, _: &str, _: &mut dyn Read, _: u64) -> io::Result<()> {
         unreachable!("nothing is downloaded")
     }
 }

@@ -27,10 +27,11 @@ pub fn unpack(bytes: &[u8]) -> bool {
         assert_eq!(hidden_part(path), None);
     }
     // `web` must be able to serve the rules of every accepted deploy.
+    let paths = source.files.into_keys();
     let manifest = Manifest {
         redirects: source.redirects,
         headers: source.headers,
-        ..Manifest::default()
+        files: paths.map(|path| (path, Default::default())).collect(),
     };
     let site = Site::new(manifest).unwrap();
     let request = SiteRequest {
