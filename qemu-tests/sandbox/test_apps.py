@@ -1,5 +1,5 @@
-"""The job `apps`: its sandbox, its results, and its profile. The node, a registry, a proxy and a name
-server run in a network namespace of their own."""
+"""The job `apps`: its sandbox, its results, and its profile. The node, a registry, a proxy and a
+name server run in a network namespace of their own."""
 
 import json
 import os
@@ -22,8 +22,8 @@ from ssh import Keys, SshHome, server_command
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 
 REGISTRY = "198.51.100.7"
-FILE_CAPABILITIES = 0b100_0001_1011
-"""CHOWN, DAC_OVERRIDE, FOWNER, FSETID and NET_BIND_SERVICE."""
+FILE_CAPABILITIES = 0x100041B
+"""CHOWN, DAC_OVERRIDE, FOWNER, FSETID, NET_BIND_SERVICE and SYS_RESOURCE."""
 OPTIONAL_CALLS = "rt_sigaction|sigaltstack|landlock_|splice|sendfile|.*(TCGETS|AF_NETLINK|SIG_UNBLOCK)"
 """Their callers continue without them."""
 
@@ -83,7 +83,7 @@ def test_command_is_confined_and_its_output_cannot_fake_success(node):
     wait_until(lambda: node.run_json("server", "result")["output"] == ["a\tb", "", "é", "Done."], 60, "its output")
     row, process = running_job(node)
     assert_sees_only_applications(node, process)
-    assert f"CapPrm:\t{FILE_CAPABILITIES:016x}" in (process / "status").read_text()
+    assert int(re.search(r"CapPrm:\s(\w+)", (process / "status").read_text())[1], 16) & ~FILE_CAPABILITIES == 0
     assert [path.name for path in (process / "root/proc").iterdir()] == ["self"]
     assert "still running" in node.trousseau("server", "uninstall", "box").stderr
     assert node.run_json("server", "apps")["result"][0]["containers"] == {"box": "running"}

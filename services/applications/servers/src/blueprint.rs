@@ -141,6 +141,7 @@ impl Blueprint {
         &self,
         tree: &Path,
         server: &mut Server,
+        notice: fn(&str),
         unpack: impl Fn(ImageJob) -> Result<BTreeMap<String, Installed>, String>,
     ) -> Result<bool, String> {
         rustix::process::umask(0o022.into());
@@ -173,7 +174,7 @@ impl Blueprint {
                     .collect(),
             })?);
         }
-        self.describe(&application, server)?;
+        self.describe(&application, server, notice)?;
         let file = tree.join(APPLICATION_FILE);
         let text = serde_json::to_vec(&application).map_err(|error| error.to_string())?;
         fs::write(&file, text).map_err(at(&file))?;
@@ -216,7 +217,12 @@ impl Blueprint {
     }
 
     /// Records the container details that the manifest of `server` depends on.
-    fn describe(&self, application: &Application, server: &mut Server) -> Result<(), String> {
+    fn describe(
+        &self,
+        application: &Application,
+        server: &mut Server,
+        notice: fn(&str),
+    ) -> Result<(), String> {
         let all = || {
             application
                 .containers
@@ -225,7 +231,7 @@ impl Blueprint {
         };
         let ports = BTreeSet::from_iter(all().flat_map(|(_, one)| one.ports.iter().copied()));
         if self.directory.is_none() {
-            server.choose_port(&ports);
+            server.choose_port(&ports, notice);
         } else if server.port.is_none() && server.needs_main_port() {
             let frontends = all().filter(|(name, _)| self.conditions_on(name).is_empty());
             let frontends = frontends.flat_map(|(_, one)| one.ports.iter().copied());

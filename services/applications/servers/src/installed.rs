@@ -182,7 +182,7 @@ impl Change<'_> {
 
     /// Copies the data of a version that is not running.
     pub fn copy_data(&self, from: &Server, to: &Server) -> Result<(), String> {
-        if !self.data(from).exists() {
+        if !self.data(from).exists() && !self.data(from).is_symlink() {
             return Ok(());
         }
         self.remove_scratch(from)?;

@@ -289,7 +289,9 @@ impl Options {
         server.uses.extend(self.uses);
         server.buckets.extend(self.buckets.iter().cloned());
         server.internet |= self.internet;
-        server.folder = self.folder.or(server.folder);
+        let is_new =
+            |path: &String| server.folder.as_deref().map(Path::new) != Some(Path::new(path));
+        server.folder = self.folder.filter(is_new).or(server.folder);
         server.loopback_clients |= self.loopback_clients;
         server.port = self.port.or(server.port);
         server.idle_s = self.idle.unwrap_or(server.idle_s);

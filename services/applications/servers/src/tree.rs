@@ -11,10 +11,16 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 /// Unpacks `files` into the new directory `tree`. Returns the server with its port.
+/// `notice` gets text for the operator.
 ///
 /// # Errors
 /// A file cannot be unpacked, or neither the operator nor the image specifies the port or command.
-pub fn unpack(files: &[PathBuf], tree: &Path, mut server: Server) -> Result<Server, String> {
+pub fn unpack(
+    files: &[PathBuf],
+    tree: &Path,
+    mut server: Server,
+    notice: fn(&str),
+) -> Result<Server, String> {
     let mut start = server.start.clone();
     start.environment = server.s3_environment().chain(start.environment).collect();
     let program = unpacker::Program {
@@ -29,7 +35,7 @@ pub fn unpack(files: &[PathBuf], tree: &Path, mut server: Server) -> Result<Serv
         return Ok(server);
     }
     let image = image.unwrap_or_default();
-    server.choose_port(&image.ports);
+    server.choose_port(&image.ports, notice);
     if server.port.is_none() {
         return Err("specify the port that the program listens on: --port N".into());
     }
@@ -42,7 +48,7 @@ pub fn unpack(files: &[PathBuf], tree: &Path, mut server: Server) -> Result<Serv
 impl Server {
     /// Chooses a default main port for a single-program server: the first `--listen` target if
     /// nothing else needs a main port, otherwise the lowest port that its image exposes.
-    pub(crate) fn choose_port(&mut self, exposed: &BTreeSet<Port>) {
+    pub(crate) fn choose_port(&mut self, exposed: &BTreeSet<Port>, notice: fn(&str)) {
         if self.port.is_some() {
             return;
         }
@@ -54,9 +60,9 @@ impl Server {
         let exposed = Vec::from_iter(exposed.iter().copied().filter_map(tcp));
         self.port = exposed.first().copied();
         if let [lowest, _, ..] = exposed.as_slice() {
-            eprintln!(
-                "The image exposes the ports {exposed:?}. Using {lowest}; --port chooses another."
-            );
+            notice(&format!(
+                "The image exposes the ports {exposed:?}. Using {lowest}; --port chooses another.\n"
+            ));
         }
     }
 

@@ -62,6 +62,7 @@ const FILE_CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
     .union(CapabilitySet::DAC_OVERRIDE)
     .union(CapabilitySet::FOWNER)
     .union(CapabilitySet::FSETID)
+    .union(CapabilitySet::SYS_RESOURCE)
     .union(CapabilitySet::NET_BIND_SERVICE);
 
 /// Whether a command starts jobs, or opens a volume through the process that has mounted it.
@@ -99,10 +100,16 @@ pub(crate) fn enter(
             (true, link) if link.is_symlink() && link.exists() => {
                 shown.push(data.join(link.read_link()?))
             }
-            (false, path) if !path.is_symlink() => hidden.push(path),
+            // The type comes from the listing, because stat(2) fails for the mount of a broken disk.
+            (false, path) => match entry.file_type() {
+                Ok(kind) if kind.is_dir() => hidden.push((path, COVER)),
+                Ok(kind) if !kind.is_symlink() => hidden.push((path, NULL)),
+                _ => {}
+            },
             _ => {}
         }
     }
+    hidden.retain(|(path, _)| !shown.iter().any(|target| target.starts_with(path)));
     let mounts: io::Result<Vec<_>> = shown.iter().map(|path| copy_mounts(path)).collect();
     let (mounts, files) = (mounts?, small_files(nameservers));
     enter_empty_root()?;
@@ -122,7 +129,9 @@ pub(crate) fn enter(
         }
         attach(mount, path)?;
     }
-    hidden.iter().try_for_each(|path| hide(path))?;
+    hidden
+        .iter()
+        .try_for_each(|(path, cover)| hide(path, cover))?;
     if !is_privileged {
         let mut sets = capabilities(None)?;
         sets.permitted &= FILE_CAPABILITIES;
@@ -172,8 +181,7 @@ fn enter_empty_root() -> io::Result<()> {
     Ok(chdir("/")?)
 }
 
-fn hide(path: &Path) -> io::Result<()> {
-    let cover = if path.is_dir() { COVER } else { NULL };
+fn hide(path: &Path, cover: &str) -> io::Result<()> {
     match attach(&copy_mounts(cover.as_ref())?, path) {
         // Init has renamed a temporary file meanwhile.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -10,7 +10,6 @@ pub(crate) mod replicated;
 mod site;
 mod sources;
 mod trial;
-pub(crate) mod unpack;
 mod watch;
 
 pub(crate) use plan::Plan;
@@ -108,12 +107,12 @@ impl<'a> Installer<'a> {
         let mut outcome = self.replace(&installation, |server| {
             let (tree, mut is_slow) = (self.change.tree(server), sources.compose.is_some());
             match blueprint {
-                None => *server = unpack::program(&files, &tree, server)?,
+                None => *server = servers::unpack(&files, &tree, server.clone(), notice)?,
                 Some(blueprint) => {
-                    is_slow |= blueprint.build(&tree, server, |mut job| {
+                    is_slow |= blueprint.build(&tree, server, notice, |mut job| {
                         (job.files, job.name_in_file) =
                             images.get(&job.image).cloned().unwrap_or_default();
-                        unpack::image(job)
+                        job.run()
                     })?;
                 }
             }

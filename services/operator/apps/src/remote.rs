@@ -3,7 +3,7 @@
 //! They run with the rights of the node's owner, which the administrator does not have, so they
 //! read only uploaded files.
 
-use crate::installer::{is_image_name, unpack};
+use crate::installer::is_image_name;
 use crate::{Context, UPLOAD, execute, extra_services};
 use app_commands::{AppCommand, ApplicationCommand, Command, ServiceCommand, VolumeCommand};
 use manifests::{Grant, Manifest};
@@ -15,6 +15,7 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use unpacker::Purpose;
 
 /// `exec` needs a timeout, because it cannot be interrupted and blocks other commands.
 const EXEC_TIMEOUT_S: u32 = 600;
@@ -149,7 +150,8 @@ fn check_update(data: &Path, name: &str) -> Result<(), String> {
 /// Unpacks the uploaded archive, checks the `manifests` in it, and returns their new paths.
 fn unpack_services(data: &Path, manifests: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     let directory = new_project(data)?;
-    unpack::project(&data.join(UPLOAD), &directory)?;
+    unpacker::unpack(&[data.join(UPLOAD)], &directory, Purpose::Project)
+        .map_err(|error| error.to_string())?;
     let manifests = Vec::from_iter(manifests.iter().map(|path| directory.join(path)));
     let check = |path: &Path| match is_inside(path, &directory) {
         true => Ok(()),
@@ -215,7 +217,7 @@ fn sources_of_upload(data: &Path) -> Result<Vec<PathBuf>, Box<dyn std::error::Er
     let Some(name) = contents.first().and_then(|one| one.compose_file()) else {
         return Ok(vec![upload]);
     };
-    unpack::project(&upload, &directory)?;
+    unpacker::unpack(&[upload], &directory, Purpose::Project)?;
     let is_file = |path: &PathBuf| path.symlink_metadata().is_ok_and(|found| found.is_file());
     let file = Some(directory.join(name))
         .filter(is_file)

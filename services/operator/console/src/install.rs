@@ -228,6 +228,9 @@ fn describe(progress: Progress) -> Answer {
         warnings,
         state,
     } = progress;
+    if state == State::Interrupted {
+        output += "`apps` has ended without a result; see `trousseau logs`.\n";
+    }
     let result = match state {
         State::Running => None,
         State::Succeeded(result) => Some(result),

@@ -128,10 +128,7 @@ impl Installer<'_> {
             self.check_restored_data(name, current.deployment != 0)?;
         }
         // TOML has only signed integers.
-        (volume.serial, volume.deployment) = (
-            volume.serial + 1,
-            (u64::from_le_bytes(records::random()?) >> 2) + 1,
-        );
+        (volume.serial, volume.deployment) = (volume.serial + 1, (runtime::random_u64() >> 2) + 1);
         server.user = self.records().claim_volume(name)?;
         // Before the definition, so that each node that installs it also has this node's list.
         self.records().exchange_trust().map(drop)

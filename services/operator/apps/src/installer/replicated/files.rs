@@ -4,7 +4,6 @@
 //! the hash of each part, and the signed definition contains the hash of the index. So nothing is
 //! parsed before it is verified.
 
-use super::records::random;
 use backup_repository::Node;
 use file_trees::{Entry, Owners, Writer};
 use node_client::control::connect_for_backup;
@@ -38,7 +37,7 @@ pub(super) struct StoredParts<'a> {
 
 impl Parts for StoredParts<'_> {
     fn put(&self, name: &str, plain: &[u8]) -> io::Result<()> {
-        let salt = random::<SALT_BYTES>().map_err(Error::other)?;
+        let salt = runtime::random::<SALT_BYTES>();
         let sealed = seal_secret(&self.key, &salt, name.as_bytes(), plain).map_err(Error::other)?;
         let (key, stored) = (
             format!("{}{name}", self.prefix),

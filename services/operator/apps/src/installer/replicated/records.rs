@@ -17,6 +17,7 @@ use protocol::metadata::{
     BucketId, MetadataError, Request, VAULT_SECRET_BYTES_MAX, VaultEntry, VaultSecret, request,
 };
 use protocol::volumes::{Header, RECORD_PREFIX, TRUST_PREFIX, VOLUME_PREFIX, bucket_of};
+use runtime::random;
 use serde::{Deserialize, Serialize};
 use servers::{REPLICATED_USERS, Server};
 use std::collections::{BTreeMap, BTreeSet};
@@ -263,7 +264,7 @@ impl Records<'_> {
         let create = request::CreateBucket {
             name: bucket_of(name),
             owner: String::new(),
-            hash_key: HashKey(random()?),
+            hash_key: HashKey(random()),
             locked: false,
         };
         match self.try_call(create)? {
@@ -288,7 +289,7 @@ impl Records<'_> {
                 "a cluster can have at most {} replicated application names",
                 REPLICATED_USERS.len()
             ))?;
-            self.put(volume_entry(free), 0, name.into(), random::<32>()?.into())?;
+            self.put(volume_entry(free), 0, name.into(), random::<32>().into())?;
         }
     }
 
@@ -339,20 +340,12 @@ fn trusted_members(
     trusted
 }
 
-pub(super) fn random<const N: usize>() -> Result<[u8; N], String> {
-    let mut bytes = [0; N];
-    match rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty()) {
-        Ok(count) if count == N => Ok(bytes),
-        _ => Err("cannot get random bytes from the kernel".into()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn identity() -> Identity {
-        Identity::read(tempfile::tempdir().unwrap().path(), &random().unwrap()).unwrap()
+        Identity::read(tempfile::tempdir().unwrap().path(), &random()).unwrap()
     }
 
     #[test]
