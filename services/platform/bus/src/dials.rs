@@ -72,8 +72,17 @@ impl Broker {
                 }
             }
         };
+        let is_built_in = self.policy.get(client).is_some_and(Manifest::is_built_in);
         match socket.map_err(system_error)? {
             Dialled::Tcp(socket) => self.answer_dial(client, id, socket),
+            // Released guests expect the socket itself. `caps --can` shows what that allows.
+            Dialled::Udp(socket, access) if !is_built_in => {
+                if matches!(access, Access::ReceiveOnly) {
+                    let shut = rustix::net::shutdown(&socket, rustix::net::Shutdown::Write);
+                    shut.map_err(system_error)?;
+                }
+                self.answer_dial(client, id, socket)
+            }
             Dialled::Udp(socket, access) => self
                 .answer_udp(client, id, socket, access)
                 .map_err(system_error),
@@ -88,11 +97,7 @@ impl Broker {
         socket: OwnedFd,
         access: Access,
     ) -> Result<(), Errno> {
-        // A guest that was built for an earlier release can decode only `Opened`.
-        let answer = match self.policy.get(client).is_some_and(Manifest::is_built_in) {
-            true => ConnectAnswer::OpenedFrom(rustix::net::getsockname(&socket)?.try_into()?),
-            false => ConnectAnswer::Opened,
-        };
+        let answer = ConnectAnswer::OpenedFrom(rustix::net::getsockname(&socket)?.try_into()?);
         let (forwarder, end) = Forwarder::new(socket, access)?;
         self.connections.keep_forwarder(client, forwarder);
         self.answer(client, id, Ok(answer), Some(&end.into()));
@@ -110,7 +115,7 @@ impl Broker {
             && sockets::source_for(address).is_some_and(is_other_network)
     }
 
-    /// Sends a dialled TCP socket to its client, and keeps a duplicate.
+    /// Sends a dialled socket to its client, and keeps a duplicate.
     pub(crate) fn answer_dial(
         &mut self,
         client: &str,

@@ -53,7 +53,7 @@ const REBIND_INTERVAL: Timespec = Timespec {
 pub(crate) enum Dialled {
     /// The service gets this socket.
     Tcp(OwnedFd),
-    /// The bus keeps this socket.
+    /// The bus keeps this socket, unless the service is a guest.
     Udp(OwnedFd, Access),
 }
 

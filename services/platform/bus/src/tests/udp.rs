@@ -17,7 +17,7 @@ fn start() -> (UdpSocket, TestBus, BTreeMap<String, Channel>) {
     (server, bus, resolver)
 }
 
-/// Treats the descriptor as a UDP socket, as the guests of earlier releases do.
+/// Treats the descriptor as a UDP socket, as a compromised service could.
 fn dial_server(bus: &Channel) -> UdpSocket {
     let socket = UdpSocket::from(dial(bus, "nameserver", "own").unwrap());
     socket.set_nonblocking(false).unwrap();
@@ -75,4 +75,24 @@ fn udp_sockets_are_limited_released_and_revoked() {
     let service = "resolver".into();
     bus.supply(SupplyCall::Revoke { service }).0.unwrap();
     assert!(held.iter().all(|socket| socket.send(b"query").is_err()));
+}
+
+#[test]
+fn guest_gets_a_udp_socket_and_the_policy_shows_it() {
+    let manifest = r#"name = "dig"
+about = "x"
+rank = 90
+profile = "guest"
+program = "dig"
+limits = { memory_mb = 1, processes = 1, open_files = 16 }
+grant = [{ name = "bus", kind = "bus", why = "x" }]
+dials = [{ kind = "nameserver", why = "x" }]"#;
+    let (server, guests) = (UdpSocket::bind(ANY_PORT).unwrap(), [("dig", manifest)]);
+    let address = server.local_addr().unwrap();
+    let mut bus = TestBus::start_as(&format!("own={address}"), None, &guests);
+    let guest = bus.pack("dig");
+    assert_eq!(dial_server(&guest["bus"]).peer_addr().unwrap(), address);
+    let policy = manifests::testing::policy(&guests).unwrap();
+    let reach = policy.can("dig", "outside:any-udp");
+    assert!(matches!(reach, manifests::Reach::Path(_)), "{reach}");
 }

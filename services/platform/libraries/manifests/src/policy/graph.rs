@@ -232,11 +232,13 @@ fn has_udp_socket(manifest: &Manifest) -> bool {
     let is_udp = |grant: &Grant| {
         grant.kind == Kind::Datagram || grant.listen.as_deref() == Some(UDP_LISTENER)
     };
+    let dials_udp = |dial: &crate::Dial| matches!(dial.kind, Outside::Nameserver | Outside::Router);
     let isolation = manifest.job.as_ref().map(|job| &job.isolation);
     // Membership gets the gossip socket from the bus, without a grant.
     [BUS, "membership"].contains(&manifest.name.as_str())
         || manifest.grants.iter().any(is_udp)
         || manifest.own_addresses().any(|address| address.is_udp)
+        || (!manifest.is_built_in() && manifest.dials.iter().any(dials_udp))
         || manifest.creates_sockets()
         || matches!(isolation, Some(Isolation::HostNetwork))
 }
