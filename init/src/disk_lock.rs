@@ -303,10 +303,7 @@ impl Init {
         let Some(lock) = &mut self.disk_lock else {
             return InspectAnswer::Refused(NOT_ENCRYPTED.into());
         };
-        match lock.data.propose_recovery_key() {
-            Ok(key) => InspectAnswer::RecoveryKey(key.to_string()),
-            Err(error) => InspectAnswer::Refused(os_error(&error)),
-        }
+        InspectAnswer::RecoveryKey(lock.data.propose_recovery_key().to_string())
     }
 
     pub(crate) fn confirm_recovery_key(&mut self, text: &str) -> Result<(), String> {

@@ -40,7 +40,7 @@ pub(crate) fn add_drive(
     fingerprint: &str,
 ) -> Result<RegisteredDisk, String> {
     let drive = drives::find(name).ok_or_else(|| not_connected(name))?;
-    let disk = new_disk()?;
+    let disk = DataDisk::generate();
     let formatted = jobs.block_on(drive.make_extra_disk(jobs, fingerprint, disk, data));
     formatted.map_err(|why| why.to_string())?;
     crate::disks::register(data, &disk.mount_point(), false)
@@ -280,7 +280,7 @@ impl Init {
             (Some(fingerprint), _) if is_for_backups => {
                 (DataDisk::Backups, Change::Format { drive, fingerprint })
             }
-            (Some(fingerprint), _) => (new_disk()?, Change::Format { drive, fingerprint }),
+            (Some(fingerprint), _) => (DataDisk::generate(), Change::Format { drive, fingerprint }),
             (None, Some(location)) if !is_for_backups => {
                 let partition = mounter::device(&location);
                 (location.disk, Change::Mount { partition })
@@ -315,10 +315,6 @@ impl Init {
             one.error = Some(why);
         }
     }
-}
-
-fn new_disk() -> Result<DataDisk, String> {
-    DataDisk::generate().map_err(|why| why.to_string())
 }
 
 fn not_connected(name: &str) -> String {

@@ -6,7 +6,6 @@ use disks::drives::Drive;
 use disks::tpm::Tpm;
 use node_config::{Document, NodeConfig};
 use protocol::disks::DISKS_MAX;
-use protocol::text::os_error;
 use setup::calls::{Disk, Plan};
 
 const CHANGED: &str = "a chosen disk has changed or is gone; choose again";
@@ -40,7 +39,6 @@ impl Installation {
             crate::disk_lock::check_tpm(tpm, node.cluster.join.is_none())?;
         }
         let recovery_key = (node.disk.encrypt == Some(true)).then(RecoveryKey::generate);
-        let recovery_key = recovery_key.transpose().map_err(|error| os_error(&error))?;
         let data_disks = data_disks(plan, disks.iter().map(|(disk, _)| disk))?;
         let found = disks.into_iter().find(|(disk, _)| disk.id == plan.disk);
         let (disk, drive) = found.ok_or(CHANGED)?;

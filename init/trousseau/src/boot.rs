@@ -67,7 +67,9 @@ fn run(boot_disk: BootDisk) -> Result<Power, String> {
         Start::Setup(medium) => medium,
         Start::Node(disk) => {
             let machine = boot::open_disk(&jobs, &mut console, &disk, |console| {
-                RecoveryKey::generate().inspect(|key| console.line(&key.announcement()))
+                let key = RecoveryKey::generate();
+                console.line(&key.announcement());
+                Ok(key)
             });
             let mut machine = machine.map_err(|error| error.to_string())?;
             if machine.encrypted.as_mut().is_some_and(|one| one.try_tpm()) {

@@ -17,8 +17,8 @@ pub use mapping::{close, open};
 pub use recovery_key::RecoveryKey;
 pub use volume::Volume;
 
+use runtime::random;
 use serde::{Deserialize, Serialize};
-use std::io;
 use zeroize::Zeroizing;
 
 /// The size of a [`VolumeKey`]: XTS takes two AES-256 keys.
@@ -36,8 +36,8 @@ pub struct VolumeKey(Zeroizing<[u8; KEY_BYTES]>);
 
 impl VolumeKey {
     /// A random key.
-    pub fn generate() -> io::Result<Self> {
-        random().map(Self::from)
+    pub fn generate() -> Self {
+        Self::from(random::<KEY_BYTES>())
     }
 
     pub(crate) fn as_bytes(&self) -> &[u8] {
@@ -76,15 +76,6 @@ fn xor_into(target: &mut [u8], other: &[u8]) {
     for (byte, other) in target.iter_mut().zip(other) {
         *byte ^= other;
     }
-}
-
-pub(crate) fn random<const N: usize>() -> io::Result<[u8; N]> {
-    let mut bytes = [0; N];
-    fill_random(&mut bytes).map(|()| bytes)
-}
-
-fn fill_random(bytes: &mut [u8]) -> io::Result<()> {
-    getrandom::fill(bytes).map_err(|error| io::Error::other(error.to_string()))
 }
 
 #[cfg(test)]

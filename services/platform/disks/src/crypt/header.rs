@@ -67,7 +67,7 @@ impl Header {
                 "keyslots_size": (KEYSLOTS.end - KEYSLOTS.start).to_string(),
             },
         });
-        let uuid = uuid::Builder::from_random_bytes(random()?).into_uuid();
+        let uuid = uuid::Builder::from_random_bytes(random()).into_uuid();
         Ok(Self {
             label: label.into(),
             uuid: uuid.to_string(),
@@ -218,7 +218,7 @@ impl Header {
             (SEQUENCE_AT, &self.sequence.to_be_bytes()),
             (LABEL.start, self.label.as_bytes()),
             (ALGORITHM_AT, b"sha256"),
-            (SALT_AT, &random::<64>()?),
+            (SALT_AT, &random::<64>()),
             (UUID.start, self.uuid.as_bytes()),
             (OFFSET_AT, &(offset as u64).to_be_bytes()),
             (BINARY_BYTES, format!("{}\0", self.json).as_bytes()),

@@ -1,7 +1,7 @@
 //! A LUKS2 keyslot: the volume key, split into stripes and encrypted with a key that PBKDF2 derives
 //! from the passphrase (LUKS1 On-Disk Format Specification, 2.3 and 2.4).
 
-use super::{CIPHER, KEY_BYTES, VolumeKey, fill_random, random, xor_into};
+use super::{CIPHER, KEY_BYTES, VolumeKey, random, xor_into};
 use aes::Aes256;
 use aes::cipher::KeyInit;
 use base64::Engine;
@@ -35,10 +35,11 @@ pub(super) fn write(
     key: &VolumeKey,
     passphrase: &[u8],
 ) -> io::Result<Value> {
-    let kdf = new_kdf()?;
+    let kdf = new_kdf();
     let mut material = Zeroizing::new(vec![0; MATERIAL_BYTES]);
     let (stripes, last) = material.split_at_mut(MATERIAL_BYTES - KEY_BYTES);
-    fill_random(stripes)?;
+    let mut stream = blake3::Hasher::new_keyed(&random()).finalize_xof();
+    stream.fill(stripes);
     last.copy_from_slice(&key.xor(&diffuse(stripes)));
     let cipher = cipher(&kdf, passphrase).ok_or(io::ErrorKind::InvalidData)?;
     cipher.encrypt_area(&mut material, AREA_SECTOR_BYTES, 0, get_tweak_default);
@@ -78,7 +79,7 @@ pub(super) fn area(slot: &Value) -> Option<std::ops::Range<u64>> {
 
 /// The header's entry by which keyslot 0 and segment 0 recognise `key`.
 pub(super) fn new_digest(key: &VolumeKey) -> io::Result<Value> {
-    let kdf = new_kdf()?;
+    let kdf = new_kdf();
     let digest = digest_of(&kdf, key).ok_or(io::ErrorKind::InvalidData)?;
     let mut entry = json!({"keyslots": ["0"], "segments": ["0"], "digest": digest});
     if let (Some(entry), Value::Object(kdf)) = (entry.as_object_mut(), kdf) {
@@ -93,9 +94,9 @@ pub(super) fn digest_of(kdf: &Value, key: &VolumeKey) -> Option<String> {
     Some(BASE64_STANDARD.encode(digest.as_slice()))
 }
 
-fn new_kdf() -> io::Result<Value> {
-    let salt = BASE64_STANDARD.encode(random::<32>()?);
-    Ok(json!({"type": "pbkdf2", "hash": HASH, "iterations": ITERATIONS, "salt": salt}))
+fn new_kdf() -> Value {
+    let salt = BASE64_STANDARD.encode(random::<32>());
+    json!({"type": "pbkdf2", "hash": HASH, "iterations": ITERATIONS, "salt": salt})
 }
 
 fn derive<const N: usize>(kdf: &Value, secret: &[u8]) -> Option<Zeroizing<[u8; N]>> {

@@ -1,7 +1,7 @@
 //! The passphrase that a person types to unlock a volume.
 
+use std::fmt;
 use std::str::FromStr;
-use std::{fmt, io};
 use zeroize::Zeroizing;
 
 /// ModHex: 16 letters that are on the same keys in most keyboard layouts. An appliance has only the
@@ -18,10 +18,10 @@ pub struct RecoveryKey(Zeroizing<String>);
 
 impl RecoveryKey {
     /// A random key.
-    pub fn generate() -> io::Result<Self> {
+    pub fn generate() -> Self {
         let letter = |byte: &u8| ALPHABET.get(usize::from(byte % 16)).copied();
-        let letters = Vec::from_iter(super::random::<LETTERS>()?.iter().filter_map(letter));
-        Ok(Self::from_letters(&letters))
+        let letters = Vec::from_iter(super::random::<LETTERS>().iter().filter_map(letter));
+        Self::from_letters(&letters)
     }
 
     fn from_letters(letters: &[u8]) -> Self {

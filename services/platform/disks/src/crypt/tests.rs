@@ -13,7 +13,7 @@ const SECOND_COPY: u64 = 256 << 10;
 fn volume() -> (NamedTempFile, Header, VolumeKey) {
     let file = NamedTempFile::new().unwrap();
     file.as_file().set_len(2 * DATA_OFFSET).unwrap();
-    let key = VolumeKey::generate().unwrap();
+    let key = VolumeKey::generate();
     let mut header = Header::new("test", &key).unwrap();
     header.set_token("test", json!(1)).unwrap();
     header.create(file.as_file(), &key, b"first").unwrap();
@@ -120,7 +120,7 @@ fn cryptsetup_derives_the_same_volume_key() {
 
 #[test]
 fn recovery_key_ignores_case_spaces_and_dashes() {
-    let key = RecoveryKey::generate().unwrap().to_string();
+    let key = RecoveryKey::generate().to_string();
     assert_eq!(key.len(), 39);
     for typed in [
         key.replace('-', ""),

@@ -65,9 +65,8 @@ pub fn mounted(mounts: &Mounts) -> Vec<DataDisk> {
 
 impl DataDisk {
     /// A disk for blocks with a random id.
-    pub fn generate() -> std::io::Result<Self> {
-        let id = u32::from_le_bytes(crate::crypt::random()?);
-        Ok(Self::Blocks(DiskId(id)))
+    pub fn generate() -> Self {
+        Self::Blocks(DiskId(u32::from_le_bytes(runtime::random())))
     }
 
     /// The disk that has this mount point.

@@ -62,9 +62,7 @@ pub(super) fn erase_file(
         return Err(Error::Changed(name()));
     }
     let new = table::place(drive.bytes, partitions).ok_or_else(|| Error::TooSmall(name()))?;
-    let mut seed = [0; 32];
-    getrandom::fill(&mut seed)
-        .map_err(|error| io_error(std::io::Error::other(error.to_string())))?;
+    let seed = runtime::random();
     wipe(file, drive.bytes, &confirmed.partitions, new).map_err(io_error)?;
     table::create(file, drive.sector_bytes, partitions, &seed).map_err(io_error)?;
     file.sync_all().map_err(io_error)

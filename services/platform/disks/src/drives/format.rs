@@ -123,10 +123,8 @@ fn create_file_system(disk: DataDisk, data: &Path, partition: &Path) -> io::Resu
         ext4::format(&open(partition)?)?;
         return write_key_file(&key_file, b"");
     }
-    let mut random = Zeroizing::new([0; 32]);
-    getrandom::fill(&mut *random).map_err(|error| io::Error::other(error.to_string()))?;
-    let passphrase = Zeroizing::new(hex::encode(random.as_slice()));
-    let key = VolumeKey::generate()?;
+    let passphrase = Zeroizing::new(hex::encode(runtime::random::<32>()));
+    let key = VolumeKey::generate();
     Header::new(&disk.name(), &key)?.create(&open(partition)?, &key, passphrase.as_bytes())?;
     let decrypted = crypt::open(&disk.name(), partition, &key)?;
     let formatted = open(&decrypted).and_then(|device| ext4::format(&device));
@@ -155,7 +153,7 @@ fn write_key_file(path: &Path, passphrase: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("new");
     let mut file = File::create(&temporary)?;
     file.write_all(passphrase)?;
-    file.sync_all()?;
-    std::fs::rename(temporary, path)?;
+    file_trees::atomic::commit(&file, &temporary, path)?;
+    // The directory may be new, too.
     Ok(rustix::fs::syncfs(file)?)
 }

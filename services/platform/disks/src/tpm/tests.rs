@@ -63,7 +63,7 @@ impl Drop for Boot {
 #[ignore = "needs swtpm; qemu-tests/quick runs it"]
 fn key_is_released_only_early_in_the_same_kind_of_boot() {
     let (own, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let key = VolumeKey::generate().unwrap();
+    let key = VolumeKey::generate();
     let sealed = Boot::new(own.path(), &[SECURE_BOOT_ON]).seal(&key);
     let result = Boot::new(other.path(), &[SECURE_BOOT_ON]).unseal(&sealed);
     assert_eq!(result, Err(Error::OtherTpm));

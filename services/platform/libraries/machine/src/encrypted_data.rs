@@ -86,7 +86,7 @@ impl EncryptedData {
         recovery_key: &RecoveryKey,
     ) -> Result<Self, Error> {
         ext4::mark_unfinished(&open_for_writing(device)?).map_err(cannot_create)?;
-        let key = VolumeKey::generate().map_err(cannot_create)?;
+        let key = VolumeKey::generate();
         let volume = Volume::new(jobs, device);
         let mut data = Self::new(jobs, device, efi, volume, Token::default());
         let decrypted = data.map(&key)?;
@@ -251,8 +251,8 @@ impl EncryptedData {
 
     /// Generates a recovery key. The disk does not change yet, because the key may never reach the
     /// operator.
-    pub fn propose_recovery_key(&mut self) -> io::Result<&RecoveryKey> {
-        Ok(self.proposed_key.insert(RecoveryKey::generate()?))
+    pub fn propose_recovery_key(&mut self) -> &RecoveryKey {
+        self.proposed_key.insert(RecoveryKey::generate())
     }
 
     /// Whether `new` is the key that was proposed last. If so, it replaces the old one.
