@@ -26,6 +26,8 @@ const MOUNT_INTERVAL: Duration = Duration::from_secs(2);
 /// joins the running node.
 const APPEAR_TIMEOUT: Duration = Duration::from_secs(10);
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(90);
+/// A change that has run for this long no longer delays a restart of the node.
+const RESTART_DELAY_MAX: Duration = Duration::from_secs(120);
 
 /// Erases the drive `name`, makes it an extra disk of the appliance whose data partition is mounted
 /// at `data`, and leaves it mounted. `fingerprint` is from [`drives::Drive::inspect`]. The node must
@@ -97,6 +99,13 @@ impl Drives {
             next_poll: started,
             next_mount: started,
         }
+    }
+
+    /// Whether a restart must wait. A killed job can leave a mapping that holds its drive until the
+    /// next boot.
+    pub(crate) fn delays_restart(&self) -> bool {
+        let is_recent = |one: &Running| one.job.started.elapsed() < RESTART_DELAY_MAX;
+        self.changes().iter().any(is_recent)
     }
 
     fn changes(&self) -> &[Running] {
@@ -174,6 +183,9 @@ impl Init {
         while let Some((ended, result)) = self.drives.mounter.as_mut().and_then(Mounter::next_ended)
         {
             self.finish_change(&ended, result);
+        }
+        for warning in self.drives.jobs.take_warnings() {
+            self.log.warn(warning);
         }
         if self.stopping.is_some() {
             return;

@@ -353,6 +353,7 @@ impl Init {
                 self.announce_ready();
             }
             if let Some(action) = self.stopping
+                && !(self.skip_reboot && self.drives.delays_restart())
                 && self.daemons.stop()
             {
                 self.apps.kill_all();

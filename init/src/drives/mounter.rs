@@ -20,7 +20,7 @@ pub(super) struct Running {
     pub(super) drive: String,
     /// Whether an operator is adding the disk.
     pub(super) is_new: bool,
-    job: Operation<Result<(), Error>>,
+    pub(super) job: Operation<Result<(), Error>>,
 }
 
 pub(super) enum Change {

@@ -5,17 +5,20 @@ use jobs::{Grants, Job, Task};
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 use supervision::Spawner;
+
+const WARNINGS_MAX: usize = 32;
 
 /// Starts jobs. Its descriptor is readable when one of their futures must be polled.
 #[derive(Clone)]
 pub struct Runner {
     spawner: Arc<Spawner>,
     epoll: Arc<OwnedFd>,
+    warnings: Arc<Mutex<Vec<String>>>,
 }
 
 /// A future of a [`Runner`] that a loop polls. Dropping it kills its job, and never blocks.
@@ -31,7 +34,11 @@ impl Runner {
     /// A runner without jobs.
     pub fn new(spawner: Arc<Spawner>) -> rustix::io::Result<Self> {
         let epoll = epoll::create(CreateFlags::CLOEXEC)?.into();
-        Ok(Self { spawner, epoll })
+        Ok(Self {
+            spawner,
+            epoll,
+            warnings: Arc::default(),
+        })
     }
 
     /// Starts the first job of `work`.
@@ -61,6 +68,13 @@ impl Runner {
         let _ = runtime::wait([self.as_fd()], deadline);
     }
 
+    /// The log lines of the jobs since the last call. A job logs only problems.
+    pub fn take_warnings(&self) -> Vec<String> {
+        let all = self.warnings.lock();
+        all.map(|mut all| std::mem::take(&mut *all))
+            .unwrap_or_default()
+    }
+
     /// Runs a job that gets no descriptor.
     pub(crate) async fn run<T: Task>(&self, task: &T) -> Result<T::Output, Cause> {
         self.run_with(task, Grants::default()).await
@@ -80,7 +94,14 @@ impl Runner {
         }
         let mut last_line = String::new();
         let result = std::future::poll_fn(|_| {
-            let result = job.turn(|_, line| last_line = format!(" ({line})"));
+            let result = job.turn(|name, line| {
+                last_line = format!(" ({line})");
+                if let Ok(mut all) = self.warnings.lock()
+                    && all.len() < WARNINGS_MAX
+                {
+                    all.push(format!("{name}: {line}"));
+                }
+            });
             result.map_or(Poll::Pending, Poll::Ready)
         });
         let result = result.await;
