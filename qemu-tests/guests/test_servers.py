@@ -15,6 +15,7 @@ import pytest
 
 from browser import browse
 from cluster import Cluster
+from drives import HEALTH_JOBS
 from guests import HTTPD, POSTGRES, archive, get, image, install, minimal_packages, packages
 from home import REPOSITORY, Home, wait_until
 from internet import SERVERS, Internet
@@ -43,7 +44,8 @@ def test_nginx_serves_many_clients(tmp_path):
         root.write_text(home.certificate_authority())
         assert browse(https, "wiki.web.localhost", root, "/large")[1] == large.encode()
         assert home.run_json("caps", "--can", "web", "site")["can"]
-        assert {item["name"]: item["alarm"] for item in home.run_json("caps")} == dict.fromkeys(home.services(), False)
+        alarms = {item["name"]: item["alarm"] for item in home.run_json("caps")}
+        assert not any(alarms.values()) and set(alarms) - HEALTH_JOBS == set(home.services()) - HEALTH_JOBS, alarms
 
 
 def test_image_update_succeeds_or_changes_nothing(own_home):

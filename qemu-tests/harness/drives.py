@@ -2,6 +2,9 @@
 
 import json
 
+HEALTH_JOBS = {"drive-commands", "drive-health"}
+"""They can run at any moment on a host with a SATA or NVMe drive."""
+
 
 def new_drive(path, size=2 << 30):
     with path.open("wb") as file:

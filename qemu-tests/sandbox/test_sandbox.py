@@ -11,6 +11,7 @@ import pytest
 
 import logins
 from console import console_options, fetch, result
+from drives import HEALTH_JOBS
 from guests import install
 from home import REPOSITORY, USERS, Home, is_alive, wait_until
 from idle_services import connect_to_backup
@@ -263,7 +264,7 @@ def test_caps_show_declared_and_actual_descriptors(home):
         return caps if all(len(more[name]) <= (name == "console") for name in SERVICES) else None
 
     caps = wait_until(matches, 30, "the node reports the same descriptors as the kernel")
-    assert set(caps) == RUNNING
+    assert set(caps) - HEALTH_JOBS == RUNNING
     for name in FILTERED:
         granted = {f"{grant['name']}:{grant['kind']}" for grant in MANIFESTS[name].get("grant", [])}
         dials = {f"{dial['kind']}:outside" for dial in MANIFESTS[name].get("dials", [])}
