@@ -195,7 +195,7 @@ fn calls_nodes(manifest: &Manifest) -> bool {
 /// Whether it is a job that its starter connects to servers outside of the cluster.
 fn gets_connections(manifest: &Manifest) -> bool {
     let mut peers = manifest.grants.iter().flat_map(|grant| &grant.peer);
-    manifest.job.is_some() && peers.any(|peer| peer.starts_with("outside:"))
+    manifest.job.is_some() && peers.any(|peer| peer == "outside")
 }
 
 fn has_network_listener(manifest: &Manifest) -> bool {
