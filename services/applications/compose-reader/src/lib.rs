@@ -57,7 +57,11 @@ pub fn parse(
     mut open: impl FnMut(&str) -> io::Result<Option<File>>,
 ) -> Result<Project, Error> {
     let respond = |path: String| match compose::is_project_path(&path) {
-        true => Ok(open(&path)?.map(Into::into)),
+        true => match open(&path)? {
+            // The descriptor of a directory would lead out of the job's root.
+            Some(file) if file.metadata()?.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
+            file => Ok(file.map(Into::into)),
+        },
         false => Err(io::ErrorKind::InvalidInput.into()),
     };
     let project = standalone::run(input, Grants::default(), None, respond)??;

@@ -66,7 +66,9 @@ impl<'a> Connections<'a> {
         }
         self.requested.insert(to.into());
         let (limit, mut timeout) = (self.limit(to), CONNECT_TIMEOUT);
-        let mut failure = Error::other("refused: its address is more private than the registry's");
+        let mut failure = Error::other(
+            "refused: its address is more private than the registry's; name the registry by an address in the same network, or install a saved archive",
+        );
         for address in to
             .to_socket_addrs()?
             .filter(|one| Scope::of(one.ip()) <= limit)

@@ -30,6 +30,8 @@ pub fn unpack(
     };
     let unpacked = unpacker::unpack(files, tree, unpacker::Purpose::Program(program));
     let image = unpacked.map_err(|error| error.to_string())?.config;
+    // Only the installer may write the rights there, even if the job was compromised.
+    remove(&tree.join(CONTROL_DIR)).map_err(at(tree))?;
     server.has_no_image = image.is_none();
     if server.runtime.is_some() {
         return Ok(server);
