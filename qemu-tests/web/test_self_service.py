@@ -93,3 +93,19 @@ def test_service_stays_while_it_counts_checks_of_domains(home):
     assert "no TXT record" in command(home, eve, "domain", "verify", "eve.test")["failed"]
     time.sleep(IDLE_S + 5)
     assert state(home) == "ready"
+
+
+def test_scope_covers_site_snapshots_policies_and_bucket_keys(home, tmp_path):
+    dan = new_user(home, "dan")
+    result(home, dan, "bucket", "create", "blog")
+    result(home, dan, "bucket", "website", "blog", "--public")
+    (tmp_path / "index.html").write_text("page")
+    home.run_json("site", "deploy", tmp_path, "--site", "blog")
+    home.run_json("function", "allow", "blog")
+    home.run_json("bucket", "key", "add", "blog", "friend")
+    for line in (
+        "snapshot create blog --name then", "snapshot restore blog then", "snapshot delete blog then",
+        "bucket key remove blog friend", "bucket public blog on", "bucket list --details", "bucket info blog",
+    ):
+        result(home, dan, *line.split())
+    assert not result(home, dan, "bucket", "check-policy", "blog", "--file", "-", input="{}")["valid"]

@@ -22,6 +22,12 @@ impl Console {
         if let Err(error) = check_bounds(&command.words, command.input.as_deref()) {
             return Ok(Some(Err(error)));
         }
+        let grants = self.grants();
+        if grants.policy.replaced().iter().any(|name| name == SERVICE) {
+            return Err(CommandError::Failed(format!(
+                "this node cannot run the commands of users until its operator renames their own service {SERVICE}"
+            )));
+        }
         let (link, words) = (
             Link::<UserCommands>::new(self.bus.clone(), SERVICE),
             command.words.clone(),
@@ -48,7 +54,8 @@ async fn run(link: &Link<UserCommands>) -> Result<Answer, CommandError> {
     for _ in 0..PARTS_MAX {
         let (text, more) = match response(SERVICE, link.call(&call).await)? {
             UserAnswer::Output { text, more } => (text, more),
-            other => return Ok(Err(failure(other))),
+            other if call == UserCall::Run => return Ok(Err(failure(other))),
+            other => return Err(failure(other)),
         };
         output += &text;
         if !more {
