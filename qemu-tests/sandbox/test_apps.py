@@ -84,7 +84,7 @@ def test_command_is_confined_and_its_output_cannot_fake_success(node):
     row, process = running_job(node)
     assert_sees_only_applications(node, process)
     assert int(re.search(r"CapPrm:\s(\w+)", (process / "status").read_text())[1], 16) & ~FILE_CAPABILITIES == 0
-    assert [path.name for path in (process / "root/proc").iterdir()] == ["self"]
+    assert {path.name for path in (process / "root/proc").iterdir()} == {"self", "sys"}, "sys has the boot id"
     assert "still running" in node.trousseau("server", "uninstall", "box").stderr
     assert node.run_json("server", "apps")["result"][0]["containers"] == {"box": "running"}
     os.kill(row["pid"], signal.SIGKILL)

@@ -91,8 +91,12 @@ impl<'a> Installer<'a> {
         self.choose_storage(&mut installation, storage)?;
         self.confirm(&installation)?;
         self.begin_deployment(&mut installation.server)?;
+        let confirmed = installation.server.permissions();
         // Rebuild the blueprint, because the site's URL is known only now.
         let blueprint = plan::blueprint(self.data, &sources, &mut installation.server)?;
+        if installation.server.permissions() != confirmed {
+            return Err("the Compose file now asks for other rights; repeat the command".into());
+        }
         let mut downloads = Downloads::new(self.context, self.change.downloads());
         let pulled = sources
             .reference
