@@ -108,9 +108,7 @@ impl DiskLock {
         let mut helpers = self.data.helpers.iter();
         let existing = helpers.find(|helper| helper.challenge.helper == member.key);
         existing.cloned().or_else(|| {
-            let mut random = [0; 32];
-            rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty()).ok()?;
-            let (challenge, share) = membership::enrol(&self.node_key, member, random)?;
+            let (challenge, share) = membership::enrol(&self.node_key, member, runtime::random())?;
             self.data.wrap_key(&member.name, challenge, &share)
         })
     }

@@ -216,12 +216,10 @@ fn label(
     let id = match known {
         Some(id) => id,
         None => {
-            let mut random = [0; 4];
-            rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty())?;
             let id = match DataDisk::at(path) {
                 // An appliance has chosen the id when it named the partition.
                 Some(DataDisk::Blocks(id)) => id,
-                _ => DiskId(u32::from_le_bytes(random)),
+                _ => DiskId(u32::from_le_bytes(runtime::random())),
             };
             let text = format!("node={key}\ndisk={id}\n");
             files::replace(mount_point.as_fd(), IDENTITY, text.as_bytes())?;

@@ -57,9 +57,7 @@ impl Tag {
 /// Gives a system a new, random tag. An existing tag is overwritten in place, within one sector, so
 /// that a power cut leaves the old tag or the new one.
 pub fn renew(system: &Path) -> io::Result<()> {
-    let mut random = [0; 16];
-    getrandom::fill(&mut random).map_err(|error| io::Error::other(error.to_string()))?;
-    let tag = format!("{UNIQUE} {:032x}\n", u128::from_le_bytes(random));
+    let tag = format!("{UNIQUE} {:032x}\n", u128::from_le_bytes(runtime::random()));
     let directory = directory(system);
     fs::create_dir_all(&directory)?;
     let mut file = File::options()
