@@ -1,7 +1,7 @@
 //! The operator's logins, CAs and proxy.
 
-use crate::sockets::destination;
 use crate::{Credentials, Error, Reference};
+use dialled_http::destination;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{self, Read};

@@ -1,8 +1,8 @@
 //! The HTTP client: trusted CAs, proxy and timeouts.
 
 use crate::access::CaFile;
-use crate::sockets::{NoResolver, Sockets};
 use crate::{Error, Settings};
+use dialled_http::{NoResolver, Sockets};
 use std::sync::Arc;
 use std::time::Duration;
 use ureq::Agent;

@@ -14,14 +14,13 @@ mod manifest;
 mod puller;
 mod reference;
 mod registry;
-mod sockets;
 #[cfg(test)]
 mod tests;
 
 pub use access::Access;
+pub use dialled_http::Connect;
 pub use error::Error;
 pub use reference::Reference;
-pub use sockets::Connect;
 
 use credentials::Credentials;
 use serde::{Deserialize, Serialize};

@@ -174,9 +174,7 @@ impl Cache for MemoryCache {
         }
         let entries = self.entries.borrow();
         let written = entries.get(digest).map(|content| to.write_all(content));
-        Ok(written
-            .transpose()?
-            .is_some())
+        Ok(written.transpose()?.is_some())
     }
 
     fn put(&self, digest: &str, content: &mut dyn Read, bytes: u64) -> std::io::Result<()> {

@@ -1,7 +1,8 @@
 //! The HTTP client: trusted CAs, proxy and timeouts.
 
-use crate::dialled::{Dial, Dialler};
 use crate::{Result, with_context};
+use dialled_http::{NoResolver, Sockets};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 use ureq::config::Config;
@@ -35,17 +36,21 @@ pub(crate) fn new(
     Ok(Agent::with_parts(config, connector, resolver))
 }
 
+/// Returns a non-blocking TCP socket to the store, which may still be connecting.
+pub type Dial = Arc<dyn Fn() -> std::result::Result<OwnedFd, String> + Send + Sync>;
+
 /// A client that gets its sockets from `dial`. It trusts Mozilla's root CAs and `authorities` (PEM).
 pub(crate) fn dialled(dial: Dial, authorities: &str, stall_timeout: Duration) -> Result<Agent> {
     let private = certificates(authorities.as_bytes()).map_err(with_context("authorities"))?;
     let public = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
     let roots = public.map(|one| Certificate::from_der(one)).chain(private);
-    let dialler = Dialler(dial);
-    let connector = (dialler.clone())
-        .chain(StallTimeout(stall_timeout))
-        .chain(RustlsConnector::default());
+    let sockets = Sockets {
+        connect: Arc::new(move |_| dial().map_err(std::io::Error::other)),
+        stall_timeout,
+    };
+    let connector = ().chain(sockets).chain(RustlsConnector::default());
     let config = config(roots.into(), None);
-    Ok(Agent::with_parts(config, connector, dialler))
+    Ok(Agent::with_parts(config, connector, NoResolver))
 }
 
 fn certificates(pem: &[u8]) -> std::result::Result<Vec<Certificate<'static>>, Error> {

@@ -5,14 +5,13 @@
 
 mod account;
 mod agent;
-mod dialled;
 mod failure;
 pub mod streaming;
 #[cfg(test)]
 mod tests;
 
 pub use account::Account;
-pub use dialled::Dial;
+pub use agent::Dial;
 pub use failure::{Failure, Result, with_context};
 
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};

@@ -1,9 +1,11 @@
-//! Replaces ureq's name resolution and sockets by the connections of the caller.
+//! Replaces ureq's name resolution and sockets by the connections of a confined process, which
+//! gets them from the bus or from its starter.
+#![forbid(unsafe_code)]
 
 use http::Uri;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
-use rustix::net::{RecvFlags, SendFlags, recv, send};
+use rustix::net::{RecvFlags, SendFlags, Shutdown, recv, send, shutdown};
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -16,11 +18,13 @@ use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, Transport,
 };
 
-/// Returns a TCP connection to `HOST:PORT`.
+const SEND_FLAGS: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
+
+/// Returns a TCP socket to `HOST:PORT`, which may still be connecting.
 pub type Connect = Arc<dyn Fn(&str) -> io::Result<OwnedFd> + Send + Sync>;
 
 /// The `HOST:PORT` of a URL.
-pub(crate) fn destination(url: &Uri) -> String {
+pub fn destination(url: &Uri) -> String {
     let default = if url.scheme_str() == Some("http") {
         80
     } else {
@@ -32,7 +36,7 @@ pub(crate) fn destination(url: &Uri) -> String {
 
 /// [`Connect`] resolves the name, but ureq requires an address.
 #[derive(Debug)]
-pub(crate) struct NoResolver;
+pub struct NoResolver;
 
 impl Resolver for NoResolver {
     fn resolve(&self, _: &Uri, _: &Config, _: NextTimeout) -> Result<ResolvedSocketAddrs, Error> {
@@ -42,11 +46,13 @@ impl Resolver for NoResolver {
     }
 }
 
-pub(crate) struct Sockets {
-    pub(crate) connect: Connect,
+/// The connector.
+pub struct Sockets {
+    /// The source of its sockets.
+    pub connect: Connect,
     /// A timeout for each read and write. ureq's own timeouts cover whole request phases, and would
     /// abort a download over a slow link.
-    pub(crate) stall_timeout: Duration,
+    pub stall_timeout: Duration,
 }
 
 impl fmt::Debug for Sockets {
@@ -67,16 +73,21 @@ impl<T: Transport> Connector<T> for Sockets {
             return Ok(Some(Either::A(tunnel)));
         }
         let config = details.config;
-        Ok(Some(Either::B(Connection {
+        let connection = Connection {
             socket: (self.connect)(&destination(details.uri))?,
             buffers: LazyBuffers::new(config.input_buffer_size(), config.output_buffer_size()),
             stall_timeout: self.stall_timeout,
-        })))
+        };
+        // The first write returns the error of connect(2).
+        connection.wait(PollFlags::OUT, details.timeout)?;
+        send(&connection.socket, &[], SEND_FLAGS).map_err(io::Error::from)?;
+        Ok(Some(Either::B(connection)))
     }
 }
 
+/// One socket of [`Sockets`].
 #[derive(Debug)]
-pub(crate) struct Connection {
+pub struct Connection {
     socket: OwnedFd,
     buffers: LazyBuffers,
     stall_timeout: Duration,
@@ -107,8 +118,7 @@ impl Transport for Connection {
         while sent < bytes {
             self.wait(PollFlags::OUT, limit)?;
             let rest = self.buffers.output().get(sent..bytes).unwrap_or_default();
-            let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-            sent += send(&self.socket, rest, flags).map_err(io::Error::from)?;
+            sent += send(&self.socket, rest, SEND_FLAGS).map_err(io::Error::from)?;
         }
         Ok(())
     }
@@ -123,5 +133,12 @@ impl Transport for Connection {
 
     fn is_open(&mut self) -> bool {
         matches!(self.is_ready(PollFlags::IN, Duration::ZERO), Ok(false))
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        // Closing is not enough, because the bus holds a duplicate.
+        let _ = shutdown(&self.socket, Shutdown::Both);
     }
 }
