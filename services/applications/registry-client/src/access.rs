@@ -123,9 +123,8 @@ impl Access {
 }
 
 fn read_logins(file: &Path) -> Result<Credentials, Box<dyn std::error::Error>> {
-    Ok(Credentials::from_docker_config(str::from_utf8(&read(
-        file,
-    )?)?)?)
+    let text = text_file::decode(read(file)?, "encoding")?;
+    Ok(Credentials::from_docker_config(&text)?)
 }
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {
@@ -147,7 +146,10 @@ mod tests {
     fn pull_gets_only_the_login_of_its_registry() {
         let directory = tempfile::tempdir().unwrap();
         let json = r#"{"auths": {"a.test": {"auth": "YTpi"}, "b.test": {"auth": "YTpj"}}}"#;
-        std::fs::write(directory.path().join("config.json"), json).unwrap();
+        // As PowerShell writes it.
+        let utf16 = [0xfeff].into_iter().chain(json.encode_utf16());
+        let bytes = Vec::from_iter(utf16.flat_map(u16::to_le_bytes));
+        std::fs::write(directory.path().join("config.json"), bytes).unwrap();
         let variable =
             |name: &str| (name == "DOCKER_CONFIG").then(|| directory.path().display().to_string());
         let access = Access::from_variables(variable, "").only_for(&"a.test/app".parse().unwrap());

@@ -6,5 +6,6 @@ pub mod control;
 pub mod local_s3;
 pub mod output;
 pub mod running_node;
-pub mod text_file;
 pub mod web_address;
+
+pub use text_file;

@@ -1,5 +1,6 @@
 //! Small text files that the operator names on the command line: `node.toml`, a token, a URL, a
 //! policy. They are UTF-8, or UTF-16 with a byte order mark, as some editors on Windows write them.
+#![forbid(unsafe_code)]
 
 use node_config::FILE_BYTES_MAX;
 use std::fmt::Display;
