@@ -12,8 +12,8 @@ from mock_registry import environment, serving
 def exercise_installer_jobs(learner: Path, directory: Path) -> str:
     """Installs a Compose file with a pulled image, and a program. Returns the reports."""
     directory.mkdir()
-    layers = {"old/deep/file": b"", "var/www/page": b"", "srv": Path("var/../var/www/")}, {".wh.old": b""}
-    file = image(directory / "image.tar", HTTPD, *layers)
+    lower = {"old/deep/file": b"", "var/www/page": b"", "srv": Path("var/../var/www/")}
+    file = image(directory / "image.tar", HTTPD, lower, {".wh.old": b"", "var/www/page": b"replaced"})
     (directory / "sparse").touch()
     os.truncate(directory / "sparse", 1 << 20)
     os.link(directory / "sparse", directory / "link")
