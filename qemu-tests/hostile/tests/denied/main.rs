@@ -26,6 +26,8 @@ const RIGHTS: &[(&str, &str)] = &[
     ("bus", "socket-inet"),
     ("bus", "socket-inet6"),
     ("bus", "socket-datagram"),
+    // Inside its root, which is the new tree of an image.
+    ("unpacker", "chmod"),
 ];
 
 /// The profiles of services, whose trapped calls go to a supervisor. The remaining profile is the
