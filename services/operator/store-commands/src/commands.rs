@@ -15,7 +15,9 @@ use console::{Application, Caller, Console};
 use protocol::inspect::OperatorCommand;
 
 /// The store as the application of the `console` service.
-pub const APPLICATION: Application = Application {
+///
+/// With a `const`, each crate that uses it would compile its own copy of all commands.
+pub static APPLICATION: Application = Application {
     extend: command_syntax::extend::<Command>,
     run: |console, caller, matches, call| {
         let command = Command::from_arg_matches(matches);
