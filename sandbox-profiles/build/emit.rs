@@ -22,7 +22,7 @@ pub(crate) fn profiles(
     operations: &Names,
     architecture: Architecture,
 ) -> Result<String, String> {
-    let mut list = String::new();
+    let (mut list, mut shared) = (String::new(), Vec::new());
     for profile in all.values() {
         let filters = compile::filters(profile, all, architecture)?;
         let mut programs = String::new();
@@ -43,16 +43,18 @@ pub(crate) fn profiles(
             },
             profile.children,
             capabilities(&profile.capabilities),
-            rules(&profile.allow, false, calls)?,
-            rules(&profile.tolerate, true, calls)?,
-            rules(&profile.start, false, calls)?,
+            rules(&profile.allow, false, calls, &mut shared)?,
+            rules(&profile.tolerate, true, calls, &mut shared)?,
+            rules(&profile.start, false, calls, &mut shared)?,
             ring(profile.ring.as_ref(), operations)?,
         );
     }
     let learning_filter =
         instructions(&compile::learning_filter(LEARNING_REPORT_FD, architecture)?);
+    let (count, shared) = (shared.len(), shared.join(",\n"));
     Ok(format!(
-        "pub(crate) static PROFILES: &[Profile] = &[\n{list}];\n\
+        "static RULES: [Rule; {count}] = [{shared}];\n\
+         pub(crate) static PROFILES: &[Profile] = &[\n{list}];\n\
          #[cfg(feature = \"learn\")]\n\
          pub(crate) static LEARNING_FILTER: &[libc::sock_filter] = {learning_filter};\n\
          #[cfg(feature = \"learn\")]\n\
@@ -76,7 +78,14 @@ fn instructions(program: &BpfProgram) -> String {
     list + "]"
 }
 
-fn rules(rules: &[Rule], tolerated: bool, calls: &Names) -> Result<String, String> {
+/// References to `shared`, which has each distinct rule once. A rule contains pointers, so every
+/// process has its own copy of that table.
+fn rules(
+    rules: &[Rule],
+    tolerated: bool,
+    calls: &Names,
+    shared: &mut Vec<String>,
+) -> Result<String, String> {
     let mut list = String::from("&[");
     for rule in rules {
         let errno = if tolerated {
@@ -84,10 +93,9 @@ fn rules(rules: &[Rule], tolerated: bool, calls: &Names) -> Result<String, Strin
         } else {
             None
         };
-        let _ = write!(
-            list,
+        let text = format!(
             "Rule {{ syscall: {:?}, number: {}, args: {}, errno: {errno:?}, include: {:?}, \
-             elsewhere: {}, reason: {:?} }}, ",
+             elsewhere: {}, reason: {:?} }}",
             rule.syscall,
             calls.number(&rule.syscall)?,
             conditions(&rule.args),
@@ -95,6 +103,9 @@ fn rules(rules: &[Rule], tolerated: bool, calls: &Names) -> Result<String, Strin
             rule.elsewhere,
             rule.comment,
         );
+        let known = shared.iter().position(|other| *other == text);
+        let _ = write!(list, "&RULES[{}], ", known.unwrap_or(shared.len()));
+        shared.extend(known.is_none().then_some(text));
     }
     Ok(list + "]")
 }

@@ -110,7 +110,7 @@ fn read_trace(learned: &mut BTreeMap<String, Usage>, word: &str) -> Result<(), S
             let digits = word.strip_prefix("0x").unwrap_or(word);
             *arg = u64::from_str_radix(digits, 16).unwrap_or_default();
         }
-        let find = |rules: &[Rule]| {
+        let find = |rules: &[&Rule]| {
             rules
                 .iter()
                 .position(|rule| rule.syscall == name && rule.matches(rule.number, &args))
@@ -162,7 +162,7 @@ fn print_summary(profile: &Profile, learned: &Usage, all: &BTreeMap<String, Usag
     complete
 }
 
-fn lists(profile: &Profile) -> [(&'static str, &'static [Rule]); 3] {
+fn lists(profile: &Profile) -> [(&'static str, &'static [&'static Rule]); 3] {
     [
         ("allow", profile.allow),
         ("start", profile.start),

@@ -36,7 +36,7 @@ fn main() {
     }
 }
 
-fn distinct<'a>(rules: impl Iterator<Item = &'a Rule>) -> usize {
+fn distinct<'a>(rules: impl Iterator<Item = &'a &'a Rule>) -> usize {
     rules
         .map(|rule| rule.syscall)
         .collect::<BTreeSet<_>>()
@@ -67,7 +67,7 @@ fn print_profile(profile: &Profile) {
         ("start", profile.start),
         ("tolerate", profile.tolerate),
     ] {
-        let mut sorted: Vec<&Rule> = rules.iter().collect();
+        let mut sorted: Vec<&Rule> = rules.to_vec();
         sorted.sort_by_key(|rule| rule.syscall);
         for rule in sorted {
             let arguments: Vec<&str> = rule.args.iter().map(|one| one.meaning).collect();

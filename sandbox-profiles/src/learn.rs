@@ -52,7 +52,7 @@ impl CallLog {
     /// Records the call, and returns its error if it is a tolerated one.
     pub(crate) fn record(&mut self, call: &Notification, sealed: bool) -> Option<u16> {
         let phase = if sealed { "steady" } else { "start" };
-        let find = |rules: &'static [Rule]| {
+        let find = |rules: &'static [&'static Rule]| {
             rules
                 .iter()
                 .position(|rule| rule.matches(call.number, &call.args))

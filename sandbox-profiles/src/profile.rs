@@ -17,11 +17,11 @@ pub struct Profile {
     /// Capabilities that survive exec when the process runs as uid 0 of its user namespace.
     pub capabilities: &'static [Capability],
     /// Calls that the filter allows.
-    pub allow: &'static [Rule],
+    pub allow: &'static [&'static Rule],
     /// Calls that fail with their `errno`, without a violation.
-    pub tolerate: &'static [Rule],
+    pub tolerate: &'static [&'static Rule],
     /// Calls that the supervisor allows until the service is ready.
-    pub start: &'static [Rule],
+    pub start: &'static [&'static Rule],
     /// The io_uring rings that the supervisor creates for the service.
     pub ring: Option<Ring>,
     /// The BPF filters in installation order; the last may have a listener.
@@ -188,6 +188,7 @@ impl Profile {
         self.allow
             .iter()
             .chain(children.flat_map(|child| child.allow))
+            .copied()
     }
 }
 
