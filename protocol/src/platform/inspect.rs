@@ -107,6 +107,66 @@ impl Conversation for Inspect {
     const NAME: &'static str = "inspect";
     const NUMBER: u8 = 9;
     const VERSION: u8 = 7;
+    const SCOPES: &'static [&'static str] = &[
+        scope::STATUS,
+        scope::CONFIG,
+        scope::DISKS,
+        scope::UPDATER,
+        scope::APPS,
+    ];
+
+    fn is_in_scope(scope: &str, call: &InspectCall) -> bool {
+        call.scope() == scope
+    }
+}
+
+/// The scopes of [`Inspect`]. Except for `status`, each is named after the system service to which
+/// init passes its connections.
+pub mod scope {
+    /// The reports that change nothing and contain no secret.
+    pub const STATUS: &str = "status";
+    /// `node.toml`, the guests, and an appliance's screen.
+    pub const CONFIG: &str = "config";
+    /// Extra disks, and disk encryption.
+    pub const DISKS: &str = "disks";
+    /// The systems of an appliance.
+    pub const UPDATER: &str = "updater";
+    /// Uploads and installations.
+    pub const APPS: &str = "apps";
+}
+
+impl InspectCall {
+    /// Its [`scope`], or the name of the conversation if it is in none.
+    pub fn scope(&self) -> &'static str {
+        use InspectCall::*;
+        match self {
+            Node
+            | Processes { .. }
+            | Services
+            | Disks(DiskCall::List)
+            | Drives(DriveCall::List) => scope::STATUS,
+            Config(_) | WebConfig(_) | ReloadGuests | ShowCluster(_) => scope::CONFIG,
+            Disks(_) | Drives(_) | Unlock(_) | ReplaceRecoveryKey | ConfirmRecoveryKey(_) => {
+                scope::DISKS
+            }
+            InstallSystem { .. }
+            | ReadSystem { .. }
+            | ReceivePiece { .. }
+            | WithdrawSystem { .. } => scope::UPDATER,
+            ReceiveSystem { .. }
+            | KeepUpload { .. }
+            | StartApps(_)
+            | AppsReport(_)
+            | Trust { .. } => scope::APPS,
+            Logs { .. }
+            | Restart { .. }
+            | Trace { .. }
+            | Traced { .. }
+            | Power(_)
+            | Renew
+            | RestartNode => Inspect::NAME,
+        }
+    }
 }
 
 /// A call from the `console` service.
@@ -156,7 +216,7 @@ pub enum InspectCall {
     /// installed now → [`InspectAnswer::Done`], or [`InspectAnswer::Refused`] if that program is
     /// already running.
     Renew,
-    /// To `init`: a chunk of an uploaded system image or server → [`InspectAnswer::Done`]. Offset 0
+    /// To `apps`: a chunk of an uploaded system image or server → [`InspectAnswer::Done`]. Offset 0
     /// starts a new file.
     ReceiveSystem {
         /// The number of bytes before this chunk.
@@ -165,7 +225,7 @@ pub enum InspectCall {
         #[serde(with = "crate::bytes")]
         bytes: Vec<u8>,
     },
-    /// To `init` on an appliance: the file is complete. The next boot uses it →
+    /// To `updater`: the file is complete. The next boot uses it →
     /// [`InspectAnswer::Done`].
     InstallSystem {
         /// The BLAKE3 hash of the file.
@@ -174,20 +234,20 @@ pub enum InspectCall {
     /// To `init`: shuts the node down cleanly and restarts it → [`InspectAnswer::Done`], or
     /// [`InspectAnswer::Refused`] if nothing would start the node again.
     RestartNode,
-    /// To `init`: the file of [`InspectCall::ReceiveSystem`] is complete, and
+    /// To `apps`: the file of [`InspectCall::ReceiveSystem`] is complete, and
     /// contains a server → [`InspectAnswer::Done`].
     KeepUpload {
         /// The BLAKE3 hash of the file.
         hash: [u8; 32],
     },
-    /// To `init`: starts `apps` → [`InspectAnswer::Done`].
+    /// To `apps`: starts `installer` → [`InspectAnswer::Done`].
     StartApps(crate::apps::Request),
-    /// To `init`: the state of that process → [`InspectAnswer::Apps`].
+    /// To `apps`: the state of that process → [`InspectAnswer::Apps`].
     AppsReport(crate::apps::Kind),
-    /// To `init`: reads the installed servers and the operator's services again, and sends the new
+    /// To `config`: reads the installed servers and the operator's services again, and sends the new
     /// policy to the daemons → [`InspectAnswer::Done`]. Repeating it is harmless.
     ReloadGuests,
-    /// To `init`: accepts applications that these nodes have signed → [`InspectAnswer::Done`].
+    /// To `apps`: accepts applications that these nodes have signed → [`InspectAnswer::Done`].
     /// Harmless to repeat.
     Trust {
         /// Their keys.
@@ -195,45 +255,45 @@ pub enum InspectCall {
         /// Do nothing if this node has a list of trusted nodes already.
         is_initial: bool,
     },
-    /// To `init`: shows or changes `node.toml` → [`InspectAnswer::Config`].
+    /// To `config`: shows or changes `node.toml` → [`InspectAnswer::Config`].
     Config(ConfigCall),
-    /// To `init`: unlocks the data partition with this recovery key, and starts the whole node →
+    /// To `disks`: unlocks the data partition with this recovery key, and starts the whole node →
     /// [`InspectAnswer::Done`].
     Unlock(String),
-    /// To `init`: generates a recovery key, which is not valid yet →
+    /// To `disks`: generates a recovery key, which is not valid yet →
     /// [`InspectAnswer::RecoveryKey`].
     ReplaceRecoveryKey,
-    /// To `init`: makes that key valid in place of the old one → [`InspectAnswer::Done`].
+    /// To `disks`: makes that key valid in place of the old one → [`InspectAnswer::Done`].
     ConfirmRecoveryKey(String),
-    /// To `init`: lists or changes the extra disks → [`InspectAnswer::Disks`].
+    /// To `disks`: lists or changes the extra disks → [`InspectAnswer::Disks`].
     Disks(DiskCall),
-    /// To `init`: a piece of [`Machine::pending_system`] → [`InspectAnswer::Piece`].
+    /// To `updater`: a piece of [`Machine::pending_system`] → [`InspectAnswer::Piece`].
     ReadSystem {
         /// [`SignedSystem::digest`].
         digest: [u8; 32],
         /// The number of bytes before the piece.
         offset: u64,
     },
-    /// To `init`: a piece of a system from another node → [`InspectAnswer::Progress`]. After the
-    /// last piece, init verifies and installs the system. Harmless to repeat.
+    /// To `updater`: a piece of a system from another node → [`InspectAnswer::Progress`]. After the
+    /// last piece, it verifies and installs the system. Harmless to repeat.
     ReceivePiece {
         /// The name of that node, for the log.
         sender: String,
         /// The piece.
         piece: Piece,
     },
-    /// To `init`: reads or adds physical disks → [`InspectAnswer::Drives`].
+    /// To `disks`: reads or adds physical disks → [`InspectAnswer::Drives`].
     Drives(DriveCall),
-    /// To `init`: removes [`Machine::pending_system`] if it is this one, so that the next boot
+    /// To `updater`: removes [`Machine::pending_system`] if it is this one, so that the next boot
     /// starts the running system → [`InspectAnswer::Done`]. Harmless to repeat.
     WithdrawSystem {
         /// [`SignedSystem::digest`].
         digest: [u8; 32],
     },
-    /// To `init`: the state of the cluster, for an appliance's screen and its setup page →
-    /// [`InspectAnswer::DueInMs`]. `None` only asks when init needs it.
+    /// To `config`: the state of the cluster, for an appliance's screen and its setup page →
+    /// [`InspectAnswer::DueInMs`]. `None` only asks when it needs it.
     ShowCluster(Option<ClusterSummary>),
-    /// To `init`: like [`InspectCall::Config`], within the limits of the web console.
+    /// To `config`: like [`InspectCall::Config`], within the limits of the web console.
     WebConfig(ConfigCall),
 }
 
@@ -291,7 +351,7 @@ pub enum InspectAnswer {
     Piece(Piece),
     /// See [`Progress`].
     Progress(Progress),
-    /// The time until init needs the next [`ClusterSummary`]; `None`: never.
+    /// The time until `config` needs the next [`ClusterSummary`]; `None`: never.
     DueInMs(Option<u64>),
     /// See [`Drives`].
     Drives(Drives),

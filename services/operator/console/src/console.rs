@@ -309,6 +309,9 @@ impl Console {
         supervisor: Supervisor,
         call: InspectCall,
     ) -> Result<InspectAnswer, CommandError> {
+        if let Some(link) = self.system_service(&call) {
+            return inspect_response(call.scope(), link.repeat(&call).await);
+        }
         let (link, name) = self.supervisor(supervisor);
         inspect_response(name, link.repeat(&call).await)
     }
@@ -319,8 +322,20 @@ impl Console {
         supervisor: Supervisor,
         call: InspectCall,
     ) -> Result<InspectAnswer, CommandError> {
+        if let Some(link) = self.system_service(&call) {
+            return inspect_response(call.scope(), link.call(&call).await);
+        }
         let (link, name) = self.supervisor(supervisor);
         inspect_response(name, link.call(&call).await)
+    }
+
+    /// A link for one call to a system service, which runs only while it has connections.
+    fn system_service(&self, call: &InspectCall) -> Option<Link<Inspect>> {
+        let is_for_supervisor = matches!(
+            call.scope(),
+            Inspect::NAME | protocol::inspect::scope::STATUS
+        );
+        (!is_for_supervisor).then(|| Link::in_scope(self.bus.clone(), "init", call.scope()))
     }
 
     /// The supervisor of `service`.

@@ -309,7 +309,7 @@ impl MockNode {
     fn serve(self: &Rc<Self>, service: &str, conversation: &str) -> Channel {
         let mock = self.clone();
         match (service, conversation) {
-            ("init" | "orchestrator", "inspect") => {
+            ("init" | "orchestrator", granted) if wire::speaks::<Inspect>(granted) => {
                 let init = service == "init";
                 serve_calls::<Inspect>(move |call| mock.inspect(init, call))
             }

@@ -9,7 +9,9 @@ const UDP_SUFFIX: &str = "/udp";
 pub(crate) const UDP_LISTENER: &str = "http3";
 
 /// `IP:PORT`, or `IP:PORT/udp`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
 pub struct Endpoint {
     /// An address of the host.
     pub address: SocketAddr,

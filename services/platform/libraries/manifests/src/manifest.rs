@@ -418,6 +418,11 @@ impl Manifest {
         self.is_built_in() && self.name == "self-service"
     }
 
+    /// Whether it is a job that serves the connections which init passes to it.
+    pub fn is_system_service(&self) -> bool {
+        self.job.is_some() && self.grants.iter().any(|grant| grant.kind == Kind::Door)
+    }
+
     /// See [`Job::creates_sockets`].
     pub fn creates_sockets(&self) -> bool {
         self.job.as_ref().is_some_and(|job| job.creates_sockets)
