@@ -34,7 +34,7 @@ fn main() -> ExitCode {
         machine::boot::SECOND_STAGE if is_first_process() => {
             boot::second_stage(arguments.next().as_deref())
         }
-        server_init::ACTIVATE => {
+        containers::ACTIVATE => {
             let error = activation::server(arguments);
             return output::show(1, &format!("cannot start the program: {error}\n"));
         }

@@ -22,6 +22,7 @@ mod accounts;
 mod child;
 mod health;
 mod launch;
+mod program;
 pub mod requests;
 mod root;
 mod supervisor;
@@ -30,6 +31,7 @@ mod volumes;
 pub use accounts::Account;
 pub use child::log_lines;
 pub use launch::{LAUNCH, launch};
+pub use program::{ACTIVATE, INITIAL, Program, START_FILE, Start};
 pub use supervisor::{State, Supervisor};
 pub use volumes::volumes;
 

@@ -28,7 +28,6 @@ mod hosts;
 mod idle;
 mod name_server;
 mod network;
-mod program;
 mod proxy;
 mod splice;
 mod sys;
@@ -40,7 +39,6 @@ mod workload;
 pub use clients::LoopbackClients;
 pub use control::{CONTROL_DIR, PAUSE_FILE, RIGHTS_FILE, Right};
 pub use network::{Connectivity, S3_HOST, S3_PORT};
-pub use program::{ACTIVATE, INITIAL, START_FILE, Start};
 
 use flush::Flusher;
 use network::Network;

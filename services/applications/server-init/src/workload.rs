@@ -1,8 +1,7 @@
 //! What a server runs: one program as a single user, or containers.
 
 use crate::Error;
-use crate::program::Program;
-use containers::{Application, Supervisor};
+use containers::{Application, Program, Supervisor};
 use std::rc::Rc;
 
 pub(crate) enum Workload {

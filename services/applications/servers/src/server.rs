@@ -2,11 +2,12 @@
 
 use crate::Listen;
 use container_spec::{Architecture, PublishedPort};
+use containers::Start;
 use file_trees::Owners;
 use protocol::applications::VolumeSpec;
 use protocol::functions::Language;
 use serde::{Deserialize, Serialize};
-use server_init::{LoopbackClients, Right, S3_HOST, S3_PORT, Start};
+use server_init::{LoopbackClients, Right, S3_HOST, S3_PORT};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The user numbers of replicated servers, which are the same on all nodes.

@@ -3,9 +3,10 @@
 use crate::Server;
 use crate::installed::at;
 use container_spec::Port;
+use containers::{START_FILE, Start};
 use file_trees::remove;
 use sandbox_profiles::SERVER_VOLUME;
-use server_init::{CONTROL_DIR, START_FILE, Start};
+use server_init::CONTROL_DIR;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};

@@ -2,11 +2,12 @@
 
 use crate::{Failure, ImageConfig, PATH};
 use activation::{RUNTIME_FILE, Runtime};
+use containers::{INITIAL, START_FILE, Start};
 use file_trees::remove;
 use protocol::functions::Language;
 use sandbox_profiles::{SERVER_DEVICES, SERVER_DIRECTORIES, SERVER_FOLDER};
 use serde::{Deserialize, Serialize};
-use server_init::{CONTROL_DIR, INITIAL, START_FILE, Start};
+use server_init::CONTROL_DIR;
 use std::ffi::{CStr, OsStr};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;

@@ -1,6 +1,5 @@
 //! The unmodified program: its start, its output and its exit.
 
-use crate::{Error, POLL_INTERVAL};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, wait};
 use serde::{Deserialize, Serialize};
@@ -27,6 +26,9 @@ pub const ACTIVATE: &str = "activate-server";
 const NOTIFY_SOCKET: &str = "/run/.notify";
 /// A socket-activated program counts as ready after this delay, because its port is always open.
 const STARTUP_DELAY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+type Error = Box<dyn std::error::Error>;
 
 /// How the program is started.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +51,8 @@ pub struct Start {
     pub notify: bool,
 }
 
-pub(crate) struct Program {
+/// The running program.
+pub struct Program {
     pid: Pid,
     stop: Signal,
     is_activated: bool,
@@ -58,13 +61,14 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    pub(crate) fn start(port: u16, has_ipv6_clients: bool) -> Result<Self, Error> {
+    /// Starts the program.
+    pub fn start(port: u16, has_ipv6_clients: bool) -> Result<Self, Error> {
         let start: Start = serde_json::from_slice(&fs::read(START_FILE)?)?;
         copy(&Path::new(INITIAL).join("run"), Path::new("/run"))?;
         for kept in &start.kept {
             prepare(kept).map_err(|error| format!("/{}: {error}", kept.display()))?;
         }
-        let input = containers::log_lines(String::new())?;
+        let input = crate::log_lines(String::new())?;
         let (program, arguments) = start.command.split_first().ok_or("no command given")?;
         let mut command = Command::new(if start.activate {
             "/proc/self/exe"
@@ -109,7 +113,7 @@ impl Program {
     }
 
     /// Returns when the program is ready, for cases where an open port does not imply readiness.
-    pub(crate) async fn wait_started(&self) -> Result<(), Error> {
+    pub async fn wait_started(&self) -> Result<(), Error> {
         match self.ready.clone() {
             Some(mut ready) => ready.changed().await?,
             None if self.is_activated => tokio::time::sleep(STARTUP_DELAY).await,
@@ -119,7 +123,7 @@ impl Program {
     }
 
     /// Waits until the program exits. Returns a message that describes the exit.
-    pub(crate) async fn wait_exit(&self) -> String {
+    pub async fn wait_exit(&self) -> String {
         let mut status = self.status.clone();
         let ended = status
             .wait_for(Option::is_some)
@@ -138,7 +142,7 @@ impl Program {
     }
 
     /// Signals the program and waits for it to exit. The caller enforces the timeout.
-    pub(crate) async fn stop(&self) {
+    pub async fn stop(&self) {
         if kill_process(self.pid, self.stop).is_ok() {
             self.wait_exit().await;
         }
