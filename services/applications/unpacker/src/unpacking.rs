@@ -48,7 +48,7 @@ pub struct Unpacked {
     pub config: Option<ImageConfig>,
     /// One for each of [`Image::users`].
     pub accounts: Vec<Account>,
-    /// Canonical paths, as bytes: a link can lead to a name that is not UTF-8.
+    /// Canonical paths, as bytes: a link's target need not be UTF-8.
     directories: BTreeMap<PathBuf, std::ffi::OsString>,
 }
 
