@@ -48,6 +48,25 @@ def test_nginx_serves_many_clients(tmp_path):
         assert not any(alarms.values()) and set(alarms) - HEALTH_JOBS == set(home.services()) - HEALTH_JOBS, alarms
 
 
+def test_package_owns_its_data_directory_and_stops_by_its_signal(own_home):
+    home, address = own_home, f"127.0.0.1:{free_port()}"
+    # These names have a meaning only in a sandbox with images.
+    (extra := home.directory / "extra.tar").write_bytes(archive({".application.json": b"damaged"}))
+    script = """cd /data; echo start | tee -a scratch >>control.sock; umask >umask
+        trap 'sleep 1; echo stop >>scratch; exit' USR1
+        orphan=$(sleep 0.2 >/dev/null & echo $!); while test -e /proc/$orphan; do sleep 0.1; done
+        httpd -f -p 80 & wait"""
+    options = [*packages("busybox-static"), extra, "--port", 80, "--listen", address, "--stop", "SIGUSR1", "--"]
+    assert "cannot run none: No such file" in install(home, "plain", *options, "none", fails=True)
+    killed = install(home, "plain", *options, "busybox", "sh", "-c", "kill -9 $$", fails=True)
+    assert "plain exited with status 137" in killed
+    install(home, "plain", *options, "busybox", "sh", "-c", script)
+    home.run_json("restart", "plain")
+    wait_until(lambda: (home.data / "server:plain:1/scratch").read_text() == "start\nstop\nstart\n", 60, home.log)
+    assert (get(address, "control.sock"), get(address, "umask")) == ("start\nstart\n", "0077\n")
+    home.run_json("uninstall", "plain")
+
+
 def test_image_update_succeeds_or_changes_nothing(own_home):
     home, address = own_home, f"127.0.0.1:{free_port()}"
     file, outside = home.directory / "image.tar", home.directory / "outside"

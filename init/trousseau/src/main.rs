@@ -34,10 +34,6 @@ fn main() -> ExitCode {
         machine::boot::SECOND_STAGE if is_first_process() => {
             boot::second_stage(arguments.next().as_deref())
         }
-        containers::ACTIVATE => {
-            let error = activation::server(arguments);
-            return output::show(1, &format!("cannot start the program: {error}\n"));
-        }
         containers::LAUNCH => return containers::launch(&arguments.next().unwrap_or_default()),
         _ => {}
     }

@@ -9,11 +9,9 @@ pub use script::{RUNTIME_FILE, Runtime, script};
 
 use runtime::Given;
 use rustix::io::{dup, fcntl_dupfd_cloexec};
-use rustix::stdio::{dup2_stdout, stderr, stdin};
+use rustix::stdio::{dup2_stdout, stderr};
 use std::ffi::CString;
 use std::os::fd::OwnedFd;
-use std::os::unix::process::CommandExt;
-use std::process::{Command, Stdio};
 
 /// A message for the log.
 pub type Error = Box<dyn std::error::Error>;
@@ -76,17 +74,4 @@ pub fn function(given: Given) -> Result<(), Error> {
         format!("not a static Linux executable for {host}, the architecture of this node: {errno}")
             .into(),
     )
-}
-
-/// Executes the command of an installed server. The standard input is its listener. Returns only on
-/// failure.
-pub fn server(mut command: impl Iterator<Item = String>) -> std::io::Error {
-    match dup(stdin()) {
-        Ok(_inherited) => Command::new(command.next().unwrap_or_default())
-            .args(command)
-            .envs(variables())
-            .stdin(Stdio::null())
-            .exec(),
-        Err(errno) => errno.into(),
-    }
 }

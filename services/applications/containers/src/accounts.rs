@@ -9,7 +9,7 @@ use std::io::Read;
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// The ids of a process.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
     /// Its user id.
     pub user: u32,

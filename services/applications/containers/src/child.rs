@@ -3,70 +3,78 @@
 use crate::launch::{Exec, LAUNCH, Launch};
 use nix::libc::SYS_rt_sigtimedwait;
 use nix::sched::{CloneFlags, setns, unshare};
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group, wait, waitpid};
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, PipeWriter, Read};
 use std::os::fd::OwnedFd;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::CommandExt;
 use std::process::Command;
+use std::time::Duration;
+use tokio::io::AsyncReadExt;
+use tokio::net::unix::pipe;
 use tokio::sync::{oneshot, watch};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running or exited process.
 #[derive(Clone)]
 pub(crate) struct Child {
     pid: Pid,
+    /// Whether it runs in the PID namespace of this process.
+    shares_pids: bool,
     /// Its exit status, as a shell reports it.
     status: watch::Receiver<Option<u8>>,
 }
 
 impl Child {
     /// Starts a container, and returns when its program runs. Its output goes to the log.
-    pub(crate) async fn start(name: &str, log_prefix: String) -> io::Result<Self> {
+    pub(crate) async fn start(request: Launch, log_prefix: String) -> io::Result<Self> {
         let (errors, status) = io::pipe()?;
         let output = log_lines(log_prefix)?;
         let stdio = [status.into(), output.try_clone()?.into(), output.into()];
-        let isolate = || Ok(unshare(CloneFlags::CLONE_NEWPID)?);
-        let child = Self::spawn(&Launch::Start(name.into()), stdio, isolate).await?;
-        let message = run_in_thread(|| io::read_to_string(errors))?.await;
-        match message.map_err(io::Error::other)?? {
-            message if message.is_empty() => Ok(child),
-            message => Err(io::Error::other(message)),
+        let child = Self::spawn(request, stdio).await?;
+        // Without a thread, because the program may use up the process limit.
+        let (mut errors, mut message) =
+            (pipe::Receiver::from_owned_fd(errors.into())?, String::new());
+        match errors.read_to_string(&mut message).await? {
+            0 => Ok(child),
+            _ => Err(io::Error::other(message)),
         }
     }
 
     /// Runs a command in this process's container. `stdio`: its stdin, stdout and stderr.
     pub(crate) async fn exec(&self, exec: Exec, stdio: [OwnedFd; 3]) -> io::Result<Self> {
         let pid = self.pid.as_raw_nonzero().get().unsigned_abs();
-        let namespace = File::open(format!("/proc/{pid}/ns/pid"))?;
-        let join = move || Ok(setns(namespace, CloneFlags::CLONE_NEWPID)?);
-        Self::spawn(&Launch::Enter { pid, exec }, stdio, join).await
+        Self::spawn(Launch::Enter { pid, exec }, stdio).await
     }
 
     /// The PID namespace for children is a per-thread setting, so each child has a thread that
     /// starts it and waits for it.
-    async fn spawn(
-        request: &Launch,
-        [input, output, errors]: [OwnedFd; 3],
-        choose_namespace: impl FnOnce() -> io::Result<()> + Send + 'static,
-    ) -> io::Result<Self> {
+    async fn spawn(request: Launch, [input, output, errors]: [OwnedFd; 3]) -> io::Result<Self> {
         let mut command = Command::new("/proc/self/exe");
-        command.arg0(LAUNCH).arg(serde_json::to_string(request)?);
+        command.arg0(LAUNCH).arg(serde_json::to_string(&request)?);
         command.stdin(input).stdout(output).stderr(errors);
         let ((started, pid), (exited, status)) = (oneshot::channel(), watch::channel(None));
+        let shares_pids = matches!(request, Launch::StartProgram(..));
         run_in_thread(move || {
-            let child = choose_namespace().and_then(|()| command.spawn());
+            let child = choose_pid_namespace(&request).and_then(|()| command.spawn());
             drop(command); // it holds the child's descriptors
-            let mut child = match child {
-                Ok(child) => child,
+            let pid = match child {
+                Ok(child) => Pid::from_child(&child),
                 Err(error) => return drop(started.send(Err(error))),
             };
-            drop(started.send(Ok(Pid::from_child(&child))));
-            let status = child.wait().ok();
-            let status = status.and_then(|one| one.code().or(one.signal().map(|n| 128 + n)));
-            exited.send_replace(Some(status.map_or(u8::MAX, |status| status as u8)));
+            drop(started.send(Ok(pid)));
+            exited.send_replace(Some(
+                reap(pid, shares_pids).map_or(u8::MAX, |status| status as u8),
+            ));
         })?;
         let pid = pid.await.map_err(io::Error::other)??;
-        Ok(Self { pid, status })
+        Ok(Self {
+            pid,
+            shares_pids,
+            status,
+        })
     }
 
     pub(crate) fn is_running(&self) -> bool {
@@ -89,10 +97,14 @@ impl Child {
         }
     }
 
-    /// Asks the first process of a container to exit. The kernel drops a signal for which PID 1 has
-    /// no handler, so in that case its children are signalled instead. Returns the signalled
-    /// processes.
-    pub(crate) fn request_stop(&self, signal: Signal) -> Vec<Pid> {
+    /// Signals the first process of a container, and waits for its exit. The kernel drops a signal
+    /// for which PID 1 has no handler, so in that case this applies to its children instead.
+    pub(crate) async fn stop(&self, signal: Signal) {
+        if self.shares_pids {
+            let _ = kill_process(self.pid, signal);
+            self.wait().await;
+            return;
+        }
         let signalled = match self.handles_signal(signal) {
             true => vec![self.pid],
             false => children_of(self.pid),
@@ -100,7 +112,9 @@ impl Child {
         for pid in &signalled {
             let _ = kill_process(*pid, signal);
         }
-        signalled
+        while signalled.iter().any(|pid| is_alive(*pid)) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Whether the process has a handler for the signal, has blocked it, or waits for signals.
@@ -118,8 +132,37 @@ impl Child {
     }
 }
 
+fn choose_pid_namespace(request: &Launch) -> io::Result<()> {
+    match request {
+        Launch::Start(_) => Ok(unshare(CloneFlags::CLONE_NEWPID)?),
+        Launch::StartProgram(..) => Ok(()),
+        Launch::Enter { pid, .. } => {
+            let namespace = File::open(format!("/proc/{pid}/ns/pid"))?;
+            Ok(setns(namespace, CloneFlags::CLONE_NEWPID)?)
+        }
+    }
+}
+
+/// Returns the exit status of `child`. If this process is its PID 1, it must also reap its orphans.
+fn reap(child: Pid, reaps_orphans: bool) -> Option<i32> {
+    loop {
+        let reaped = match reaps_orphans {
+            true => wait(WaitOptions::empty()),
+            false => waitpid(Some(child), WaitOptions::empty()),
+        };
+        match reaped {
+            Ok(Some((pid, status))) if pid == child => {
+                let killed = status.terminating_signal().map(|signal| 128 + signal);
+                return status.exit_status().or(killed);
+            }
+            Ok(_) | Err(Errno::INTR) => {}
+            Err(_) => return None,
+        }
+    }
+}
+
 /// Whether a process exists, and has not exited.
-pub(crate) fn is_alive(pid: Pid) -> bool {
+fn is_alive(pid: Pid) -> bool {
     status_field(pid, "State:").is_some_and(|state| !state.starts_with('Z'))
 }
 
@@ -148,10 +191,7 @@ pub(crate) fn run_in_thread<T: Send + 'static>(
 }
 
 /// Creates a pipe whose lines are logged with `prefix`.
-///
-/// # Errors
-/// The process has run out of descriptors or threads.
-pub fn log_lines(prefix: String) -> io::Result<PipeWriter> {
+fn log_lines(prefix: String) -> io::Result<PipeWriter> {
     let (output, input) = io::pipe()?;
     // Lets a program running as any user reopen the pipe as /dev/stdout.
     rustix::fs::fchmod(&input, 0o666.into())?;

@@ -1,11 +1,12 @@
 //! Sets up a container process and executes its program. This runs in a new single-threaded
 //! process, which is already in the container's PID namespace.
 
-use crate::{Account, Application, Installed, context, root};
+use crate::{Account, Application, Installed, context, program, root};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
+use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::{
     CapabilitySet, CapabilitySets, Gid, Uid, capabilities, remove_capability_from_bounding_set,
@@ -14,6 +15,7 @@ use rustix::thread::{
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{self, Write};
+use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 
@@ -21,6 +23,8 @@ use std::process::{Command, ExitCode};
 pub const LAUNCH: &str = "container";
 /// The exit status that shells use for a command that cannot be run.
 const CANNOT_RUN: u8 = 127;
+/// Leaves descriptor 3 free for the listener of a socket-activated program.
+const FIRST_OWN_DESCRIPTOR: i32 = 4;
 
 /// The task of the new process, passed as JSON in its only argument.
 #[derive(Serialize, Deserialize)]
@@ -28,6 +32,8 @@ pub(crate) enum Launch {
     /// Starts the container with this name. The standard input is a pipe for an error message,
     /// which is closed once the container runs.
     Start(String),
+    /// Like `Start`, with the arguments of [`Application::read_program`].
+    StartProgram(String, Option<SocketAddr>),
     /// Runs a command in the container whose first process is `pid`.
     Enter { pid: u32, exec: Exec },
 }
@@ -50,15 +56,18 @@ pub struct Exec {
 pub fn launch(request: &str) -> ExitCode {
     let mut errors: Option<File> = None;
     let launched = (|| {
-        let application = Application::read()?.ok_or(io::ErrorKind::NotFound)?;
-        rustix::process::setsid()?;
-        match serde_json::from_str(request)? {
-            Launch::Start(name) => {
-                errors = Some(rustix::stdio::stdin().try_clone_to_owned()?.into());
-                rustix::stdio::dup2_stdin(File::open("/dev/null")?)?;
+        let request = serde_json::from_str(request)?;
+        if !matches!(request, Launch::Enter { .. }) {
+            errors = Some(fcntl_dupfd_cloexec(io::stdin(), FIRST_OWN_DESCRIPTOR)?.into());
+            rustix::stdio::dup2_stdin(File::open("/dev/null")?)?;
+        }
+        match request {
+            Launch::Start(name) => start(&Application::read()?, &name, &mut errors),
+            Launch::StartProgram(name, listener) => {
+                let application = Application::read_program(&name, listener)?;
                 start(&application, &name, &mut errors)
             }
-            Launch::Enter { pid, exec } => enter(&application, pid, &exec),
+            Launch::Enter { pid, exec } => enter(&Application::read()?, pid, &exec),
         }
     })();
     launched.unwrap_or_else(|error| {
@@ -78,10 +87,15 @@ fn find<'a>(application: &'a Application, name: &str) -> io::Result<&'a Installe
 
 fn start(application: &Application, name: &str, errors: &mut Option<File>) -> io::Result<ExitCode> {
     let installed = find(application, name)?;
-    unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWCGROUP)?;
-    root::enter(application, name, installed)?;
+    if application.program.is_none() {
+        unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWCGROUP)?;
+        root::enter(application, name, installed)?;
+    }
     let command_line = installed.container.command.as_deref().unwrap_or_default();
     let mut command = prepare(application, installed, &installed.account, command_line)?;
+    let address = application.program.as_ref().and_then(|one| one.listener);
+    let listener = address.map(|address| program::activate(&mut command, address));
+    let _inherited = listener.transpose()?;
     if !installed.container.has_init {
         return Err(cannot_run(&command)(command.exec()));
     }
@@ -113,10 +127,20 @@ fn enter(application: &Application, pid: u32, exec: &Exec) -> io::Result<ExitCod
 }
 
 fn cannot_run(command: &Command) -> impl FnOnce(io::Error) -> io::Error + use<> {
-    context(format!("cannot run {}", command.get_program().display()))
+    let what = format!("cannot run {}", command.get_program().display());
+    move |error| {
+        let hint = match error.kind() {
+            io::ErrorKind::NotFound => " (check its path and its loader)",
+            _ => "",
+        };
+        io::Error::other(format!(
+            "{what}: {}{hint}",
+            protocol::text::os_error(&error)
+        ))
+    }
 }
 
-/// Applies the container's working directory, limits and privileges to this process.
+/// Applies the container's working directory, session, limits and privileges to this process.
 fn prepare(
     application: &Application,
     installed: &Installed,
@@ -130,7 +154,10 @@ fn prepare(
         let current = Some(wanted.min(maximum.unwrap_or(u64::MAX)));
         setrlimit(Resource::Nofile, Rlimit { current, maximum })?;
     }
-    drop_privileges(account).map_err(context("cannot change to its user"))?;
+    if application.program.is_none() {
+        rustix::process::setsid()?;
+        drop_privileges(account).map_err(context("cannot change to its user"))?;
+    }
     let (program, arguments) = command_line
         .split_first()
         .ok_or(io::Error::other("no command given"))?;

@@ -15,7 +15,7 @@
 //! | `/data/scratch` | the writable layers, emptied at each start |
 //! | `/data/control.sock` | the socket for CLI [`requests`] |
 //!
-//! No container sees `/data` itself.
+//! No container sees `/data` itself. A package is the exception: see [`program`].
 #![forbid(unsafe_code)]
 
 mod accounts;
@@ -29,9 +29,8 @@ mod supervisor;
 mod volumes;
 
 pub use accounts::Account;
-pub use child::log_lines;
 pub use launch::{LAUNCH, launch};
-pub use program::{ACTIVATE, INITIAL, Program, START_FILE, Start};
+pub use program::{INITIAL, START_FILE, Start};
 pub use supervisor::{State, Supervisor};
 pub use volumes::volumes;
 
@@ -41,6 +40,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// The file in the root filesystem that holds the [`Application`] as JSON.
 pub const APPLICATION_FILE: &str = ".application.json";
@@ -62,6 +62,8 @@ pub const STOP_TIMEOUT_MS: u64 = 10_000;
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 88, 0, 2);
 /// The socket in the sandbox that containers see as `/dev/log`.
 const SYSLOG: &str = "/run/syslog";
+/// A container counts as started after running this long, if nothing else shows that it is ready.
+const STARTUP_DELAY: Duration = Duration::from_secs(1);
 
 /// All containers of one installed version.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -71,10 +73,13 @@ pub struct Application {
     /// The S3 endpoint and credential variables for all containers. A container's own variables
     /// override them.
     pub environment: BTreeMap<String, String>,
+    /// Set if the only container is the sandbox itself.
+    #[serde(skip)]
+    program: Option<program::Program>,
 }
 
 /// One container with its image.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Installed {
     /// The container with the image's defaults applied: `command` is the whole command line, and
     /// `entrypoint` is unused.
@@ -89,16 +94,13 @@ pub struct Installed {
 }
 
 impl Application {
-    /// The application of this sandbox; `None` if the server has no containers.
+    /// The application of a sandbox that has an [`APPLICATION_FILE`].
     ///
     /// # Errors
     /// Its file is damaged.
-    pub fn read() -> io::Result<Option<Self>> {
-        match std::fs::read(format!("/{APPLICATION_FILE}")) {
-            Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+    pub fn read() -> io::Result<Self> {
+        let bytes = std::fs::read(format!("/{APPLICATION_FILE}"))?;
+        Ok(serde_json::from_slice(&bytes)?)
     }
 
     /// Each host name of a container, in lower case, with its address. All these addresses are

@@ -1,34 +1,28 @@
-//! The unmodified program: its start, its output and its exit.
+//! A package or an archive as an application with one container.
+//!
+//! That container is the sandbox itself: it has a single user, and no capability to create
+//! namespaces. So it also runs on a node without root.
 
-use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, wait};
+use crate::{Application, Installed, STARTUP_DELAY, context};
+use container_spec::Container;
+use rustix::io::{FdFlags, fcntl_setfd};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
-use std::os::fd::OwnedFd;
+use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::DirBuilderExt;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 use tokio::net::UnixDatagram;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 /// The file in the root filesystem that holds a [`Start`] as JSON.
 pub const START_FILE: &str = "/.start.json";
 /// The directory in the root filesystem that holds the initial content of `/run` and of persistent
 /// directories.
 pub const INITIAL: &str = "/.initial";
-/// The `argv[0]` that makes this binary execute a socket-activated command.
-pub const ACTIVATE: &str = "activate-server";
 const NOTIFY_SOCKET: &str = "/run/.notify";
-/// A socket-activated program counts as ready after this delay, because its port is always open.
-const STARTUP_DELAY: Duration = Duration::from_secs(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-type Error = Box<dyn std::error::Error>;
 
 /// How the program is started.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,124 +45,76 @@ pub struct Start {
     pub notify: bool,
 }
 
-/// The running program.
-pub struct Program {
-    pid: Pid,
-    stop: Signal,
-    is_activated: bool,
-    ready: Option<watch::Receiver<()>>,
-    status: watch::Receiver<Option<WaitStatus>>,
+/// The settings of a program that a [`Container`] lacks.
+#[derive(Debug)]
+pub(crate) struct Program {
+    /// The address of its listener, if it is socket-activated.
+    pub(crate) listener: Option<SocketAddr>,
+    kept: Vec<PathBuf>,
+    notifies: bool,
+}
+
+impl Application {
+    /// The application of a sandbox that has a [`START_FILE`]. If the program is socket-activated,
+    /// its listener gets this `address`.
+    ///
+    /// # Errors
+    /// The file is damaged.
+    pub fn read_program(name: &str, address: Option<SocketAddr>) -> io::Result<Self> {
+        let start: Start = serde_json::from_slice(&fs::read(START_FILE)?)?;
+        let installed = Installed {
+            container: Container {
+                command: Some(start.command),
+                environment: start.environment,
+                directory: start.directory.map(|path| path.display().to_string()),
+                stop_signal: start.stop.map(|number| number.to_string()),
+                ..Container::default()
+            },
+            ..Installed::default()
+        };
+        let notify = ("NOTIFY_SOCKET".into(), NOTIFY_SOCKET.into());
+        Ok(Self {
+            containers: [(name.into(), installed)].into(),
+            environment: BTreeMap::from_iter(start.notify.then_some(notify)),
+            program: Some(Program {
+                listener: address.filter(|_| start.activate),
+                kept: start.kept,
+                notifies: start.notify,
+            }),
+        })
+    }
 }
 
 impl Program {
-    /// Starts the program.
-    pub fn start(port: u16, has_ipv6_clients: bool) -> Result<Self, Error> {
-        let start: Start = serde_json::from_slice(&fs::read(START_FILE)?)?;
+    /// Fills `/run`, and creates the persistent directories that do not exist yet.
+    pub(crate) fn create_directories(&self) -> io::Result<()> {
         copy(&Path::new(INITIAL).join("run"), Path::new("/run"))?;
-        for kept in &start.kept {
-            prepare(kept).map_err(|error| format!("/{}: {error}", kept.display()))?;
-        }
-        let input = crate::log_lines(String::new())?;
-        let (program, arguments) = start.command.split_first().ok_or("no command given")?;
-        let mut command = Command::new(if start.activate {
-            "/proc/self/exe"
-        } else {
-            program
-        });
-        if start.activate {
-            let listener = match has_ipv6_clients {
-                // In a new network namespace, this socket is dual-stack by default.
-                true => TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))?,
-                false => TcpListener::bind((Ipv4Addr::LOCALHOST, port))?,
-            };
-            command
-                .arg0(ACTIVATE)
-                .arg(program)
-                .stdin(OwnedFd::from(listener));
-        }
-        let ready = start.notify.then(notifications).transpose()?;
-        // Before the program starts, because it may use up the process limit.
-        let (started, status) = start_reaper()?;
-        let child = command
-            .envs(start.notify.then_some(("NOTIFY_SOCKET", NOTIFY_SOCKET)))
-            .args(arguments)
-            .envs(&start.environment)
-            .current_dir(start.directory.unwrap_or("/".into()))
-            .stdout(input.try_clone()?)
-            .stderr(input)
-            .spawn();
-        let child = child.map_err(|error| {
-            format!("cannot start {program} (check its loader and working directory): {error}")
-        })?;
-        let stop = start.stop.and_then(Signal::from_named_raw);
-        let pid = Pid::from_child(&child);
-        let _ = started.send(pid);
-        Ok(Self {
-            pid,
-            stop: stop.unwrap_or(Signal::TERM),
-            is_activated: start.activate,
-            ready,
-            status,
-        })
+        let mut all = self.kept.iter();
+        all.try_for_each(|kept| prepare(kept).map_err(context(format!("/{}", kept.display()))))
     }
 
-    /// Returns when the program is ready, for cases where an open port does not imply readiness.
-    pub async fn wait_started(&self) -> Result<(), Error> {
-        match self.ready.clone() {
-            Some(mut ready) => ready.changed().await?,
-            None if self.is_activated => tokio::time::sleep(STARTUP_DELAY).await,
-            None => {}
-        }
-        Ok(())
-    }
-
-    /// Waits until the program exits. Returns a message that describes the exit.
-    pub async fn wait_exit(&self) -> String {
-        let mut status = self.status.clone();
-        let ended = status
-            .wait_for(Option::is_some)
-            .await
-            .ok()
-            .and_then(|status| *status);
-        tokio::time::sleep(POLL_INTERVAL).await; // lets its last lines reach the log
-        match ended.and_then(|status| status.exit_status()) {
-            Some(0) => "the program exited; a server must stay in the foreground".into(),
-            Some(status) => format!("the program exited with status {status}"),
-            None => {
-                let signal = ended.and_then(|status| status.terminating_signal());
-                format!("the program was killed by signal {}", signal.unwrap_or(0))
+    /// Call this before the program starts. The future ends when the program is ready, as far as
+    /// its open port does not show that.
+    pub(crate) fn readiness(&self) -> io::Result<impl Future<Output = ()>> {
+        let ready = self.notifies.then(notifications).transpose()?;
+        Ok(async move {
+            match ready {
+                Some(mut ready) => drop(ready.changed().await),
+                None if self.listener.is_some() => tokio::time::sleep(STARTUP_DELAY).await,
+                None => {}
             }
-        }
-    }
-
-    /// Signals the program and waits for it to exit. The caller enforces the timeout.
-    pub async fn stop(&self) {
-        if kill_process(self.pid, self.stop).is_ok() {
-            self.wait_exit().await;
-        }
+        })
     }
 }
 
-/// Starts a thread that reaps all processes, as PID 1 must. It begins when it gets the program's
-/// PID, and reports the program's exit status.
-fn start_reaper() -> io::Result<(oneshot::Sender<Pid>, watch::Receiver<Option<WaitStatus>>)> {
-    let (started, program) = oneshot::channel::<Pid>();
-    let (exited, status) = watch::channel(None);
-    std::thread::Builder::new().spawn(move || {
-        let Ok(program) = program.blocking_recv() else {
-            return;
-        };
-        loop {
-            match wait(WaitOptions::empty()) {
-                Ok(Some((pid, status))) if pid == program => {
-                    exited.send_replace(Some(status));
-                }
-                Ok(_) | Err(Errno::INTR) => {}
-                Err(_) => return, // no process is left
-            }
-        }
-    })?;
-    Ok((started, status))
+/// Opens a listener for the `command` that this process executes next (sd_listen_fds(3)).
+/// Descriptor 3 must be free.
+pub(crate) fn activate(command: &mut Command, address: SocketAddr) -> io::Result<TcpListener> {
+    let listener = TcpListener::bind(address)?;
+    fcntl_setfd(&listener, FdFlags::empty())?;
+    command.env("LISTEN_FDS", "1");
+    command.env("LISTEN_PID", std::process::id().to_string());
+    Ok(listener)
 }
 
 /// Returns a receiver that is notified on `READY=1`. All later messages are read, too, so that the

@@ -1,8 +1,13 @@
 //! Starts the containers of an application in dependency order, restarts them, and
 //! stops them in the reverse order.
 
-use crate::child::{Child, is_alive};
-use crate::{Application, SCRATCH, STOP_TIMEOUT_MS, SYSLOG, context, health, requests, volumes};
+use crate::child::Child;
+use crate::launch::Launch;
+use crate::program::Program;
+use crate::{
+    Application, SCRATCH, STARTUP_DELAY, STOP_TIMEOUT_MS, SYSLOG, context, health, requests,
+    volumes,
+};
 use container_spec::{Condition, Container, Restart};
 use futures_util::future::{join_all, try_join_all};
 use rustix::process::Signal;
@@ -25,9 +30,8 @@ const HEALTHY_UPTIME: Duration = Duration::from_secs(10);
 /// A new version fails after this many consecutive exits of one container. Many programs exit until
 /// their database is ready.
 const TRIAL_EXITS_MAX: u32 = 7;
-/// A container without a port or health check counts as started after running this long.
-const STARTUP_DELAY: Duration = Duration::from_secs(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The time for the last lines of an exited container to reach the log.
+const LOG_DELAY: Duration = Duration::from_millis(100);
 
 /// The state of one container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,9 +68,12 @@ impl Supervisor {
     /// # Errors
     /// The data cannot be written.
     pub async fn new(application: Application, is_on_trial: bool) -> io::Result<Rc<Self>> {
-        rustix::process::umask(0o022.into());
         // In a thread, because heartbeats must continue while a large volume is filled.
         let prepared = crate::child::run_in_thread(|| {
+            if let Some(program) = &application.program {
+                return program.create_directories().map(|()| application);
+            }
+            rustix::process::umask(0o022.into());
             file_trees::remove(format!("/data/{SCRATCH}").as_ref())?;
             volumes::prepare(&application).map(|()| application)
         });
@@ -82,8 +89,11 @@ impl Supervisor {
             commands: Cell::new(0),
             is_on_trial: Cell::new(is_on_trial),
         });
-        spawn_local(read_syslog().map_err(context(SYSLOG))?);
-        spawn_local(requests::serve(supervisor.clone()).map_err(context(requests::SOCKET))?);
+        // A program sees all of `/data`, so it could replace the socket for the command line.
+        if supervisor.application.program.is_none() {
+            spawn_local(read_syslog().map_err(context(SYSLOG))?);
+            spawn_local(requests::serve(supervisor.clone()).map_err(context(requests::SOCKET))?);
+        }
         Ok(supervisor)
     }
 
@@ -94,7 +104,7 @@ impl Supervisor {
         let ended =
             try_join_all(all.map(|(name, one)| self.keep_running(name, &one.container, on_crash)));
         let why = ended.await.err();
-        sleep(5 * POLL_INTERVAL).await; // lets the last lines reach the log
+        sleep(LOG_DELAY).await;
         why.unwrap_or("the program exited; a server must stay in the foreground".into())
     }
 
@@ -105,10 +115,11 @@ impl Supervisor {
     /// A container of a version on trial is unhealthy.
     pub async fn wait_started(&self, has_port: bool) -> Result<(), String> {
         let mut states = self.states.subscribe();
+        let must_be_ready = self.is_on_trial.get() || self.application.program.is_some();
         loop {
             let mut is_settled = true;
             for (name, state) in states.borrow_and_update().iter() {
-                match (state, self.is_on_trial.get()) {
+                match (state, must_be_ready) {
                     (State::Unhealthy(why), true) => {
                         return Err(format!("{name} is unhealthy: {why}"));
                     }
@@ -159,6 +170,7 @@ impl Supervisor {
             all.filter_map(|(name, one)| Some(stop(name, &one.container, children.get(name)?))),
         )
         .await;
+        sleep(LOG_DELAY).await;
     }
 
     fn set(&self, name: &str, state: State) {
@@ -221,28 +233,37 @@ impl Supervisor {
             1 => String::new(),
             _ => format!("{name} | "),
         };
-        let child = Child::start(name, prefix).await?;
+        let program = self.application.program.as_ref();
+        let readiness = program.map(Program::readiness).transpose()?;
+        let request = match program {
+            Some(program) => Launch::StartProgram(name.into(), program.listener),
+            None => Launch::Start(name.into()),
+        };
+        let child = Child::start(request, prefix).await?;
         self.children
             .borrow_mut()
             .insert(name.into(), child.clone());
         let check = &container.health_check;
-        self.set(
-            name,
-            if health::is_enabled(check) {
-                State::Starting
-            } else {
-                State::Running
-            },
-        );
         let report = |health: Result<(), String>| {
             self.set(
                 name,
                 health.map_or_else(State::Unhealthy, |()| State::Healthy),
             );
         };
+        let watch = async {
+            if let Some(readiness) = readiness {
+                readiness.await;
+            }
+            match health::is_enabled(check) {
+                true => self.set(name, State::Starting),
+                false => self.set(name, State::Running),
+            }
+            health::watch(name, check, &child, report).await
+        };
         tokio::select! {
+            biased;
+            never = watch => match never {},
             status = child.wait() => Ok(status),
-            never = health::watch(name, check, &child, report) => match never {},
         }
     }
 }
@@ -264,19 +285,9 @@ async fn stop_container(container: &Container, child: &Child) {
     let signal = container
         .stop_signal
         .as_deref()
-        .and_then(|number| number.parse().ok());
-    let signalled = child.request_stop(
-        signal
-            .and_then(Signal::from_named_raw)
-            .unwrap_or(Signal::TERM),
-    );
+        .and_then(|number| Signal::from_named_raw(number.parse().ok()?));
     let limit = Duration::from_millis(container.stop_timeout_ms.unwrap_or(STOP_TIMEOUT_MS));
-    let exited = async {
-        while signalled.iter().any(|pid| is_alive(*pid)) {
-            sleep(POLL_INTERVAL).await;
-        }
-    };
-    let _ = timeout(limit, exited).await;
+    let _ = timeout(limit, child.stop(signal.unwrap_or(Signal::TERM))).await;
     child.kill();
     child.wait().await;
 }

@@ -1,5 +1,5 @@
-//! server-init: the first process of an installed server. It starts the unmodified program, talks
-//! to the supervisor on its behalf, and connects its loopback network to what the manifest grants.
+//! server-init: the first process of an installed server. It runs its [`containers`], talks
+//! to the supervisor for them, and connects their loopback network to what the manifest grants.
 //!
 //! Given: `bus`, `door`, and the listeners `clients…` of its manifest. Only this process holds them.
 //! The program shares its sandbox but cannot take them: this process is not dumpable,
@@ -7,7 +7,6 @@
 //! server has its own file system and network.
 //!
 //! Modules:
-//! - [`workload`] starts and stops the [`program`] or the containers.
 //! - [`network`] routes TCP connections, and [`datagrams`] routes UDP packets.
 //! - [`name_server`] answers DNS queries with the addresses that [`hosts`] assigns to names.
 //! - [`clients`] chooses each client's source address.
@@ -34,12 +33,12 @@ mod sys;
 mod tls;
 mod tunnel_server;
 mod tunnel_socket;
-mod workload;
 
 pub use clients::LoopbackClients;
 pub use control::{CONTROL_DIR, PAUSE_FILE, RIGHTS_FILE, Right};
 pub use network::{Connectivity, S3_HOST, S3_PORT};
 
+use containers::Application;
 use flush::Flusher;
 use network::Network;
 use protocol::server_connections::{Port, RUNS_ON};
@@ -48,11 +47,11 @@ use proxy::Proxy;
 use runtime::{Conversations, Given};
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior, setrlimit};
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsFd;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::task::spawn_local;
-use workload::Workload;
 
 /// A message for the log.
 pub type Error = Box<dyn std::error::Error>;
@@ -90,16 +89,22 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     };
     let has_ipv6_clients =
         loopback_clients != LoopbackClients::All && listeners.iter().any(is_ipv6);
-    // The setting decides, not the file's existence, because a package could contain that file.
-    let application = match given.parsed("containers")? {
-        true => containers::Application::read()?,
-        false => None,
+    let address = connectivity.port.map(|port| match has_ipv6_clients {
+        // In a new network namespace, such a socket is dual-stack by default.
+        true => (Ipv6Addr::UNSPECIFIED, port).into(),
+        false => (Ipv4Addr::LOCALHOST, port).into(),
+    });
+    // The setting decides, not a file's existence, because a package could contain either file.
+    let has_images: bool = given.parsed("containers")?;
+    let application = match has_images {
+        true => Application::read()?,
+        false => Application::read_program(given.service(), address)?,
     };
     let (service, runs_on) = (given.service().to_owned(), given.setting(RUNS_ON).ok());
     let is_replicated = given.parsed("replicated")?;
     let _ = given.setting("kept_version"); // `status` reads it from the manifest
     let supervisor = given.finish()?;
-    let flusher = Flusher::new(supervisor.clone(), application.is_some(), is_replicated);
+    let flusher = Flusher::new(supervisor.clone(), has_images, is_replicated);
     fcntl_setfd(supervisor.as_fd(), FdFlags::CLOEXEC)?;
     // No file can grow beyond the server's disk limit.
     let (current, maximum) = (Some(disk_mb << 20), Some(disk_mb << 20));
@@ -111,7 +116,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
             bus,
             connectivity,
             loopback_clients,
-            application.as_ref(),
+            has_images.then_some(&application),
             proxy,
         );
         if let Some(proxy) = &network.proxy {
@@ -128,7 +133,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         network.open_egress().await?;
         let start = async {
             control::wait_while_paused().await;
-            Workload::start(application, port, has_ipv6_clients, is_on_trial).await
+            containers::Supervisor::new(application, is_on_trial).await
         };
         let workload = tokio::select! {
             started = start => started?,
@@ -162,10 +167,11 @@ pub fn run(mut given: Given) -> Result<(), Error> {
             tasks.abort_all();
             Ok(())
         };
+        let on_crash = |name: &str| drop(supervisor.crashed(name));
         let result = tokio::select! {
             result = serve => result,
             stopped = flusher.supervise() => stopped.map_err(Error::from),
-            why = workload.run(&supervisor) => Err(why.into()),
+            why = workload.run(&on_crash) => Err(why.into()),
         };
         // Stops the workload even after a failure, so that the database in another container stops
         // cleanly. The supervisor enforces a timeout only on stops that it requested.

@@ -151,10 +151,8 @@ impl Blueprint {
         if let Some(directory) = &self.directory {
             project::copy_files(&self.project, directory, tree, server)?;
         }
-        let mut application = Application {
-            environment: server.s3_environment().collect(),
-            ..Application::default()
-        };
+        let mut application = Application::default();
+        application.environment.extend(server.s3_environment());
         for (number, image) in self.images().into_iter().enumerate() {
             let users = self
                 .project
