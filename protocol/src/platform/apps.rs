@@ -15,6 +15,9 @@ pub enum Request {
     /// Installs and removes the cluster's replicated applications, after verifying their
     /// signatures.
     Sync,
+    /// Serves the command line that waits at the socket with this number in the data directory.
+    /// Only the node's owner can create that socket, so the request itself grants nothing.
+    Owner(u64),
 }
 
 /// The kind of a [`Request`]. One of each kind can run at a time.
@@ -26,6 +29,8 @@ pub enum Kind {
     List,
     /// [`Request::Sync`].
     Sync,
+    /// [`Request::Owner`]. It has no [`Report`], because its events go to the command line.
+    Owner(u64),
 }
 
 impl Request {
@@ -35,6 +40,7 @@ impl Request {
             Self::Command(_) => Kind::Command,
             Self::List => Kind::List,
             Self::Sync => Kind::Sync,
+            Self::Owner(socket) => Kind::Owner(*socket),
         }
     }
 }
