@@ -12,14 +12,13 @@ mod keeper;
 mod listeners;
 mod namespaces;
 mod nodes;
-mod progress;
 mod ready;
 mod roles;
 mod sys;
 mod up;
 
 use apps::{extra_services, old_stores, static_program, stored_services};
-use node_client::{control, local_s3, output, running_node, text_file};
+use node_client::{control, local_s3, output, progress, running_node, text_file};
 use std::process::ExitCode;
 
 #[global_allocator]

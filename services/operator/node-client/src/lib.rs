@@ -5,6 +5,7 @@
 pub mod control;
 pub mod local_s3;
 pub mod output;
+pub mod progress;
 pub mod running_node;
 pub mod web_address;
 

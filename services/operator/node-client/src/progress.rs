@@ -8,7 +8,7 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 const ERASE_LINE: &str = "\r\x1b[K";
 
 /// One line that is redrawn on a terminal, and erased when it is dropped.
-pub(crate) struct ProgressLine {
+pub struct ProgressLine {
     is_terminal: bool,
     interval: Duration,
     last_shown: Mutex<Instant>,
@@ -16,7 +16,7 @@ pub(crate) struct ProgressLine {
 
 impl ProgressLine {
     /// Without a terminal, it prints a new line after each `log_interval`.
-    pub(crate) fn new(log_interval: Duration) -> Self {
+    pub fn new(log_interval: Duration) -> Self {
         let is_terminal = stderr().is_terminal();
         Self {
             is_terminal,
@@ -30,7 +30,7 @@ impl ProgressLine {
     }
 
     /// Shows `text`, unless the last update was too recent.
-    pub(crate) fn show(&self, text: &str) {
+    pub fn show(&self, text: &str) {
         if let Ok(mut last_shown) = self.last_shown.lock()
             && last_shown.elapsed() >= self.interval
         {
