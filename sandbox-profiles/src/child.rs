@@ -306,6 +306,16 @@ fn enter_standalone(directory: Option<BorrowedFd<'_>>) -> StepResult {
     enter_root(empty)
 }
 
+/// Replaces the root of the caller's own mount namespace with an empty, writable tmpfs.
+///
+/// # Errors
+/// The caller lacks `CAP_SYS_ADMIN`.
+pub fn enter_empty_root() -> Result<(), Errno> {
+    let empty = server::new_mount(c"tmpfs", c"mode", c"755")?;
+    sys::mount::restrict(empty.as_fd(), MOUNT_ATTR_NOEXEC)?;
+    enter_root(empty).map_err(|(_, errno)| errno)
+}
+
 /// A detached copy of a directory's mount, with nosuid, nodev and these flags.
 pub(crate) fn copy_mount(directory: BorrowedFd<'_>, attributes: u64) -> StepResult<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE

@@ -33,6 +33,7 @@ compile_error!(
     "the feature `learn` allows every system call and must not be used in a release build"
 );
 
+pub use child::enter_empty_root;
 pub use error::{Error, Missing, Step};
 pub use profile::{
     Capability, Comparison, Condition, DefaultAction, Operation, Profile, Ring, Rule, profile,

@@ -7,11 +7,8 @@ use app_commands::{ApplicationCommand, Command, ServiceCommand, VolumeCommand};
 use nix::sched::{CloneFlags, unshare};
 use rustix::fs::{CWD, FileType, fstat};
 use rustix::mount::{
-    FsMountFlags, FsOpenFlags, MountAttrFlags, MountPropagationFlags, MoveMountFlags,
-    OpenTreeFlags, UnmountFlags, fsconfig_create, fsconfig_set_string, fsmount, fsopen,
-    mount_change, move_mount, open_tree, unmount,
+    MountPropagationFlags, MoveMountFlags, OpenTreeFlags, mount_change, move_mount, open_tree,
 };
-use rustix::process::{chdir, fchdir, pivot_root};
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 use std::fs::{self, File};
 use std::io;
@@ -112,7 +109,7 @@ pub(crate) fn enter(
     hidden.retain(|(path, _)| !shown.iter().any(|target| target.starts_with(path)));
     let mounts: io::Result<Vec<_>> = shown.iter().map(|path| copy_mounts(path)).collect();
     let (mounts, files) = (mounts?, small_files(nameservers));
-    enter_empty_root()?;
+    sandbox_profiles::enter_empty_root()?;
     fs::create_dir_all(COVER)?;
     for (path, content) in files {
         Path::new(path)
@@ -162,23 +159,6 @@ fn small_files(nameservers: Option<&[IpAddr]>) -> Vec<(&'static str, Vec<u8>)> {
         .chain(devices.map(|path| (path, Vec::new())))
         .chain(resolv_conf)
         .collect()
-}
-
-/// Source: pivot_root(2), "pivot_root(".", ".")".
-fn enter_empty_root() -> io::Result<()> {
-    let tmpfs = fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
-    fsconfig_set_string(&tmpfs, "mode", "755")?;
-    fsconfig_create(&tmpfs)?;
-    let root = fsmount(
-        &tmpfs,
-        FsMountFlags::FSMOUNT_CLOEXEC,
-        MountAttrFlags::MOUNT_ATTR_NOEXEC,
-    )?;
-    attach(&root, "/".as_ref())?;
-    fchdir(&root)?;
-    pivot_root(".", ".")?;
-    unmount(".", UnmountFlags::DETACH)?;
-    Ok(chdir("/")?)
 }
 
 fn hide(path: &Path, cover: &str) -> io::Result<()> {
