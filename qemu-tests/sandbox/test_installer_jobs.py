@@ -191,6 +191,16 @@ def test_public_registry_cannot_redirect_into_the_lan(node, tmp_path):
 
 
 @as_root
+def test_operator_can_allow_private_storage(node, tmp_path):
+    file = image(tmp_path / "box.tar", f"{HTTPD} # private storage")
+    with serving(PUBLIC, file) as registry, serving(PRIVATE, file) as lan:
+        registry.blobs_at = lan.address
+        words = "allowed", f"{registry.address}/box", "--registry-storage"
+        assert f"--registry-storage {lan.address}" in install(node, *words, f"{PRIVATE}:1", fails=True)
+        assert f"connected to {lan.address}" in install(node, *words, lan.address)
+
+
+@as_root
 def test_policy_gives_the_jobs_no_path_to_the_node(node):
     for name in "fetcher", "unpacker", "archive-reader", "compose-reader":
         for target in "metadata", "spawn", "network", "outside:registry":

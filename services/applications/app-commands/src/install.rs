@@ -25,6 +25,9 @@ pub struct InstallOptions {
     /// python or javascript.
     #[arg(long, value_name = "LANGUAGE")]
     pub runtime: Option<Language>,
+    /// Let the registry refer to this server, although its address is more private.
+    #[arg(long, value_name = "HOST:PORT")]
+    pub registry_storage: Vec<String>,
     /// Print its rights, and change nothing. This needs neither a running node nor the images.
     #[arg(long)]
     pub dry_run: bool,
@@ -48,6 +51,9 @@ pub struct UpdateOptions {
     /// meanwhile. The default is 15.
     #[arg(long, value_name = "SECONDS", value_parser = number(0..=u32::MAX))]
     pub watch: Option<u32>,
+    /// Let the registry refer to this server, although its address is more private.
+    #[arg(long, value_name = "HOST:PORT")]
+    pub registry_storage: Vec<String>,
     /// Skip the confirmation prompt, which appears only if its rights change.
     #[arg(long)]
     pub yes: bool,

@@ -1,7 +1,8 @@
 //! Makes the connections of a job, and limits where they lead.
 //!
 //! A registry names its own token service and download servers, so no list of hosts is possible.
-//! But it cannot refer to an address that is more private than its own (SSRF).
+//! But it cannot refer to an address that is more private than its own (SSRF), unless the
+//! operator has named that server.
 
 use protocol::addresses::is_public_address;
 use std::collections::BTreeSet;
@@ -39,6 +40,8 @@ pub(crate) struct Connections<'a> {
     /// `HOST` or `HOST:PORT`.
     registry: &'a str,
     proxy: Option<String>,
+    /// Each `HOST:PORT` that may have any address.
+    storage: &'a [String],
     /// The scope of the first connection to the registry. A later DNS response cannot change it.
     registry_scope: Option<Scope>,
     requested: BTreeSet<String>,
@@ -46,10 +49,11 @@ pub(crate) struct Connections<'a> {
 }
 
 impl<'a> Connections<'a> {
-    pub(crate) fn new(registry: &'a str, proxy: Option<String>) -> Self {
+    pub(crate) fn new(registry: &'a str, proxy: Option<String>, storage: &'a [String]) -> Self {
         Self {
             registry,
             proxy,
+            storage,
             registry_scope: None,
             requested: BTreeSet::new(),
             announced: BTreeSet::new(),
@@ -66,9 +70,9 @@ impl<'a> Connections<'a> {
         }
         self.requested.insert(to.into());
         let (limit, mut timeout) = (self.limit(to), CONNECT_TIMEOUT);
-        let mut failure = Error::other(
-            "refused: its address is more private than the registry's; name the registry by an address in the same network, or install a saved archive",
-        );
+        let mut failure = Error::other(format!(
+            "refused: its address is more private than the registry's; if you trust it, add --registry-storage {to}"
+        ));
         for address in to
             .to_socket_addrs()?
             .filter(|one| Scope::of(one.ip()) <= limit)
@@ -99,6 +103,7 @@ impl<'a> Connections<'a> {
     fn limit(&self, to: &str) -> Scope {
         match (self.registry_scope, self.proxy.as_deref()) {
             (_, Some(proxy)) if proxy == to => Scope::Host,
+            _ if self.storage.iter().any(|one| one == to) => Scope::Host,
             (Some(scope), _) => scope,
             (None, _) if self.is_registry(to) => Scope::Host,
             // The registry's address is unknown behind a proxy, and `NO_PROXY` names the LAN's hosts.

@@ -95,16 +95,17 @@ impl Chunk {
 }
 
 /// Runs [`registry_client::pull`] in a job. `announce` gets each new `HOST:PORT` that the job is
-/// connected to, except the registry's.
+/// connected to, except the registry's. Those in `storage` may be more private than the registry.
 pub fn pull(
     image: &Reference,
     access: &Access,
+    storage: &[String],
     cache: &dyn Cache,
     to: &File,
     mut report: impl FnMut(Event),
     mut announce: impl FnMut(&str),
 ) -> Result<String, Error> {
-    let mut connections = Connections::new(image.server(), access.proxy_destination());
+    let mut connections = Connections::new(image.server(), access.proxy_destination(), storage);
     let task = Pull {
         image: image.to_string(),
         access: access.only_for(image),

@@ -82,7 +82,11 @@ impl<'a> Installer<'a> {
     }
 
     /// Installs or updates a server.
-    pub(crate) fn install(&self, plan: Plan) -> Result<Output, String> {
+    pub(crate) fn install(
+        &self,
+        plan: Plan,
+        registry_storage: &[String],
+    ) -> Result<Output, String> {
         let Plan {
             mut installation,
             sources,
@@ -97,7 +101,7 @@ impl<'a> Installer<'a> {
         if installation.server.permissions() != confirmed {
             return Err("the Compose file now asks for other rights; repeat the command".into());
         }
-        let mut downloads = Downloads::new(self.context, self.change.downloads());
+        let mut downloads = Downloads::new(self.context, registry_storage, self.change.downloads());
         let pulled = sources
             .reference
             .as_ref()

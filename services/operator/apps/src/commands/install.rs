@@ -39,7 +39,7 @@ pub(super) fn install(context: Context<'_>, mut options: InstallOptions) -> Resu
         options.server,
         &installer.servers,
     )?;
-    Ok(installer.install(plan)?)
+    Ok(installer.install(plan, &options.registry_storage)?)
 }
 
 pub(super) fn update(context: Context<'_>, options: UpdateOptions) -> Result<Output, Error> {
@@ -61,7 +61,7 @@ pub(super) fn update(context: Context<'_>, options: UpdateOptions) -> Result<Out
     )?;
     plan.installation.is_confirmed |=
         plan.installation.server.permissions() == server.permissions();
-    Ok(installer.install(plan)?)
+    Ok(installer.install(plan, &options.registry_storage)?)
 }
 
 pub(super) fn withdraw(context: Context<'_>, options: &WithdrawOptions) -> Result<Output, Error> {

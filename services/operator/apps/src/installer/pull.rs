@@ -17,15 +17,21 @@ const BAR_WIDTH: u64 = 30;
 /// The images that one command has pulled. The files are removed on drop.
 pub(super) struct Downloads<'a> {
     context: Context<'a>,
+    registry_storage: &'a [String],
     directory: PathBuf,
     count: usize,
 }
 
 impl<'a> Downloads<'a> {
     /// `directory` may be left over from an interrupted command.
-    pub(super) fn new(context: Context<'a>, directory: PathBuf) -> Self {
+    pub(super) fn new(
+        context: Context<'a>,
+        registry_storage: &'a [String],
+        directory: PathBuf,
+    ) -> Self {
         Self {
             context,
+            registry_storage,
             directory,
             count: 0,
         }
@@ -67,6 +73,7 @@ impl<'a> Downloads<'a> {
         let pulled = fetcher::pull(
             image,
             self.context.registries,
+            self.registry_storage,
             &cache,
             &file,
             report,
