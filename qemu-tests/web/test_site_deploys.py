@@ -6,7 +6,6 @@ import http.client
 import json
 import os
 import shutil
-import signal
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -172,20 +171,20 @@ def test_wrong_directory_is_not_published(site):
     assert site.visit()[0] == 404
 
 
-def test_key_of_an_interrupted_deploy_is_deleted(home, site):
-    def temporary_keys():
-        return [key for key in home.run_json("key", "list") if key["name"].startswith("command-")]
+def test_interrupted_deploy_leaves_no_key(home, site):
+    def keys():
+        return [key["name"] for key in home.run_json("key", "list")]
 
+    def has_opened():
+        return f"open bucket {site.name}" in home.trousseau("logs", "--audit").stdout
+
+    before = keys()
     site.write({"index.html": "page", **{f"{number}.txt": str(number) for number in range(3000)}})
     command = [home.program, "--data", home.data, "site", "deploy", site.directory, "--site", site.name]
     with subprocess.Popen(command, stderr=subprocess.DEVNULL) as deploy:
-        wait_until(lambda: list(home.data.glob("command-key-*")), 30, "the deploy has a key", interval_max=0.01)
-        deploy.send_signal(signal.SIGSTOP)
-        site.run_json("list")
-        assert len(temporary_keys()) == 1, "the key of a running command stays"
+        wait_until(has_opened, 30, "the deploy has begun", interval_max=0.01)
         deploy.kill()
-    site.run_json("list")
-    assert temporary_keys() == []
+    assert keys() == before
 
 
 def test_rules_apply_and_mistakes_stop_the_deploy(site):

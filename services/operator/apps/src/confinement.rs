@@ -29,14 +29,8 @@ const OWN_NAMES: [&str; 10] = [
     "web.address",
     "web.new",
 ];
-/// The same, for the data of applications, uploads, and the locks of temporary access keys.
-const OWN_PREFIXES: [&str; 5] = [
-    "server:",
-    "scratch:",
-    "server.",
-    "command-key-",
-    "new-command-key-",
-];
+/// The same, for the data of applications, and for uploads.
+const OWN_PREFIXES: [&str; 3] = ["server:", "scratch:", "server."];
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// The files with which libc resolves the name of a registry. The job gets copies.

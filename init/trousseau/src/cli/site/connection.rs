@@ -30,7 +30,7 @@ pub(in crate::cli) struct Target {
 pub(super) struct Connection<'a> {
     pub(super) name: String,
     deploys: Deploys,
-    /// The data directory of the local node, and the temporary key.
+    /// The data directory of the local node, and its S3 endpoint.
     local: Option<(&'a Path, LocalS3<'a>)>,
 }
 
