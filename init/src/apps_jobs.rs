@@ -17,6 +17,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use supervision::Spawner;
 
+/// Most of the owner's concurrent commands only wait for the lock of the catalogue.
+const JOBS_MAX: usize = 32;
+
 #[derive(Default)]
 pub(crate) struct AppsJobs(BTreeMap<Kind, Job<Task>>);
 
@@ -30,19 +33,21 @@ impl AppsJobs {
         let (kind, data, node) = (request.kind(), config.data.path(), &config.node);
         if self.0.contains_key(&kind) {
             return match kind {
-                Kind::List => Ok(()),
+                Kind::List | Kind::Owner(_) => Ok(()),
                 _ => Err(io::Error::other(
                     "another command is still running; see `server result`",
                 )),
             };
         }
+        if matches!(kind, Kind::Owner(_)) && self.0.len() >= JOBS_MAX {
+            return Err(io::Error::other("too many commands are running; try again"));
+        }
         let mut options = File::options();
-        let events = options
-            .create(true)
-            .append(true)
-            .mode(0o600)
-            .open(events_file(kind, data))?;
-        events.set_len(0)?;
+        options.create(true).append(true).mode(0o600);
+        let events = events_file(kind, data)
+            .map(|path| options.open(path))
+            .transpose()?;
+        events.iter().try_for_each(|file| file.set_len(0))?;
         let identity = files::sealed("identity", &signing_key(data)?)?;
         let is_appliance = config.platform == Platform::Appliance;
         let nameservers = node.nameservers.iter().map(|one| one.0.ip());
@@ -60,8 +65,10 @@ impl AppsJobs {
                 .collect(),
             authorities: node.authorities.iter().map(|all| all.as_str()).collect(),
         };
+        let mut descriptors = vec![("identity", identity.as_fd())];
+        descriptors.extend(events.iter().map(|file| ("events", file.as_fd())));
         let grants = Grants {
-            descriptors: vec![("events", events.as_fd()), ("identity", identity.as_fd())],
+            descriptors,
             ..Grants::default()
         };
         let job = Job::start(spawner, &task, grants).map_err(io::Error::other)?;
@@ -70,8 +77,9 @@ impl AppsJobs {
     }
 
     pub(crate) fn report(&self, kind: Kind, data: &Path) -> io::Result<Report> {
-        let mut file = File::open(events_file(kind, data))
-            .map_err(|_| io::Error::other("no command has run yet"))?;
+        let mut file = events_file(kind, data)
+            .and_then(|path| File::open(path).ok())
+            .ok_or(io::Error::other("no command has run yet"))?;
         let (mut events, bytes_max) = (Vec::new(), EVENTS_BYTES_MAX as u64);
         let start = file.metadata()?.len().saturating_sub(bytes_max);
         file.seek(SeekFrom::Start(start))?;
@@ -106,10 +114,11 @@ pub fn signing_key(data: &Path) -> io::Result<[u8; 32]> {
     Ok(keys.signing_key().to_bytes())
 }
 
-fn events_file(kind: Kind, data: &Path) -> PathBuf {
-    data.join(match kind {
+fn events_file(kind: Kind, data: &Path) -> Option<PathBuf> {
+    Some(data.join(match kind {
         Kind::Command => "server.events",
         Kind::List => "apps.events",
         Kind::Sync => "sync.events",
-    })
+        Kind::Owner(_) => return None,
+    }))
 }

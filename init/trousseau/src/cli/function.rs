@@ -151,7 +151,7 @@ fn check_runtime(data: &Path, language: Language) -> Result<(), String> {
 fn prepare_node(data: &Path, bucket: &str, limits: &LimitOptions) -> Result<(), String> {
     let fields = query(data, &["bucket", "info", bucket])
         .or_else(|_| query(data, &["bucket", "create", bucket]))?;
-    enable_web(data)?;
+    enable_web(data, crate::output::notice)?;
     if fields.get("functions") != Some(&true.into()) {
         let Limits { memory_mb, seconds } = limits.or(Limits::DEFAULT);
         let (memory, seconds) = (memory_mb.to_string(), seconds.to_string());

@@ -243,17 +243,8 @@ fn dispatch(
     Ok(show_output(result, json))
 }
 
-/// Runs a command of `apps` in this process, with the operator's files and terminal.
-fn manage_guests(data: &Path, mut command: app_commands::Command) -> Result<Output, Error> {
-    if let Some(options) = command.server_options() {
-        options.resolve_folder().map_err(Error::Usage)?;
-    }
-    let context = apps::Context {
-        data,
-        built_in: &crate::roles::manifests(),
-        signing_key: &|| init::signing_key(data),
-        registries: &apps::RegistryAccess::from_variables(|name| std::env::var(name).ok(), ""),
-        is_remote: false,
-    };
-    apps::execute(context, command)
+/// Has the node run a command of `apps`, with the operator's files and terminal.
+fn manage_guests(data: &Path, command: app_commands::Command) -> Result<Output, Error> {
+    let signing_key = || init::signing_key(data);
+    apps::submit(data, command, &crate::roles::manifests(), &signing_key)
 }

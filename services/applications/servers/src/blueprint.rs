@@ -3,11 +3,13 @@
 
 mod project;
 
+pub use project::project_file;
+
 use crate::images::{ImageJob, volume_at};
 use crate::installed::at;
 use crate::manifest::PROCESSES;
 use crate::options::MEMORY_MB;
-use crate::{Installation, Listen, Secrets, Server};
+use crate::{Installation, Listen, Server};
 use container_spec::{Condition, Container, Mount, Port, Restart, Source};
 use containers::{APPLICATION_FILE, Application, IMAGES, Installed, STOP_TIMEOUT_MS};
 use manifests::Limits;
@@ -22,7 +24,7 @@ const STOP_MARGIN_S: u64 = 2;
 pub struct Blueprint {
     project: compose::Project,
     /// The directory of the Compose file.
-    directory: Option<PathBuf>,
+    directory: Option<project::Directory>,
 }
 
 impl Blueprint {
@@ -54,7 +56,8 @@ impl Blueprint {
         }
     }
 
-    /// Reads a Compose file, and adds the generated passwords to `server`.
+    /// Reads a Compose file, and adds the generated passwords to `server`. `find` returns a
+    /// readable path for the result of [`project_file`].
     ///
     /// # Errors
     /// The file is invalid, or needs access to the host.
@@ -62,14 +65,14 @@ impl Blueprint {
         file: &Path,
         server: &mut Server,
         site_url: Option<String>,
-        secrets: &Secrets,
+        find: &dyn Fn(&str) -> std::io::Result<Option<PathBuf>>,
     ) -> Result<Self, String> {
-        let (project, files) = project::read(file, server, site_url, secrets)?;
+        let (project, files) = project::read(file, server, site_url, find)?;
         if let Some(containers) = &mut server.containers {
             containers.generated.extend(project.generated.clone());
-            containers.files = files;
+            containers.files = files.keys().cloned().collect();
         }
-        let directory = file.parent().map(Path::to_owned);
+        let directory = Some(files);
         Ok(Self { project, directory })
     }
 

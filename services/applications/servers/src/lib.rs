@@ -20,7 +20,7 @@ mod server;
 mod storage;
 mod tree;
 
-pub use blueprint::Blueprint;
+pub use blueprint::{Blueprint, project_file};
 pub use container_spec::Architecture;
 pub use folder::{Secrets, UPLOADED_PROJECTS};
 pub use images::ImageJob;

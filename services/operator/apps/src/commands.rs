@@ -6,16 +6,17 @@ pub(crate) mod list;
 pub(crate) mod services;
 
 use crate::Context;
+use crate::host::Request;
 use crate::installer::Installer;
 use app_commands::{AppCommand, ApplicationCommand, Command, ServiceCommand, VolumeCommand};
-use backup_repository::{Arguments, read_passphrase};
 use node_client::output::{Error, Output};
 use protocol::backup_writer::StageApplication;
 use servers::Retention;
 use std::num::NonZeroUsize;
+use std::path::Path;
 
-/// Runs a command to its end. It opens every path that the command names.
-pub fn execute(context: Context<'_>, command: Command) -> Result<Output, Error> {
+/// Runs a command to its end.
+pub(crate) fn execute(context: Context<'_>, command: Command) -> Result<Output, Error> {
     match command {
         Command::Application(command) => application(context, command),
         Command::Service(ServiceCommand::Run { manifests }) => {
@@ -63,27 +64,18 @@ fn app(context: Context<'_>, command: AppCommand) -> Result<Output, Error> {
         is_local: options.storage.local,
         accepts_damage: options.accept_damage,
     };
-    let read = |file: String| {
-        read_passphrase(&file)
-            .map_err(|why| Error::Usage(format!("--passphrase-file: {file}: {why}")))
-    };
-    let passphrase = options.passphrase_file.map(read).transpose()?;
-    let target = options.from.map(|target| Arguments {
-        target,
-        passphrase,
-        ..Arguments::default()
-    });
     options.server.storage = options.storage;
     Ok(Installer::restore_application(
         context,
         wanted,
-        target.as_ref(),
+        options.from.is_some(),
         options.server,
     )?)
 }
 
 fn volume(context: Context<'_>, command: VolumeCommand) -> Result<Output, Error> {
     let installer = Installer::open(context)?;
+    let local = |kind, path: &Path| context.host.local(kind, path).map_err(String::from);
     Ok(match command {
         VolumeCommand::Replicate { name, disk, yes } => {
             let mut options = servers::Options::default();
@@ -96,12 +88,18 @@ fn volume(context: Context<'_>, command: VolumeCommand) -> Result<Output, Error>
             directory,
             part,
             yes,
-        } => installer.import(&name, &directory, &part.path.unwrap_or_default(), yes),
+        } => {
+            let from = local(Request::Directory, &directory)?;
+            installer.import(&name, &from, &part.path.unwrap_or_default(), yes)
+        }
         VolumeCommand::Export {
             name,
             directory,
             part,
-        } => installer.export(&name, &part.path.unwrap_or_default(), &directory),
+        } => {
+            let to = local(Request::NewDirectory, &directory)?;
+            installer.export(&name, &part.path.unwrap_or_default(), &to)
+        }
         VolumeCommand::Delete { name, yes } => installer.delete_volume(&name, yes),
     }?)
 }

@@ -59,10 +59,12 @@ const FILE_CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
 /// Whether a command starts jobs, or opens a volume through the process that has mounted it.
 pub(crate) fn needs_privileges(command: &Command) -> bool {
     use ApplicationCommand::{Install, Update, Volume};
+    use VolumeCommand::{Export, Import, Replicate};
     matches!(
         command,
-        Command::Application(Install(_) | Update(_) | Volume(VolumeCommand::Replicate { .. }))
-            | Command::Service(ServiceCommand::Run { .. })
+        Command::Application(
+            Install(_) | Update(_) | Volume(Replicate { .. } | Import { .. } | Export { .. })
+        ) | Command::Service(ServiceCommand::Run { .. })
             | Command::Backup(_)
     )
 }

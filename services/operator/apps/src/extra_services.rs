@@ -58,7 +58,7 @@ pub fn read(built_in: BuiltIn<'_>, paths: &[PathBuf]) -> Result<(Vec<Service>, P
 }
 
 /// Reads and checks each manifest in isolation.
-pub(crate) fn read_files(paths: &[PathBuf]) -> Result<Vec<Service>, String> {
+fn read_files(paths: &[PathBuf]) -> Result<Vec<Service>, String> {
     paths.iter().map(|path| read_file(path)).collect()
 }
 
@@ -108,8 +108,12 @@ pub(crate) fn check_sizes(services: &[Service]) -> Result<(), String> {
 
 /// Reads and checks one manifest.
 pub(crate) fn read_file(path: &Path) -> Result<Service, String> {
+    parse(path, node_client::text_file::read(path)?)
+}
+
+/// Checks the `text` of the manifest at `path`.
+pub(crate) fn parse(path: &Path, text: String) -> Result<Service, String> {
     let file = path.display().to_string();
-    let text = node_client::text_file::read(path)?;
     let manifest = Manifest::parse(&file, &text).map_err(|error| error.to_string())?;
     let program = manifest
         .program

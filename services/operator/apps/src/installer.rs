@@ -15,6 +15,7 @@ mod watch;
 pub(crate) use plan::Plan;
 pub(crate) use sources::{Sources, is_image_name};
 
+use crate::host::Request;
 use crate::progress::{ask_yes_no, notice};
 use crate::stored_services::StoredServices;
 use crate::{Context, extra_services};
@@ -97,7 +98,7 @@ impl<'a> Installer<'a> {
         self.begin_deployment(&mut installation.server)?;
         let confirmed = installation.server.permissions();
         // Rebuild the blueprint, because the site's URL is known only now.
-        let blueprint = plan::blueprint(self.data, &sources, &mut installation.server)?;
+        let blueprint = plan::blueprint(self.context, &sources, &mut installation.server)?;
         if installation.server.permissions() != confirmed {
             return Err("the Compose file now asks for other rights; repeat the command".into());
         }
@@ -166,7 +167,7 @@ impl<'a> Installer<'a> {
             Some(_) if self.context.is_remote && ServiceList::fetch(self.data)?.get("web").is_none() => Err(
                 "web sites are not enabled on this appliance; add [web] or [https] to its node.toml".into(),
             ),
-            Some(_) => running_node::enable_web(self.data),
+            Some(_) => running_node::enable_web(self.data, notice),
             None => Ok(()),
         }
     }
@@ -200,7 +201,10 @@ impl<'a> Installer<'a> {
                     "--folder {folder:?}: only a command on the host can grant this"
                 ));
             }
-            let checked = Secrets::of(self.data, &[]).check(folder);
+            let checked = self
+                .context
+                .host
+                .request(Request::CheckFolder(folder.clone()));
             checked.map_err(|why| format!("--folder {why}. Choose another directory"))?;
         }
         self.check_site(server)?;

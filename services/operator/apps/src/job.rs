@@ -3,7 +3,10 @@
 //! Given: `events`, `identity`. Calls: the control socket, the backup socket and the S3 endpoint of
 //! its node. Starts: the jobs that download and unpack.
 
+use crate::host::OwnFiles;
 use crate::installer::replicated::sync;
+use crate::progress::Sink;
+use crate::session::Session;
 use crate::{Context, RegistryAccess, commands, confinement, progress, remote};
 use manifests::BuiltIn;
 use node_client::output::{Error, Output};
@@ -41,7 +44,10 @@ impl jobs::Task for Task {
 
 /// Takes the descriptors, and performs the task.
 pub fn run(mut given: Given, built_in: BuiltIn<'_>) -> Result<(), jobs::Error> {
-    progress::record_in(given.descriptor("events")?.into());
+    // The events of the owner's command go to the command line instead.
+    if let Ok(events) = given.descriptor("events") {
+        progress::send_to(Sink::Events(events.into()));
+    }
     let mut key = [0; 32];
     File::from(given.descriptor("identity")?).read_exact_at(&mut key, 0)?;
     // A server's files must be readable for its own user.
@@ -53,6 +59,10 @@ pub fn run(mut given: Given, built_in: BuiltIn<'_>) -> Result<(), jobs::Error> {
             built_in,
             signing_key: &|| Ok(key),
             registries: &RegistryAccess::from_variables(setting, &task.authorities),
+            host: &OwnFiles {
+                data: &task.data,
+                backup: None,
+            },
             is_remote: true,
         };
         progress::finish(perform(&task, context));
@@ -64,6 +74,10 @@ fn perform(task: &Task, context: Context<'_>) -> Result<Output, Error> {
         confinement::enter(&task.data, task.nameservers.as_deref(), is_privileged)
             .map_err(|error| format!("`apps` cannot enter its sandbox: {error}"))
     };
+    let confine_for = |json: &str| {
+        let command = serde_json::from_str(json).map_err(|error| error.to_string())?;
+        confine(confinement::needs_privileges(&command)).map(|()| command)
+    };
     match &task.request {
         Request::List => {
             confine(false)?;
@@ -73,10 +87,27 @@ fn perform(task: &Task, context: Context<'_>) -> Result<Output, Error> {
             confine(false)?;
             Ok(sync::run(context).map(|()| Output::default())?)
         }
-        Request::Command(json) => {
-            let command = serde_json::from_str(json).map_err(|error| error.to_string())?;
-            confine(confinement::needs_privileges(&command))?;
-            remote::run(context, command, task.may_run_services)
+        Request::Command(json) => remote::run(context, confine_for(json)?, task.may_run_services),
+        Request::Owner(socket) => {
+            let Ok((session, order)) = Session::connect(&task.data, *socket)
+                .inspect_err(|error| eprintln!("no command line is waiting: {error}"))
+            else {
+                return Ok(Output::default());
+            };
+            let session = &*Box::leak(Box::new(session));
+            progress::send_to(Sink::Owner(session));
+            let command = confine_for(&order.command)?;
+            // Only now, because the new thread must have the same root and capabilities.
+            session
+                .exit_on_hang_up()
+                .map_err(|error| error.to_string())?;
+            let context = Context {
+                registries: &order.registries,
+                host: session,
+                is_remote: false,
+                ..context
+            };
+            commands::execute(context, command)
         }
     }
 }

@@ -1,27 +1,31 @@
 //! apps: installs, updates, backs up and removes applications and custom services.
 //!
-//! [`execute`] runs a command. The command line calls it in its own process, which can read the
-//! operator's files and terminal. For ssh, the web console and the cluster's replicated
-//! applications, init starts the job `apps`, whose entry point is [`run`].
+//! A job of the node runs each command; its entry point is [`run`]. The command line calls
+//! [`submit`], which gives that job the operator's files and shows its progress.
 #![forbid(unsafe_code)]
 
+mod command_line;
 mod commands;
 mod confinement;
 pub mod extra_services;
+mod host;
 mod installer;
 mod job;
 pub mod old_stores;
 mod progress;
 mod remote;
+mod session;
 pub mod static_program;
 pub mod stored_services;
 pub mod trust;
 
-pub use commands::{exec::exec, execute};
+pub use command_line::submit;
+pub use commands::exec::exec;
 pub use fetcher::Access as RegistryAccess;
 pub use job::{Task, run};
 pub use progress::ask_yes_no;
 
+use commands::execute;
 use manifests::BuiltIn;
 use std::path::Path;
 
@@ -33,15 +37,17 @@ pub const UPLOAD: &str = "server.upload";
 
 /// The node on which a command runs, and the rights of its caller.
 #[derive(Clone, Copy)]
-pub struct Context<'a> {
+struct Context<'a> {
     /// The node's data directory.
-    pub data: &'a Path,
+    data: &'a Path,
     /// The manifests that each guest's must be consistent with.
-    pub built_in: BuiltIn<'a>,
+    built_in: BuiltIn<'a>,
     /// Reads the Ed25519 secret with which the node signs applications.
-    pub signing_key: &'a dyn Fn() -> std::io::Result<[u8; 32]>,
+    signing_key: &'a dyn Fn() -> std::io::Result<[u8; 32]>,
     /// How to reach registries.
-    pub registries: &'a RegistryAccess,
+    registries: &'a RegistryAccess,
+    /// Where the paths in the command lead.
+    host: &'a dyn host::Host,
     /// Whether the caller has no shell on the host, and so must not grant any part of it.
-    pub is_remote: bool,
+    is_remote: bool,
 }

@@ -1,14 +1,20 @@
-//! What a command tells the operator: on the command line as text, and in the job as events.
+//! What a command tells the operator. The job records events in a file, or calls the owner's
+//! command line. There, the same functions use the terminal.
 
+use crate::session::{Call, Session};
 use app_commands::Event;
-use console::report::printable;
+use console::report::{format_bytes, printable};
+use nix::sys::signal::{SigSet, Signal};
 use node_client::output::{self, Error, Output};
+use node_client::progress::ProgressLine;
 use protocol::apps::EVENTS_BYTES_MAX;
 use protocol::text::os_error;
 use serde_json::{Value, json};
+use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, Write};
 use std::sync::OnceLock;
+use std::time::Duration;
 
 /// Output is split into events of this size, because a reader skips an event that is cut off.
 const OUTPUT_BYTES_MAX: usize = 4_096;
@@ -18,17 +24,26 @@ const MESSAGE_BYTES_MAX: usize = EVENTS_BYTES_MAX / 4;
 const RESULT_BYTES_MAX: usize = EVENTS_BYTES_MAX * 3 / 4;
 
 /// The job's replacement for the standard output and the standard error.
-static EVENTS: OnceLock<File> = OnceLock::new();
+static SINK: OnceLock<Sink> = OnceLock::new();
 
-pub(crate) fn record_in(events: File) {
-    let _ = EVENTS.set(events);
+thread_local! {
+    static DOWNLOAD: RefCell<Option<ProgressLine>> = const { RefCell::new(None) };
+}
+
+pub(crate) enum Sink {
+    Events(File),
+    Owner(&'static Session),
+}
+
+pub(crate) fn send_to(sink: Sink) {
+    let _ = SINK.set(sink);
 }
 
 /// Errors are ignored, so that `uninstall` works on a full disk. The line break comes first, to end
 /// an event that was written in part.
 fn record(event: Event) {
-    if let Some(mut file) = EVENTS.get() {
-        let _ = file.write_all(format!("\n{}", json!(event)).as_bytes());
+    if let Some(Sink::Events(file)) = SINK.get() {
+        let _ = { file }.write_all(format!("\n{}", json!(event)).as_bytes());
     }
 }
 
@@ -47,29 +62,73 @@ fn message(text: &str) -> String {
 }
 
 pub(crate) fn notice(text: &str) {
-    match EVENTS.get() {
-        Some(_) => record_output(&printable(text)),
+    end_download();
+    match SINK.get() {
+        Some(Sink::Events(_)) => record_output(&printable(text)),
+        Some(Sink::Owner(owner)) => _ = owner.report(&Call::Notice(owner.with_host_paths(text))),
         None => output::notice(text),
     }
 }
 
 pub(crate) fn warn(text: &str) {
-    match EVENTS.get() {
-        Some(_) => record(Event::Warning(message(text))),
+    end_download();
+    match SINK.get() {
+        Some(Sink::Events(_)) => record(Event::Warning(message(text))),
+        Some(Sink::Owner(owner)) => _ = owner.report(&Call::Warning(owner.with_host_paths(text))),
         None => output::warn(text),
     }
 }
 
-/// Asks on the terminal. Without input, as in the job, the answer is no.
+/// Shows the progress of a pull on a terminal, until the next message.
+pub(crate) fn download(done_bytes: u64, total_bytes: u64) {
+    match SINK.get() {
+        Some(Sink::Events(_)) => {}
+        Some(Sink::Owner(owner)) => {
+            _ = owner.report(&Call::Download {
+                done_bytes,
+                total_bytes,
+            })
+        }
+        None => DOWNLOAD.with_borrow_mut(|line| {
+            let [done, total] = [done_bytes, total_bytes].map(format_bytes);
+            let line = line.get_or_insert_with(|| ProgressLine::new(Duration::MAX));
+            line.show(&format!("  {done} of {total}"));
+        }),
+    }
+}
+
+pub(crate) fn end_download() {
+    DOWNLOAD.set(None);
+}
+
+/// Makes the command run to its end, in spite of Ctrl-C or a closed terminal.
+pub(crate) fn block_signals() {
+    let _ = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]).thread_block();
+    if let Some(Sink::Owner(owner)) = SINK.get() {
+        owner.report(&Call::BlockSignals);
+    }
+}
+
+/// Asks on the terminal. Without input, as over ssh, the answer is no.
 pub fn ask_yes_no(question: &str) -> bool {
+    if let Some(Sink::Owner(owner)) = SINK.get() {
+        return owner.report(&Call::Confirm(question.into()));
+    }
     notice(&format!("{question} [y/N] "));
     let mut answer = String::new();
     let _ = std::io::stdin().read_line(&mut answer);
     matches!(&*answer.trim().to_ascii_lowercase(), "y" | "yes")
 }
 
-/// Records the job's last event.
+/// Reports the job's result.
 pub(crate) fn finish(result: Result<Output, Error>) {
+    if let Some(Sink::Owner(owner)) = SINK.get() {
+        let mut result = result.map(|(text, facts)| (text, facts.to_string()));
+        let (Ok((text, _)) | Err(Error::Usage(text) | Error::Failed(text))) = &mut result;
+        *text = owner.with_host_paths(text);
+        owner.report(&Call::Finish(result));
+        return;
+    }
     match result {
         Ok((text, facts)) => {
             record_output(&text);
@@ -82,7 +141,7 @@ pub(crate) fn finish(result: Result<Output, Error>) {
 
 /// Where the output of a container's program goes: to `stream`, or in the job to the events.
 pub(crate) fn program_output(stream: impl Write + Send + 'static) -> Box<dyn Write + Send> {
-    match EVENTS.get() {
+    match SINK.get() {
         Some(_) => Box::new(RecordedOutput(Vec::new())),
         None => Box::new(stream),
     }

@@ -119,6 +119,9 @@ pub(crate) enum ServerCommand {
     /// Show the result of the last `server` command.
     #[command(add = admin_unaudited("server result"))]
     Result,
+    /// Start a job for the command line that waits at this socket. The job audits its changes.
+    #[command(hide = true, add = admin_unaudited(""))]
+    Attach { socket: u64 },
 }
 
 #[derive(Args)]
@@ -148,6 +151,11 @@ impl ServerCommand {
                 return done(message, json!({"running": false}));
             }
             Self::Result => return describe(apps::progress(console, Kind::Command).await?),
+            Self::Attach { socket } => {
+                let call = InspectCall::StartApps(Request::Owner(socket));
+                console.call_init(call).await?;
+                return done("Started.", json!({"running": true}));
+            }
             Self::Apps => {
                 // The listing is a job of its own, which `server result` does not show.
                 let progress = apps::run(console, Request::List, RESULT_TIMEOUT).await?;

@@ -15,7 +15,7 @@ use rustix::net::{
     AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags, SocketType, connect,
     socket_with,
 };
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -23,9 +23,20 @@ use std::time::Duration;
 /// The default for `--data`.
 pub const DEFAULT_DATA: &str = "./trousseau-data";
 
+/// `run` is the bus's root directory.
+const SOCKET: &str = "run/control.sock";
+
+/// The exit status of a usage error, which an earlier release also gives for a newer command.
+pub const UNKNOWN_COMMAND: u8 = 2;
+
 /// The timeout for a response. Even slow commands, which wait for a sweep or a service restart,
 /// take less.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Whether a node runs in `data`, and this user may control it.
+pub fn is_reachable(data: &Path) -> bool {
+    open(&data.join(SOCKET)).is_ok()
+}
 
 /// Connects to the `backup` service of the node running in `data`.
 pub fn connect_for_backup(data: &Path) -> Result<Channel, String> {
@@ -161,7 +172,7 @@ impl Request {
         json: bool,
         input: Option<String>,
     ) -> Result<Self, String> {
-        let path = data.join("run/control.sock"); // `run` is the bus's root directory
+        let path = data.join(SOCKET);
         let context = |what: &str| format!("{}: {what}", path.display());
         let channel = connect_to(&path, data)?;
         let bounded = set_socket_timeout(&channel, Timeout::Recv, Some(RESPONSE_TIMEOUT));
@@ -212,8 +223,17 @@ impl AsFd for Request {
     }
 }
 
-fn open(path: &Path) -> Result<Channel, Errno> {
-    // Connect through a directory descriptor, because a socket path is limited to 107 bytes
+/// Connects to the socket at `path`.
+pub fn open(path: &Path) -> Result<Channel, Errno> {
+    socket_at(path, |socket, address| connect(socket, address)).map(Channel::from)
+}
+
+/// Creates a socket, which `attach` connects or binds to `path`.
+pub fn socket_at(
+    path: &Path,
+    attach: fn(&OwnedFd, &SocketAddrUnix) -> Result<(), Errno>,
+) -> Result<OwnedFd, Errno> {
+    // Go through a directory descriptor, because a socket path is limited to 107 bytes
     // (unix(7)).
     let directory = path.parent().unwrap_or(Path::new("."));
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
@@ -222,6 +242,6 @@ fn open(path: &Path) -> Result<Channel, Errno> {
     let short = Path::new(&format!("/proc/self/fd/{}", directory.as_raw_fd())).join(file);
     let flags = SocketFlags::CLOEXEC;
     let socket = socket_with(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
-    connect(&socket, &SocketAddrUnix::new(short)?)?;
-    Ok(socket.into())
+    attach(&socket, &SocketAddrUnix::new(short)?)?;
+    Ok(socket)
 }

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 pub type Output = (String, Value);
 
 /// A command's error.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Error {
     /// The arguments are invalid: exit status 2.
     Usage(String),

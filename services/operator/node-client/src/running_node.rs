@@ -72,12 +72,12 @@ pub fn reload(data: &Path) -> Result<ServiceList, String> {
         .ok_or("a service did not stop; see `trousseau services`".into())
 }
 
-/// Enables the `web` service if the node does not run it yet.
-pub fn enable_web(data: &Path) -> Result<(), String> {
+/// Enables the `web` service if the node does not run it yet. `notice` gets its address.
+pub fn enable_web(data: &Path, notice: fn(&str)) -> Result<(), String> {
     if ServiceList::fetch(data)?.get("web").is_some() {
         return Ok(());
     }
-    web_address::choose_web(data)?;
+    web_address::choose_web(data, notice)?;
     wait_ready(data, &reload(data)?, "web", READY_TIMEOUT)
 }
 

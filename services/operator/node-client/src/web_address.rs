@@ -8,7 +8,7 @@ const WEB_ADDRESS: &str = "web.address";
 const WEB_PORT: u16 = 3902;
 
 /// Chooses a loopback address for web sites on a node that has no web listener.
-pub(crate) fn choose_web(data: &Path) -> Result<(), String> {
+pub(crate) fn choose_web(data: &Path, notice: fn(&str)) -> Result<(), String> {
     let free = |port| {
         TcpListener::bind((Ipv4Addr::LOCALHOST, port))
             .ok()?
@@ -22,7 +22,9 @@ pub(crate) fn choose_web(data: &Path) -> Result<(), String> {
         .ok_or("no port is free: start the node with --web")?;
     let path = data.join(WEB_ADDRESS);
     let kept = servers::replace(&path, |new| std::fs::write(new, address.to_string()));
-    eprintln!("Enabling web sites on {address}. `up --web` chooses another address.");
+    notice(&format!(
+        "Enabling web sites on {address}. `up --web` chooses another address.\n"
+    ));
     kept.map_err(|error| format!("{}: {error}", path.display()))
 }
 

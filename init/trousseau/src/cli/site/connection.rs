@@ -149,7 +149,7 @@ impl Connection<'_> {
     pub(super) fn enable_web(&self) -> Result<()> {
         self.local
             .as_ref()
-            .map_or(Ok(()), |(data, _)| enable_web(data))
+            .map_or(Ok(()), |(data, _)| enable_web(data, crate::output::notice))
     }
 
     /// Adds the local node's own address to the addresses that S3 reported (`described`).

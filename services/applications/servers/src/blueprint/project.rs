@@ -5,20 +5,22 @@ use crate::installed::at;
 use crate::{Secrets, Server};
 use compose::Project;
 use container_spec::Source;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-/// Parses the Compose file at the absolute path `file`. Also returns the project paths that the
-/// application can access.
+/// The project paths that the application can access, and where this process can read each.
+pub(super) type Directory = BTreeMap<String, PathBuf>;
+
+/// Parses a Compose file. `find` is as for [`super::Blueprint::of_compose`].
 pub(super) fn read(
     file: &Path,
     server: &Server,
     site_url: Option<String>,
-    secrets: &Secrets,
-) -> Result<(Project, BTreeSet<String>), String> {
+    find: &dyn Fn(&str) -> io::Result<Option<PathBuf>>,
+) -> Result<(Project, Directory), String> {
     let text = File::open(file).and_then(compose_reader::read_text);
     let generated = server.containers.as_ref().map(|all| all.generated.clone());
     let input = compose_reader::Input {
@@ -27,29 +29,17 @@ pub(super) fn read(
         generated: generated.unwrap_or_default(),
         site_url,
     };
-    let mut files = BTreeSet::new();
+    let mut files = Directory::new();
     // Records a path that the application can access, if it exists.
     let mut request = |path: &str| {
-        let directory = file.parent().unwrap_or(file);
-        let found = find(directory, path)?;
-        // `apps` does not see the host's files, so a link to one of them has no target there.
-        let is_dangling = |part: &Path| part.is_symlink() && !part.exists();
-        if secrets.is_upload(file) && directory.join(path).ancestors().any(is_dangling) {
-            return Err(leads_outside(path));
-        }
-        if let Some(found) = &found {
-            secrets.check_project_file(found)?;
-            files.insert(path.to_owned());
-        }
-        Ok::<_, String>(found)
+        let found = find(path)?;
+        files.extend(found.clone().map(|found| (path.to_owned(), found)));
+        io::Result::Ok(found)
     };
-    let project = compose_reader::parse(&input, |path| {
-        let found = request(path).map_err(io::Error::other)?;
-        found.map(File::open).transpose()
-    });
+    let project = compose_reader::parse(&input, |path| request(path)?.map(File::open).transpose());
     let project = project.map_err(|error| format!("{}:\n{error}", file.display()))?;
     for path in mounted_paths(&project) {
-        request(path)?;
+        request(path).map_err(|error| error.to_string())?;
     }
     Ok((project, files))
 }
@@ -64,14 +54,26 @@ fn mounted_paths(project: &Project) -> BTreeSet<&str> {
     paths.collect()
 }
 
-/// The canonical path of an entry in `directory`; `None` if it does not exist.
-fn find(directory: &Path, path: &str) -> Result<Option<PathBuf>, String> {
+/// The canonical path of an entry beside the Compose file at the absolute path `file`; `None` if it
+/// does not exist.
+///
+/// # Errors
+/// It is outside of that directory, or overlaps `secrets`.
+pub fn project_file(file: &Path, path: &str, secrets: &Secrets) -> Result<Option<PathBuf>, String> {
+    let directory = file.parent().unwrap_or(file);
     let (directory, joined) = (
         directory.canonicalize().map_err(at(directory))?,
         directory.join(path),
     );
+    // The job does not see the host's files, so a link to one of them has no target there.
+    let is_dangling = |part: &Path| part.is_symlink() && !part.exists();
+    if secrets.is_upload(file) && joined.ancestors().any(is_dangling) {
+        return Err(leads_outside(path));
+    }
     match joined.canonicalize() {
-        Ok(found) if found.starts_with(directory) => Ok(Some(found)),
+        Ok(found) if found.starts_with(directory) => {
+            secrets.check_project_file(&found).map(|()| Some(found))
+        }
         Ok(_) => Err(leads_outside(path)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(at(&joined)(error)),
@@ -85,7 +87,7 @@ fn leads_outside(path: &str) -> String {
 /// Copies everything that the containers mount into the server's root filesystem.
 pub(super) fn copy_files(
     project: &Project,
-    directory: &Path,
+    directory: &Directory,
     tree: &Path,
     server: &Server,
 ) -> Result<(), String> {
@@ -96,7 +98,7 @@ pub(super) fn copy_files(
                 .and_then(|to| file_trees::copy(&source, &to, server.owners()));
             copied.map_err(at(&source))
         };
-        find(directory, path)?.map_or(Ok(()), copy)?;
+        directory.get(path).cloned().map_or(Ok(()), copy)?;
     }
     for (path, text) in &project.inline_files {
         let write = |to: PathBuf| {

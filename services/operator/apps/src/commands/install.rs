@@ -13,16 +13,10 @@ pub(super) fn install(context: Context<'_>, mut options: InstallOptions) -> Resu
     options.name = options
         .name
         .or(options.runtime.map(|one| one.as_str().into()));
-    let sources = Sources::parse(&options.sources)?;
+    let sources = Sources::parse(context.host, &options.sources)?;
     if options.dry_run {
         let installed = Catalog(context.data).all()?;
-        let plan = Plan::new(
-            context.data,
-            sources,
-            options.name,
-            options.server,
-            &installed,
-        )?;
+        let plan = Plan::new(context, sources, options.name, options.server, &installed)?;
         let server = plan.preview(context, &installed)?;
         let (name, rights, list) = (&server.name, server.rights(), server.right_list());
         let text = console::report::printable(&format!("{name} would be allowed to:\n{rights}"));
@@ -33,7 +27,7 @@ pub(super) fn install(context: Context<'_>, mut options: InstallOptions) -> Resu
     }
     let installer = Installer::open(context)?;
     let plan = Plan::new(
-        context.data,
+        context,
         sources,
         options.name,
         options.server,
@@ -51,9 +45,9 @@ pub(super) fn update(context: Context<'_>, options: UpdateOptions) -> Result<Out
     }
     let mut chosen = servers::Options::default();
     (chosen.wait, chosen.watch, chosen.yes) = (options.wait, options.watch, options.yes);
-    let sources = Sources::parse(&server.sources)?;
+    let sources = Sources::parse(context.host, &server.sources)?;
     let mut plan = Plan::new(
-        context.data,
+        context,
         sources,
         Some(options.name),
         chosen,

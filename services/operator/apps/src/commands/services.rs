@@ -1,5 +1,6 @@
 //! `trousseau run` and `stop`: the operator's custom services, on a running node.
 
+use crate::host::Request;
 use crate::stored_services::StoredServices;
 use crate::{Context, extra_services};
 use manifests::{Endpoint, Manifest, Policy};
@@ -10,9 +11,13 @@ use std::path::{Path, PathBuf};
 
 pub(super) fn run(context: Context<'_>, manifests: &[PathBuf]) -> Result<Output, String> {
     let Context { data, built_in, .. } = context;
-    let new = extra_services::read_files(manifests)?;
-    for service in &new {
+    let mut new = Vec::new();
+    for path in manifests {
+        let text = node_client::text_file::read(&context.host.local(Request::File, path)?)?;
+        let mut service = extra_services::parse(path, text)?;
+        service.program = Some(context.host.local(Request::File, service.path()?)?);
         service.open()?;
+        new.push(service);
     }
     let running = ServiceList::fetch(data)?;
     let stored = StoredServices::of(data);

@@ -2,8 +2,9 @@
 
 use super::Installer;
 use crate::Context;
+use crate::host::Request;
 use crate::progress::{notice, warn};
-use backup_repository::{Arguments, Node, Staged, stage_from};
+use backup_repository::{Node, Staged};
 use node_client::control::connect_for_backup;
 use node_client::output::Output;
 use node_client::running_node::query;
@@ -17,11 +18,11 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl<'a> Installer<'a> {
-    /// Without a `target`, it uses the node's scheduled backups.
+    /// Unless the caller has named a target, it uses the node's scheduled backups.
     pub(crate) fn restore_application(
         context: Context<'a>,
         mut wanted: StageApplication,
-        target: Option<&Arguments>,
+        has_target: bool,
         options: Options,
     ) -> Result<Output, String> {
         let data = context.data;
@@ -31,14 +32,18 @@ impl<'a> Installer<'a> {
             .iter()
             .any(|one| one.name == *name && catalog.has_local_data(one));
         // This can take hours, so other applications can still be changed meanwhile.
+        if has_target {
+            let staged = context.host.request(Request::Stage(wanted.clone()));
+            staged.map_err(|error| error.to_string())?;
+        } else {
+            stage_scheduled(data, &wanted)?;
+        }
+        let take = async |node: &Node| Staged::take(node, name).await;
         let Staged {
             backup,
             volume,
             warnings,
-        } = match target {
-            Some(target) => stage_from(target, &wanted, connect_for_backup(data)?)?,
-            None => stage_scheduled(data, &wanted)?,
-        };
+        } = Node::run(connect_for_backup(data)?, take)?;
         warnings.iter().for_each(|text| warn(text));
         notice(&format!(
             "This replaces the program and the data of {name} with those in backup {backup}. Any current data is kept.\n"
@@ -72,7 +77,7 @@ impl<'a> Installer<'a> {
 }
 
 /// Has `backup-writer` read the target, because only that service has its secrets.
-fn stage_scheduled(data: &Path, wanted: &StageApplication) -> Result<Staged, String> {
+fn stage_scheduled(data: &Path, wanted: &StageApplication) -> Result<(), String> {
     if query(data, &["status"])?.get("backup_target").is_none() {
         return Err("this node makes no scheduled backups; name a target with --from".into());
     }
@@ -81,6 +86,5 @@ fn stage_scheduled(data: &Path, wanted: &StageApplication) -> Result<Staged, Str
         std::thread::sleep(POLL_INTERVAL);
         state = query(data, &["backups", "result"])?;
     }
-    let take = async |node: &Node| Staged::take(node, &wanted.name).await;
-    Ok(Node::run(connect_for_backup(data)?, take)?)
+    Ok(())
 }

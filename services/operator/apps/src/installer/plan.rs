@@ -1,12 +1,12 @@
 //! Plans an installation before anything is pulled or changed.
 
 use super::replicated::choose_storage;
-use super::sources::Sources;
+use super::sources::{ComposeFile, Sources};
 use crate::Context;
 use crate::progress::warn;
 use node_client::output::Error;
 use node_client::running_node::{ServiceList, field, query};
-use servers::{Blueprint, Installation, Options, Secrets, Server, State, Storage};
+use servers::{Blueprint, Installation, Options, Server, State, Storage};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -19,7 +19,7 @@ pub(crate) struct Plan {
 impl Plan {
     /// Builds the plan. The node does not have to be running.
     pub(crate) fn new(
-        data: &Path,
+        context: Context<'_>,
         sources: Sources,
         name: Option<String>,
         options: Options,
@@ -34,10 +34,10 @@ impl Plan {
         installation.server.architecture = servers::Architecture::HOST;
         let (has_image, is_compose) = (sources.has_image(), sources.compose.is_some());
         let warning =
-            installation.choose_sandbox(has_image, is_compose, node_runs_as_root(data))?;
+            installation.choose_sandbox(has_image, is_compose, node_runs_as_root(context.data))?;
         warning.into_iter().for_each(warn);
         if let Some(file) = &sources.compose {
-            warn_of_override_files(file);
+            warn_of_override_files(context, file);
         }
         let previous = installed.iter().find(|one| one.name == name);
         let storage = installation.storage.required_storage(previous)?;
@@ -51,7 +51,7 @@ impl Plan {
             sources,
             storage,
         };
-        if let Some(blueprint) = blueprint(data, &plan.sources, &mut plan.installation.server)? {
+        if let Some(blueprint) = blueprint(context, &plan.sources, &mut plan.installation.server)? {
             blueprint.warnings().iter().for_each(|text| warn(text));
             blueprint.request_rights(&mut plan.installation);
         }
@@ -77,7 +77,7 @@ impl Plan {
 
 /// Builds the server's container blueprint; `None` if it has no containers.
 pub(super) fn blueprint(
-    data: &Path,
+    context: Context<'_>,
     sources: &Sources,
     server: &mut Server,
 ) -> Result<Option<Blueprint>, String> {
@@ -87,20 +87,25 @@ pub(super) fn blueprint(
             .map(|_| Blueprint::of_image(server)));
     };
     let site_url = server.site.as_ref().map(|site| {
-        let reply = query(data, &["site-url", site]).unwrap_or_default();
+        let reply = query(context.data, &["site-url", site]).unwrap_or_default();
         match field(&reply, "url") {
             // The node does not run, or does not serve web sites yet.
             "" => format!("http://{site}.web.localhost"),
             url => url.into(),
         }
     });
-    Blueprint::of_compose(file, server, site_url, &Secrets::of(data, &[])).map(Some)
+    let find = |path: &str| file.find(context.host, path);
+    Blueprint::of_compose(&file.path.local, server, site_url, &find).map(Some)
 }
 
 /// Docker Compose would merge such a file, which may close a port.
-fn warn_of_override_files(compose: &Path) {
-    let files = ["override.yaml", "override.yml"].map(|end| compose.with_extension(end));
-    for file in files.iter().filter(|file| file.exists()) {
+fn warn_of_override_files(context: Context<'_>, compose: &ComposeFile) {
+    let files = ["override.yaml", "override.yml"].map(|end| compose.path.name.with_extension(end));
+    let exists = |file: &Path| {
+        let name = file.file_name().unwrap_or_default().to_string_lossy();
+        !matches!(compose.find(context.host, &name), Ok(None))
+    };
+    for file in files.iter().filter(|file| exists(file)) {
         warn(&format!(
             "{} is not read; move its settings into the Compose file",
             file.display()

@@ -2,17 +2,15 @@
 //! once.
 
 use crate::Context;
-use crate::progress::{notice, warn};
-use console::report::format_bytes;
+use crate::progress::{download, end_download, notice, warn};
 use fetcher::{Cache, Event, Reference};
 use node_client::local_s3::LocalS3;
 use s3_client::Bucket;
 use std::fs::{self, File};
-use std::io::{self, IsTerminal};
+use std::io;
 use std::path::PathBuf;
 
 const BUCKET: &str = "trousseau-images";
-const BAR_WIDTH: u64 = 30;
 
 /// The images that one command has pulled. The files are removed on drop.
 pub(super) struct Downloads<'a> {
@@ -54,20 +52,12 @@ impl<'a> Downloads<'a> {
         let s3 = LocalS3::open(self.context.data)?;
         let cache = Layers(s3.private_bucket(BUCKET, true)?);
         notice(&format!("Pulling {image}\n"));
-        let (mut last_progress, is_terminal) = (None, std::io::stderr().is_terminal());
         let report = |event| match event {
             Event::Warning(text) => warn(&format!("{image}: {text}")),
             Event::Progress {
                 done_bytes,
                 total_bytes,
-            } => {
-                let done =
-                    (done_bytes.saturating_mul(BAR_WIDTH) / total_bytes.max(1)).min(BAR_WIDTH);
-                if is_terminal && last_progress.replace(done) != Some(done) {
-                    let (bar, width) = ("#".repeat(done as usize), BAR_WIDTH as usize);
-                    eprint!("\r  [{bar:width$}] {}\r", format_bytes(total_bytes));
-                }
-            }
+            } => download(done_bytes, total_bytes),
         };
         let announce = |to: &str| notice(&format!("  connected to {to}\n"));
         let pulled = fetcher::pull(
@@ -79,9 +69,7 @@ impl<'a> Downloads<'a> {
             report,
             announce,
         );
-        if last_progress.is_some() {
-            eprintln!();
-        }
+        end_download();
         let digest = pulled.map_err(|error| format!("{image}: {error}"))?;
         notice(&format!("  {digest}\n"));
         Ok(path)

@@ -1,12 +1,9 @@
 //! Checks that the name of a server's site has no other owner.
 
 use super::Installer;
-use node_client::control;
+use node_client::control::{self, UNKNOWN_COMMAND};
 use node_client::running_node::refusal;
 use servers::{Server, State};
-
-/// The status of a usage error. The node still runs release 0.3, which has no such check.
-const UNKNOWN_COMMAND: u8 = 2;
 
 impl Installer<'_> {
     /// Called before an installation, and again before its commit, because the name may have been
@@ -29,6 +26,7 @@ impl Installer<'_> {
         let mut args = vec!["check-site", site, &server.name];
         args.extend(server.volume.map(|_| "--replicated"));
         match control::call(self.data, &args, true, None)? {
+            // Release 0.3 has no such check.
             (0 | UNKNOWN_COMMAND, _) => Ok(()),
             (_, text) => Err(format!("--site {site}: {}", refusal(&text))),
         }

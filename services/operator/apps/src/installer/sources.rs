@@ -1,6 +1,8 @@
 //! The arguments of `install`: a Compose file, an image in a registry, and archives.
 
+use crate::host::{Host, HostPath, Request};
 use fetcher::Reference;
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// An argument with one of these extensions is never the name of an image.
@@ -10,8 +12,7 @@ const FILE_EXTENSIONS: [&str; 8] = [
 
 /// The sources of a server installation.
 pub(crate) struct Sources {
-    /// The absolute path of the Compose file.
-    pub(crate) compose: Option<PathBuf>,
+    pub(super) compose: Option<ComposeFile>,
     /// An image in a registry, which is unpacked before `files`.
     pub(super) reference: Option<Reference>,
     pub(super) files: Vec<PathBuf>,
@@ -21,8 +22,41 @@ pub(crate) struct Sources {
     pub(crate) recorded: Vec<String>,
 }
 
+pub(super) struct ComposeFile {
+    argument: PathBuf,
+    pub(super) path: HostPath,
+}
+
+/// Why the arguments are unusable.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("{0}: {1}")]
+    Reference(String, <Reference as std::str::FromStr>::Err),
+    #[error("{0}: {1} (an image in a registry comes first, and needs its tag, as in nginx:latest)")]
+    File(String, io::Error),
+    #[error("{0}: only the first argument can be a Compose file")]
+    LateComposeFile(String),
+    #[error(transparent)]
+    Contents(#[from] unpacker::Error),
+}
+
+impl From<Error> for node_client::output::Error {
+    fn from(error: Error) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl ComposeFile {
+    /// The path with which this process opens an entry of the file's directory, if it exists.
+    pub(super) fn find(&self, host: &dyn Host, path: &str) -> io::Result<Option<PathBuf>> {
+        let (compose, path) = (self.argument.clone(), path.into());
+        let found = host.request(Request::ProjectFile { compose, path })?;
+        Ok(found.map(|found| found.local))
+    }
+}
+
 impl Sources {
-    pub(crate) fn parse(arguments: &[String]) -> Result<Self, String> {
+    pub(crate) fn parse(host: &dyn Host, arguments: &[String]) -> Result<Self, Error> {
         let mut all = Self {
             compose: None,
             reference: None,
@@ -30,29 +64,25 @@ impl Sources {
             contents: Vec::new(),
             recorded: Vec::new(),
         };
-        for argument in arguments {
-            let context = |error: &dyn std::fmt::Display| format!("{argument}: {error}");
-            let path = std::path::absolute(argument).map_err(|error| context(&error))?;
-            let mut recorded = path.display().to_string();
-            match (path.metadata(), all.recorded.is_empty()) {
-                (Err(_), true) if is_image_name(argument) => {
-                    all.reference = Some(argument.parse().map_err(|error| context(&error))?);
-                    recorded.clone_from(argument);
+        for (index, argument) in arguments.iter().cloned().enumerate() {
+            let found = host.find(Request::File((&argument).into()));
+            let name = found.as_ref().map(|path| path.name.display().to_string());
+            all.recorded.push(name.unwrap_or(argument.clone()));
+            match (found, index) {
+                (Err(_), 0) if is_image_name(&argument) => {
+                    let parsed = argument.parse();
+                    all.reference = Some(parsed.map_err(|why| Error::Reference(argument, why))?);
                 }
-                (Err(error), _) => {
-                    let advice =
-                        "an image in a registry comes first, and needs its tag, as in nginx:latest";
-                    return Err(format!("{} ({advice})", context(&error)));
+                (Err(error), _) => return Err(Error::File(argument, error)),
+                (Ok(path), _) if !is_compose_file(&path.name) => all.files.push(path.local),
+                (Ok(path), 0) => {
+                    let argument = argument.into();
+                    all.compose = Some(ComposeFile { argument, path });
                 }
-                (Ok(_), true) if is_compose_file(&path) => all.compose = Some(path),
-                (Ok(_), false) if is_compose_file(&path) => {
-                    return Err(context(&"only the first argument can be a Compose file"));
-                }
-                (Ok(_), _) => all.files.push(path),
+                (Ok(_), _) => return Err(Error::LateComposeFile(argument)),
             }
-            all.recorded.push(recorded);
         }
-        all.contents = unpacker::describe(&all.files).map_err(|error| error.to_string())?;
+        all.contents = unpacker::describe(&all.files)?;
         Ok(all)
     }
 
@@ -65,8 +95,9 @@ impl Sources {
     /// The server's name if `--name` is absent. `site` is the value of `--site`.
     pub(crate) fn default_name(&self, site: Option<&str>) -> Option<String> {
         let site = site.and_then(|site| site.split('.').next());
-        let directory_name = || self.compose.as_ref()?.parent()?.file_name()?.to_str();
-        let declared = self.compose.as_deref().and_then(declared_name);
+        let compose = self.compose.as_ref().map(|file| &file.path);
+        let directory_name = || compose?.name.parent()?.file_name()?.to_str();
+        let declared = compose.and_then(|file| declared_name(&file.local));
         let image_name = || self.reference.as_ref().map(Reference::short_name);
         let name = declared
             .as_deref()
@@ -125,7 +156,9 @@ mod tests {
             ("./app", false),
             ("cloud/compose.yaml", false),
         ] {
-            let parsed = Sources::parse(&[argument.into()]);
+            let (data, backup) = (Path::new(""), None);
+            let parsed =
+                Sources::parse(&crate::host::OwnFiles { data, backup }, &[argument.into()]);
             assert_eq!(
                 parsed.is_ok_and(|all| all.reference.is_some()),
                 is_image,

@@ -3,7 +3,7 @@
 use super::replicated::{self, Import};
 use super::{APPLICATION_TIMEOUT, Installer, watch};
 use crate::commands::services::report_running;
-use nix::sys::signal::{SigSet, Signal};
+use crate::progress::block_signals;
 use node_client::output::Output;
 use node_client::running_node::{field, query, reload, wait_ready_here};
 use serde_json::{Value, json};
@@ -77,8 +77,8 @@ impl Installer<'_> {
         make: impl FnOnce(&mut Server) -> Result<Prepared, String>,
     ) -> Result<Outcome, String> {
         let mut server = options.server.clone();
-        // Block signals: from here on, Ctrl-C would leave the previous version stopped.
-        let _ = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]).thread_block();
+        // From here on, Ctrl-C would leave the previous version stopped.
+        block_signals();
         self.change.discard(&server)?; // left by an interrupted command
         let (mut filled, mut crash) = (None, None);
         let result = self.create_key(&mut server).and_then(|()| {

@@ -12,13 +12,13 @@ pub mod standalone;
 mod task_file;
 
 pub use job::{Grants, Job, running};
+pub use task_file::TaskFile;
 
 use manifests::TASK_FILE;
 use runtime::Given;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use supervision::Reason;
-use task_file::TaskFile;
 
 /// The input of a job. Like its output, it is encoded with postcard.
 pub trait Task: Serialize + DeserializeOwned {

@@ -11,20 +11,24 @@ use std::os::unix::fs::FileExt;
 /// The largest task or result.
 const VALUE_BYTES_MAX: u64 = 8 << 20;
 
-pub(crate) struct TaskFile(File);
+/// A value that can be larger than a message.
+pub struct TaskFile(File);
 
 impl TaskFile {
-    pub(crate) fn new() -> std::io::Result<Self> {
+    /// An empty file.
+    pub fn new() -> std::io::Result<Self> {
         Ok(memfd_create(manifests::TASK_FILE, MemfdFlags::CLOEXEC)?.into())
     }
 
-    pub(crate) fn write(&self, value: &impl Serialize) -> Result<(), Error> {
+    /// Replaces the value.
+    pub fn write(&self, value: &impl Serialize) -> Result<(), Error> {
         let bytes = postcard::to_stdvec(value).map_err(|_| Error::Malformed)?;
         let length = (bytes.len() as u64).to_le_bytes();
         Ok(self.0.write_all_at(&[&length[..], &bytes].concat(), 0)?)
     }
 
-    pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<T, Error> {
+    /// Decodes the value.
+    pub fn read<T: DeserializeOwned>(&self) -> Result<T, Error> {
         let mut header = [0; 8];
         self.0.read_exact_at(&mut header, 0)?;
         let length @ ..=VALUE_BYTES_MAX = u64::from_le_bytes(header) else {

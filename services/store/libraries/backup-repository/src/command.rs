@@ -5,7 +5,7 @@ use crate::node::Node;
 use crate::record_parts::Detail;
 use crate::records::Loss;
 use crate::repository::{Repository, require_repository};
-use crate::restore::staging::{Staged, stage};
+use crate::restore::staging::stage;
 use crate::snapshots::Interruption;
 use crate::storage::Storage;
 use crate::targets::Target;
@@ -177,14 +177,12 @@ pub fn restore_from(arguments: &Arguments, data: &Path, connect: Connect) -> Res
 }
 
 /// Copies an application from a backup into the store, where the installer can switch to it.
-pub fn stage_from(
-    arguments: &Arguments,
-    wanted: &StageApplication,
-    socket: Channel,
-) -> Result<Staged> {
+/// [`crate::Staged::take`] returns the result.
+pub fn stage_from(arguments: &Arguments, wanted: &StageApplication, socket: Channel) -> Result<()> {
     let mut repository = open_for_reading(arguments)?;
     Node::run(socket, async |node| {
-        stage(node, &mut repository, wanted).await
+        let staged = stage(node, &mut repository, wanted).await?;
+        staged.store(node, &wanted.name).await
     })
 }
 

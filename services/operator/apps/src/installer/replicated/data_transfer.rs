@@ -70,12 +70,7 @@ impl Installer<'_> {
         is_confirmed: bool,
     ) -> Result<Output, String> {
         let server = self.find_replicated(name)?;
-        let from = from
-            .canonicalize()
-            .ok()
-            .filter(|path| path.is_dir())
-            .ok_or(format!("{}: not a directory", from.display()))?;
-        let to = relative(to)?;
+        let (from, to) = (from.to_owned(), relative(to)?);
         notice(&format!(
             "This replaces /{} in the data of {name}. The previous data is kept as a snapshot.\n",
             to.display()

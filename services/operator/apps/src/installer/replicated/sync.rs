@@ -137,7 +137,7 @@ impl Installer<'_> {
             self.download_files(server, "", &tree)?;
         }
         if server.site.is_some() {
-            enable_web(self.data)?;
+            enable_web(self.data, |text| eprint!("{text}"))?;
         }
         self.commit(server)?;
         self.apply(server)?;

@@ -22,7 +22,7 @@ use protocol::volumes::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The prefix of the vault entries in which `backup-writer` passes a [`Staged`] to the installer.
+/// The prefix of the vault entries that pass a [`Staged`] to the installer.
 pub(crate) const ENTRY_PREFIX: &str = "applications/staged/";
 
 /// The snapshot outlives the command, because a failover during the commit repeats the switch.
@@ -64,7 +64,7 @@ impl Staged {
         node.get(PutVaultEntry(entry)).await
     }
 
-    /// Takes the result of `backup-writer` out of the vault.
+    /// Takes the result of staging out of the vault.
     pub async fn take(node: &Node, application: &str) -> Result<Self> {
         let entry = node
             .vault_entry(&format!("{ENTRY_PREFIX}{application}"))

@@ -1,0 +1,224 @@
+//! The command line's end of a [session](crate::session): it sends the command to the node's job,
+//! opens the files that the command names, and shows the progress.
+
+use crate::host::{Host, OwnFiles, Request};
+use crate::session::{Call, Order, Reply, receive, send, socket_path};
+use crate::{Context, RegistryAccess, execute, extra_services, progress};
+use app_commands::{AppCommand, ApplicationCommand, Command, ServiceCommand, VolumeCommand};
+use backup_repository::{Arguments, read_passphrase};
+use manifests::BuiltIn;
+use node_client::control::{self, UNKNOWN_COMMAND};
+use node_client::output::{Error, Output};
+use node_client::running_node::{READY_TIMEOUT, refusal};
+use protocol::Channel;
+use rustix::fs::{Mode, OFlags};
+use rustix::net::{SocketFlags, accept_with, bind, listen};
+use rustix::process::umask;
+use serde_json::json;
+use servers::Catalog;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::{MetadataExt, lchown};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+/// Why a command has no result.
+#[derive(Debug, thiserror::Error)]
+enum SessionError {
+    #[error("cannot create a socket in the data directory: {0}")]
+    Listen(io::Error),
+    #[error("{0}")]
+    Refused(String),
+    #[error("the node has not started the command; see `trousseau logs`")]
+    NotStarted,
+    #[error("the command was interrupted on the node ({0}); see `trousseau logs`")]
+    Interrupted(#[from] io::Error),
+}
+
+impl From<SessionError> for Error {
+    fn from(error: SessionError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+/// Has the node in `data` run a command of its owner.
+///
+/// This process runs it only if it changes nothing, which is always true without a node, or if the
+/// node still runs a release before 0.4. Only that case uses `signing_key`.
+pub fn submit(
+    data: &Path,
+    mut command: Command,
+    built_in: BuiltIn<'_>,
+    signing_key: &dyn Fn() -> io::Result<[u8; 32]>,
+) -> Result<Output, Error> {
+    if let Some(options) = command.server_options() {
+        options.resolve_folder().map_err(Error::Usage)?;
+    }
+    let backup = backup_target(&command)?;
+    let host = &OwnFiles { data, backup };
+    let registries = RegistryAccess::from_variables(|name| std::env::var(name).ok(), "");
+    if !is_read_only(&command)
+        && control::is_reachable(data)
+        && let Some(job) = start_job(data)?
+    {
+        let result = serve(&job, host, &command, registries);
+        progress::end_download();
+        return result?;
+    }
+    let context = Context {
+        data,
+        built_in,
+        signing_key,
+        registries: &registries,
+        host,
+        is_remote: false,
+    };
+    execute(context, command)
+}
+
+fn is_read_only(command: &Command) -> bool {
+    match command {
+        Command::Application(ApplicationCommand::Install(options)) => options.dry_run,
+        other => matches!(other, Command::Application(ApplicationCommand::Apps)),
+    }
+}
+
+/// The target of `app restore --from`. Its passphrase and its keys stay in this process.
+fn backup_target(command: &Command) -> Result<Option<Arguments>, Error> {
+    let Command::Application(ApplicationCommand::App(command)) = command else {
+        return Ok(None);
+    };
+    let AppCommand::Restore(options) = &**command;
+    let read = |file| {
+        read_passphrase(file)
+            .map_err(|why| Error::Usage(format!("--passphrase-file: {file}: {why}")))
+    };
+    let passphrase = options.passphrase_file.as_deref().map(read).transpose()?;
+    Ok(options.from.clone().map(|target| Arguments {
+        target,
+        passphrase,
+        ..Arguments::default()
+    }))
+}
+
+/// `None` if the node's release has no such job.
+fn start_job(data: &Path) -> Result<Option<Channel>, SessionError> {
+    let number = runtime::random_u64();
+    let path = socket_path(data, number);
+    let start = || {
+        let listener = listen_at(&path, data).map_err(SessionError::Listen)?;
+        let words = ["server", "attach", &number.to_string()];
+        match control::call(data, &words, true, None).map_err(SessionError::Refused)? {
+            (0, _) => {}
+            (UNKNOWN_COMMAND, _) => return Ok(None),
+            (_, text) => return Err(SessionError::Refused(refusal(&text).into())),
+        }
+        let job = runtime::wait([listener.as_fd()], Instant::now() + READY_TIMEOUT)
+            .and_then(|_| accept_with(&listener, SocketFlags::CLOEXEC));
+        Ok(Some(job.or(Err(SessionError::NotStarted))?.into()))
+    };
+    let job = start();
+    let _ = std::fs::remove_file(path);
+    job
+}
+
+/// A socket to which only the owner of `data` can connect.
+fn listen_at(path: &Path, data: &Path) -> io::Result<OwnedFd> {
+    let mask = umask(0o177.into());
+    let listener = control::socket_at(path, |socket, address| bind(socket, address));
+    umask(mask);
+    let listener = listener?;
+    if rustix::process::geteuid().is_root() {
+        lchown(path, Some(data.metadata()?.uid()), None)?;
+    }
+    rustix::io::ioctl_fionbio(&listener, true)?;
+    listen(&listener, 1)?;
+    Ok(listener)
+}
+
+/// Replies to the job's calls, and returns its result.
+fn serve(
+    job: &Channel,
+    host: &OwnFiles<'_>,
+    command: &Command,
+    registries: RegistryAccess,
+) -> Result<Result<Output, Error>, SessionError> {
+    let order = Order {
+        command: json!(command).to_string(),
+        registries,
+    };
+    send(job, &order, None)?;
+    loop {
+        let (mut reply, mut file) = (Reply::Done, None);
+        match receive(job)?.0 {
+            Call::Notice(text) => progress::notice(&text),
+            Call::Warning(text) => progress::warn(&text),
+            Call::Download {
+                done_bytes,
+                total_bytes,
+            } => progress::download(done_bytes, total_bytes),
+            Call::BlockSignals => progress::block_signals(),
+            Call::Confirm(question) if progress::ask_yes_no(&question) => {}
+            Call::Host(request) if is_named(host.data, command, &request) => {
+                (reply, file) = open(host, request)
+                    .unwrap_or_else(|error| (Reply::Failed(error.to_string()), None));
+            }
+            Call::Confirm(_) | Call::Host(_) => reply = Reply::Declined,
+            Call::Finish(result) => {
+                let parse = |json: String| serde_json::from_str(&json).unwrap_or_default();
+                return Ok(result.map(|(text, json)| (text, parse(json))));
+            }
+        }
+        send(job, &reply, file)?;
+    }
+}
+
+/// Whether the job asks for something that the command names.
+fn is_named(data: &Path, command: &Command, request: &Request) -> bool {
+    use ApplicationCommand::{Install, Update, Volume};
+    let path = match request {
+        Request::CheckFolder(_) | Request::Stage(_) => return true,
+        Request::File(path)
+        | Request::Directory(path)
+        | Request::NewDirectory(path)
+        | Request::ProjectFile { compose: path, .. } => path,
+    };
+    let is_in = |sources: &[String]| sources.iter().any(|one| path == Path::new(one));
+    // A pipe cannot be read a second time.
+    let has_program = |manifest: &PathBuf| {
+        !manifest.is_file()
+            || extra_services::read_file(manifest)
+                .is_ok_and(|one| one.program.as_ref() == Some(path))
+    };
+    match command {
+        Command::Application(Install(options)) => is_in(&options.sources),
+        Command::Application(Update(options)) => {
+            let (installed, _) = Catalog(data).readable();
+            installed
+                .iter()
+                .any(|one| one.name == options.name && is_in(&one.sources))
+        }
+        Command::Application(Volume(
+            VolumeCommand::Import { directory, .. } | VolumeCommand::Export { directory, .. },
+        )) => directory == path,
+        Command::Service(ServiceCommand::Run { manifests }) => {
+            manifests.contains(path) || manifests.iter().any(has_program)
+        }
+        _ => false,
+    }
+}
+
+fn open(host: &OwnFiles<'_>, request: Request) -> io::Result<(Reply, Option<OwnedFd>)> {
+    // The copy of a tree follows no link, not even that of a descriptor in /proc.
+    let needs_parent = !matches!(request, Request::File(_));
+    let Some(found) = host.request(request)? else {
+        return Ok((Reply::Done, None));
+    };
+    let (path, entry) = match found.local.parent().zip(found.local.file_name()) {
+        Some((parent, entry)) if needs_parent => (parent, Some(entry.into())),
+        _ => (&*found.local, None),
+    };
+    let file = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+    let path = path.into();
+    Ok((Reply::Opened { path, entry }, Some(file)))
+}
