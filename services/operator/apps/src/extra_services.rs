@@ -1,6 +1,7 @@
 //! Services that are not built in. Their manifests are checked together with the built-in ones,
 //! before a process starts or a file is written.
 
+use crate::host::PathError;
 use crate::static_program;
 use manifests::{BuiltIn, Manifest, ManifestError, Policy};
 use std::fs::File;
@@ -13,6 +14,36 @@ const EXTRA_SERVICES_MAX: usize = protocol::channel::DESCRIPTORS_MAX - 9;
 /// The maximum total size of the manifests of those services. The manifests travel in the same
 /// start message.
 const EXTRA_MANIFESTS_BYTES_MAX: usize = protocol::wire::MESSAGE_BYTES_MAX / 2;
+
+/// Why services cannot run. The first field of a variant is usually the path of the manifest.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum Error {
+    #[error("{0}")]
+    Unreadable(String),
+    #[error(transparent)]
+    Manifest(#[from] ManifestError),
+    #[error(transparent)]
+    File(#[from] PathError),
+    #[error("{0}: `program` is missing")]
+    NoProgram(String),
+    #[error("{}: dynamically linked; the sandbox has no libraries, so link it statically, or use `trousseau install`", .0.display())]
+    DynamicallyLinked(PathBuf),
+    #[error("{0}: unknown profile {1:?}; the profiles are {all}", all = profile_names())]
+    UnknownProfile(String, String),
+    #[error("{0}: denied_calls {1:?}: the profile does not allow these, or every start needs them")]
+    DeniedCalls(String, Vec<String>),
+    #[error("{0} manifests, but at most {EXTRA_SERVICES_MAX} are allowed")]
+    TooMany(usize),
+    #[error("the manifests have {0} bytes, but at most {EXTRA_MANIFESTS_BYTES_MAX} are allowed")]
+    TooLarge(usize),
+}
+
+impl From<Error> for String {
+    fn from(error: Error) -> Self {
+        error.to_string()
+    }
+}
 
 /// A service that is not built in.
 #[derive(Clone)]
@@ -29,20 +60,18 @@ pub struct Service {
 
 impl Service {
     /// The path of its own program.
-    pub fn path(&self) -> Result<&Path, String> {
+    pub fn path(&self) -> Result<&Path, Error> {
         self.program
             .as_deref()
-            .ok_or_else(|| format!("{}: `program` is missing", self.file))
+            .ok_or_else(|| Error::NoProgram(self.file.clone()))
     }
 
     /// Opens the service's program, and checks that it is statically linked.
-    pub fn open(&self) -> Result<File, String> {
+    pub fn open(&self) -> Result<File, Error> {
         let path = self.path()?;
-        let context = |what: String| format!("{}: {what}", path.display());
-        let opened = File::open(path).map_err(|error| context(error.to_string()))?;
+        let opened = File::open(path).map_err(|error| PathError(path.into(), error))?;
         if static_program::is_dynamically_linked(&opened) {
-            let what = "dynamically linked; the sandbox has no libraries, so link it statically, or use `trousseau install`";
-            return Err(context(what.into()));
+            return Err(Error::DynamicallyLinked(path.into()));
         }
         Ok(opened)
     }
@@ -58,7 +87,7 @@ pub fn read(built_in: BuiltIn<'_>, paths: &[PathBuf]) -> Result<(Vec<Service>, P
 }
 
 /// Reads and checks each manifest in isolation.
-fn read_files(paths: &[PathBuf]) -> Result<Vec<Service>, String> {
+fn read_files(paths: &[PathBuf]) -> Result<Vec<Service>, Error> {
     paths.iter().map(|path| read_file(path)).collect()
 }
 
@@ -87,56 +116,40 @@ pub fn policy_with(built_in: BuiltIn<'_>, services: &[Service]) -> Result<Policy
 }
 
 /// Checks that all `services` fit into one start message.
-pub(crate) fn check_sizes(services: &[Service]) -> Result<(), String> {
-    let (count, count_max) = (services.len(), EXTRA_SERVICES_MAX);
-    if count > count_max {
-        return Err(format!(
-            "{count} manifests, but at most {count_max} are allowed"
-        ));
+pub(crate) fn check_sizes(services: &[Service]) -> Result<(), Error> {
+    if services.len() > EXTRA_SERVICES_MAX {
+        return Err(Error::TooMany(services.len()));
     }
     let texts = services.iter();
     let bytes: usize = texts
         .map(|service| service.file.len() + service.manifest.len())
         .sum();
-    match EXTRA_MANIFESTS_BYTES_MAX {
-        max if bytes > max => Err(format!(
-            "the manifests have {bytes} bytes, but at most {max} are allowed"
-        )),
-        _ => Ok(()),
+    match bytes {
+        ..=EXTRA_MANIFESTS_BYTES_MAX => Ok(()),
+        _ => Err(Error::TooLarge(bytes)),
     }
 }
 
 /// Reads and checks one manifest.
-pub(crate) fn read_file(path: &Path) -> Result<Service, String> {
-    parse(path, node_client::text_file::read(path)?)
+pub(crate) fn read_file(path: &Path) -> Result<Service, Error> {
+    let text = node_client::text_file::read(path).map_err(Error::Unreadable)?;
+    parse(path, text)
 }
 
 /// Checks the `text` of the manifest at `path`.
-pub(crate) fn parse(path: &Path, text: String) -> Result<Service, String> {
+pub(crate) fn parse(path: &Path, text: String) -> Result<Service, Error> {
     let file = path.display().to_string();
-    let manifest = Manifest::parse(&file, &text).map_err(|error| error.to_string())?;
+    let manifest = Manifest::parse(&file, &text)?;
     let program = manifest
         .program
-        .ok_or_else(|| format!("{file}: `program` is missing"))?;
+        .ok_or_else(|| Error::NoProgram(file.clone()))?;
     let Some(profile) = sandbox_profiles::profile(&manifest.profile) else {
-        let known: Vec<&str> = sandbox_profiles::profiles()
-            .map(|profile| profile.name)
-            .collect();
-        return Err(format!(
-            "{file}: unknown profile {:?}; the profiles are {}",
-            manifest.profile,
-            known.join(", ")
-        ));
+        return Err(Error::UnknownProfile(file, manifest.profile));
     };
-    let invalid: Vec<_> = manifest
-        .denied_calls
-        .iter()
-        .filter(|call| profile.deniable(call).is_none())
-        .collect();
+    let mut invalid = manifest.denied_calls;
+    invalid.retain(|call| profile.deniable(call).is_none());
     if !invalid.is_empty() {
-        return Err(format!(
-            "{file}: denied_calls {invalid:?}: the profile does not allow these, or every start needs them"
-        ));
+        return Err(Error::DeniedCalls(file, invalid));
     }
     Ok(Service {
         name: manifest.name,
@@ -144,4 +157,8 @@ pub(crate) fn parse(path: &Path, text: String) -> Result<Service, String> {
         file,
         manifest: text,
     })
+}
+
+fn profile_names() -> String {
+    Vec::from_iter(sandbox_profiles::profiles().map(|profile| profile.name)).join(", ")
 }

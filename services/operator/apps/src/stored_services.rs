@@ -5,7 +5,8 @@
 //! Service names cannot contain a dot, so this directory never collides with a service's data
 //! directory.
 
-use crate::extra_services::{self, Service};
+use crate::extra_services::{self, Error, Service};
+use crate::host::PathError;
 use manifests::{BuiltIn, ManifestError, Policy};
 use servers::{Secrets, replace};
 use std::fs::{self, File, Permissions};
@@ -58,7 +59,7 @@ impl StoredServices {
         for path in self.manifests() {
             match self.load(&path) {
                 Ok(service) => services.push(service),
-                Err(why) => warnings.push(skip_warning(&name_of(&path), &why)),
+                Err(why) => warnings.push(skip_warning(&name_of(&path), &why.to_string())),
             }
         }
         (services, warnings)
@@ -82,7 +83,7 @@ impl StoredServices {
         (services, warnings)
     }
 
-    fn load(&self, path: &Path) -> Result<Service, String> {
+    fn load(&self, path: &Path) -> Result<Service, Error> {
         let mut service = extra_services::read_file(path)?;
         service.program = Some(self.program(&service.name));
         service.open()?;
@@ -101,7 +102,7 @@ impl StoredServices {
         while !stored.is_empty() {
             let all: Vec<Service> = services.iter().chain(&stored).cloned().collect();
             let invalid = match extra_services::check_sizes(&all) {
-                Err(why) => stored.pop().map(|last| vec![(last.name, why)]),
+                Err(why) => stored.pop().map(|last| vec![(last.name, why.into())]),
                 Ok(()) => match extra_services::policy_with(built_in, &all) {
                     Ok(combined) => {
                         (*services, *policy) = (all, combined);
@@ -117,7 +118,7 @@ impl StoredServices {
     }
 
     /// Stores a service, replacing an earlier one of the same name.
-    pub(crate) fn store(&self, service: &Service) -> Result<(), String> {
+    pub(crate) fn store(&self, service: &Service) -> Result<(), Error> {
         let program = service.path()?;
         let store = || -> IoResult<()> {
             fs::create_dir_all(&self.directory)?;
@@ -132,7 +133,7 @@ impl StoredServices {
             })?;
             self.sync()
         };
-        store().map_err(|error| self.context(&error))
+        store().map_err(|error| self.context(error))
     }
 
     /// Whether there is a service of this name, readable or not.
@@ -141,16 +142,16 @@ impl StoredServices {
     }
 
     /// Removes a [stored](Self::has) service.
-    pub(crate) fn remove(&self, name: &str) -> Result<(), String> {
+    pub(crate) fn remove(&self, name: &str) -> Result<(), Error> {
         for path in [self.manifest(name), self.program(name)] {
             match fs::remove_file(path) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
-                    return Err(self.context(&error));
+                    return Err(self.context(error));
                 }
                 _ => {}
             }
         }
-        self.sync().map_err(|error| self.context(&error))
+        self.sync().map_err(|error| self.context(error))
     }
 
     /// Syncs the directory and its parent, so that the directory entries are durable.
@@ -167,8 +168,8 @@ impl StoredServices {
         self.directory.join(name)
     }
 
-    fn context(&self, error: &std::io::Error) -> String {
-        format!("{}: {error}", self.directory.display())
+    fn context(&self, error: std::io::Error) -> Error {
+        PathError(self.directory.clone(), error).into()
     }
 }
 
