@@ -122,6 +122,8 @@ def exercise_apps(node, directory):
     run("restore single --at now --watch 0 --yes")
     run("volume replicate single --disk 128 --yes")
     run("backup --server single")
+    node.run_json("volume", "export", "single", directory / "exported")
+    node.run_json("volume", "import", "single", directory / "exported", "--yes")
     run("exec shop -- busybox true")
     run("uninstall shop")
     manifest, _ = counter_in(directory)

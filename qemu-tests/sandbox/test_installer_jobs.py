@@ -123,13 +123,18 @@ def test_program_from_many_files_belongs_to_the_owner_of_the_node(node):
     assert "Is a directory" in install(node, "directory", node.directory, fails=True)
 
 
-@as_root
-def test_image_keeps_its_owners_under_apparmor(node, monkeypatch):
+@pytest.fixture
+def node_under_apparmor():
+    with Home.start(inside=APPARMOR) as home:
+        yield home
+
+
+def test_image_keeps_its_owners_under_apparmor(node_under_apparmor):
+    node = node_under_apparmor
     with tarfile.open(fileobj=(layer := io.BytesIO()), mode="w") as tar:
         add(tar, "private", None, 0o2500, 999)
         add(tar, "private/file", b"", 0o6750, 998)
     (file := node.directory / "owners.tar").write_bytes(layer.getvalue())
-    monkeypatch.setattr(node, "inside", APPARMOR)
     install(node, "owners", image(node.directory / "box.tar", HTTPD), file)
     [private] = node.data.glob("servers.d/owners.*/*/0/private")
     first = int(status_of(Path(f"/proc/{node.pid('owners')}"))["Uid"][0])

@@ -1,0 +1,97 @@
+"""The command line only sends its command and its files; a job of the node does the work."""
+
+import json
+import os
+import signal
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+from subprocess import PIPE
+
+import pytest
+
+from guests import HTTPD, get, image, install
+from home import Home, wait_until
+from ports import free_port
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+
+
+@pytest.fixture(scope="module")
+def node():
+    with Home.start() as home:
+        yield home
+
+
+def jobs(node):
+    rows = node.run_json("caps")
+    assert [row["name"] for row in rows if row["alarm"]] == []
+    return [row for row in rows if row["name"] == "apps"]
+
+
+def read_until(command, text):
+    seen = ""
+    while text not in seen:
+        assert (character := command.stderr.read(1)), seen
+        seen += character
+
+
+@contextmanager
+def at_the_prompt(node, name, file, *options):
+    words = ["env", "--default-signal", node.program, "--data", node.data, "install", file, "--name", name, *options]
+    with subprocess.Popen(words, stdin=PIPE, stdout=PIPE, stderr=PIPE, text=True) as command:
+        read_until(command, "[y/N]")
+        yield command
+
+
+def test_ctrl_c_ends_the_confined_job(node, tmp_path):
+    file = image(tmp_path / "box.tar", HTTPD)
+    with at_the_prompt(node, "cancelled", file) as command:
+        [job] = jobs(node)
+        assert job["seccomp"] == 2 and not Path(f"/proc/{job['pid']}/root{file}").exists()
+        command.send_signal(signal.SIGINT)
+        assert command.wait(30) == -signal.SIGINT
+    wait_until(lambda: not jobs(node), 30, "the job has ended")
+    assert "cancelled" not in node.services() and not list(node.data.glob("server.caller-*"))
+
+
+def test_ctrl_c_does_not_interrupt_a_trial(node, tmp_path):
+    with at_the_prompt(node, "tried", image(tmp_path / "box.tar", HTTPD), "--watch", "3") as command:
+        print("y", file=command.stdin, flush=True)
+        read_until(command, "without a crash")
+        command.send_signal(signal.SIGINT)
+        assert "tried is running" in command.communicate(timeout=120)[0]
+
+
+def test_death_of_the_job_fails_the_command(node, tmp_path):
+    with at_the_prompt(node, "killed", image(tmp_path / "box.tar", HTTPD)) as command:
+        os.kill(jobs(node)[0]["pid"], signal.SIGKILL)
+        assert "interrupted on the node" in command.communicate("y\n", 60)[1] and command.returncode == 1
+
+
+def test_node_need_not_see_the_files(node, tmp_path, monkeypatch):
+    (project := tmp_path / "project").mkdir()
+    (private := tmp_path / "private").mkdir()
+    address = f"127.0.0.1:{free_port()}"
+    image(project / "box.tar", HTTPD)
+    (project / "bad.tar").write_text("no archive" * 100)
+    script = f'mount --bind {project} {private} && cd {private} && exec "$@"'
+    monkeypatch.setattr(node, "inside", ["unshare", "--mount", "sh", "-c", script, "-"])
+    assert f"{private}/bad.tar" in install(node, "hidden", "box.tar", "bad.tar", fails=True)
+    install(node, "hidden", "box.tar", "--listen", address)
+    image(project / "box.tar", f"echo -n new >/srv/note; {HTTPD}")
+    node.run_json("update", "hidden", "--watch", 0)
+    assert get(address, "note") == "new"
+
+
+def test_concurrent_commands_get_their_own_results(node):
+    with ThreadPoolExecutor(4) as threads:
+        errors = list(threads.map(lambda name: node.trousseau("uninstall", name).stderr, "abcd"))
+    assert all(f"no server {json.dumps(name)}" in error for name, error in zip("abcd", errors, strict=True))
+
+
+def test_request_without_a_socket_grants_nothing(node):
+    node.run_json("server", "attach", 1)
+    wait_until(lambda: "no command line is waiting" in node.log(), 30, node.log)
+    assert "has no ssh" in node.trousseau("server", "uninstall", "tried").stderr
