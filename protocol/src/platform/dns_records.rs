@@ -14,8 +14,7 @@ pub enum Records {}
 
 impl Conversation for Records {
     type Call = RecordsCall;
-    /// The error is a message for the operator.
-    type Answer = Result<(), String>;
+    type Answer = Result<(), RecordsError>;
     const NAME: &'static str = "records";
     const NUMBER: u8 = 33;
     const VERSION: u8 = 1;
@@ -46,4 +45,13 @@ pub enum RecordsCall {
         /// The record's value; `None` removes the record.
         text: Option<String>,
     },
+}
+
+/// Why the records were not changed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordsError {
+    /// A message for the operator.
+    pub why: String,
+    /// The provider forbids further updates, so `names` sends none until it restarts.
+    pub has_stopped: bool,
 }

@@ -101,6 +101,8 @@ pub enum Obstacle {
     NoPage(IpAddr, String),
     /// The records cannot be changed: the error message from `names`.
     UpdateFailed(String),
+    /// The same, and `names` sends no further updates until it restarts.
+    UpdatesStopped(String),
 }
 
 /// Marker of the conversation between nodes.

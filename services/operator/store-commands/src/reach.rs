@@ -137,7 +137,7 @@ fn diagnose(host: &str, obstacle: &Obstacle) -> (String, &'static str) {
             format!("{at} does not serve {host}: {why}."),
             "See `trousseau certificate list`, and check whether the router forwards port 443 to another device.",
         ),
-        Obstacle::UpdateFailed(why) if why.contains("updates have stopped") => (
+        Obstacle::UpdatesStopped(why) => (
             format!("The records of {host} are no longer updated: {why}."),
             "Correct [dns] in node.toml and restart the node. If you fix the cause at the provider instead, run `trousseau restart names` and `trousseau reach`.",
         ),

@@ -32,6 +32,11 @@ impl Dyndns {
         }
     }
 
+    /// Whether the provider has forbidden further updates of this domain.
+    pub(crate) fn has_stopped(&self, domain: &str) -> bool {
+        self.refusals.borrow().fatal(domain).is_some()
+    }
+
     /// Sets the first address of each family. Without any, the provider uses the source address.
     pub(crate) async fn set(&self, domain: &str, addresses: &[IpAddr]) -> Result<(), String> {
         self.refusals.borrow().check(domain, Instant::now())?;
@@ -70,10 +75,13 @@ struct Refusals {
 }
 
 impl Refusals {
+    fn fatal(&self, domain: &str) -> Option<&String> {
+        self.account.as_ref().or(self.domains.get(domain))
+    }
+
     /// Whether an update may be sent.
     fn check(&self, domain: &str, now: Instant) -> Result<(), String> {
-        if let Some(why) = self.account.as_ref().or(self.domains.get(domain)) {
-            // `status` recognises this phrase.
+        if let Some(why) = self.fatal(domain) {
             return Err(format!("updates have stopped: {why}"));
         }
         match &self.paused {

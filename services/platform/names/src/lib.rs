@@ -25,7 +25,7 @@ use endpoint::Endpoint;
 use gandi::Gandi;
 use ovh::Ovh;
 use protocol::bus::Accept;
-use protocol::dns_records::{Records, RecordsCall};
+use protocol::dns_records::{Records, RecordsCall, RecordsError};
 use runtime::{Bus, Error, Given, Serve};
 use serde::{Deserialize, Serialize};
 use std::os::fd::OwnedFd;
@@ -164,11 +164,17 @@ impl Serve<Records> for Names {
         _: &(),
         call: RecordsCall,
         _: Vec<OwnedFd>,
-    ) -> (Result<(), String>, Vec<OwnedFd>) {
+    ) -> (Result<(), RecordsError>, Vec<OwnedFd>) {
         let changed = tokio::time::timeout(self.provider.timeout(), self.change(&call)).await;
         let changed = changed.unwrap_or(Err("timed out".into()));
         // `status` recognises this prefix.
         let changed = changed.map_err(|why| format!("the provider of the domain: {why}"));
+        let has_stopped = match (&self.provider, &call) {
+            (Provider::Dyndns(provider), RecordsCall::Addresses { domain, .. }) => {
+                provider.has_stopped(domain)
+            }
+            _ => false,
+        };
         match (&changed, call) {
             (Err(why), _) => runtime::warn!("{why}"),
             (Ok(()), RecordsCall::Addresses { domain, addresses }) => {
@@ -176,7 +182,8 @@ impl Serve<Records> for Names {
             }
             (Ok(()), RecordsCall::Proof { .. }) => {}
         }
-        (changed, Vec::new())
+        let answer = changed.map_err(|why| RecordsError { why, has_stopped });
+        (answer, Vec::new())
     }
 }
 

@@ -37,7 +37,7 @@ const PAST_ADDRESSES_MAX: usize = 8;
 struct Update {
     addresses: Vec<IpAddr>,
     next_at: Instant,
-    error: Option<String>,
+    error: Option<Obstacle>,
 }
 
 pub(crate) struct Watch {
@@ -126,7 +126,7 @@ impl Watch {
                 return Update {
                     addresses,
                     next_at: Instant::now() + RETEST_DELAY,
-                    error: Some(error),
+                    error: Some(Obstacle::UpdateFailed(error)),
                 };
             }
         };
@@ -135,8 +135,11 @@ impl Watch {
             addresses: [kept, addresses.clone()].concat(),
         };
         let error = match self.names.repeat(&call).await {
-            Ok((answer, _)) => answer.err(),
-            Err(error) => Some(format!("names: {error}")),
+            Ok((answer, _)) => answer.err().map(|error| match error.has_stopped {
+                true => Obstacle::UpdatesStopped(error.why),
+                false => Obstacle::UpdateFailed(error.why),
+            }),
+            Err(error) => Some(Obstacle::UpdateFailed(format!("names: {error}"))),
         };
         // If the address is unknown, only the provider can detect a change, so update more often.
         let next_at = match error.is_none() && !addresses.is_empty() {
@@ -276,7 +279,7 @@ impl Watch {
         let updates = self.updates.lock().await;
         let domain = host.split_once('.').map(|(_, domain)| domain);
         let error = domain.and_then(|domain| updates.get(domain)?.error.clone());
-        obstacles.extend(error.map(Obstacle::UpdateFailed));
+        obstacles.extend(error);
         Test {
             host,
             at_ms,

@@ -370,7 +370,8 @@ impl Authority {
     async fn set_record(&self, wildcard: &str, text: Option<String>) -> Result<(), String> {
         let host = wildcard.trim_start_matches("*.").into();
         let answered = self.names.repeat(&RecordsCall::Proof { host, text }).await;
-        answered.map_err(|error| format!("names: {error}"))?.0
+        let (answer, _) = answered.map_err(|error| format!("names: {error}"))?;
+        answer.map_err(|error| error.why)
     }
 
     async fn remove_challenge(&self, host: &str) {
