@@ -10,6 +10,7 @@
 
 mod bytes;
 pub mod channel;
+pub mod message;
 pub mod release;
 pub mod stream;
 pub mod text;

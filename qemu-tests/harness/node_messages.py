@@ -1,5 +1,4 @@
-"""Extracts the sentences of the node's messages from the Rust sources, in the form in which
-`fr/node-messages.js` lists them."""
+"""Reads the node's messages from the Rust sources, and runs the web console's translator."""
 
 import json
 import re
@@ -10,8 +9,10 @@ from typing import Any
 
 from console import SITE
 
-TOKEN = re.compile(r"""//[^\n]*|'(?:\\.|[^'\\])'|"((?:\\.|[^"\\])*)\"""", re.DOTALL)
-# The end of a sentence, as in `ui/node-messages.js`. An adjacent value is a sentence, too.
+STRING = r'"((?:\\.|[^"\\])*)"'
+TOKEN = re.compile(rf"//[^\n]*|'(?:\\.|[^'\\])'|{STRING}", re.DOTALL)
+MESSAGE = re.compile(rf'\bmessage!\(\s*"([^"]+)"(?:,\s*{STRING}| => [^,)]+([^)]*))', re.DOTALL)
+# The end of a sentence, as in `ui/uncoded-messages.js`. An adjacent value is a sentence, too.
 BOUNDARY = re.compile(r"(?<=[.?])(?: +|(?=\{\}))|\s*\n\s*|^\{\} (?=[A-Z][a-z])")
 # What precedes the subject of an alert, a text that is searched for, or the example of a command.
 IDENTIFIER = re.compile(
@@ -19,19 +20,35 @@ IDENTIFIER = re.compile(
 )
 
 
-def literals(file: Path) -> Iterable[str]:
-    """The string literals, without those of tests and those that identify something."""
-    source = file.read_text().split("\n#[cfg(test)]\nmod tests {")[0]
+def product_code(file: Path) -> str:
+    """The source without its tests and comment lines."""
+    return re.sub(r"(?m)^ *//.*", "", file.read_text().split("\n#[cfg(test)]\nmod tests {")[0])
+
+
+def unescape(literal: str) -> str:
+    return re.sub(r"\\\n\s*", "", literal).replace("\\n", "\n").replace('\\"', '"')
+
+
+def messages(files: Iterable[Path]) -> Iterable[tuple[str, str | None, set[str]]]:
+    """The code, the English text (if it is a literal) and the parameters of each `message!`."""
+    for file in files:
+        for code, text, names in MESSAGE.findall(product_code(file)):
+            yield code, unescape(text) or None, {*re.findall(r"\{(\w+)\}", text), *re.findall(r"\w+", names)}
+
+
+def uncoded_literals(file: Path) -> Iterable[str]:
+    """The string literals outside `message!`, without those that identify something."""
+    source = MESSAGE.sub("message", product_code(file))
     for match in TOKEN.finditer(source):
         text, before = match[1], source[max(0, match.start() - 200) : match.start()]
         if text and (text.endswith(".") or not IDENTIFIER.search(before)):
-            yield re.sub(r"\\\n\s*", "", text).replace("\\n", "\n").replace('\\"', '"')
+            yield unescape(text)
 
 
-def sentences(files: Iterable[Path]) -> set[str]:
+def uncoded_sentences(files: Iterable[Path]) -> set[str]:
     """The sentences and phrases that have words of their own, with `{}` for each value and without
     a final full stop."""
-    texts = (re.sub(r"(\{[^{}]*\})+", "{}", text) for file in files for text in literals(file))
+    texts = (re.sub(r"(\{[^{}]*\})+", "{}", text) for file in files for text in uncoded_literals(file))
     parts = (part.strip().removesuffix(".") for text in texts for part in BOUNDARY.split(text))
     return {part for part in parts if re.search(r"[A-Za-z]{2}", re.sub(r"`[^`]*`", "", part))}
 
@@ -39,18 +56,14 @@ def sentences(files: Iterable[Path]) -> set[str]:
 def evaluate(expression: str, argument: object = None) -> Any:
     """The value of a JavaScript expression. It can use the imports below, and `argument`."""
     script = f"""
-        import * as catalogue from "{SITE}/fr/node-messages.js";
-        import {{messageTranslator}} from "{SITE}/ui/node-messages.js";
+        import codes from "{SITE}/fr/node-messages.js";
+        import * as uncoded from "{SITE}/fr/uncoded-messages.js";
+        import {{toFrench}} from "{SITE}/ui/node-messages.js";
         const argument = {json.dumps(argument)};
         console.log(JSON.stringify({expression}));"""
     command = ["node", "--input-type=module"]
     return json.loads(subprocess.run(command, input=script, text=True, stdout=subprocess.PIPE, check=True).stdout)
 
 
-def catalogue() -> dict[str, dict[str, str]]:
-    sections: dict[str, dict[str, str]] = evaluate("catalogue")
-    return sections
-
-
-def translate(texts: list[str]) -> list[str]:
-    return list(evaluate("argument.map(messageTranslator(catalogue.default))", texts))
+def translate(coded: list[Any]) -> list[str | None]:
+    return list(evaluate("argument.map(toFrench)", coded))

@@ -162,7 +162,7 @@ def test_credentials_leave_nothing_acting_as_the_parent(home, root, bucket):
         client(home, "s3", credentials).put_bucket_logging(Bucket=bucket, BucketLoggingStatus=logging)
     for access_key in (credentials["AccessKeyId"], root["AccessKeyId"]):
         key = {"access_key": access_key, "secret_key": credentials["SecretAccessKey"]}
-        assert list(command(home, key, "key", "list")) == ["denied"]
+        assert command(home, key, "key", "list").keys() == {"denied", "coded"}
 
 
 def test_wrong_tokens_get_the_errors_of_aws(home, root, bucket):

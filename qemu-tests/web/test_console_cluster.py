@@ -12,9 +12,10 @@ from ports import free_port
 
 
 def check_french(overview):
-    texts = [overview["summary"], *(text for zone in overview["homes"] for text in zone["if_lost"]["sentences"])]
-    texts += [finding[field] for finding in overview["findings"] for field in ("what", "do") if finding[field]]
-    for english, french in zip(texts, translate(texts), strict=True):
+    fields = [(overview, "summary")]
+    fields += [(finding, name) for finding in overview["findings"] for name in ("what", "do") if finding[name]]
+    texts, coded = ([owner[name + suffix] for owner, name in fields] for suffix in ("", "_coded"))
+    for english, french in zip(texts, translate(coded), strict=True):
         assert not set(english.removesuffix(".").split(". ")) & set(french.removesuffix(".").split(". ")), french
 
 

@@ -68,7 +68,7 @@ def test_overview_of_a_lone_node_asks_for_a_backup(home, run):
         "at risk",
         "This is the only copy of your data. Set up a backup.",
     )
-    assert translate([overview["summary"]])[0].endswith("de vos données. Mettez en place une sauvegarde.")
+    assert translate([overview["summary_coded"]])[0].endswith("de vos données. Mettez en place une sauvegarde.")
     assert overview["stored"] == {"buckets": 3, "objects": 1, "bytes": 3}
     (zone,) = overview["homes"]
     assert (zone["nodes"], zone["if_lost"]["data"], zone["if_lost"]["sites"]) == (["attic"], "lost", "stop")

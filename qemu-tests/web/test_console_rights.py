@@ -50,7 +50,7 @@ def test_incomplete_commands_and_help_do_not_crash_the_service(home):
     key = home.run_json("key", "create", "without-rights")
     for group in groups:
         for rest in [], ["--help"], ["-h"]:
-            assert command(home, key, group, *rest).keys() == {"denied"}
+            assert command(home, key, group, *rest).keys() == {"denied", "coded"}
 
 
 def test_invalid_and_unprivileged_keys_can_run_no_command(home):
@@ -60,14 +60,14 @@ def test_invalid_and_unprivileged_keys_can_run_no_command(home):
         assert scrape(home, key)[0] == 401
         for args in COMMANDS:
             for rest in ([], ["home"], ["home/secret"], ["home", "on"]):
-                assert command(home, key, *args, *rest).keys() == {"denied"}, args
+                assert command(home, key, *args, *rest).keys() == {"denied", "coded"}, args
 
 
 def test_signature_is_valid_once_and_for_one_command(home):
     body, signature = sign(home, home.ready, "status")
     assert "denied" in send(home, body.replace(b"status", b"members"), signature)
     assert send(home, body, signature)["done"]["ready"]
-    assert send(home, body, signature.upper()) == {"denied": "this signature was used already"}
+    assert send(home, body, signature.upper())["denied"] == "this signature was used already"
 
 
 def test_role_change_applies_to_the_next_command(home):

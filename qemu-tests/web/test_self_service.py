@@ -47,7 +47,7 @@ def test_idle_exit_keeps_used_signatures_and_the_audit_log(home):
     assert "done" in send(home, *signed) and state(home) == "ready"
     assert not [row for row in home.run_json("caps") if row["alarm"]]
     wait_until(lambda: state(home) == "idle", 3 * IDLE_S, "the service exits")
-    assert send(home, *signed) == {"denied": "this signature was used already"}
+    assert send(home, *signed)["denied"] == "this signature was used already"
 
     for url in "https://while-idle.example.test", "https://while-running.example.test":
         home.run_json("config", "set", f"s3.url={url}")

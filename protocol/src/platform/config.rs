@@ -1,5 +1,7 @@
 //! The `config` commands, as the `console` service passes them to `init`, which owns `node.toml`.
 
+use crate::message;
+use crate::message::Message;
 use serde::{Deserialize, Serialize};
 
 /// A `config` command.
@@ -57,7 +59,7 @@ impl Permission {
     ///
     /// # Errors
     /// A message that says how to grant it.
-    pub fn require(self, allowed: &[Self], subject: &str) -> Result<(), String> {
+    pub fn require(self, allowed: &[Self], subject: &str) -> Result<(), Message> {
         match self.is_in(allowed) {
             true => Ok(()),
             false => Err(self.refusal(subject)),
@@ -65,10 +67,13 @@ impl Permission {
     }
 
     /// The message if `subject` needs this permission, and the web console lacks it.
-    pub fn refusal(self, subject: &str) -> String {
+    pub fn refusal(self, subject: &str) -> Message {
         let name = self.as_str();
-        format!(
-            "{subject} is locked in the web console. To unlock it, run this on the node's host or over ssh: `trousseau config set console.allow+={name}`."
+        message!(
+            "console-locked",
+            "{subject} is locked in the web console. To unlock it, run this on the node's host or over ssh: `trousseau config set console.allow+={name}`.",
+            subject,
+            name
         )
     }
 }

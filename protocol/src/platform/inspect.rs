@@ -357,6 +357,8 @@ pub enum InspectAnswer {
     Drives(Drives),
     /// See [`crate::apps::Report`].
     Apps(crate::apps::Report),
+    /// Like [`Self::Refused`], with a code that the web console translates.
+    Failed(crate::message::Message),
 }
 
 /// The state of the node.

@@ -1,5 +1,7 @@
 //! The protocol of `portmap`: port forwarding from the home router to this node.
 
+use crate::message;
+use crate::message::Message;
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -63,4 +65,18 @@ pub enum PortProblem {
     /// The router forwards only ports from 1024 up.
     #[error("the router forbids ports below 1024")]
     LowPort,
+}
+
+impl PortProblem {
+    /// The text, with its code if it has one.
+    pub fn message(&self) -> Message {
+        match self {
+            Self::NoRouter => message!("no-router" => self),
+            Self::Silent => message!("router-silent" => self),
+            Self::Taken => message!("router-port-taken" => self),
+            Self::SharedAddress => message!("router-shared-address" => self),
+            Self::LowPort => message!("router-low-port" => self),
+            _ => self.to_string().into(),
+        }
+    }
 }

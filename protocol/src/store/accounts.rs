@@ -3,6 +3,8 @@
 //! The service starts for its first client and exits when it is idle, so a call can be lost to an
 //! exiting process before it has had any effect. Clients repeat such a call.
 
+use crate::message;
+use crate::message::Message;
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -124,10 +126,10 @@ pub struct WebIdentity {
 pub enum AccountsError {
     /// The request or the token is malformed, or asks for something impossible.
     #[error("{0}")]
-    Invalid(String),
+    Invalid(Message),
     /// The credentials are wrong, or give no access.
     #[error("{0}")]
-    Denied(String),
+    Denied(Message),
     /// The ID token is authentic, but has expired.
     #[error("the token has expired")]
     Expired,
@@ -139,5 +141,17 @@ pub enum AccountsError {
     Provider(String),
     /// The registry cannot be read or changed now.
     #[error("{0}")]
-    Unavailable(String),
+    Unavailable(Message),
+}
+
+impl AccountsError {
+    /// The text, with its code if it has one.
+    pub fn message(&self) -> Message {
+        match self {
+            Self::Invalid(why) | Self::Denied(why) | Self::Unavailable(why) => why.clone(),
+            Self::Throttled(seconds) => message!("too-many-attempts" => self, seconds),
+            Self::Provider(why) => message!("provider-failed" => self, why),
+            _ => self.to_string().into(),
+        }
+    }
 }

@@ -3,6 +3,7 @@
 //!
 //! A connection carries one command. Between its two steps, `console` writes the audit log.
 
+use crate::message::Message;
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 
@@ -63,5 +64,5 @@ pub enum UserAnswer {
         more: bool,
     },
     /// The step has failed, with this message for the caller.
-    Failed(String),
+    Failed(Message),
 }

@@ -29,16 +29,17 @@ pub struct SignedCommand {
     pub input: Option<String>,
 }
 
-/// The answer to a signed command.
+/// The answer to a signed command. In JSON, an error is in English, and the field `coded` beside it
+/// has its [codes](crate::message::Message::coded).
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum SignedAnswer<T> {
+pub enum SignedAnswer<T, E = String> {
     /// What the command prints with `--json`.
     Done(T),
     /// The command has failed, for this reason.
-    Failed(String),
+    Failed(E),
     /// The signature is wrong or was already used, or its key lacks permission.
-    Denied(String),
+    Denied(E),
     /// The command must be signed again, with this challenge.
     Challenge(String),
 }

@@ -3,6 +3,8 @@
 use super::{ALIASES_MAX, VersionId};
 use crate::block::Epoch;
 use crate::cluster::AdmissionError;
+use crate::message;
+use crate::message::Message;
 use serde::{Deserialize, Serialize};
 
 /// Why metadata did not perform an operation.
@@ -126,4 +128,20 @@ pub enum MetadataError {
     /// The name is reserved, or has another owner: a complete message.
     #[error("{0}")]
     NameNotAllowed(String),
+}
+
+impl MetadataError {
+    /// The text, with its code if it has one.
+    pub fn message(&self) -> Message {
+        match self {
+            Self::NoSuchAccessKey => message!("no-such-key" => self),
+            Self::KeyExists => message!("key-exists" => self),
+            Self::Full => message!("metadata-full" => self),
+            Self::QuotaExceeded(why) => message!("quota-exceeded" => self, why),
+            Self::LayoutChanged => message!("layout-changed" => self),
+            Self::Unavailable(why) => message!("metadata-unavailable" => self, why),
+            Self::UserExists => message!("user-exists" => self),
+            _ => self.to_string().into(),
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! Who runs a command. Each command that depends on it takes a [`Caller`] as an argument.
 
 use crate::report::CommandError;
+use protocol::message;
 
 /// The authority with which one command runs. It has no default.
 pub enum Caller {
@@ -43,9 +44,10 @@ impl Caller {
         match self {
             Self::Operator(_) => Ok(None),
             Self::User(user) => Ok(Some(&user.name)),
-            Self::Key => Err(CommandError::Failed(
-                "this key may not use this command; `trousseau key role` gives it a role".into(),
-            )),
+            Self::Key => Err(CommandError::Coded(message!(
+                "key-lacks-role",
+                "this key may not use this command; `trousseau key role` gives it a role"
+            ))),
         }
     }
 }

@@ -7,6 +7,7 @@ use clap::Subcommand;
 use command_syntax::admin;
 use protocol::cluster::{NodeEntry, NodeStatus, Roster};
 use protocol::membership::{Member, MemberState, MembershipAnswer, MembershipCall};
+use protocol::message;
 use protocol::metadata::request;
 use protocol::paths::{Path, Route};
 use serde_json::{Value, json};
@@ -207,8 +208,10 @@ pub async fn known_roster(console: &Console) -> Result<Roster, CommandError> {
 /// The error for an unknown node name.
 pub fn unknown_node(roster: &Roster, name: &str) -> CommandError {
     let names: Vec<&str> = roster.members().map(|node| node.name.as_str()).collect();
-    CommandError::Failed(format!(
-        "unknown node {name:?}; members: {}",
-        names.join(", ")
+    CommandError::Coded(message!(
+        "unknown-node",
+        "unknown node {name}; members: {members}",
+        name = format!("{name:?}"),
+        members = names.join(", ")
     ))
 }

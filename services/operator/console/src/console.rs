@@ -389,6 +389,7 @@ fn inspect_response(
 ) -> Result<InspectAnswer, CommandError> {
     match response(service, result)? {
         InspectAnswer::Refused(reason) => Err(CommandError::Failed(reason)),
+        InspectAnswer::Failed(reason) => Err(CommandError::Coded(reason)),
         answer => Ok(answer),
     }
 }

@@ -6,44 +6,78 @@ use protocol::cluster::NodeKey;
 use protocol::health::Health;
 use protocol::inspect::Node;
 use protocol::membership::{Member, MemberState};
+use protocol::message;
+use protocol::message::Message;
 
 /// Why this node belongs to no cluster, and what its operator should do: one or two sentences each.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exclusion {
     /// The reason.
-    pub what: &'static str,
+    pub what: Message,
     /// The advice.
-    pub todo: &'static str,
+    pub todo: Message,
 }
 
-const NOT_ADMITTED: Exclusion = Exclusion {
-    what: "No cluster has admitted this node yet, so it serves no requests.",
-    todo: "`trousseau logs bus` on this node shows whether it reaches the cluster, and `trousseau logs membership` whether it was refused. `trousseau invite` on a node of the cluster creates a new invitation; from another home, it needs a public address (`--address`).",
-};
+fn not_admitted() -> Exclusion {
+    Exclusion {
+        what: message!(
+            "not-admitted",
+            "No cluster has admitted this node yet, so it serves no requests."
+        ),
+        todo: message!(
+            "not-admitted-advice",
+            "`trousseau logs bus` on this node shows whether it reaches the cluster, and `trousseau logs membership` whether it was refused. `trousseau invite` on a node of the cluster creates a new invitation; from another home, it needs a public address (`--address`)."
+        ),
+    }
+}
 
-const REMOVED: Exclusion = Exclusion {
-    what: "This node has left its cluster or was revoked, so it serves no requests.",
-    todo: "To add it again, run `trousseau invite` on a node of the cluster, and start this node with the invitation and an empty data directory.",
-};
+fn removed() -> Exclusion {
+    Exclusion {
+        what: message!(
+            "removed-from-cluster",
+            "This node has left its cluster or was revoked, so it serves no requests."
+        ),
+        todo: message!(
+            "removed-from-cluster-advice",
+            "To add it again, run `trousseau invite` on a node of the cluster, and start this node with the invitation and an empty data directory."
+        ),
+    }
+}
 
-const UNKNOWN: Exclusion = Exclusion {
-    what: "No node of the cluster knows this node, so it serves no requests. Either it was revoked or has left while it was unreachable, or it joined a moment ago.",
-    todo: "If this lasts longer than a minute, run `trousseau invite` on a node of the cluster, and start this node with the invitation and an empty data directory.",
-};
+fn unknown() -> Exclusion {
+    Exclusion {
+        what: message!(
+            "unknown-to-cluster",
+            "No node of the cluster knows this node, so it serves no requests. Either it was revoked or has left while it was unreachable, or it joined a moment ago."
+        ),
+        todo: message!(
+            "unknown-to-cluster-advice",
+            "If this lasts longer than a minute, run `trousseau invite` on a node of the cluster, and start this node with the invitation and an empty data directory."
+        ),
+    }
+}
 
-const LOCKED: Exclusion = Exclusion {
-    what: "The disk of this node is locked, so it serves no requests.",
-    todo: "Start a member in another zone, or send the recovery key: `ssh root@HOST unlock < FILE`. No member unlocks a node that was revoked.",
-};
+fn locked() -> Exclusion {
+    Exclusion {
+        what: message!(
+            "disk-locked",
+            "The disk of this node is locked, so it serves no requests."
+        ),
+        todo: message!(
+            "disk-locked-advice",
+            "Start a member in another zone, or send the recovery key: `ssh root@HOST unlock < FILE`. No member unlocks a node that was revoked."
+        ),
+    }
+}
 
 /// Detects an exclusion from this node's own state. `members` lists this node first.
 pub fn from_own_state(node: &Node, members: &[Member]) -> Option<Exclusion> {
     let machine = node.machine.as_ref();
     match members {
-        _ if machine.is_some_and(|machine| machine.encryption.is_locked()) => Some(LOCKED),
-        [own, ..] if own.state == MemberState::Left => Some(REMOVED),
+        _ if machine.is_some_and(|machine| machine.encryption.is_locked()) => Some(locked()),
+        [own, ..] if own.state == MemberState::Left => Some(removed()),
         // An admitted node knows at least one other member: the one that admitted it.
-        [_] if !node.founder => Some(NOT_ADMITTED),
+        [_] if !node.founder => Some(not_admitted()),
         _ => None,
     }
 }
@@ -61,8 +95,8 @@ pub fn from_other_nodes(own: &NodeKey, health: &Health) -> Option<Exclusion> {
         errors.any(|one| one.contains(&error.to_string()))
     };
     // A bus denies metadata's calls only to a former member.
-    let removed = has_error(BusError::Denied).then_some(REMOVED);
-    removed.or(has_error(BusError::UnknownToPeer).then_some(UNKNOWN))
+    let removed = has_error(BusError::Denied).then(removed);
+    removed.or(has_error(BusError::UnknownToPeer).then(unknown))
 }
 
 #[cfg(test)]
@@ -99,10 +133,10 @@ mod tests {
         use MemberState::{Alive, Gone, Left};
         check(true, &[Alive], None);
         check(true, &[], None);
-        check(false, &[Alive], Some(NOT_ADMITTED));
+        check(false, &[Alive], Some(not_admitted()));
         check(false, &[Alive, Gone], None);
-        check(true, &[Left, Gone], Some(REMOVED));
-        check(false, &[Left, Alive], Some(REMOVED));
+        check(true, &[Left, Gone], Some(removed()));
+        check(false, &[Left, Alive], Some(removed()));
     }
 
     #[test]
@@ -110,14 +144,14 @@ mod tests {
         let own = NodeKey([1; 32]);
         let mut health = testing::health(&[1, 2, 3]);
         assert_eq!(from_other_nodes(&own, &health), None);
-        let unknown = format!("node n2: {}", BusError::UnknownToPeer);
-        health.nodes[1].silent = Some(unknown);
+        let error = format!("node n2: {}", BusError::UnknownToPeer);
+        health.nodes[1].silent = Some(error);
         assert_eq!(from_other_nodes(&own, &health), None);
         health.nodes[2].silent = Some("node n3: no answer within 1500 ms".into());
-        assert_eq!(from_other_nodes(&own, &health), Some(UNKNOWN));
+        assert_eq!(from_other_nodes(&own, &health), Some(unknown()));
         health.nodes[1].silent = health.nodes[2].silent.clone();
         assert_eq!(from_other_nodes(&own, &health), None, "they are offline");
         health.nodes[1].silent = Some(format!("node n2: {}", BusError::Denied));
-        assert_eq!(from_other_nodes(&own, &health), Some(REMOVED));
+        assert_eq!(from_other_nodes(&own, &health), Some(removed()));
     }
 }

@@ -160,6 +160,7 @@ pub(crate) async fn status(console: &Console) -> Result<(Node, Value), CommandEr
     }
     if let Some(upgrade) = &node.upgrade {
         insert(&mut fields, "upgrade", upgrade_status(upgrade));
+        insert(&mut fields, "upgrade_pending", *upgrade == Upgrade::Waits);
     }
     if let Some(rollout) = console.rollout.borrow().describe() {
         insert(&mut fields, "rollout", rollout);

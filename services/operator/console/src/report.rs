@@ -1,6 +1,8 @@
 //! The result of a command, written as JSON for programs, or as columns and lines for people.
 
 use command_syntax::Rejection;
+use protocol::message;
+use protocol::message::Message;
 use protocol::metadata::MetadataError;
 use serde_json::{Map, Value};
 
@@ -32,6 +34,9 @@ pub enum CommandError {
     /// Refused or failed: what happened, and what to do.
     #[error("{0}")]
     Failed(String),
+    /// The same with a code, which the web console translates.
+    #[error("{0}")]
+    Coded(Message),
     /// Metadata has refused the call.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
@@ -60,7 +65,28 @@ pub fn insert(facts: &mut Value, name: &str, value: impl Into<Value>) {
     }
 }
 
+/// Adds the field `name` with the English text or null, and `NAME_coded` if there is a message.
+pub fn insert_message(facts: &mut Value, name: &str, message: Option<&Message>) {
+    insert(facts, name, message.map(Message::as_str));
+    if let Some(message) = message {
+        insert(
+            facts,
+            &format!("{name}_coded"),
+            serde_json::json!(message.coded()),
+        );
+    }
+}
+
 impl CommandError {
+    /// The text, with its code if it has one.
+    pub fn message(&self) -> Message {
+        match self {
+            Self::Coded(message) => message.clone(),
+            Self::Metadata(error) => error.message(),
+            _ => self.to_string().into(),
+        }
+    }
+
     /// The exit status and the text of a command.
     pub(crate) fn render(answer: Answer, json: bool) -> (u8, String) {
         match answer {
@@ -266,14 +292,20 @@ fn cell(value: &Value) -> String {
 
 /// A human-readable size, in the largest unit that gives at least 1.
 pub fn format_bytes(bytes: u64) -> String {
-    let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
+    size(bytes).into()
+}
+
+/// [`format_bytes`] as a parameter of a message.
+pub fn size(bytes: u64) -> Message {
+    let units = [("Ti", 40), ("Gi", 30), ("Mi", 20), ("Ki", 10)];
     let unit = units.iter().find(|(_, bits)| bytes >> bits > 0);
     match unit {
-        Some((unit, bits)) => {
+        Some((prefix, bits)) => {
             let tenths = (u128::from(bytes) * 10) >> bits;
-            format!("{}.{} {unit}", tenths / 10, tenths % 10)
+            let (whole, tenths) = (tenths / 10, tenths % 10);
+            message!("size", "{whole}.{tenths} {prefix}B", whole, tenths, prefix)
         }
-        None => format!("{bytes} B"),
+        None => message!("bytes", "{bytes} B", bytes),
     }
 }
 
@@ -284,7 +316,7 @@ fn format_time(ms: u64) -> String {
     match ms {
         0..LONGEST_MS => format_duration(ms),
         ms if ms <= now => format_past(ms),
-        ms => format!("in {}", format_duration_up(ms - now)),
+        ms => format!("in {}", duration_up(ms - now)),
     }
 }
 
@@ -307,23 +339,28 @@ pub fn format_past(at_ms: u64) -> String {
 
 /// A human-readable duration, in whole units, rounded down.
 pub fn format_duration(ms: u64) -> String {
+    duration(ms).into()
+}
+
+/// [`format_duration`] as a parameter of a message.
+pub fn duration(ms: u64) -> Message {
     match ms / 1_000 {
-        s if s < 120 => format!("{s} s"),
-        s if s < 2 * 3_600 => format!("{} min", s / 60),
-        s if s < 48 * 3_600 => format!("{} h", s / 3_600),
-        s => format!("{} d", s / 86_400),
+        s if s < 120 => message!("seconds", "{count} s", count = s),
+        s if s < 2 * 3_600 => message!("minutes", "{count} min", count = s / 60),
+        s if s < 48 * 3_600 => message!("hours", "{count} h", count = s / 3_600),
+        s => message!("days", "{count} d", count = s / 86_400),
     }
 }
 
 /// Like [`format_duration`], but rounded up to the next whole unit.
-pub fn format_duration_up(ms: u64) -> String {
+pub fn duration_up(ms: u64) -> Message {
     let unit_ms = match ms / 1_000 {
         0..119 => 1_000,
         119..7_140 => 60_000,
         7_140..169_200 => 3_600_000,
         _ => 86_400_000,
     };
-    format_duration(ms.saturating_add(unit_ms))
+    duration(ms.saturating_add(unit_ms))
 }
 
 #[cfg(test)]

@@ -69,7 +69,7 @@ async fn run(link: &Link<UserCommands>) -> Result<Answer, CommandError> {
 
 fn failure(answer: UserAnswer) -> CommandError {
     match answer {
-        UserAnswer::Failed(why) => CommandError::Failed(why),
+        UserAnswer::Failed(why) => CommandError::Coded(why),
         _ => CommandError::Mismatch(SERVICE),
     }
 }

@@ -102,6 +102,7 @@ impl NodeStatus {
         let Some(Exclusion { what, todo }) = self.exclusion.clone() else {
             return Report::Facts(self.fields);
         };
+        let (what, todo) = (what.as_str(), todo.as_str());
         self.add("ready", json!(false));
         let reason = Report::Lines(vec![what.into(), format!("  -> {todo}")]);
         let own = self.fields.clone();

@@ -104,7 +104,7 @@ impl Serve<UserCommands> for Service {
     ) -> (UserAnswer, Vec<OwnedFd>) {
         let answer = Box::pin(self.advance(session, call)).await;
         self.last_use_ms.set(since_boot_ms());
-        let answer = answer.unwrap_or_else(|error| UserAnswer::Failed(error.to_string()));
+        let answer = answer.unwrap_or_else(|error| UserAnswer::Failed(error.message()));
         (answer, Vec::new())
     }
 }

@@ -7,6 +7,8 @@ use command_syntax::{admin, inspect};
 use console::report::{Answer, CommandError, Report, done};
 use console::{Console, optional_with_timeout};
 use protocol::inspect::{InspectAnswer, InspectCall};
+use protocol::message;
+use protocol::message::Message;
 use serde_json::{Value, json};
 use std::cell::RefCell;
 
@@ -17,7 +19,6 @@ const TEST_ENTRY: &str = "alerts/test";
 /// A test is a finding for this long.
 const TEST_MS: u64 = 120_000;
 const LOG_LINES: u32 = 20;
-const NO_RECEIVER: &str = "this node has no receiver for alerts. To add one: `trousseau config set webhooks.phone=URL alerts=phone`.";
 
 thread_local! {
     static RECEIVERS: RefCell<Vec<String>> = RefCell::default();
@@ -43,7 +44,7 @@ impl Command {
         let receivers = RECEIVERS.with_borrow(Clone::clone);
         match self {
             Self::Show => show(console, receivers).await,
-            Self::Test if receivers.is_empty() => Err(CommandError::Failed(NO_RECEIVER.into())),
+            Self::Test if receivers.is_empty() => Err(CommandError::Coded(no_receiver())),
             Self::Test => {
                 let existing = vault::get(console, TEST_ENTRY.into()).await?;
                 let now = runtime::unix_ms().to_string();
@@ -69,7 +70,7 @@ async fn show(console: &Console, receivers: Vec<String>) -> Answer {
         _ => Vec::new(),
     };
     let mut lines = vec![match receivers.is_empty() {
-        true => format!("Warning: {NO_RECEIVER}"),
+        true => format!("Warning: {}", no_receiver()),
         false => format!("Receivers: {}", receivers.join(", ")),
     }];
     lines.extend(status::lines(&assessment.findings));
@@ -84,10 +85,10 @@ async fn show(console: &Console, receivers: Vec<String>) -> Answer {
 pub(crate) async fn findings(console: &Console) -> Answer {
     let (node, assessment) = open_alerts(console, Freshness::Periodic).await?;
     let alerts = assessment.findings.iter().map(|Finding { level, subject, message, remedy, .. }| {
-        json!({"level": status::level_name(*level), "what": message, "do": remedy, "subject": subject})
+        json!({"level": status::level_name(*level), "what": message.as_str(), "do": remedy.as_str(), "subject": subject})
     });
     Ok(Report::Facts(json!({
-        "node": node, "summary": assessment.summary, "findings": Value::from_iter(alerts),
+        "node": node, "summary": assessment.summary.as_str(), "findings": Value::from_iter(alerts),
     })))
 }
 
@@ -116,7 +117,14 @@ async fn test_finding(console: &Console) -> Option<Finding> {
         kind: Kind::new("test"),
         level: Level::Note,
         subject: format!("{}{at_ms}", events::TEST_ALERT),
-        message: "This is a test alert.".into(),
-        remedy: String::new(),
+        message: message!("test-alert", "This is a test alert."),
+        remedy: Message::default(),
     })
+}
+
+fn no_receiver() -> Message {
+    message!(
+        "no-alert-receiver",
+        "this node has no receiver for alerts. To add one: `trousseau config set webhooks.phone=URL alerts=phone`."
+    )
 }

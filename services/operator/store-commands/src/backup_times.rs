@@ -1,7 +1,8 @@
 //! When the last backup was made, and whether the next one is overdue.
 
 use crate::safety::{Finding, Kind, Level};
-use console::report::format_duration;
+use console::report::duration;
+use protocol::message;
 use protocol::metadata::BackupTimes;
 
 /// The grace period for a late backup, in milliseconds.
@@ -22,12 +23,16 @@ pub(crate) fn overdue(times: Option<BackupTimes>, now_ms: u64) -> Option<Finding
         },
         level: Level::Note,
         subject: "backup".into(),
-        message: format!(
-            "A backup is overdue: the last one was {} ago, and the interval was {}.",
-            format_duration(age_ms),
-            format_duration(interval_ms)
+        message: message!(
+            "backup-overdue",
+            "A backup is overdue: the last one was {age} ago, and the interval was {interval}.",
+            age = duration(age_ms),
+            interval = duration(interval_ms)
         ),
-        remedy: "Check why backups have stopped (with [backup]: `trousseau status` on its node; with the package's timer: `systemctl status trousseau-backup`), or run `trousseau backup TARGET`.".into(),
+        remedy: message!(
+            "backup-overdue-advice",
+            "Check why backups have stopped (with [backup]: `trousseau status` on its node; with the package's timer: `systemctl status trousseau-backup`), or run `trousseau backup TARGET`."
+        ),
     })
 }
 

@@ -18,6 +18,8 @@ use console::report::{Answer, CommandError, LongTable, Report, done, format_byte
 use console::{Caller, Console};
 use protocol::block::HashKey;
 use protocol::bucket_settings::{SettingKind, SettingKinds};
+use protocol::message;
+use protocol::message::Message;
 use protocol::metadata::{
     Bucket, BucketId, BucketUsage, Metadata, MetadataError, Object, Quota, Request, Rights,
     request, scope, user_id,
@@ -209,7 +211,11 @@ pub(crate) fn check_name(name: &str) -> Result<(), CommandError> {
 }
 
 pub(crate) fn unknown(name: &str) -> CommandError {
-    CommandError::Failed(format!("no bucket {name}; see `trousseau bucket list`"))
+    CommandError::Coded(message!(
+        "no-such-bucket",
+        "no bucket {name}; see `trousseau bucket list`",
+        name
+    ))
 }
 
 /// Adds the name of the bucket to an error from metadata.
@@ -217,13 +223,21 @@ fn with_bucket_name(name: &str, error: CommandError) -> CommandError {
     let CommandError::Metadata(error) = error else {
         return error;
     };
-    CommandError::Failed(match error {
+    CommandError::Coded(match error {
         MetadataError::NoSuchBucket => return unknown(name),
-        MetadataError::BucketExists { .. } => format!("a bucket or alias {name} already exists"),
+        MetadataError::BucketExists { .. } => message!(
+            "bucket-exists",
+            "a bucket or alias {name} already exists",
+            name
+        ),
         MetadataError::BucketNotEmpty => {
-            format!("bucket {name} is not empty; delete its objects first")
+            message!(
+                "bucket-not-empty",
+                "bucket {name} is not empty; delete its objects first",
+                name
+            )
         }
-        error => format!("bucket {name}: {error}"),
+        error => Message::from(format!("bucket {name}: ")) + error.message(),
     })
 }
 

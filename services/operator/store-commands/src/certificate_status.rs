@@ -2,7 +2,9 @@
 
 use crate::certificates::{Certificate, host_of};
 use crate::safety::{Finding, Kind, Level};
-use console::report::format_duration;
+use console::report::duration;
+use protocol::message;
+use protocol::message::Message;
 use serde_json::Value;
 use stored_certificates::{Source, StoredCertificate};
 
@@ -83,12 +85,18 @@ pub(crate) fn finding((entry, stored): &Certificate, now_ms: u64) -> Option<Find
     }
     let left_ms = stored.until_ms.saturating_sub(now_ms);
     let expiry = match (stored.chain.is_empty(), left_ms) {
-        (true, _) => format!("{host} has no certificate"),
-        (false, 0) => format!("The certificate of {host} has expired"),
+        (true, _) => message!("certificate-missing", "{host} has no certificate", host),
+        (false, 0) => message!(
+            "certificate-expired",
+            "The certificate of {host} has expired",
+            host
+        ),
         (false, left_ms) => {
-            format!(
-                "The certificate of {host} expires in {}",
-                format_duration(left_ms)
+            message!(
+                "certificate-expires",
+                "The certificate of {host} expires in {left}",
+                host,
+                left = duration(left_ms)
             )
         }
     };
@@ -96,17 +104,27 @@ pub(crate) fn finding((entry, stored): &Certificate, now_ms: u64) -> Option<Find
         (Some(failure), _) if left_ms < EXPIRY_WARNING_MS => {
             let retry_ms = entry.due_ms.unwrap_or(now_ms).saturating_sub(now_ms);
             (
-                format!("{expiry}: {}.", failure.why.trim_end_matches('.')),
-                format!(
-                    "{} The next attempt is in {}; `trousseau certificate renew {host}` retries now.",
-                    advice(&failure.why),
-                    format_duration(retry_ms)
+                message!(
+                    "certificate-failed",
+                    "{expiry}: {why}.",
+                    expiry,
+                    why = failure.why.trim_end_matches('.')
+                ),
+                message!(
+                    "certificate-retry",
+                    "{advice} The next attempt is in {delay}; `trousseau certificate renew {host}` retries now.",
+                    advice = advice(&failure.why),
+                    delay = duration(retry_ms),
+                    host
                 ),
             )
         }
         (None, Source::Operator) if left_ms < EXPIRY_WARNING_MS => (
-            format!("{expiry}."),
-            "Add a new one: `trousseau certificate add --file CHAIN.pem --file KEY.pem`.".into(),
+            expiry + ".",
+            message!(
+                "add-certificate",
+                "Add a new one: `trousseau certificate add --file CHAIN.pem --file KEY.pem`."
+            ),
         ),
         _ => return None,
     };
@@ -124,21 +142,39 @@ pub(crate) fn finding((entry, stored): &Certificate, now_ms: u64) -> Option<Find
 }
 
 /// Advice after a failed order, derived from the CA's error message.
-pub(crate) fn advice(why: &str) -> &'static str {
+pub(crate) fn advice(why: &str) -> Message {
     let why = why.to_ascii_lowercase();
     let mentions = |keywords: &[&str]| keywords.iter().any(|keyword| why.contains(keyword));
     if mentions(&["ratelimited", "too many"]) {
-        "The CA's rate limit is reached. Wait for the automatic retry."
+        message!(
+            "acme-rate-limit",
+            "The CA's rate limit is reached. Wait for the automatic retry."
+        )
     } else if mentions(&["clock"]) {
-        "Set the clock of this node, or give it a time server."
+        message!(
+            "acme-clock",
+            "Set the clock of this node, or give it a time server."
+        )
     } else if mentions(&["cannot be asked", "serverinternal"]) {
-        "Check that this node can reach the internet. If the CA stays unreachable, select another with `--acme URL`."
+        message!(
+            "acme-unreachable",
+            "Check that this node can reach the internet. If the CA stays unreachable, select another with `--acme URL`."
+        )
     } else if mentions(&["create the acme account"]) {
-        "Compare acme_email, acme_eab_key_id and acme_eab_hmac_key in [https] of node.toml with your account at the CA."
+        message!(
+            "acme-account",
+            "Compare acme_email, acme_eab_key_id and acme_eab_hmac_key in [https] of node.toml with your account at the CA."
+        )
     } else if mentions(&["provider of the domain", "proof in the zone"]) {
-        "Compare [dns] in node.toml with the settings of the name server or provider. If its records are slow to appear, raise propagation_seconds."
+        message!(
+            "acme-dns-provider",
+            "Compare [dns] in node.toml with the settings of the name server or provider. If its records are slow to appear, raise propagation_seconds."
+        )
     } else if mentions(&["caa "]) {
-        "A CAA record of the domain excludes this CA; change or remove it at your DNS provider."
+        message!(
+            "acme-caa",
+            "A CAA record of the domain excludes this CA; change or remove it at your DNS provider."
+        )
     } else if mentions(&[
         "nxdomain",
         "has no address",
@@ -147,9 +183,15 @@ pub(crate) fn advice(why: &str) -> &'static str {
         "no valid ip",
         "dns problem",
     ]) {
-        "At your DNS provider, create an A record with your router's public address."
+        message!(
+            "acme-no-address",
+            "At your DNS provider, create an A record with your router's public address."
+        )
     } else if mentions(&["refused", "timeout", "timed out", "no route", "unreachable"]) {
-        "Set up port forwarding for ports 80 and 443 to this node. If you already have, your ISP may block them or use carrier-grade NAT; ask for a public address."
+        message!(
+            "acme-ports-closed",
+            "Set up port forwarding for ports 80 and 443 to this node. If you already have, your ISP may block them or use carrier-grade NAT; ask for a public address."
+        )
     } else if mentions(&[
         "invalid response",
         "another server",
@@ -158,9 +200,15 @@ pub(crate) fn advice(why: &str) -> &'static str {
         "403",
         "certificate",
     ]) {
-        "Another server answers at this name: compare its A and AAAA records with the public address of your router."
+        message!(
+            "acme-other-server",
+            "Another server answers at this name: compare its A and AAAA records with the public address of your router."
+        )
     } else {
-        "`trousseau certificate renew HOST` tries again once you have fixed the cause."
+        message!(
+            "acme-other-cause",
+            "`trousseau certificate renew HOST` tries again once you have fixed the cause."
+        )
     }
 }
 
@@ -220,7 +268,7 @@ mod tests {
             };
             let entry = stored.to_entry(entry_name("a.org"), 1, Some(now_ms + 3_600_000), vec![]);
             let found = finding(&(entry.unwrap(), stored), now_ms);
-            let found = found.map_or(String::new(), |found| found.message);
+            let found = found.map(|found| found.message).unwrap_or_default();
             assert_eq!(found, expected);
         };
         check(Source::Authority, Some(30), None, "");

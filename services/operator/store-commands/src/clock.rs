@@ -2,8 +2,10 @@
 
 use crate::QUERY_TIMEOUT;
 use crate::safety::{Finding, Kind, Level};
-use console::report::{Answer, CommandError, done, format_date, format_duration};
+use console::report::{Answer, CommandError, done, duration, format_date};
 use console::{Console, optional_with_timeout};
+use protocol::message;
+use protocol::message::Message;
 use protocol::metadata::{CLOCK_TOLERANCE_MS, ClockReport, request};
 use serde_json::json;
 
@@ -46,8 +48,8 @@ pub(crate) async fn findings(console: &Console) -> Vec<Finding> {
     assess(&clocks.unwrap_or_default())
 }
 
-fn difference(clock: &ClockReport) -> String {
-    format_duration(clock.clock_ms.abs_diff(clock.expected_ms))
+fn difference(clock: &ClockReport) -> Message {
+    duration(clock.clock_ms.abs_diff(clock.expected_ms))
 }
 
 /// Returns the findings about `clocks`, whose first entry is this node.
@@ -60,12 +62,16 @@ fn assess(clocks: &[(String, ClockReport)]) -> Vec<Finding> {
         let (message, remedy) = if !clock.is_steady() {
             jump(name, clock)
         } else if own.is_steady() && skew_ms > CLOCK_TOLERANCE_MS {
-            let skew = format_duration(skew_ms);
+            let skew = duration(skew_ms);
             (
-                format!(
-                    "The clocks of {own_name} and {name} differ by {skew}. Expiry uses the earlier one."
+                message!(
+                    "clocks-differ",
+                    "The clocks of {own_name} and {name} differ by {skew}. Expiry uses the earlier one.",
+                    own_name,
+                    name,
+                    skew
                 ),
-                "Set the clock that is wrong.".into(),
+                message!("clocks-differ-advice", "Set the clock that is wrong."),
             )
         } else {
             return past_jump(name, clock);
@@ -82,23 +88,49 @@ fn assess(clocks: &[(String, ClockReport)]) -> Vec<Finding> {
 }
 
 /// The problem and the advice for a clock that does not show the expected time.
-fn jump(name: &str, clock: &ClockReport) -> (String, String) {
+fn jump(name: &str, clock: &ClockReport) -> (Message, Message) {
     let (shown, offset) = (format_date(clock.clock_ms), difference(clock));
     let is_ahead = clock.clock_ms > clock.expected_ms;
-    let direction = if is_ahead { "ahead of" } else { "behind" };
-    let fact =
-        format!("The clock of {name} shows {shown}, {offset} {direction} the expected time.");
+    let direction = if is_ahead {
+        message!("ahead-of", "ahead of")
+    } else {
+        message!("behind", "behind")
+    };
+    let fact = message!(
+        "clock-jump",
+        "The clock of {name} shows {shown}, {offset} {direction} the expected time.",
+        name,
+        shown,
+        offset,
+        direction
+    );
     if clock.is_confirmed {
-        let message = format!("{fact} The store uses the time of the other nodes.");
-        return (message, format!("Set the clock of {name}."));
+        let message = message!(
+            "clock-outvoted",
+            "{fact} The store uses the time of the other nodes.",
+            fact
+        );
+        return (
+            message,
+            message!("clock-outvoted-advice", "Set the clock of {name}.", name),
+        );
     }
-    let message = format!("{fact} Objects, snapshots and retentions expire by the earlier time.");
+    let message = message!(
+        "clock-unconfirmed",
+        "{fact} Objects, snapshots and retentions expire by the earlier time.",
+        fact
+    );
     let remedy = match is_ahead && clock.may_be_downtime {
-        true => format!(
-            "If the clock is wrong, set it. If {name} was switched off for {offset}, run `trousseau clock accept --downtime` there: lifecycle rules then delete what has expired meanwhile. If the clock was wrong before, run `trousseau clock accept`."
+        true => message!(
+            "accept-downtime",
+            "If the clock is wrong, set it. If {name} was switched off for {offset}, run `trousseau clock accept --downtime` there: lifecycle rules then delete what has expired meanwhile. If the clock was wrong before, run `trousseau clock accept`.",
+            name,
+            offset
         ),
-        false => format!(
-            "If the clock is wrong, set it. If it is right, run `trousseau clock accept` on {name}."
+        false => message!(
+            "accept-clock",
+            "If the clock is wrong, set it. If it is right, run `trousseau clock accept` on {name}.",
+            name
         ),
     };
     (message, remedy)
@@ -111,10 +143,13 @@ fn past_jump(name: &str, clock: &ClockReport) -> Option<Finding> {
         kind: Kind::new("clock-corrected").with("node", name),
         level: Level::Note,
         subject: String::new(),
-        message: format!(
-            "The clock of {name} was wrong until {until}. Objects that were written meanwhile may show a wrong time."
+        message: message!(
+            "clock-corrected",
+            "The clock of {name} was wrong until {until}. Objects that were written meanwhile may show a wrong time.",
+            name,
+            until
         ),
-        remedy: String::new(),
+        remedy: Message::default(),
     })
 }
 
@@ -143,7 +178,7 @@ mod tests {
             let found = assess(&[("n1".into(), clock(NOW, NOW)), ("n2".into(), other)]);
             let text: String = found
                 .iter()
-                .map(|one| one.message.clone() + &one.remedy)
+                .map(|one| one.message.to_string() + &one.remedy)
                 .collect();
             assert_eq!(found.is_empty(), expected.is_empty(), "{text}");
             assert!(expected.iter().all(|part| text.contains(part)), "{text}");

@@ -2,9 +2,10 @@
 
 use crate::safety::{Finding, Kind, Level};
 use protocol::encryption::{DiskEncryption, TpmUnlock};
+use protocol::message;
+use protocol::message::Message;
 
 const SUBJECT: &str = "disk encryption";
-const NEEDS_KEY: &str = "Only the recovery key can unlock the disk. After a reboot or a power cut, this node waits until someone enters it.";
 
 pub(crate) fn finding(encryption: &DiskEncryption) -> Option<Finding> {
     if let DiskEncryption::On { errors, .. } = encryption
@@ -14,14 +15,27 @@ pub(crate) fn finding(encryption: &DiskEncryption) -> Option<Finding> {
             kind: Kind::new("disk-encryption"),
             level: Level::Note,
             subject: SUBJECT.into(),
-            message: format!("The disk is not fully protected: {}.", errors.join("; ")),
-            remedy: "Check the disk: see docs/operations/disk-encryption.md.".into(),
+            message: message!(
+                "encryption-incomplete",
+                "The disk is not fully protected: {errors}.",
+                errors = errors.join("; ")
+            ),
+            remedy: message!(
+                "encryption-incomplete-advice",
+                "Check the disk: see docs/operations/disk-encryption.md."
+            ),
         });
     }
     let (message, remedy) = match encryption {
         DiskEncryption::Ignored => (
-            "The disk is not encrypted: `encrypt` in [disk] applies only when the data partition is created.".into(),
-            "To encrypt it, install the appliance again: see docs/operations/disk-encryption.md.",
+            message!(
+                "encryption-ignored",
+                "The disk is not encrypted: `encrypt` in [disk] applies only when the data partition is created."
+            ),
+            message!(
+                "encryption-ignored-advice",
+                "To encrypt it, install the appliance again: see docs/operations/disk-encryption.md."
+            ),
         ),
         DiskEncryption::On {
             is_locked: false,
@@ -36,29 +50,62 @@ pub(crate) fn finding(encryption: &DiskEncryption) -> Option<Finding> {
         level: Level::Note,
         subject: SUBJECT.into(),
         message,
-        remedy: remedy.into(),
+        remedy,
     })
 }
 
 /// The message and the remedy for a disk that no member can unlock.
-fn without_helpers(tpm: &TpmUnlock) -> Option<(String, &'static str)> {
+fn without_helpers(tpm: &TpmUnlock) -> Option<(Message, Message)> {
     Some(match tpm {
-        TpmUnlock::Sealed { has_secure_boot: true } => return None,
+        TpmUnlock::Sealed {
+            has_secure_boot: true,
+        } => return None,
         TpmUnlock::Sealed { .. } => (
-            "Secure Boot is off, so the TPM unlocks the disk for any system. A thief of the whole machine can read it.".into(),
-            "Enable Secure Boot: see docs/operations/secure-boot.md.",
+            message!(
+                "secure-boot-off",
+                "Secure Boot is off, so the TPM unlocks the disk for any system. A thief of the whole machine can read it."
+            ),
+            message!(
+                "secure-boot-off-advice",
+                "Enable Secure Boot: see docs/operations/secure-boot.md."
+            ),
         ),
         TpmUnlock::Off => (
-            NEEDS_KEY.into(),
-            "Add a member in another zone; a single node can use its TPM instead (`disk.tpm`). If you do not have the key, run `trousseau recovery-key replace` now.",
+            needs_key(),
+            message!(
+                "tpm-off-advice",
+                "Add a member in another zone; a single node can use its TPM instead (`disk.tpm`). If you do not have the key, run `trousseau recovery-key replace` now."
+            ),
         ),
         TpmUnlock::NotAlone => (
-            format!("{NEEDS_KEY} The TPM is not used, because the cluster has other members."),
-            "Add a member in another zone. If you do not have the key, run `trousseau recovery-key replace` now.",
+            message!(
+                "tpm-not-alone",
+                "{needs_key} The TPM is not used, because the cluster has other members.",
+                needs_key = needs_key()
+            ),
+            message!(
+                "tpm-not-alone-advice",
+                "Add a member in another zone. If you do not have the key, run `trousseau recovery-key replace` now."
+            ),
         ),
         TpmUnlock::Failed(why) => (
-            format!("{NEEDS_KEY} The TPM cannot be used: {why}."),
-            "Correct that, and reboot. If you do not have the key, run `trousseau recovery-key replace` first.",
+            message!(
+                "tpm-failed",
+                "{needs_key} The TPM cannot be used: {why}.",
+                needs_key = needs_key(),
+                why
+            ),
+            message!(
+                "tpm-failed-advice",
+                "Correct that, and reboot. If you do not have the key, run `trousseau recovery-key replace` first."
+            ),
         ),
     })
+}
+
+fn needs_key() -> Message {
+    message!(
+        "needs-recovery-key",
+        "Only the recovery key can unlock the disk. After a reboot or a power cut, this node waits until someone enters it."
+    )
 }

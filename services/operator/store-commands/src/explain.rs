@@ -6,10 +6,12 @@
 
 use crate::access_keys::authorize;
 use crate::{access_keys, buckets, users, vault};
-use console::report::{Answer, CommandError, Report};
+use console::report::{Answer, CommandError, Report, insert_message};
 use console::{Caller, Console};
 use futures_util::{StreamExt, stream};
 use protocol::bucket_settings::SettingKind;
+use protocol::message;
+use protocol::message::Message;
 use protocol::metadata::identity::{FIRST_USER_PREFIX, acl_name};
 use protocol::metadata::{
     ACCESS_LIST, AccessKey, Authorization, Bucket, Grantee, Rights, User, stored_header, user_id,
@@ -40,7 +42,7 @@ struct Rule {
     allows: bool,
     /// Whether it applies to every request.
     is_certain: bool,
-    text: String,
+    text: Message,
 }
 
 /// Parses `BUCKET/OBJECT`, with or without `s3://`.
@@ -114,7 +116,10 @@ pub(crate) async fn explain(console: &Console, caller: &Caller, bucket: &str, ke
             return;
         }
         if user.suspended {
-            user_rules = vec![Rule::certain(false, "the user is suspended".into())];
+            user_rules = vec![Rule::certain(
+                false,
+                message!("rule-suspended", "the user is suspended"),
+            )];
         }
         let mut row = row(&format!("user {}", user.name), None, &user_rules);
         console::report::insert(&mut row, "user", user.name.as_str());
@@ -125,7 +130,10 @@ pub(crate) async fn explain(console: &Console, caller: &Caller, bucket: &str, ke
         let rule = Rule {
             allows: true,
             is_certain: false,
-            text: "a policy or an ACL may apply to users and keys that only operators see".into(),
+            text: message!(
+                "rule-hidden",
+                "a policy or an ACL may apply to users and keys that only operators see"
+            ),
         };
         rows.push(row("others", None, &[rule]));
     }
@@ -133,7 +141,7 @@ pub(crate) async fn explain(console: &Console, caller: &Caller, bucket: &str, ke
 }
 
 impl Rule {
-    fn certain(allows: bool, text: String) -> Self {
+    fn certain(allows: bool, text: Message) -> Self {
         Self {
             allows,
             is_certain: true,
@@ -159,12 +167,20 @@ fn share_rules(user: &User, bucket: &Bucket, shares: &[(Grantee, Rights)]) -> Ve
     let readers = shares.iter().filter(|(_, rights)| rights.read);
     let texts = readers.filter_map(|(grantee, _)| match grantee {
         Grantee::User(name) if *name != user.name => None,
-        Grantee::User(_) if grantee.id() == bucket.owner => Some("the user owns the bucket".into()),
-        Grantee::User(_) => Some("the bucket is shared with the user".into()),
-        Grantee::Group(name) => user
-            .groups
-            .contains(name)
-            .then(|| format!("the bucket is shared with the group {name}")),
+        Grantee::User(_) if grantee.id() == bucket.owner => {
+            Some(message!("rule-owner", "the user owns the bucket"))
+        }
+        Grantee::User(_) => Some(message!(
+            "rule-user-share",
+            "the bucket is shared with the user"
+        )),
+        Grantee::Group(name) => user.groups.contains(name).then(|| {
+            message!(
+                "rule-group-share",
+                "the bucket is shared with the group {name}",
+                name
+            )
+        }),
     });
     texts.map(|text| Rule::certain(true, text)).collect()
 }
@@ -219,19 +235,31 @@ fn rules(caller: &Authorization, object: &Object<'_>) -> Vec<Rule> {
     let block = block
         .map(|text| PublicAccessBlock::parse(text.as_bytes()).unwrap_or(PublicAccessBlock::ALL));
     let block = block.unwrap_or_default();
-    let allows = |text: &str| Rule::certain(true, text.into());
+    let allows = |text| Rule::certain(true, text);
     // See `excludes_public` in `object-http`.
     let restrict_public = |mut rule: Rule| {
         if rule.allows && documents.kinds.has(SettingKind::SitePassword) {
             rule.is_certain = false;
-            rule.text += ", but only on the web site and with its password";
+            rule.text += message!(
+                "rule-site-password",
+                ", but only on the web site and with its password"
+            );
         }
         (!rule.allows || !object.key.starts_with(stored_sites::PREFIX)).then_some(rule)
     };
     let mut rules = match (&documents.key_policy, key) {
-        (Some(text), _) => policy_rules(&parse(text, PolicyOwner::Key), "key", &access_request),
-        (None, Some(key)) if key.root => vec![allows("it is a root key")],
-        (None, Some(_)) if rights.read => vec![allows("the key has the right to read the bucket")],
+        (Some(text), _) => policy_rules(
+            &parse(text, PolicyOwner::Key),
+            &message!("key-policy", "the key's policy"),
+            &access_request,
+        ),
+        (None, Some(key)) if key.root => {
+            vec![allows(message!("rule-root-key", "it is a root key"))]
+        }
+        (None, Some(_)) if rights.read => vec![allows(message!(
+            "rule-key-right",
+            "the key has the right to read the bucket"
+        ))],
         _ => Vec::new(),
     };
     if let Some(policy) = &object.policy {
@@ -240,10 +268,11 @@ fn rules(caller: &Authorization, object: &Object<'_>) -> Vec<Rule> {
             principal: None,
             ..access_request
         };
-        let is_public = policy_rules(policy, "bucket", &anonymous)
+        let source = message!("bucket-policy", "the bucket's policy");
+        let is_public = policy_rules(policy, &source, &anonymous)
             .iter()
             .any(|rule| rule.allows);
-        let bucket_rules = policy_rules(policy, "bucket", &access_request).into_iter();
+        let bucket_rules = policy_rules(policy, &source, &access_request).into_iter();
         let bucket_rules = bucket_rules.filter(|rule| !(rule.allows && is_blocked));
         rules.extend(bucket_rules.filter_map(|rule| {
             if is_public {
@@ -255,7 +284,10 @@ fn rules(caller: &Authorization, object: &Object<'_>) -> Vec<Rule> {
     }
     if let Some(list) = &object.list {
         let id = principal.map(|one| one.access_key);
-        let rule = allows("the object's access control list allows it");
+        let rule = allows(message!(
+            "rule-acl",
+            "the object's access control list allows it"
+        ));
         if id == Some(&list.owner) || list.allows(id, Permission::Read, false) {
             rules.push(rule);
         } else if list.allows(id, Permission::Read, !block.ignore_public_acls) {
@@ -265,17 +297,32 @@ fn rules(caller: &Authorization, object: &Object<'_>) -> Vec<Rule> {
     rules
 }
 
-fn policy_rules(policy: &Policy, owner: &str, access_request: &AccessRequest<'_>) -> Vec<Rule> {
+fn policy_rules(
+    policy: &Policy,
+    source: &Message,
+    access_request: &AccessRequest<'_>,
+) -> Vec<Rule> {
     let matching_statements = policy.matching_statements(access_request).into_iter();
     let rules = matching_statements.map(|matched| {
-        let effect = if matched.allows { "allows" } else { "denies" };
-        let mut text = format!(
-            "statement {} of the {owner}'s policy {effect} it",
-            matched.statement
-        );
+        let statement = &matched.statement;
+        let mut text = match matched.allows {
+            true => message!(
+                "rule-allows",
+                "statement {statement} of {source} allows it",
+                statement,
+                source
+            ),
+            false => message!(
+                "rule-denies",
+                "statement {statement} of {source} denies it",
+                statement,
+                source
+            ),
+        };
         let is_certain = matched.depends_on.is_empty();
         if !is_certain {
-            text += &format!(", depending on {}", matched.depends_on.join(" and "));
+            let keys = Message::all_of(&matched.depends_on);
+            text += message!("rule-conditions", ", depending on {keys}", keys);
         }
         Rule {
             allows: matched.allows,
@@ -297,11 +344,13 @@ fn row(who: &str, access_key: Option<&str>, rules: &[Rule]) -> Value {
         (Some(true), None) => "yes",
         _ => "sometimes",
     };
-    let mut texts: Vec<&str> = rules.iter().map(|rule| rule.text.as_str()).collect();
+    let mut texts: Vec<Message> = rules.iter().map(|rule| rule.text.clone()).collect();
     if strongest(true).is_none() {
-        texts.push("no rule allows it");
+        texts.push(message!("rule-none", "no rule allows it"));
     }
-    json!({"who": who, "access_key": access_key, "can_read": can_read, "because": texts.join("; ")})
+    let mut row = json!({"who": who, "access_key": access_key, "can_read": can_read});
+    insert_message(&mut row, "because", Some(&Message::join(texts, "; ")));
+    row
 }
 
 /// The condition values that do not depend on a request.

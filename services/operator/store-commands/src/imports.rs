@@ -5,7 +5,7 @@ use crate::vault;
 use console::Console;
 use console::report::CommandError;
 use protocol::import::UNFINISHED_PREFIX;
-use protocol::text::count;
+use protocol::message;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -21,18 +21,31 @@ pub(crate) async fn findings(console: &Console) -> Result<Vec<Finding>, CommandE
     .await?;
     let finding = |((endpoint, node), buckets): ((String, Option<String>), Vec<String>)| {
         let buckets = match buckets.as_slice() {
-            [name] => format!("bucket {name}"),
-            all => count(all.len(), "bucket"),
+            [name] => message!("named-bucket", "bucket {name}", name),
+            all => message!("buckets", "{count} buckets", count = all.len()),
         };
         let through = node.map(|node| {
-            format!(" Clients read from that store through node {node}: keep both running.")
+            message!(
+                "import-read-through",
+                " Clients read from that store through node {node}: keep both running.",
+                node
+            )
         });
         Finding {
             kind: Kind::new("import"),
             level: Level::Note,
             subject: "import".into(),
-            message: format!("The import of {buckets} from {endpoint} is unfinished.{}", through.unwrap_or_default()),
-            remedy: "When no client writes to the old store any more, run `trousseau import` with --finish.".into(),
+            message: message!(
+                "import-unfinished",
+                "The import of {buckets} from {endpoint} is unfinished.{through}",
+                buckets,
+                endpoint,
+                through = through.unwrap_or_default()
+            ),
+            remedy: message!(
+                "import-unfinished-advice",
+                "When no client writes to the old store any more, run `trousseau import` with --finish."
+            ),
         }
     };
     Ok(imports.into_iter().map(finding).collect())

@@ -16,7 +16,7 @@ pub fn cluster_status(safety: &Safety) -> Value {
 pub fn single_node_status(name: &str, usage: Usage, safety: &Safety) -> Value {
     let assessment = safety::assess_single_node(name, usage, false, safety.damage.clone());
     let findings = Vec::from_iter(assessment.findings.iter().map(status::finding_json));
-    json!({"state": assessment.state(), "summary": assessment.summary, "findings": findings})
+    json!({"state": assessment.state(), "summary": assessment.summary.as_str(), "findings": findings})
 }
 
 /// Why `node leave` refuses to remove this node; `None` if it may leave.

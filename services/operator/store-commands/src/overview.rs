@@ -12,6 +12,7 @@ use console::{Console, optional_with_timeout};
 use failures::{Application, Scenario};
 use protocol::cluster::NodeKey;
 use protocol::membership::{Member, MemberState};
+use protocol::message;
 use protocol::paths::{Path, Route};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,10 +31,13 @@ pub(crate) async fn overview(console: &Console) -> Answer {
     let no_backup = lacks_backup.then(|| risks::no_backup(is_standalone));
     let summary = match &no_backup {
         Some(finding) if is_standalone && assessment.level == Level::Note => {
-            format!("{} {}", finding.message, finding.remedy)
+            finding.message.clone() + " " + &finding.remedy
         }
         _ if is_standalone && assessment.level == Level::Note => {
-            "This node works. It has no replicas, so your data depends on its backups.".into()
+            message!(
+                "standalone-works",
+                "This node works. It has no replicas, so your data depends on its backups."
+            )
         }
         _ => assessment.summary.clone(),
     };
@@ -48,14 +52,14 @@ pub(crate) async fn overview(console: &Console) -> Answer {
 
     let (nodes, applications) = (nodes(&collected), applications(&collected));
     let (homes, mut lines) = homes(&collected, &nodes, &applications);
-    lines.insert(0, summary.clone());
+    lines.insert(0, summary.to_string());
     lines.extend(status::lines(&findings));
     let copies = match &collected.membership {
         Membership::Cluster(safety) => safety.health.layout.as_ref().map(|one| one.placed.copies),
         _ => is_standalone.then_some(1),
     };
     let fields = json!({
-        "node": node.name(), "state": state, "summary": summary, "standalone": is_standalone,
+        "node": node.name(), "state": state, "summary": summary.as_str(), "summary_coded": summary.coded(), "standalone": is_standalone,
         "copies": copies, "stored": stored, "last_backup_ms": node.get("last_backup_ms"),
         "homes": homes, "nodes": nodes, "links": links(&node.members, &collected.routes),
         "applications": Value::from_iter(applications.iter().map(Application::to_json)),

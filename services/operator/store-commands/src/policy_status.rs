@@ -6,6 +6,7 @@ use crate::status::Freshness;
 use crate::{access_keys, key_policy};
 use console::Console;
 use console::report::CommandError;
+use protocol::message;
 use protocol::metadata::{PolicyHolder, request};
 use s3_wire::policy::{Policy, PolicyOwner};
 use std::sync::LazyLock;
@@ -52,16 +53,20 @@ async fn check(
             Policy::parse_new(text.as_bytes(), PolicyOwner::Bucket(name))
                 .err()
                 .map(|error| error.message.to_string()),
-            format!("bucket {name}"),
-            format!(
-                "Save it with `aws s3api get-bucket-policy --bucket {name} --query Policy --output text > policy.json`, correct it, and run `aws s3api put-bucket-policy --bucket {name} --policy file://policy.json`."
+            message!("named-bucket", "bucket {name}", name),
+            message!(
+                "correct-bucket-policy",
+                "Save it with `aws s3api get-bucket-policy --bucket {name} --query Policy --output text > policy.json`, correct it, and run `aws s3api put-bucket-policy --bucket {name} --policy file://policy.json`.",
+                name
             ),
         ),
         PolicyHolder::Key(key) => (
             key_policy::policy_error(console, text).await?,
-            format!("key {key}"),
-            format!(
-                "Save it with `trousseau key policy {key} > policy.json`, correct it, and run `trousseau key policy {key} --file policy.json`."
+            message!("named-key", "key {key}", key),
+            message!(
+                "correct-key-policy",
+                "Save it with `trousseau key policy {key} > policy.json`, correct it, and run `trousseau key policy {key} --file policy.json`.",
+                key
             ),
         ),
     };
@@ -71,7 +76,12 @@ async fn check(
             kind: Kind::new("policy"),
             level: Level::Note,
             subject: format!("policy of {name}"),
-            message: format!("A part of the policy of {name} has no effect. {error}."),
+            message: message!(
+                "policy-ineffective",
+                "A part of the policy of {name} has no effect. {error}.",
+                name,
+                error
+            ),
             remedy,
         }
     }))

@@ -148,8 +148,8 @@ mod tests {
             kind: Kind::new("policy"),
             level: Level::Note,
             subject: String::new(),
-            message: String::new(),
-            remedy: String::new(),
+            message: "".into(),
+            remedy: "".into(),
         }
     }
 

@@ -1,9 +1,11 @@
 //! Rebalancing progress: how much each node is still missing, its transfer rate, and the time left.
 //! All numbers come from measurements, and are omitted if there is no measurement.
 
-use console::report::{format_bytes, format_duration};
+use console::report::{duration, format_bytes};
 use protocol::cluster::Roster;
 use protocol::health::{Health, NodeReport};
+use protocol::message;
+use protocol::message::Message;
 use protocol::text::count;
 use serde_json::{Value, json};
 
@@ -72,11 +74,13 @@ impl Progress {
     }
 
     /// The time left as the end of a sentence; empty if it is not known.
-    pub(crate) fn time_left(&self) -> String {
+    pub(crate) fn time_left(&self) -> Message {
         let left = self
             .seconds_left
-            .map(|seconds| format_duration(seconds.saturating_mul(1_000)));
-        left.map_or_else(String::new, |left| format!(", about {left} left"))
+            .map(|seconds| duration(seconds.saturating_mul(1_000)));
+        left.map_or_else(Message::default, |left| {
+            message!("time-left", ", about {left} left", left)
+        })
     }
 
     pub(crate) fn to_json(&self) -> Value {

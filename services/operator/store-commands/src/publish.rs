@@ -192,7 +192,7 @@ async fn causes(console: &Console, tests: &[Test]) -> Vec<String> {
     let public = ports.iter().find_map(|port| port.public);
     let public = public.map(|public| format!("The router's public address is {public}."));
     findings
-        .flat_map(|finding| [finding.message, finding.remedy])
+        .flat_map(|finding| [finding.message.into(), finding.remedy.into()])
         .chain(public)
         .collect()
 }

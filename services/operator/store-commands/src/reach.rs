@@ -5,6 +5,8 @@ use crate::safety::{Finding, Kind, Level};
 use crate::{QUERY_TIMEOUT, router};
 use console::report::{Answer, CommandError, Report};
 use console::{Console, optional_with_timeout};
+use protocol::message;
+use protocol::message::Message;
 use protocol::reach::{Obstacle, Reach, ReachAnswer, ReachCall, TESTS, Test};
 use serde_json::{Value, json};
 use std::net::IpAddr;
@@ -52,10 +54,11 @@ pub(crate) async fn last_addresses(console: &Console) -> Vec<IpAddr> {
 
 async fn query(console: &Console, call: ReachCall) -> Result<Vec<Test>, CommandError> {
     if !address().is_some_and(|address| address.is_public) {
-        return Err(CommandError::Failed(
+        return Err(CommandError::Coded(message!(
+            "no-public-address",
             "this node has no public address. Start it with --https [::]:443 --http [::]:80 --open-ports, \
-             and --domain NAME if you have one, or set [https] in node.toml".into(),
-        ));
+             and --domain NAME if you have one, or set [https] in node.toml"
+        )));
     }
     match console.call::<Reach>("reach", TESTS, &call).await? {
         ReachAnswer::Tests(tests) => Ok(tests),
@@ -90,7 +93,7 @@ pub(crate) fn findings(tests: &[Test]) -> Vec<Finding> {
                 level: Level::Note,
                 subject,
                 message,
-                remedy: remedy.into(),
+                remedy,
             };
             if !found.contains(&finding) {
                 found.push(finding);
@@ -101,49 +104,112 @@ pub(crate) fn findings(tests: &[Test]) -> Vec<Finding> {
 }
 
 /// Describes an obstacle and its remedy.
-fn diagnose(host: &str, obstacle: &Obstacle) -> (String, &'static str) {
-    const RECORD: &str = "Set its record to your public address at your DNS provider, or configure [dns] in node.toml to update it automatically.";
+fn diagnose(host: &str, obstacle: &Obstacle) -> (Message, Message) {
+    let set_record = message!(
+        "set-address-record",
+        "Set its record to your public address at your DNS provider, or configure [dns] in node.toml to update it automatically."
+    );
     match obstacle {
-        Obstacle::NoAddress(why) => (format!("{why}."), RECORD),
+        Obstacle::NoAddress(why) => (format!("{why}.").into(), set_record),
         Obstacle::WrongRecord(IpAddr::V4(at)) => (
-            format!("{host} resolves to {at}, which is not the address of a running node."),
-            RECORD,
+            message!(
+                "wrong-a-record",
+                "{host} resolves to {at}, which is not the address of a running node.",
+                host,
+                at = at.to_string()
+            ),
+            set_record,
         ),
         Obstacle::WrongRecord(at) => (
-            format!(
-                "{host} has an AAAA record, {at}, that points to no running node, and visitors try it first."
+            message!(
+                "wrong-aaaa-record",
+                "{host} has an AAAA record, {at}, that points to no running node, and visitors try it first.",
+                host,
+                at
             ),
-            "Correct or remove this record at your DNS provider.",
+            message!(
+                "wrong-aaaa-record-advice",
+                "Correct or remove this record at your DNS provider."
+            ),
         ),
         Obstacle::StaleRecord(at) => (
-            format!("The public address has changed, and {host} still resolves to {at}."),
-            RECORD,
+            message!(
+                "stale-record",
+                "The public address has changed, and {host} still resolves to {at}.",
+                host,
+                at
+            ),
+            set_record,
         ),
         Obstacle::Ipv6Only => (
-            format!("{host} has IPv6 only, which many visitors cannot use."),
-            "Add an A record for a node with a public IPv4 address, which then relays their connections.",
+            message!(
+                "ipv6-only",
+                "{host} has IPv6 only, which many visitors cannot use.",
+                host
+            ),
+            message!(
+                "ipv6-only-advice",
+                "Add an A record for a node with a public IPv4 address, which then relays their connections."
+            ),
         ),
         Obstacle::PortClosed(at) => (
-            format!("Port 443 of {at} accepts no connection from outside."),
-            "Set up port forwarding to the node, or open the port in the firewalls of the router and the host.",
+            message!(
+                "https-port-closed",
+                "Port 443 of {at} accepts no connection from outside.",
+                at
+            ),
+            message!(
+                "https-port-closed-advice",
+                "Set up port forwarding to the node, or open the port in the firewalls of the router and the host."
+            ),
         ),
         Obstacle::HttpClosed(at) => (
-            format!(
-                "Port 80 of {at} is blocked although port 443 works, so only https:// URLs work."
+            message!(
+                "http-port-closed",
+                "Port 80 of {at} is blocked although port 443 works, so only https:// URLs work.",
+                at
             ),
-            "If the router forwards it, ask your ISP to unblock it, or omit --http.",
+            message!(
+                "http-port-closed-advice",
+                "If the router forwards it, ask your ISP to unblock it, or omit --http."
+            ),
         ),
         Obstacle::NoPage(at, why) => (
-            format!("{at} does not serve {host}: {why}."),
-            "See `trousseau certificate list`, and check whether the router forwards port 443 to another device.",
+            message!(
+                "host-not-served",
+                "{at} does not serve {host}: {why}.",
+                at,
+                host,
+                why
+            ),
+            message!(
+                "host-not-served-advice",
+                "See `trousseau certificate list`, and check whether the router forwards port 443 to another device."
+            ),
         ),
         Obstacle::UpdatesStopped(why) => (
-            format!("The records of {host} are no longer updated: {why}."),
-            "Correct [dns] in node.toml and restart the node. If you fix the cause at the provider instead, run `trousseau restart names` and `trousseau reach`.",
+            message!(
+                "records-stopped",
+                "The records of {host} are no longer updated: {why}.",
+                host,
+                why
+            ),
+            message!(
+                "records-stopped-advice",
+                "Correct [dns] in node.toml and restart the node. If you fix the cause at the provider instead, run `trousseau restart names` and `trousseau reach`."
+            ),
         ),
         Obstacle::UpdateFailed(why) => (
-            format!("The records of {host} cannot be changed: {why}."),
-            "Correct [dns] in node.toml; `trousseau reach` tries again.",
+            message!(
+                "records-failed",
+                "The records of {host} cannot be changed: {why}.",
+                host,
+                why
+            ),
+            message!(
+                "records-failed-advice",
+                "Correct [dns] in node.toml; `trousseau reach` tries again."
+            ),
         ),
     }
 }

@@ -5,6 +5,8 @@ use console::Console;
 use console::report::{Answer, CommandError, Report, format_past};
 use protocol::cluster::Roster;
 use protocol::health::Health;
+use protocol::message;
+use protocol::message::Message;
 use protocol::metadata::request;
 use protocol::placement::PARTITIONS;
 use protocol::recovery::{RecoveryPlan, ShardPlan, ShardSource};
@@ -54,16 +56,17 @@ async fn recover(console: &Console, mut lost: Vec<String>, confirmed: bool) -> A
 
 /// The recovery hint that `status` appends for a shard without a quorum. Empty if all members
 /// respond.
-pub(crate) fn advice(health: &Health) -> String {
+pub(crate) fn advice(health: &Health) -> Message {
     let members = health.roster.iter().flat_map(Roster::members);
     let is_unreachable = |key| health.node(key).is_some_and(|one| one.silent.is_some());
     let offline = members.filter(|one| is_unreachable(&one.key));
     let names: Vec<&str> = offline.map(|node| node.name.as_str()).collect();
     match names.is_empty() {
-        true => String::new(),
-        false => format!(
-            " If that is impossible, `trousseau cluster recover {}` shows how to continue with the other nodes, and what may be lost.",
-            names.join(" ")
+        true => Message::default(),
+        false => message!(
+            "recover-cluster",
+            " If that is impossible, `trousseau cluster recover {nodes}` shows how to continue with the other nodes, and what may be lost.",
+            nodes = names.join(" ")
         ),
     }
 }

@@ -5,14 +5,13 @@ use crate::safety::has_unreachable_partitions;
 use crate::{applications, status};
 use console::Console;
 use console::cluster::{self, known_roster, unknown_node};
-use console::report::{Answer, CommandError, done};
+use console::report::{Answer, CommandError, done, insert_message};
 use protocol::cluster::{NodeEntry, NodeStatus, Roster};
 use protocol::health::Health;
+use protocol::message;
+use protocol::message::Message;
 use protocol::metadata::{LayoutEdit, LayoutReport, Role, request};
 use serde_json::json;
-
-const NO_SPARE: &str = "The cluster needs a new node first, because each copy needs a node of its own. Invite one: `trousseau invite`.";
-const NO_QUORUM: &str = "more than half of the voters must be online to replace a node. If they never come back, see `trousseau cluster recover --help`.";
 
 /// What remains to be done.
 struct Plan<'a> {
@@ -23,7 +22,7 @@ struct Plan<'a> {
     assigns: bool,
     removes: bool,
     /// Why the plan cannot be applied.
-    obstacle: Option<String>,
+    obstacle: Option<Message>,
 }
 
 /// `node replace OLD [--with NEW] [--yes]`.
@@ -35,15 +34,18 @@ pub(crate) async fn replace(
 ) -> Answer {
     let health = status::health(console).await?;
     if !Advice(&health).can_change() {
-        return Err(CommandError::Failed(NO_QUORUM.into()));
+        return Err(CommandError::Coded(message!(
+            "replacement-needs-quorum",
+            "more than half of the voters must be online to replace a node. If they never come back, see `trousseau cluster recover --help`."
+        )));
     }
     let roster = known_roster(console).await?;
     let layout = console.read(request::Layout).await?;
     let plan = Plan::new(&health, &roster, &layout, old, new)?;
     let steps = plan.steps();
     let message = match &plan.obstacle {
-        Some(why) if is_confirmed => return Err(CommandError::Failed(why.clone())),
-        Some(why) => why.clone(),
+        Some(why) if is_confirmed => return Err(CommandError::Coded(why.clone())),
+        Some(why) => why.to_string(),
         None if steps.is_empty() => format!("{old} is replaced already."),
         None if is_confirmed => {
             plan.apply(console).await?;
@@ -55,10 +57,11 @@ pub(crate) async fn replace(
         ),
     };
     let candidates = Vec::from_iter(plan.candidates.iter().map(|node| &node.name));
-    let fields = json!({
+    let mut fields = json!({
         "old": old, "new": plan.new.map(|node| &node.name), "candidates": candidates, "steps": steps,
-        "possible": plan.obstacle.is_none(), "why": plan.obstacle, "applied": is_confirmed,
+        "possible": plan.obstacle.is_none(), "applied": is_confirmed,
     });
+    insert_message(&mut fields, "why", plan.obstacle.as_ref());
     done(message, fields)
 }
 
@@ -86,8 +89,10 @@ impl<'a> Plan<'a> {
         let old = match lost.or_else(|| named().next()) {
             None => return Err(unknown_node(roster, old)),
             Some(node) if is_online(node) => {
-                return Err(CommandError::Failed(format!(
-                    "{old} is online. To retire it without risk: `trousseau layout remove {old}`, `trousseau layout apply`, and later `trousseau node leave {old}`."
+                return Err(CommandError::Coded(message!(
+                    "replaced-node-online",
+                    "{old} is online. To retire it without risk: `trousseau layout remove {old}`, `trousseau layout apply`, and later `trousseau node leave {old}`.",
+                    old
                 )));
             }
             Some(node) => node,
@@ -112,20 +117,27 @@ impl<'a> Plan<'a> {
         let has_enough =
             remaining.count() + usize::from(assigns) >= usize::from(layout.newest().copies);
         let obstacle = match new {
-            Some(node) if !is_online(node) || node.capacity_bytes == 0 => {
-                Some(format!("{} is offline, or has no capacity.", node.name))
-            }
-            None if stores(old) && candidates.len() > 1 => {
-                Some("Several nodes can take its place. Choose one with --with.".into())
-            }
-            _ if stores(old) && !has_enough => Some(NO_SPARE.into()),
+            Some(node) if !is_online(node) || node.capacity_bytes == 0 => Some(message!(
+                "replacement-unusable",
+                "{node} is offline, or has no capacity.",
+                node = node.name
+            )),
+            None if stores(old) && candidates.len() > 1 => Some(message!(
+                "replacement-ambiguous",
+                "Several nodes can take its place. Choose one with --with."
+            )),
+            _ if stores(old) && !has_enough => Some(message!(
+                "replacement-needs-node",
+                "The cluster needs a new node first, because each copy needs a node of its own. Invite one: `trousseau invite`."
+            )),
             _ if old.standing == NodeStatus::Member
                 && stores(old)
                 && has_unreachable_partitions(health) =>
             {
-                Some(format!(
-                    "Some data has no reachable copy, and {} may have it. Bring it back, or give that data up with `trousseau node revoke` and `trousseau layout remove`.",
-                    old.name
+                Some(message!(
+                    "replacement-loses-data",
+                    "Some data has no reachable copy, and {node} may have it. Bring it back, or give that data up with `trousseau node revoke` and `trousseau layout remove`.",
+                    node = old.name
                 ))
             }
             _ => None,
@@ -139,7 +151,10 @@ impl<'a> Plan<'a> {
             obstacle,
         };
         if plan.obstacle.is_none() && plan.has_other_staged_changes(layout) {
-            plan.obstacle = Some("Other changes of the layout are staged. Apply them, or discard them: `trousseau layout revert`.".into());
+            plan.obstacle = Some(message!(
+                "replacement-other-changes",
+                "Other changes of the layout are staged. Apply them, or discard them: `trousseau layout revert`."
+            ));
         }
         Ok(plan)
     }
@@ -204,9 +219,10 @@ impl<'a> Plan<'a> {
             && (self.has_other_staged_changes(layout)
                 || layout.staged.as_ref().is_some_and(|one| one.to.is_err()))
         {
-            return Err(CommandError::Failed(
-                "the staged layout is impossible, or has other changes; see `trousseau layout preview`. No node was revoked.".into(),
-            ));
+            return Err(CommandError::Coded(message!(
+                "replacement-layout-changed",
+                "the staged layout is impossible, or has other changes; see `trousseau layout preview`. No node was revoked."
+            )));
         }
         if self.old.standing == NodeStatus::Member {
             cluster::revoke(console, &self.old.name).await?;

@@ -4,6 +4,8 @@ use crate::QUERY_TIMEOUT;
 use crate::publish::address;
 use crate::safety::{Finding, Kind, Level};
 use console::{Console, optional_with_timeout};
+use protocol::message;
+use protocol::message::Message;
 use protocol::port_forwarding::{ListPorts, PortMapping, PortProblem, Ports};
 use protocol::reach::Test;
 use serde_json::{Value, json};
@@ -48,9 +50,13 @@ pub(crate) fn findings(ports: &[PortMapping], tests: &[Test]) -> Vec<Finding> {
         let affected_ports = ports
             .iter()
             .filter(|port| port.problem.as_ref() == Some(problem));
-        let numbers: Vec<String> = affected_ports.map(|port| port.port.to_string()).collect();
-        let numbers = numbers.join(" and ");
-        let message = format!("Cannot forward port {numbers}: {problem}.");
+        let numbers = Message::all_of(affected_ports.map(|port| port.port));
+        let message = message!(
+            "port-not-forwarded",
+            "Cannot forward port {numbers}: {problem}.",
+            numbers,
+            problem = problem.message()
+        );
         if !found.iter().any(|finding| finding.message == message) {
             found.push(Finding {
                 kind: Kind::new("port-forwarding"),
@@ -66,29 +72,47 @@ pub(crate) fn findings(ports: &[PortMapping], tests: &[Test]) -> Vec<Finding> {
             kind: Kind::new("port-forwarding"),
             level: Level::Note,
             subject: "forgotten ports".into(),
-            message: "The router lost its port forwarding within the last hour, and the node has restored it.".into(),
-            remedy: "Each time, visitors wait for up to a minute. If it happens often, forward the ports in the router's settings.".into(),
+            message: message!(
+                "ports-forgotten",
+                "The router lost its port forwarding within the last hour, and the node has restored it."
+            ),
+            remedy: message!(
+                "ports-forgotten-advice",
+                "Each time, visitors wait for up to a minute. If it happens often, forward the ports in the router's settings."
+            ),
         });
     }
     found
 }
 
-fn advice(problem: &PortProblem, numbers: &str) -> String {
+fn advice(problem: &PortProblem, numbers: &Message) -> Message {
     match problem {
         PortProblem::NoRouter => {
-            "Omit `--open-ports` if this host has a public address; otherwise check that it has a default route.".into()
+            message!(
+                "no-router-advice",
+                "Omit `--open-ports` if this host has a public address; otherwise check that it has a default route."
+            )
         }
-        PortProblem::Silent | PortProblem::Refused(_) => format!(
-            "Allow UPnP or PCP in the router's settings, or set up port forwarding for port {numbers} manually."
+        PortProblem::Silent | PortProblem::Refused(_) => message!(
+            "router-silent-advice",
+            "Allow UPnP or PCP in the router's settings, or set up port forwarding for port {numbers} manually.",
+            numbers
         ),
-        PortProblem::LowPort => format!(
-            "Set up port forwarding for port {numbers} manually in the router's settings, or allow these ports in its UPnP and PCP rules."
+        PortProblem::LowPort => message!(
+            "router-low-port-advice",
+            "Set up port forwarding for port {numbers} manually in the router's settings, or allow these ports in its UPnP and PCP rules.",
+            numbers
         ),
-        PortProblem::Taken => format!(
-            "Remove the forwarding of port {numbers} in the router's settings, or point it to this node."
+        PortProblem::Taken => message!(
+            "router-port-taken-advice",
+            "Remove the forwarding of port {numbers} in the router's settings, or point it to this node.",
+            numbers
         ),
         PortProblem::SharedAddress => {
-            "Ask your ISP for a public IPv4 address, or point the host names to a node in another zone, which relays visitors. If this router is behind a second router of yours, set up port forwarding there, too.".into()
+            message!(
+                "router-shared-address-advice",
+                "Ask your ISP for a public IPv4 address, or point the host names to a node in another zone, which relays visitors. If this router is behind a second router of yours, set up port forwarding there, too."
+            )
         }
     }
 }

@@ -15,6 +15,8 @@ use protocol::damage::Damage;
 use protocol::health::{Health, LastReport, NodeReport, Safety};
 use protocol::inventory::Received;
 use protocol::membership::Member;
+use protocol::message;
+use protocol::message::Message;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -72,10 +74,10 @@ pub(crate) struct Finding {
     /// finding that triggers no alert.
     pub(crate) subject: String,
     /// The problem, in a sentence.
-    pub(crate) message: String,
+    pub(crate) message: Message,
     /// What the operator should do; empty if no action is needed. Commands are in backticks, and
     /// can be run verbatim.
-    pub(crate) remedy: String,
+    pub(crate) remedy: Message,
 }
 
 /// The assessment of a cluster.
@@ -84,7 +86,7 @@ pub(crate) struct Assessment {
     /// The level of the most serious finding.
     pub(crate) level: Level,
     /// A one-sentence summary of the next failure's impact.
-    pub(crate) summary: String,
+    pub(crate) summary: Message,
     /// The zones whose loss would lose data.
     pub(crate) data: Losses,
     /// The zones whose loss would stop the store.
@@ -187,7 +189,7 @@ pub(crate) fn assess_single_node(
     });
     let summary = match assessment.findings.first() {
         Some(first) => first.message.clone(),
-        None => "The disk is healthy.".into(),
+        None => message!("disk-healthy", "The disk is healthy."),
     };
     Assessment {
         summary,
@@ -203,14 +205,14 @@ pub(crate) fn has_unreachable_partitions(health: &Health) -> bool {
 
 /// Assesses the state of a cluster whose only data is in the store.
 pub(crate) fn assess(safety: &Safety) -> Assessment {
-    assess_with(safety, "data", None, &[], &[])
+    assess_with(safety, &message!("data", "data"), None, &[], &[])
 }
 
 /// Assesses the store. `noun` is the summary's word for the store's content. `relay_zone` is a zone
 /// that is the only path between some nodes. `members` are the nodes according to gossip.
 pub(crate) fn assess_with(
     safety: &Safety,
-    noun: &str,
+    noun: &Message,
     relay_zone: Option<&str>,
     members: &[Member],
     replicas: &[ReplicaProgress],
@@ -236,7 +238,7 @@ pub(crate) fn assess_with(
             Kind::new("metadata-trouble"),
             Level::Degraded,
             "trouble",
-            trouble,
+            trouble.as_str(),
             "",
         );
     }
@@ -246,8 +248,14 @@ pub(crate) fn assess_with(
     let level = assessor.findings.iter().map(|finding| finding.level).max();
     let level = level.unwrap_or(Level::Note);
     let summary = match (level, assessor.has_offline_node()) {
-        (Level::Unavailable, true) if health.unreadable == 0 => "Some data cannot be reached now. Everything that was acknowledged is on the disks of offline nodes.".into(),
-        (Level::Unavailable, _) => "Some data cannot be reached now: see below.".into(),
+        (Level::Unavailable, true) if health.unreadable == 0 => message!(
+            "data-on-offline-nodes",
+            "Some data cannot be reached now. Everything that was acknowledged is on the disks of offline nodes."
+        ),
+        (Level::Unavailable, _) => message!(
+            "data-unreachable",
+            "Some data cannot be reached now: see below."
+        ),
         _ => summary(noun, &data, &lag, &service, &uploads),
     };
     service.zones.extend(uploads.zones);
@@ -287,8 +295,8 @@ impl<'a> Assessor<'a> {
         &mut self,
         kind: Kind,
         level: Level,
-        message: impl Into<String>,
-        remedy: impl Into<String>,
+        message: impl Into<Message>,
+        remedy: impl Into<Message>,
     ) {
         self.add_alert(kind, level, "", message, remedy);
     }
@@ -299,8 +307,8 @@ impl<'a> Assessor<'a> {
         kind: Kind,
         level: Level,
         subject: impl Into<String>,
-        message: impl Into<String>,
-        remedy: impl Into<String>,
+        message: impl Into<Message>,
+        remedy: impl Into<Message>,
     ) {
         self.findings.push(Finding {
             kind,
@@ -333,10 +341,14 @@ impl<'a> Assessor<'a> {
         }
         self.unknown_copies(&count, all);
         if layout.placed.copies < 2 {
-            self.add_alert(Kind::new("one-copy"), 
+            self.add_alert(
+                Kind::new("one-copy"),
                 Level::AtRisk,
                 "one copy",
-                "The layout keeps one copy of each block, so the loss of any storage node would lose data.",
+                message!(
+                    "one-copy",
+                    "The layout keeps one copy of each block, so the loss of any storage node would lose data."
+                ),
                 advice.more_copies(),
             );
         } else {
@@ -353,22 +365,27 @@ impl<'a> Assessor<'a> {
         let (members, others): (Vec<&NodeKey>, Vec<&NodeKey>) =
             count.offline.iter().partition(|key| self.is_member(key));
         let remedy = match members.is_empty() {
-            false => format!(
-                "Bring back {}: check `trousseau logs` there, and the network connection.",
-                self.names(members)
+            false => message!(
+                "bring-back-holders",
+                "Bring back {nodes}: check `trousseau logs` there, and the network connection.",
+                nodes = self.names(members)
             ),
-            true => format!(
-                "The only copies were on former members of the cluster ({}). Upload these objects again, or delete them.",
-                self.names(others)
+            true => message!(
+                "copies-on-former-members",
+                "The only copies were on former members of the cluster ({nodes}). Upload these objects again, or delete them.",
+                nodes = self.names(others)
             ),
         };
-        self.add_alert(Kind::new("partitions-unreachable"), 
+        self.add_alert(
+            Kind::new("partitions-unreachable"),
             Level::Unavailable,
             "partitions out of reach",
-            format!(
-                "{} of {all} partitions have no reachable copy. Requests for objects with blocks in them (about {} % of all blocks) fail with 503.",
-                count.unreachable,
-                (count.unreachable * 100).div_ceil(all.max(1))
+            message!(
+                "partitions-unreachable",
+                "{count} of {all} partitions have no reachable copy. Requests for objects with blocks in them (about {percent} % of all blocks) fail with 503.",
+                count = count.unreachable,
+                all,
+                percent = (count.unreachable * 100).div_ceil(all.max(1))
             ),
             remedy,
         );
@@ -382,22 +399,41 @@ impl<'a> Assessor<'a> {
         };
         if !count.counting.is_empty() {
             let names = self.names(&count.counting);
-            self.add(Kind::new("copies-unknown"), 
+            self.add(
+                Kind::new("copies-unknown"),
                 level,
-                format!("The copies on {names} are not known yet: the blocks are being counted, or there are too many small ones to compare."),
-                "Run `trousseau status` again in a few minutes.",
+                message!(
+                    "copies-counting",
+                    "The copies on {names} are not known yet: the blocks are being counted, or there are too many small ones to compare.",
+                    names
+                ),
+                message!(
+                    "copies-counting-advice",
+                    "Run `trousseau status` again in a few minutes."
+                ),
             );
         }
         if !count.comparing.is_empty() {
             let names = self.names(&count.comparing);
             let meanwhile = match count.undecided {
-                0 => "the other nodes have all blocks".to_owned(),
-                some => format!("{some} of {all} partitions may be complete in one zone only"),
+                0 => message!("others-complete", "the other nodes have all blocks"),
+                some => message!(
+                    "partitions-undecided",
+                    "{some} of {all} partitions may be complete in one zone only",
+                    some,
+                    all
+                ),
             };
-            self.add(Kind::new("copies-unknown"), 
+            self.add(
+                Kind::new("copies-unknown"),
                 level,
-                format!("The copies on {names} are still being compared with those on other nodes; meanwhile {meanwhile}."),
-                "Run `trousseau status` again in a minute.",
+                message!(
+                    "copies-comparing",
+                    "The copies on {names} are still being compared with those on other nodes; meanwhile {meanwhile}.",
+                    names,
+                    meanwhile
+                ),
+                message!("repeat-status", "Run `trousseau status` again in a minute."),
             );
         }
     }
@@ -410,43 +446,85 @@ impl<'a> Assessor<'a> {
                 Kind::new("single-copies"),
                 Level::AtRisk,
                 "single copies",
-                format!(
-                    "{} of {all} partitions have only one reachable copy, on {names}.",
-                    count.single
+                message!(
+                    "single-copies",
+                    "{count} of {all} partitions have only one reachable copy, on {names}.",
+                    count = count.single,
+                    all,
+                    names
                 ),
-                "Do not stop or restart that node before the others are back and have caught up.",
+                message!(
+                    "single-copies-advice",
+                    "Do not stop or restart that node before the others are back and have caught up."
+                ),
             );
         }
         if count.incomplete_everywhere > 0 {
             let names = self.names(&count.differing);
-            self.add_alert(Kind::new("incomplete-copies"), 
+            self.add_alert(
+                Kind::new("incomplete-copies"),
                 Level::AtRisk,
                 "incomplete copies",
-                format!("{} of {all} partitions are complete on no reachable node: {names} each have some of the blocks.", count.incomplete_everywhere),
-                "Do not stop or restart any of them: they copy the missing blocks to each other within a few minutes.",
+                message!(
+                    "incomplete-copies",
+                    "{count} of {all} partitions are complete on no reachable node: {names} each have some of the blocks.",
+                    count = count.incomplete_everywhere,
+                    all,
+                    names
+                ),
+                message!(
+                    "incomplete-copies-advice",
+                    "Do not stop or restart any of them: they copy the missing blocks to each other within a few minutes."
+                ),
             );
         }
         let has_offline_node = self.has_offline_node();
         for (zone, partitions) in &count.critical_zones {
             let (message, remedy) = match (count.only_zone.contains(zone), has_offline_node) {
                 (true, _) => (
-                    format!("all copies of {partitions} of {all} partitions are there"),
+                    message!(
+                        "all-copies-in-zone",
+                        "all copies of {partitions} of {all} partitions are there",
+                        partitions,
+                        all
+                    ),
                     Advice(self.health).copies_outside(zone),
                 ),
                 (false, true) => (
-                    format!("{partitions} of {all} partitions are complete nowhere else"),
-                    "Bring the offline nodes back, or change the layout so that other nodes make copies: see below.".into(),
+                    message!(
+                        "complete-only-in-zone",
+                        "{partitions} of {all} partitions are complete nowhere else",
+                        partitions,
+                        all
+                    ),
+                    message!(
+                        "bring-back-or-change-layout",
+                        "Bring the offline nodes back, or change the layout so that other nodes make copies: see below."
+                    ),
                 ),
                 (false, false) => (
-                    format!("{partitions} of {all} partitions are complete nowhere else"),
-                    "The nodes copy the missing blocks automatically. If this persists, see `trousseau logs block-store` on each node.".into(),
+                    message!(
+                        "complete-only-in-zone",
+                        "{partitions} of {all} partitions are complete nowhere else",
+                        partitions,
+                        all
+                    ),
+                    message!(
+                        "wait-for-copies",
+                        "The nodes copy the missing blocks automatically. If this persists, see `trousseau logs block-store` on each node."
+                    ),
                 ),
             };
             self.add_alert(
                 Kind::new("zone-critical").with("zone", zone),
                 Level::AtRisk,
                 format!("loss of {zone}"),
-                format!("Losing zone {zone} would lose data: {message}."),
+                message!(
+                    "zone-critical",
+                    "Losing zone {zone} would lose data: {message}.",
+                    zone,
+                    message
+                ),
                 remedy,
             );
         }
@@ -467,8 +545,14 @@ impl<'a> Assessor<'a> {
                     Kind::new("layout-unknown"),
                     Level::Degraded,
                     "layout",
-                    "This node does not know the layout, and reaches no node that knows it.",
-                    "Run `trousseau status` on a node that stores blocks.",
+                    message!(
+                        "layout-unknown",
+                        "This node does not know the layout, and reaches no node that knows it."
+                    ),
+                    message!(
+                        "layout-unknown-advice",
+                        "Run `trousseau status` on a node that stores blocks."
+                    ),
                 );
             }
             return;
@@ -478,33 +562,64 @@ impl<'a> Assessor<'a> {
             self.add(
                 Kind::new("layout-moving"),
                 Level::Note,
-                "Blocks are moving to the new layout; `trousseau layout` shows the progress.",
+                message!(
+                    "layout-moving",
+                    "Blocks are moving to the new layout; `trousseau layout` shows the progress."
+                ),
                 "",
             );
         }
         let idle = Advice(self.health).idle().map(|node| node.name.clone());
         let idle: Vec<String> = idle.collect();
         if let Some(first) = idle.first() {
-            self.add(Kind::new("node-unused").with("node", first).fixed_by(&["layout", "assign", first]), 
+            self.add(
+                Kind::new("node-unused").with("node", first).fixed_by(&["layout", "assign", first]),
                 Level::Note,
-                format!("No blocks are assigned to {}, although it has capacity.", idle.join(", ")),
-                format!("To use it: `trousseau layout assign {first}`, `trousseau layout apply`; or remove it: `trousseau node leave {first}`."),
+                message!(
+                    "node-unused",
+                    "No blocks are assigned to {nodes}, although it has capacity.",
+                    nodes = idle.join(", ")
+                ),
+                message!(
+                    "node-unused-advice",
+                    "To use it: `trousseau layout assign {first}`, `trousseau layout apply`; or remove it: `trousseau node leave {first}`.",
+                    first
+                ),
             );
         }
         if let Some(why) = &layout.impossible {
             self.add(
                 Kind::new("layout-impossible").fixed_by(&["layout", "revert"]),
                 Level::Note,
-                format!("Staged changes of the layout cannot be applied: {why}."),
-                "`trousseau layout revert` discards them.",
+                message!(
+                    "layout-impossible",
+                    "Staged changes of the layout cannot be applied: {why}.",
+                    why
+                ),
+                message!(
+                    "layout-impossible-advice",
+                    "`trousseau layout revert` discards them."
+                ),
             );
         } else if layout.placed.staged && idle.is_empty() {
-            self.add(Kind::new("layout-staged").fixed_by(&["layout", "apply"]), 
+            self.add(
+                Kind::new("layout-staged").fixed_by(&["layout", "apply"]),
                 Level::Note,
-                "Changes of the layout are staged, but not applied.",
-                "`trousseau layout preview` shows what would move; `trousseau layout apply` applies them; or discard them: `trousseau layout revert`.",
+                message!("layout-staged", "Changes of the layout are staged, but not applied."),
+                message!(
+                    "layout-staged-advice",
+                    "`trousseau layout preview` shows what would move; `trousseau layout apply` applies them; or discard them: `trousseau layout revert`."
+                ),
             );
         }
+    }
+}
+
+/// `1 block`, `2 blocks`.
+pub(crate) fn count_blocks(count: u64) -> Message {
+    match count {
+        1 => message!("one-block", "1 block"),
+        _ => message!("blocks", "{count} blocks", count),
     }
 }
 
@@ -517,43 +632,68 @@ fn join_names(names: impl Iterator<Item = String>) -> String {
 /// Summarizes the next failure's impact. `lag` has one sentence for each zone that is in `data`
 /// only because of normal replication lag.
 fn summary(
-    noun: &str,
+    noun: &Message,
     data: &Losses,
-    lag: &[String],
+    lag: &[Message],
     service: &Losses,
     uploads: &Uploads,
-) -> String {
-    let zone_list =
-        |zones: &BTreeSet<String>| zones.iter().cloned().collect::<Vec<_>>().join(" or ");
+) -> Message {
     if data.zones.len() > lag.len() {
-        return format!("Losing zone {} would lose {noun}.", zone_list(&data.zones));
+        return message!(
+            "loss-loses-data",
+            "Losing zone {zones} would lose {noun}.",
+            zones = Message::any_of(&data.zones),
+            noun
+        );
     }
     if !lag.is_empty() {
-        return format!("{} The other copies are being made.", lag.join(" "));
+        return message!(
+            "catching-up",
+            "{lag} The other copies are being made.",
+            lag = Message::join(lag, " ")
+        );
     }
     if data.unknown || service.unknown {
-        return format!("Whether a further loss would lose {noun} is not known yet: see below.");
+        return message!(
+            "loss-unknown",
+            "Whether a further loss would lose {noun} is not known yet: see below.",
+            noun
+        );
     }
     let mut effects = Vec::new();
     if !service.zones.is_empty() {
-        let zones = zone_list(&service.zones);
-        effects.push(format!(
-            "Losing zone {zones} would stop the store until it is back."
+        let zones = Message::any_of(&service.zones);
+        effects.push(message!(
+            "loss-stops-store",
+            "Losing zone {zones} would stop the store until it is back.",
+            zones
         ));
     }
     let only_uploads = &uploads.zones - &service.zones;
     if uploads.fail_now {
-        effects.push("Uploads fail now, because too few nodes accept blocks.".into());
+        effects.push(message!(
+            "uploads-fail",
+            "Uploads fail now, because too few nodes accept blocks."
+        ));
     } else if !only_uploads.is_empty() {
-        let zones = zone_list(&only_uploads);
-        effects.push(format!(
-            "Losing zone {zones} would make uploads fail until it is back."
+        let zones = Message::any_of(&only_uploads);
+        effects.push(message!(
+            "loss-stops-uploads",
+            "Losing zone {zones} would make uploads fail until it is back.",
+            zones
         ));
     }
     match effects.is_empty() {
-        true => format!(
-            "Any one zone may be lost: no {noun} would be lost, and the store would keep working."
+        true => message!(
+            "any-zone-may-fail",
+            "Any one zone may be lost: no {noun} would be lost, and the store would keep working.",
+            noun
         ),
-        false => format!("No single failure would lose {noun}. {}", effects.join(" ")),
+        false => message!(
+            "loss-keeps-data",
+            "No single failure would lose {noun}. {effects}",
+            noun,
+            effects = Message::join(effects, " ")
+        ),
     }
 }

@@ -17,6 +17,8 @@ use console::report::{Answer, CommandError, done};
 use console::{Console, optional_with_timeout};
 use protocol::backup_writer::{BackupAnswer, BackupCall, SERVICE, WriteBackup, WrittenBackup};
 use protocol::membership::{Member, MemberState};
+use protocol::message;
+use protocol::message::Message;
 use protocol::metadata::request::DeleteVaultEntry;
 use record::{Peer, Record};
 use serde_json::{Value, json};
@@ -35,8 +37,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// How long `backup now` waits for the result.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(20);
-
-const NOT_CONFIGURED: &str = "this node has no [backup] section in its node.toml";
 
 thread_local! {
     static STATE: RefCell<State> = RefCell::default();
@@ -82,16 +82,19 @@ impl BackupCommand {
             .with_borrow_mut(|state| {
                 let is_running = state.own.as_ref().is_some_and(|own| own.is_running);
                 if state.schedule.is_none() {
-                    return Err(NOT_CONFIGURED);
+                    return Err(not_configured());
                 }
                 if is_running || state.request.is_some() {
-                    return Err("a backup is already running; `trousseau status` shows its result");
+                    return Err(message!(
+                        "backup-running",
+                        "a backup is already running; `trousseau status` shows its result"
+                    ));
                 }
                 state.request = Some(Request { is_new, reply });
                 state.wake.notify_one();
                 Ok(())
             })
-            .map_err(|reason| CommandError::Failed(reason.into()))?;
+            .map_err(CommandError::Coded)?;
         let Ok(result) = timeout(RESULT_TIMEOUT, result).await else {
             let message = "The backup is still running. `trousseau status` shows its result.";
             return done(message, json!({"running": true}));
@@ -302,5 +305,12 @@ pub(crate) async fn status(console: &Console) -> (Vec<(&'static str, Value)>, Ve
     (
         own.iter().flat_map(Record::fields).collect(),
         findings.collect(),
+    )
+}
+
+fn not_configured() -> Message {
+    message!(
+        "backup-not-configured",
+        "this node has no [backup] section in its node.toml"
     )
 }

@@ -6,10 +6,11 @@ use crate::safety::{Assessment, Finding, Kind, Level};
 use crate::server_backups::{self, BUCKET, LastBackup};
 use crate::status::Freshness;
 use console::Console;
-use console::report::format_duration;
+use console::report::duration;
 use inventory::Installed;
-
 use protocol::membership::MemberState;
+use protocol::message;
+use protocol::message::Message;
 
 /// The servers installed on this node, and on all other members that run release 0.3 or later.
 pub(crate) struct Servers {
@@ -70,10 +71,10 @@ impl Servers {
 
     /// The summary's noun for the store's contents: "objects" if servers are installed, because the
     /// store's guarantees do not cover their data.
-    pub(crate) fn noun(&self) -> &'static str {
+    pub(crate) fn noun(&self) -> Message {
         match self.all.is_empty() {
-            true => "data",
-            false => "objects",
+            true => message!("data", "data"),
+            false => message!("objects", "objects"),
         }
     }
 
@@ -93,42 +94,70 @@ impl Servers {
         let findings = &mut assessment.findings;
         findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
         let servers = match self.all.len() {
-            1 => format!("The server {} has its data", first.installed.name),
-            count => format!("Each of {count} installed servers has its data"),
+            1 => message!(
+                "one-server-has-data",
+                "The server {name} has its data",
+                name = first.installed.name
+            ),
+            count => message!(
+                "servers-have-data",
+                "Each of {count} installed servers has its data",
+                count
+            ),
         };
-        assessment.summary = format!("{servers} on one node only. {}", assessment.summary);
+        assessment.summary = message!(
+            "servers-on-one-node",
+            "{servers} on one node only. {summary}",
+            servers,
+            summary = assessment.summary
+        );
         assessment
     }
 
     fn data_finding(&self, server: &Server) -> Finding {
         let (name, node) = (&server.installed.name, &server.node);
-        let age = |at_ms| format_duration(self.now_ms.saturating_sub(at_ms));
+        let age = |at_ms| duration(self.now_ms.saturating_sub(at_ms));
         let (level, backup) = match server.backup {
-            LastBackup::None => (Level::AtRisk, "It has no backup.".into()),
+            LastBackup::None => (
+                Level::AtRisk,
+                message!("server-no-backup", "It has no backup."),
+            ),
             LastBackup::At(at_ms) => (
                 Level::Note,
-                format!(
-                    "Its last backup was made {} ago; later changes would be lost with this node.",
-                    age(at_ms)
+                message!(
+                    "server-last-backup",
+                    "Its last backup was made {age} ago; later changes would be lost with this node.",
+                    age = age(at_ms)
                 ),
             ),
             LastBackup::Unrecorded(at_ms) => (
                 Level::AtRisk,
-                format!(
-                    "No backup from this node is recorded; release 0.2 did not record them. The first backup of {name} on any node began {} ago.",
-                    age(at_ms)
+                message!(
+                    "server-backup-unrecorded",
+                    "No backup from this node is recorded; release 0.2 did not record them. The first backup of {name} on any node began {age} ago.",
+                    name,
+                    age = age(at_ms)
                 ),
             ),
             LastBackup::Unknown => (
                 Level::Unknown,
-                "The time of its last backup cannot be read now.".into(),
+                message!(
+                    "server-backup-unknown",
+                    "The time of its last backup cannot be read now."
+                ),
             ),
         };
-        let mut remedy =
-            format!("Run this regularly on {node}: `trousseau backup --server {name}`.");
+        let mut remedy = message!(
+            "back-up-server",
+            "Run this regularly on {node}: `trousseau backup --server {name}`.",
+            node,
+            name
+        );
         if self.is_standalone {
-            remedy += &format!(
-                " It writes to the bucket {BUCKET} on the same node, so run `trousseau backup TARGET` after it."
+            remedy += message!(
+                "server-backup-is-local",
+                " It writes to the bucket {bucket} on the same node, so run `trousseau backup TARGET` after it.",
+                bucket = BUCKET
             );
         }
         Finding {
@@ -140,7 +169,13 @@ impl Servers {
                 Level::Note => String::new(),
                 _ => format!("backup of server {name} on {node}"),
             },
-            message: format!("The data of the server {name} is on {node} only. {backup}"),
+            message: message!(
+                "server-data",
+                "The data of the server {name} is on {node} only. {backup}",
+                name,
+                node,
+                backup
+            ),
             remedy,
         }
     }
@@ -153,20 +188,35 @@ fn isolation_findings(server: &Server) -> impl Iterator<Item = Finding> {
         kind: Kind::new("server-loopback").with("application", name).with("node", node),
         level: Level::Note,
         subject: format!("clients of server {name} on {node}"),
-        message: format!(
-            "The server {name} on {node} sees all its clients as 127.0.0.1. Many programs trust this address without a password."
+        message: message!(
+            "server-loopback",
+            "The server {name} on {node} sees all its clients as 127.0.0.1. Many programs trust this address without a password.",
+            name,
+            node
         ),
-        remedy: format!(
-            "Make sure that the program admits its clients from other addresses, then run on {node}: `trousseau withdraw {name} --loopback-clients`."
+        remedy: message!(
+            "server-loopback-advice",
+            "Make sure that the program admits its clients from other addresses, then run on {node}: `trousseau withdraw {name} --loopback-clients`.",
+            node,
+            name
         ),
     });
     let folder = server.installed.refused_folder.as_ref().map(|why| Finding {
         kind: Kind::new("server-folder").with("application", name).with("node", node),
         level: Level::Note,
         subject: format!("folder of server {name} on {node}"),
-        message: format!("The server {name} on {node} runs without its folder {why}."),
-        remedy: format!(
-            "If it has run with this folder, it may have read these secrets. Install it with another `--folder`, or run on {node}: `trousseau withdraw {name} --folder`."
+        message: message!(
+            "server-folder",
+            "The server {name} on {node} runs without its folder {why}.",
+            name,
+            node,
+            why
+        ),
+        remedy: message!(
+            "server-folder-advice",
+            "If it has run with this folder, it may have read these secrets. Install it with another `--folder`, or run on {node}: `trousseau withdraw {name} --folder`.",
+            node,
+            name
         ),
     });
     loopback.into_iter().chain(folder)
@@ -196,7 +246,7 @@ mod tests {
         };
         servers.amend(assess_with(
             &cluster(zones).into(),
-            servers.noun(),
+            &servers.noun(),
             None,
             &[],
             &[],
@@ -218,7 +268,7 @@ mod tests {
 
     #[test]
     fn server_is_at_risk_until_its_node_has_made_a_backup() {
-        let three_hours = format!("made {} ago", format_duration(3 * HOUR_MS));
+        let three_hours = format!("made {} ago", duration(3 * HOUR_MS));
         for (backup, level, text) in [
             (LastBackup::None, Level::AtRisk, "It has no backup."),
             (

@@ -9,7 +9,7 @@ mod whoami;
 use crate::access_keys::authorize;
 use crate::commands::APPLICATION;
 use crate::roles;
-use crate::web_console::{self, limits, quorum::NO_QUORUM};
+use crate::web_console::{self, limits, quorum::no_quorum};
 use challenges::Challenges;
 use command_syntax::{Access, Audience, Parsed, Rejection};
 use console::report::{Answer, CommandError, Report};
@@ -17,6 +17,8 @@ use console::{CallingUser, Console};
 use hmac::{Hmac, Mac};
 use protocol::bans::Reason::FailedLogins;
 use protocol::inspect::{OperatorCommand, SIGNED};
+use protocol::message;
+use protocol::message::Message;
 use protocol::metadata::{AccessKey, KeyUser, MetadataError};
 use protocol::roles::Role;
 use protocol::self_service::UserCommand;
@@ -24,9 +26,6 @@ use protocol::signed::{KEY_PREFIX, SignedAnswer, SignedCommand};
 use serde_json::{Value, json};
 use sha2::Sha256;
 use std::cell::RefCell;
-
-/// The error message, which is the same for an unknown key and a wrong secret.
-const WRONG_KEY: &str = "the access key or the secret key is wrong";
 
 thread_local! {
     static CHALLENGES: RefCell<Challenges> = RefCell::default();
@@ -54,22 +53,28 @@ pub(crate) async fn run(console: &Console, arguments: &[String], input: Option<&
             let verified = verify(console, &command, text, signature).await?;
             match (&verified, address.parse()) {
                 (Ok(Signer { role: Some(_), .. }), Ok(address)) => console.abuse.logged_in(address),
-                (Err(WRONG_KEY), Ok(address)) => console.abuse.count(address, FailedLogins),
+                (Err(why), Ok(address)) if *why == wrong_key() => {
+                    console.abuse.count(address, FailedLogins)
+                }
                 _ => {}
             }
             match verified {
                 Ok(signer)
                     if !web_console::has_quorum() && !signer.may_use_last_copy(&command.words) =>
                 {
-                    SignedAnswer::Failed(NO_QUORUM.into())
+                    SignedAnswer::Failed(no_quorum())
                 }
                 Ok(signer) => signer.run(console, command, address).await?,
-                Err(why) => SignedAnswer::Denied(why.into()),
+                Err(why) => SignedAnswer::Denied(why),
             }
         }
         _ => SignedAnswer::Challenge(challenge),
     };
-    Ok(Report::Facts(json!(answer)))
+    Ok(Report::Facts(match answer {
+        SignedAnswer::Failed(why) => json!({"failed": why.as_str(), "coded": why.coded()}),
+        SignedAnswer::Denied(why) => json!({"denied": why.as_str(), "coded": why.coded()}),
+        answer => json!(answer),
+    }))
 }
 
 fn parse(words: &[String]) -> Result<Parsed, Rejection> {
@@ -131,9 +136,9 @@ async fn verify(
     command: &SignedCommand,
     text: &str,
     signature: &str,
-) -> Result<Result<Signer, &'static str>, CommandError> {
+) -> Result<Result<Signer, Message>, CommandError> {
     let Some(signer) = identify(console, command, text, signature).await? else {
-        return Ok(Err(WRONG_KEY));
+        return Ok(Err(wrong_key()));
     };
     let (key, signature) = (&signer.key, hex::decode(signature).unwrap_or_default());
     let limit = match signer.role {
@@ -152,10 +157,10 @@ async fn verify(
     Ok(Ok(signer))
 }
 
-fn to_signed(answer: Answer) -> SignedAnswer<Value> {
+fn to_signed(answer: Answer) -> SignedAnswer<Value, Message> {
     match answer {
         Ok(report) => SignedAnswer::Done(report.into_json()),
-        Err(error) => SignedAnswer::Failed(error.to_string()),
+        Err(error) => SignedAnswer::Failed(error.message()),
     }
 }
 
@@ -165,7 +170,7 @@ impl Signer {
         console: &Console,
         signed: SignedCommand,
         address: &str,
-    ) -> Result<SignedAnswer<Value>, CommandError> {
+    ) -> Result<SignedAnswer<Value, Message>, CommandError> {
         let name = self.describe(address);
         // This process parses only the arguments of operators.
         let Some(role) = self.role else {
@@ -182,7 +187,7 @@ impl Signer {
             // `trace` would occupy one of the `pages` service's few slots for a minute.
             let allowed = match has_role && parsed.path != [SIGNED] && parsed.path != ["trace"] {
                 true => limits::check(console, &parsed, signed.input.is_some()).await,
-                false => Err(self.denial().into()),
+                false => Err(self.denial()),
             };
             if let Err(why) = allowed {
                 console.audit_denial(&name, &signed.words);
@@ -205,7 +210,7 @@ impl Signer {
         console: &Console,
         name: &str,
         signed: SignedCommand,
-    ) -> Result<SignedAnswer<Value>, CommandError> {
+    ) -> Result<SignedAnswer<Value, Message>, CommandError> {
         let command = UserCommand {
             access_key: self.key.access_key.clone(),
             words: signed.words.clone(),
@@ -214,7 +219,7 @@ impl Signer {
         };
         let Some(answer) = console.ask_self_service(name, command).await? else {
             console.audit_denial(name, &signed.words);
-            return Ok(SignedAnswer::Denied(self.denial().into()));
+            return Ok(SignedAnswer::Denied(self.denial()));
         };
         Ok(to_signed(answer))
     }
@@ -245,13 +250,27 @@ impl Signer {
     }
 
     /// Why a command is denied, if nothing more specific applies.
-    fn denial(&self) -> &'static str {
+    fn denial(&self) -> Message {
         match (&self.user, self.session_user()) {
-            (None, _) => "this key may not use this command; `trousseau key role` gives it a role",
-            (Some(_), None) => "a user's access key may not use this command; log in as the user",
+            (None, _) => message!(
+                "key-lacks-role",
+                "this key may not use this command; `trousseau key role` gives it a role"
+            ),
+            (Some(_), None) => message!(
+                "user-key-denied",
+                "a user's access key may not use this command; log in as the user"
+            ),
             (Some(_), Some(_)) => {
-                "you may use this command only for your own account and buckets, or with a role"
+                message!(
+                    "user-lacks-role",
+                    "you may use this command only for your own account and buckets, or with a role"
+                )
             }
         }
     }
+}
+
+/// The error message, which is the same for an unknown key and a wrong secret.
+fn wrong_key() -> Message {
+    message!("wrong-key", "the access key or the secret key is wrong")
 }

@@ -6,6 +6,7 @@ use crate::buckets::{self, find};
 use command_syntax::{Audience, admin, duration_ms, inspect};
 use console::report::{Answer, CommandError, Report, done, format_duration};
 use console::{Caller, Console};
+use protocol::message;
 use protocol::metadata::reply::Reverted;
 use protocol::metadata::{Bucket, SNAPSHOT_NAME_BYTES_MAX, Snapshot, is_snapshot_name, request};
 use protocol::text::count;
@@ -191,9 +192,11 @@ async fn create_snapshot(
     for_ms: Option<u64>,
 ) -> Result<Snapshot, CommandError> {
     if !caller.is_operator() && all(console, bucket).await?.len() >= USER_SNAPSHOTS_MAX {
-        return Err(CommandError::Failed(format!(
-            "bucket {} has reached the limit of {USER_SNAPSHOTS_MAX} snapshots; delete one first",
-            bucket.name
+        return Err(CommandError::Coded(message!(
+            "too-many-snapshots",
+            "bucket {bucket} has reached the limit of {max} snapshots; delete one first",
+            bucket = bucket.name,
+            max = USER_SNAPSHOTS_MAX
         )));
     }
     let change = request::TakeSnapshot {

@@ -15,6 +15,7 @@ use crate::servers::Servers;
 use console::exclusion::{self, Exclusion};
 use console::report::{
     Answer, CommandError, Report, format_bytes, format_duration, format_past, insert,
+    insert_message,
 };
 use console::status::NodeStatus as OwnStatus;
 use console::{Console, optional_with_timeout};
@@ -23,6 +24,8 @@ use protocol::cluster::{NodeEntry, NodeKey, NodeStatus};
 use protocol::damage::Damage;
 use protocol::health::{Health, NodeReport, Safety, Sealing};
 use protocol::membership::{Member, MemberState};
+use protocol::message;
+use protocol::message::Message;
 use protocol::metadata::{HEALTH_TIMEOUT_MS, request};
 use protocol::paths::Route;
 use protocol::text::count;
@@ -74,7 +77,7 @@ pub(crate) enum Membership {
     /// A cluster in this state.
     Cluster(Box<Safety>),
     /// A cluster whose state is not known, for this reason.
-    Unknown(String),
+    Unknown(Message),
 }
 
 impl Membership {
@@ -101,7 +104,7 @@ impl Membership {
                 Some(exclusion) => Self::Excluded(exclusion),
                 None => Self::Cluster(Box::new(safety)),
             },
-            Err(error) => Self::Unknown(error.to_string()),
+            Err(error) => Self::Unknown(error.message()),
         }
     }
 
@@ -131,7 +134,7 @@ impl Membership {
     fn assess(
         &self,
         node: &OwnStatus,
-        noun: &str,
+        noun: &Message,
         relay_zone: Option<&str>,
         replicas: &[ReplicaProgress],
     ) -> Assessment {
@@ -155,15 +158,22 @@ impl Membership {
                 kind: Kind::new("excluded"),
                 level: Level::Unavailable,
                 subject: "excluded".into(),
-                message: exclusion.what.into(),
-                remedy: exclusion.todo.into(),
+                message: exclusion.what.clone(),
+                remedy: exclusion.todo.clone(),
             }),
             Self::Unknown(reason) => Assessment::of(Finding {
                 kind: Kind::new("state-unknown"),
                 level: Level::Degraded,
                 subject: "unknown".into(),
-                message: format!("The state of the cluster is not known: {reason}."),
-                remedy: "See `trousseau services` on this node.".into(),
+                message: message!(
+                    "state-unknown",
+                    "The state of the cluster is not known: {reason}.",
+                    reason
+                ),
+                remedy: message!(
+                    "state-unknown-advice",
+                    "See `trousseau services` on this node."
+                ),
             }),
         }
     }
@@ -213,7 +223,7 @@ pub(crate) async fn collect(
     }
     let relay_zone = paths.only_relay.as_ref().map(|relay| relay.zone.as_str());
     let replicas = membership.replicas(console).await;
-    let store = membership.assess(&node, servers.noun(), relay_zone, &replicas);
+    let store = membership.assess(&node, &servers.noun(), relay_zone, &replicas);
     let object_losses = store.data.clone();
     let mut assessment = applications.amend(crash_loops.amend(servers.amend(disks.amend(store))));
     assessment
@@ -332,7 +342,10 @@ pub(crate) async fn status(console: &Console, freshness: Freshness) -> Answer {
         Membership::Cluster(safety) => cluster(&safety, &node.members, &replicas, assessment),
         Membership::Unknown(reason) => {
             let line = format!("The state of the cluster is not known: {reason}");
-            (vec![Report::Lines(vec![line])], json!({"unknown": reason}))
+            (
+                vec![Report::Lines(vec![line])],
+                json!({"unknown": reason.as_str()}),
+            )
         }
     };
     Ok(node.report_after(parts, Some(cluster)))
@@ -388,10 +401,11 @@ pub(crate) async fn health(console: &Console) -> Result<Health, CommandError> {
 /// Reads the cluster's state from metadata, with a timeout.
 pub(crate) async fn read_safety(console: &Console) -> Result<Safety, CommandError> {
     match timeout(METADATA_TIMEOUT, console.read(request::Safety)).await {
-Ok(safety) => Ok(*safety?),
-        Err(_) => Err(CommandError::Failed(
-            "metadata of this node does not answer; see `trousseau services` and `trousseau logs metadata`".into(),
-        )),
+        Ok(safety) => Ok(*safety?),
+        Err(_) => Err(CommandError::Coded(message!(
+            "metadata-silent",
+            "metadata of this node does not answer; see `trousseau services` and `trousseau logs metadata`"
+        ))),
     }
 }
 
@@ -405,7 +419,7 @@ pub(crate) fn cluster(
     let (table, rows) = rows(safety, members, replicas);
     let (state, summary) = (assessment.state(), &assessment.summary);
     let head = match assessment.level {
-        Level::Unknown if !assessment.is_catching_up => summary.clone(),
+        Level::Unknown if !assessment.is_catching_up => summary.to_string(),
         _ => format!("The cluster is {state}. {summary}"),
     };
     let parts = vec![
@@ -433,7 +447,7 @@ pub(crate) fn cluster(
         "in_one_zone": lag.collect::<Vec<_>>(), "damaged_objects": damaged_objects(&safety.damage),
         "losses": {"data": data.zones, "service": service.zones, "complete": is_complete},
         "state": assessment.state(), "safe": assessment.is_safe(), "done": assessment.settled,
-        "summary": assessment.summary, "findings": findings, "nodes": rows, "shards": shards.collect::<Vec<_>>(),
+        "summary": summary.as_str(), "findings": findings, "nodes": rows, "shards": shards.collect::<Vec<_>>(),
         "copies": health.layout.as_ref().map(|layout| layout.placed.copies), "unreadable_blocks": health.unreadable,
     });
     (parts, fields)
@@ -445,7 +459,7 @@ pub(crate) fn lines(findings: &[Finding]) -> Vec<String> {
         message, remedy, ..
     } in findings
     {
-        lines.extend([String::new(), message.clone()]);
+        lines.extend([String::new(), message.to_string()]);
         lines.extend((!remedy.is_empty()).then(|| format!("  -> {remedy}")));
     }
     lines
@@ -461,7 +475,9 @@ pub(crate) fn level_name(level: Level) -> &'static str {
 
 pub(crate) fn finding_json(finding: &Finding) -> Value {
     let level = level_name(finding.level);
-    let mut fields = json!({"level": level, "what": finding.message, "do": finding.remedy});
+    let mut fields = json!({"level": level});
+    insert_message(&mut fields, "what", Some(&finding.message));
+    insert_message(&mut fields, "do", Some(&finding.remedy));
     for (name, value) in finding.kind.fields() {
         insert(&mut fields, name, value);
     }

@@ -12,6 +12,7 @@ use command_syntax::{Audience, admin, admin_unaudited};
 use console::report::{Answer, CommandError, done, format_bytes};
 use console::{Caller, Console};
 use protocol::bucket_settings::SettingKind;
+use protocol::message;
 use protocol::metadata::{MetadataError, Request, USER_NAME_BYTES_MAX, User, UserKey, request};
 use protocol::roles::Role;
 use protocol::text::count;
@@ -131,9 +132,11 @@ impl Command {
 /// Adds the name of the user to an error from metadata.
 pub(crate) fn with_user_name(name: &str, error: CommandError) -> CommandError {
     match error {
-        CommandError::Metadata(MetadataError::NoSuchUser) => {
-            CommandError::Failed(format!("no user {name}; see `trousseau user list`"))
-        }
+        CommandError::Metadata(MetadataError::NoSuchUser) => CommandError::Coded(message!(
+            "no-such-user",
+            "no user {name}; see `trousseau user list`",
+            name
+        )),
         error => error,
     }
 }

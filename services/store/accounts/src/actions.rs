@@ -8,6 +8,7 @@ use crate::provider::Flow;
 use crate::registry::{Account, Record, to_error};
 use crate::sessions::{Method, Signed};
 use protocol::accounts::{AccountsError, BODY_BYTES_MAX, LoginRequest};
+use protocol::message;
 use protocol::metadata::Sessions;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -102,8 +103,11 @@ impl Service {
     ) -> Result<Value, AccountsError> {
         let (proved, _) = self.authenticate(proof, true, request).await?;
         if proved.user != account.user {
-            let why = "these credentials belong to another user";
-            return Err(AccountsError::Denied(why.into()));
+            let why = message!(
+                "foreign-credentials",
+                "these credentials belong to another user"
+            );
+            return Err(AccountsError::Denied(why));
         }
         let ticket = self.issue_ticket(&confirmation_purpose(session));
         Ok(json!({"confirmation": ticket}))
@@ -120,7 +124,10 @@ impl Service {
         let ticket = &change.confirmation;
         let is_confirmed = self.tickets.borrow().is_valid(ticket, &purpose, now_ms);
         if !is_confirmed {
-            return Err(AccountsError::Denied("the confirmation has expired".into()));
+            return Err(AccountsError::Denied(message!(
+                "confirmation-expired",
+                "the confirmation has expired"
+            )));
         }
         let identity = account.openid.clone();
         let (method, is_added) = match (change.add, change.remove) {

@@ -159,7 +159,7 @@ impl Claims {
 }
 
 fn invalid(why: &str) -> AccountsError {
-    AccountsError::Invalid(format!("the token {why}"))
+    AccountsError::Invalid(format!("the token {why}").into())
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@ use crate::registry::{Account, Passkey};
 use crate::sessions::{Method, describe_browser};
 use crate::webauthn::Registration;
 use protocol::accounts::{AccountsError, LoginRequest};
+use protocol::message;
+use protocol::message::Message;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -59,7 +61,11 @@ impl Service {
                     return Err(invalid("this passkey is already registered"));
                 }
                 if account.record.passkeys.len() >= PASSKEYS_MAX {
-                    return Err(invalid(&format!("the limit is {PASSKEYS_MAX} passkeys")));
+                    return Err(invalid(message!(
+                        "too-many-passkeys",
+                        "the limit is {max} passkeys",
+                        max = PASSKEYS_MAX
+                    )));
                 }
                 account.record.passkeys.push(passkey);
                 Ok(Method::Passkey)
@@ -79,7 +85,7 @@ impl Service {
         request: &LoginRequest,
     ) -> Result<Passkey, AccountsError> {
         if name.chars().count() > PASSKEY_NAME_CHARACTERS_MAX || name.contains(char::is_control) {
-            return Err(invalid(&format!(
+            return Err(invalid(format!(
                 "the name of a passkey is one line of at most {PASSKEY_NAME_CHARACTERS_MAX} characters"
             )));
         }
@@ -119,9 +125,10 @@ impl Service {
         let record = &account.record;
         match record.password.is_some() || !record.passkeys.is_empty() || self.is_linked(account) {
             true => Ok(method),
-            false => Err(invalid(
-                "this is your only way to log in; add another first",
-            )),
+            false => Err(invalid(message!(
+                "last-login-method",
+                "this is your only way to log in; add another first"
+            ))),
         }
     }
 
@@ -146,6 +153,6 @@ impl Service {
     }
 }
 
-fn invalid(why: &str) -> AccountsError {
+fn invalid(why: impl Into<Message>) -> AccountsError {
     AccountsError::Invalid(why.into())
 }

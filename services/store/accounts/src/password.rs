@@ -3,6 +3,8 @@
 use crate::encoding::Bytes;
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 use protocol::accounts::AccountsError;
+use protocol::message;
+use protocol::message::Message;
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 use unicode_normalization::UnicodeNormalization;
@@ -53,7 +55,8 @@ impl PasswordHash {
     }
 
     fn compute(&self, password: &str) -> Result<[u8; 32], AccountsError> {
-        let failed = |error: argon2::Error| AccountsError::Unavailable(format!("argon2: {error}"));
+        let failed =
+            |error: argon2::Error| AccountsError::Unavailable(format!("argon2: {error}").into());
         let params = Params::new(self.memory_kib, self.passes, 1, None).map_err(failed)?;
         let mut memory = Vec::with_capacity(ALLOCATION_KIB);
         memory.resize(params.block_count(), Block::default());
@@ -70,16 +73,22 @@ fn normalize(password: &str) -> String {
     password.nfkc().collect()
 }
 
-fn check_strength(user: &str, password: &str) -> Result<(), String> {
+fn check_strength(user: &str, password: &str) -> Result<(), Message> {
     if !(CHARACTERS_MIN..=CHARACTERS_MAX).contains(&password.chars().count()) {
-        return Err(format!(
-            "a password needs {CHARACTERS_MIN} to {CHARACTERS_MAX} characters"
+        return Err(message!(
+            "password-length",
+            "a password needs {min} to {max} characters",
+            min = CHARACTERS_MIN,
+            max = CHARACTERS_MAX
         ));
     }
     let lowercase = password.to_lowercase();
     let distinct = std::collections::BTreeSet::from_iter(lowercase.chars());
     match lowercase == user || distinct.len() < 4 {
-        true => Err("this password is too easy to guess".into()),
+        true => Err(message!(
+            "password-weak",
+            "this password is too easy to guess"
+        )),
         false => Ok(()),
     }
 }

@@ -9,6 +9,8 @@ use crate::registry::{Account, to_error};
 use crate::sessions::Method;
 use crate::webauthn::Assertion;
 use protocol::accounts::{AccountsError, LoginRequest};
+use protocol::message;
+use protocol::message::Message;
 use protocol::metadata::request::{CreateOpenIdUser, FindOpenIdUser};
 use protocol::metadata::{MetadataError, OpenIdSubject, is_user_name};
 use runtime::{since_boot_ms, unix_ms};
@@ -95,8 +97,8 @@ impl Service {
             self.count_failure(address, &why);
             let mut limits = self.limits.borrow_mut();
             limits.count_wrong_password(user, address, now_ms);
-            let why = "the user name or the password is wrong";
-            Err(AccountsError::Denied(why.into()))
+            let why = message!("wrong-password", "the user name or the password is wrong");
+            Err(AccountsError::Denied(why))
         };
         self.with_hash_turn(check).await
     }
@@ -113,11 +115,16 @@ impl Service {
         assertion: &Assertion,
         address: IpAddr,
     ) -> Result<Account, AccountsError> {
-        let denied = |why: &str| {
-            self.count_failure(address, why);
-            AccountsError::Denied(why.into())
+        let denied = |why: Message| {
+            self.count_failure(address, &why);
+            AccountsError::Denied(why)
         };
-        let unknown = || denied("this passkey is not registered here");
+        let unknown = || {
+            denied(message!(
+                "unknown-passkey",
+                "this passkey is not registered here"
+            ))
+        };
         let user = String::from_utf8_lossy(&assertion.user_handle.0);
         let mut account = self.registry.account(&user).await?.ok_or_else(unknown)?;
         let passkey = account.record.passkey_mut(&assertion.id);
@@ -188,17 +195,27 @@ impl Service {
 
     async fn create_user(&self, identity: &Identity) -> Result<String, AccountsError> {
         let provider = self.provider()?;
-        let denied = |why: &str| {
+        let denied = |why: Message| {
             let subject = &identity.subject.subject;
             runtime::warn!("refused the provider's subject {subject:?}: {why}");
-            AccountsError::Denied(format!("{why}; ask an operator for an invitation"))
+            AccountsError::Denied(message!(
+                "needs-invitation",
+                "{why}; ask an operator for an invitation",
+                why
+            ))
         };
         if !provider.settings.creates_users {
-            return Err(denied("no user has this identity"));
+            return Err(denied(message!(
+                "unknown-identity",
+                "no user has this identity"
+            )));
         }
         let user = provider.name(identity).await?.to_ascii_lowercase();
         if !is_user_name(&user) {
-            return Err(denied("the name at the provider is not a valid user name"));
+            return Err(denied(message!(
+                "invalid-provider-name",
+                "the name at the provider is not a valid user name"
+            )));
         }
         let create = CreateOpenIdUser {
             user: user.clone(),
@@ -214,7 +231,9 @@ impl Service {
             // A concurrent login of the same person may have created the user.
             Err(MetadataError::UserExists) => {
                 let same = self.find_user(&identity.subject).await?;
-                same.ok_or_else(|| denied("the name belongs to another user"))
+                same.ok_or_else(|| {
+                    denied(message!("name-taken", "the name belongs to another user"))
+                })
             }
             Err(error) => Err(to_error(error)),
         }
@@ -237,11 +256,17 @@ impl Service {
         let account = self.registry.account(user).await?.filter(is_invited);
         account.ok_or_else(|| {
             self.count_failure(address, "invalid invitation");
-            AccountsError::Denied("this link has expired, or has already been used".into())
+            AccountsError::Denied(message!(
+                "link-expired",
+                "this link has expired, or has already been used"
+            ))
         })
     }
 }
 
 fn expired() -> AccountsError {
-    AccountsError::Denied("this attempt has expired; try again".into())
+    AccountsError::Denied(message!(
+        "attempt-expired",
+        "this attempt has expired; try again"
+    ))
 }

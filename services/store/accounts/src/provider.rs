@@ -9,6 +9,7 @@ use http::{Request, Uri, header};
 use http_body_util::Full;
 use outside::{HttpClient, OutsideStream, Tls};
 use protocol::accounts::AccountsError;
+use protocol::message;
 use protocol::metadata::OpenIdSubject;
 use runtime::Bus;
 use rustls_pki_types::ServerName;
@@ -179,8 +180,11 @@ impl Provider {
         }
         let earliest_s = (runtime::unix_ms() / 1_000).saturating_sub(FRESH_LOGIN_S);
         if flow.is_fresh && claims.time_s("auth_time") < Some(earliest_s) {
-            let why = "the identity provider has not asked you to log in again";
-            return Err(AccountsError::Denied(why.into()));
+            let why = message!(
+                "provider-login-stale",
+                "the identity provider has not asked you to log in again"
+            );
+            return Err(AccountsError::Denied(why));
         }
         Ok(self.identity(claims, tokens.access_token))
     }
@@ -207,7 +211,8 @@ impl Provider {
         if let Some(name) = identity.claims.text(claim) {
             return Ok(name.into());
         }
-        let missing = || AccountsError::Denied(format!("the provider has not sent `{claim}`"));
+        let missing =
+            || AccountsError::Denied(format!("the provider has not sent `{claim}`").into());
         let discovery = self.discovery(CACHE_DURATION).await?;
         let url = discovery.endpoints.userinfo_endpoint.as_ref();
         let (url, token) = url
@@ -277,9 +282,12 @@ impl Provider {
     /// The permission to wait for the provider.
     async fn turn(&self) -> Result<SemaphorePermit<'_>, AccountsError> {
         let turn = timeout(QUEUE_TIMEOUT, self.waiting_calls.acquire()).await;
-        let why = "too many logins are waiting for the identity provider; try again";
+        let why = message!(
+            "provider-busy",
+            "too many logins are waiting for the identity provider; try again"
+        );
         let turn = turn.ok().and_then(Result::ok);
-        turn.ok_or_else(|| AccountsError::Unavailable(why.into()))
+        turn.ok_or(AccountsError::Unavailable(why))
     }
 
     async fn discover(&self) -> Result<Discovery, String> {

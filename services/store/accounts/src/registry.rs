@@ -4,6 +4,7 @@ use crate::encoding::Bytes;
 use crate::password::PasswordHash;
 use crate::webauthn::Credential;
 use protocol::accounts::AccountsError;
+use protocol::message;
 use protocol::metadata::request::{GetLogin, GetSession, PutLogin};
 use protocol::metadata::scope::ACCOUNTS;
 use protocol::metadata::{
@@ -126,14 +127,16 @@ impl Registry {
 
 pub(crate) fn to_error(error: MetadataError) -> AccountsError {
     match error {
-        MetadataError::Refused(why) => AccountsError::Denied(why),
-        MetadataError::NoSuchUser => AccountsError::Denied(error.to_string()),
-        MetadataError::UserExists => {
-            AccountsError::Denied("this identity at the provider belongs to another user".into())
-        }
-        MetadataError::PreconditionFailed => {
-            AccountsError::Unavailable("the account has just changed; try again".into())
-        }
-        _ => AccountsError::Unavailable(error.to_string()),
+        MetadataError::Refused(why) => AccountsError::Denied(why.into()),
+        MetadataError::NoSuchUser => AccountsError::Denied(error.message()),
+        MetadataError::UserExists => AccountsError::Denied(message!(
+            "identity-taken",
+            "this identity at the provider belongs to another user"
+        )),
+        MetadataError::PreconditionFailed => AccountsError::Unavailable(message!(
+            "account-changed",
+            "the account has just changed; try again"
+        )),
+        _ => AccountsError::Unavailable(error.message()),
     }
 }

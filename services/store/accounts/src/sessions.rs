@@ -3,6 +3,7 @@
 use crate::Service;
 use crate::registry::{Account, to_error};
 use protocol::accounts::{AccountsError, LoginRequest};
+use protocol::message;
 use protocol::metadata::request::{CreateSession, EndSessions, GetUser};
 use protocol::metadata::{SessionInfo, Sessions};
 use protocol::signed::KEY_PREFIX;
@@ -95,7 +96,12 @@ impl Service {
         action: &str,
         signed: &Signed,
     ) -> Result<Account, AccountsError> {
-        let ended = || AccountsError::Denied("the session has ended; log in again".into());
+        let ended = || {
+            AccountsError::Denied(message!(
+                "session-ended",
+                "the session has ended; log in again"
+            ))
+        };
         let session = self.registry.session(&signed.access_key).await?;
         let session = session.ok_or_else(ended)?;
         let key = format!("{KEY_PREFIX}{}", session.secret_key.0);

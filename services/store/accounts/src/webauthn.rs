@@ -5,6 +5,8 @@
 
 use crate::encoding::{Bytes, sha256};
 use crate::public_key::{Format, PublicKey};
+use protocol::message;
+use protocol::message::Message;
 use serde::{Deserialize, Serialize};
 
 /// The specification allows 1,023 bytes; authenticators use at most about 200.
@@ -65,13 +67,13 @@ struct AuthenticatorData<'a> {
 
 impl Registration {
     /// Returns the credential, and the challenge that it answers.
-    pub(crate) fn verify(&self, origin: &str) -> Result<(Credential, String), &'static str> {
+    pub(crate) fn verify(&self, origin: &str) -> Result<(Credential, String), Message> {
         let challenge = client_challenge(&self.client_data.0, "webauthn.create", origin)?;
         let data = authenticator_data(&self.authenticator_data.0, origin)?;
         let id = credential_id(&data).ok_or("the passkey has no valid id")?;
         let key = &self.public_key.0;
         if key.len() > KEY_BYTES_MAX || PublicKey::from_der(key).is_none() {
-            return Err("the passkey's algorithm is unsupported");
+            return Err("the passkey's algorithm is unsupported".into());
         }
         let credential = Credential {
             id: Bytes(id.into()),
@@ -85,47 +87,49 @@ impl Registration {
 
 impl Assertion {
     /// Returns the new value of the counter, and the challenge that the assertion answers.
-    pub(crate) fn verify(&self, credential: &Credential) -> Result<(u32, String), &'static str> {
+    pub(crate) fn verify(&self, credential: &Credential) -> Result<(u32, String), Message> {
         let (client_data, signed) = (&self.client_data.0, &self.authenticator_data.0);
         let challenge = client_challenge(client_data, "webauthn.get", &credential.origin)?;
         let counter = authenticator_data(signed, &credential.origin)?.counter;
         let message = [signed.as_slice(), &sha256(client_data)].concat();
         let key = PublicKey::from_der(&credential.public_key.0);
         if !key.is_some_and(|key| key.verifies(&message, &self.signature.0, Format::Der)) {
-            return Err("the signature is wrong");
+            return Err("the signature is wrong".into());
         }
         // Synchronized passkeys have no counter, and always report 0.
         if counter <= credential.counter && credential.counter != 0 {
-            return Err("the counter has not increased, so the passkey may have been cloned");
+            return Err(
+                "the counter has not increased, so the passkey may have been cloned".into(),
+            );
         }
         Ok((counter, challenge))
     }
 }
 
-fn client_challenge(json: &[u8], kind: &str, origin: &str) -> Result<String, &'static str> {
+fn client_challenge(json: &[u8], kind: &str, origin: &str) -> Result<String, Message> {
     let data: ClientData = serde_json::from_slice(json).or(Err("the client data is malformed"))?;
     if data.kind != kind {
-        return Err("the client data has the wrong type");
+        return Err("the client data has the wrong type".into());
     }
     if data.origin != origin || data.is_cross_origin {
-        return Err("the passkey was used at another origin");
+        return Err(message!(
+            "passkey-origin",
+            "the passkey was used at another origin"
+        ));
     }
     Ok(data.challenge)
 }
 
-fn authenticator_data<'a>(
-    bytes: &'a [u8],
-    origin: &str,
-) -> Result<AuthenticatorData<'a>, &'static str> {
+fn authenticator_data<'a>(bytes: &'a [u8], origin: &str) -> Result<AuthenticatorData<'a>, Message> {
     let Some((party_hash, [flags, a, b, c, d, rest @ ..])) = bytes.split_at_checked(32) else {
-        return Err("the authenticator data is too short");
+        return Err("the authenticator data is too short".into());
     };
     let party = relying_party(origin).ok_or("passkeys need a domain name and https")?;
     if party_hash != sha256(party) {
-        return Err("the passkey belongs to another domain");
+        return Err("the passkey belongs to another domain".into());
     }
     if flags & USER_PRESENT == 0 || flags & USER_VERIFIED == 0 {
-        return Err("the authenticator has not verified its user");
+        return Err("the authenticator has not verified its user".into());
     }
     Ok(AuthenticatorData {
         flags: *flags,

@@ -15,7 +15,7 @@ export async function post(action, body = {}) {
   const headers = {"content-type": "application/json"};
   const response = await fetch(`/login/${action}`, {method: "POST", headers, body: JSON.stringify(body)});
   const reply = await response.json().catch(() => ({error: `${response.status} ${response.statusText}`}));
-  if (!response.ok) throw Object.assign(new Error(reply.error), {isDenied: response.status === 403});
+  if (!response.ok) throw Object.assign(new Error(reply.error), {coded: reply.coded, isDenied: response.status === 403});
   return reply;
 }
 

@@ -38,8 +38,8 @@ import {deleteLogin, loadLogin, storeLogin} from "./stored-session.js";
  * @property {number | null} last_login_ms
  */
 
-/** The node's answer to a key that has expired, was deleted, or belongs to a suspended user. */
-const WRONG_KEY = "the access key or the secret key is wrong";
+/** The code of the node's answer to a key that has expired, was deleted, or belongs to a suspended user. */
+const WRONG_KEY = "wrong-key";
 const EXPIRY_CHECK_MS = 30_000;
 const LOGGED_OUT = {accessKey: "", commandKey: null, s3Key: null, expiresMs: null, me: null};
 
@@ -48,7 +48,7 @@ export const session = {...LOGGED_OUT};
 let challenge = "";
 /** @type {Promise<void> | undefined} */
 let restoring;
-/** @typedef {{kind?: "ended" | "unconfirmed", message?: string}} LogoutReason */
+/** @typedef {{kind?: "ended" | "unconfirmed", message?: string, coded?: unknown}} LogoutReason */
 
 /** Values that survive a reload of this tab, or a visit to the provider. */
 export const tabStorage = {
@@ -125,9 +125,9 @@ async function activate(login) {
 
 async function restore() {
   const login = await loadLogin();
-  await (login && activate(login).catch(async ({message}) => {
-    if (message === WRONG_KEY) await deleteLogin(login.accessKey);
-    tabStorage.put("logout", message === WRONG_KEY ? {kind: "ended"} : {message});
+  await (login && activate(login).catch(async ({message, coded}) => {
+    if (coded?.code === WRONG_KEY) await deleteLogin(login.accessKey);
+    tabStorage.put("logout", coded?.code === WRONG_KEY ? {kind: "ended"} : {message, coded});
   }));
 }
 
@@ -142,7 +142,7 @@ async function endSession() {
   const {accessKey, expiresMs} = session, user = me().name;
   session.me = null;
   await deleteLogin(accessKey);
-  const hasEnded = expiresMs === null || await command("user", "session", "end", user, accessKey).then(() => true, ({message}) => message === WRONG_KEY);
+  const hasEnded = expiresMs === null || await command("user", "session", "end", user, accessKey).then(() => true, ({coded}) => coded?.code === WRONG_KEY);
   Object.assign(session, LOGGED_OUT);
   logouts.postMessage(accessKey);
   return hasEnded;
@@ -176,8 +176,8 @@ export async function commandWithFile(input, ...args) {
     if (!response.ok) throw new Error(await response.text());
     const reply = await response.json();
     if ("done" in reply) return reply.done;
-    if (reply.denied === WRONG_KEY && session.me) return returnToLogin();
-    if (!reply.challenge || body.includes(reply.challenge)) throw new Error(reply.failed ?? reply.denied ?? body);
+    if (reply.coded?.code === WRONG_KEY && session.me) return returnToLogin();
+    if (!reply.challenge || body.includes(reply.challenge)) throw Object.assign(new Error(reply.failed ?? reply.denied ?? body), {coded: reply.coded});
     challenge = reply.challenge;
   }
 }

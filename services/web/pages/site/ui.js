@@ -12,4 +12,4 @@ export * from "./ui/icons.js";
 export * from "./ui/layout.js";
 export * from "./ui/messages.js";
 export * from "./ui/navigation.js";
-export {plural, translateMessage, translator} from "./ui/translation.js";
+export {plural, translator} from "./ui/translation.js";

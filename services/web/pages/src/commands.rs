@@ -12,7 +12,7 @@ use protocol::inspect::{INPUT_BYTES_MAX, OperatorCommand, Outcome, SIGNED};
 use protocol::roles::Role;
 use protocol::signed::{KEY_PREFIX, SignedAnswer, SignedCommand};
 use runtime::Bus;
-use serde_json::json;
+use serde_json::{Map, json};
 use sha2::Sha256;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -81,7 +81,10 @@ impl Client<'_> {
             let text = json!(command).to_string();
             let signature = hex::encode(mac.clone().chain_update(&text).finalize().into_bytes());
             let json = self.forward(&signature, text).await?;
-            let reply = serde_json::from_str::<SignedAnswer<Vec<String>>>(&json);
+            let reply = serde_json::from_str(&json).and_then(|mut fields: Map<_, _>| {
+                fields.remove("coded");
+                serde_json::from_value::<SignedAnswer<Vec<String>>>(fields.into())
+            });
             match reply.map_err(|error| error.to_string())? {
                 SignedAnswer::Challenge(challenge) => command.challenge = challenge,
                 SignedAnswer::Denied(why) => return Ok(unauthorized(&why)),

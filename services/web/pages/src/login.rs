@@ -50,7 +50,7 @@ pub(crate) async fn post(client: &Client<'_>, head: &Parts, body: Incoming) -> R
     let mut response = with_body(
         status,
         JSON,
-        json!({"error": error.to_string()}).to_string(),
+        json!({"error": error.to_string(), "coded": error.message().coded()}).to_string(),
     );
     if let AccountsError::Throttled(seconds) = error {
         response::set(&mut response, "retry-after", &seconds.to_string());
@@ -66,7 +66,7 @@ async fn forward(
     let body = timeout(BODY_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await;
     let Some(body) = body.ok().and_then(Result::ok) else {
         let why = format!("expected at most {BODY_BYTES_MAX} bytes");
-        return Err(AccountsError::Invalid(why));
+        return Err(AccountsError::Invalid(why.into()));
     };
     if !is_same_origin_json(&head.headers) {
         let why = "expected JSON from the console's own origin";
@@ -79,7 +79,7 @@ async fn forward(
         user_agent: header(&head.headers, "user-agent").into(),
         address: client.address,
     });
-    let unavailable = |why: String| AccountsError::Unavailable(format!("accounts: {why}"));
+    let unavailable = |why: String| AccountsError::Unavailable(format!("accounts: {why}").into());
     let Ok(permit) = timeout(QUEUE_TIMEOUT, RUNNING.acquire()).await else {
         return Err(unavailable("too many logins at once; try again".into()));
     };

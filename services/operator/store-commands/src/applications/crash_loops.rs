@@ -5,6 +5,7 @@ use crate::safety::{Assessment, Finding, Kind, Level};
 use crate::{QUERY_TIMEOUT, vault};
 use console::{Console, node, optional_with_timeout, status};
 use protocol::membership::MemberState;
+use protocol::message;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -67,10 +68,17 @@ impl CrashLoops {
     pub(crate) fn amend(&self, mut assessment: Assessment) -> Assessment {
         for (node, crash_loop) in &self.0 {
             let name = &crash_loop.application;
-            let mut remedy = format!("To see why, run on {node}: `trousseau logs {name}`.");
+            let mut remedy = message!(
+                "crash-loop-advice",
+                "To see why, run on {node}: `trousseau logs {name}`.",
+                node,
+                name
+            );
             if crash_loop.has_kept_version {
-                remedy += &format!(
-                    " To undo its last update and all later changes of its data, run there: `trousseau restore {name} --at previous`."
+                remedy += message!(
+                    "undo-update",
+                    " To undo its last update and all later changes of its data, run there: `trousseau restore {name} --at previous`.",
+                    name
                 );
             }
             assessment.level = assessment.level.max(Level::Degraded);
@@ -80,7 +88,12 @@ impl CrashLoops {
                     .with("node", node),
                 level: Level::Degraded,
                 subject: format!("crashes of {name} on {node}"),
-                message: format!("The application {name} is in a crash loop on {node}."),
+                message: message!(
+                    "crash-loop",
+                    "The application {name} is in a crash loop on {node}.",
+                    name,
+                    node
+                ),
                 remedy,
             });
         }

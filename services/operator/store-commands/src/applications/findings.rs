@@ -4,9 +4,11 @@
 use super::PROBLEM;
 use crate::safety::{Assessment, Finding, Kind, Level};
 use crate::{QUERY_TIMEOUT, vault};
-use console::report::format_past;
+use console::report::duration;
 use console::{Console, optional_with_timeout};
 use protocol::applications::ApplicationStatus;
+use protocol::message;
+use protocol::message::Message;
 use protocol::metadata::request;
 use protocol::volumes::{Header, RECORD_PREFIX};
 use serde_json::{Value, json};
@@ -87,8 +89,12 @@ impl Applications {
             kind: Kind::new("applications-sync"),
             level: Level::Note,
             subject: "installation of applications".into(),
-            message: format!("This node cannot run all applications of the cluster: {why}"),
-            remedy: String::new(),
+            message: message!(
+                "applications-sync",
+                "This node cannot run all applications of the cluster: {why}",
+                why
+            ),
+            remedy: Message::default(),
         });
         for finding in self
             .all
@@ -123,7 +129,7 @@ impl Applications {
         header: &Header,
     ) -> impl Iterator<Item = Finding> + use<> {
         let name = &status.name;
-        let finding = |kind, level, subject: &str, message: String, remedy: String| Finding {
+        let finding = |kind, level, subject: &str, message: Message, remedy: Message| Finding {
             kind: Kind::new(kind).with("application", name),
             level,
             subject: if subject.is_empty() {
@@ -134,24 +140,39 @@ impl Applications {
             message,
             remedy,
         };
-        let standbys =
-            Vec::from_iter(self.standbys(status).map(|(node, _)| node.as_str())).join(" or ");
+        let standbys = Message::any_of(self.standbys(status).map(|(node, _)| node));
         let place = match &status.node {
             None => finding(
                 "application-stopped",
                 Level::Degraded,
                 "start",
-                format!("No node runs the application {name}."),
-                format!(
-                    "If this persists, see `trousseau status` on the other nodes. After a restore from a backup, run `trousseau restore {name} --at latest`."
+                message!(
+                    "application-unplaced",
+                    "No node runs the application {name}.",
+                    name
+                ),
+                message!(
+                    "application-unplaced-advice",
+                    "If this persists, see `trousseau status` on the other nodes. After a restore from a backup, run `trousseau restore {name} --at latest`.",
+                    name
                 ),
             ),
             Some(node) if !status.is_serving => finding(
                 "application-stopped",
                 Level::Degraded,
                 "start",
-                format!("The application {name} is assigned to {node}, and is not serving."),
-                format!("If this persists, run on {node}: `trousseau logs {name}`."),
+                message!(
+                    "application-not-serving",
+                    "The application {name} is assigned to {node}, and is not serving.",
+                    name,
+                    node
+                ),
+                message!(
+                    "application-not-serving-advice",
+                    "If this persists, run on {node}: `trousseau logs {name}`.",
+                    node,
+                    name
+                ),
             ),
             Some(node) if standbys.is_empty() => finding(
                 "application-no-standby",
@@ -161,26 +182,45 @@ impl Applications {
                     Level::Note
                 },
                 "standby",
-                format!(
-                    "The application {name} runs on {node}, and no node in another zone can take it over."
+                message!(
+                    "application-no-standby",
+                    "The application {name} runs on {node}, and no node in another zone can take it over.",
+                    name,
+                    node
                 ),
-                "See `trousseau status` on the other nodes.".into(),
+                message!(
+                    "application-no-standby-advice",
+                    "See `trousseau status` on the other nodes."
+                ),
             ),
             Some(node) if self.standbys(status).all(|(_, has_room)| !has_room) => finding(
                 "application-memory",
                 Level::Note,
                 "memory",
-                format!(
-                    "The application {name} runs on {node}. It can restart on {standbys}, but the memory limits there would exceed the node's memory."
+                message!(
+                    "application-memory",
+                    "The application {name} runs on {node}. It can restart on {standbys}, but the memory limits there would exceed the node's memory.",
+                    name,
+                    node,
+                    standbys
                 ),
-                "Add memory, or lower `--memory`.".into(),
+                message!(
+                    "application-memory-advice",
+                    "Add memory, or lower `--memory`."
+                ),
             ),
             Some(node) => finding(
                 "application-placed",
                 Level::Note,
                 "",
-                format!("The application {name} runs on {node}, and can restart on {standbys}."),
-                String::new(),
+                message!(
+                    "application-placed",
+                    "The application {name} runs on {node}, and can restart on {standbys}.",
+                    name,
+                    node,
+                    standbys
+                ),
+                Message::default(),
             ),
         };
         let is_recent = |(_, at_ms): &&(String, u64)| {
@@ -191,21 +231,29 @@ impl Applications {
             .as_ref()
             .filter(is_recent)
             .map(|(node, at_ms)| {
-                let message = format!(
-                    "The application {name} failed over from {node} {}.",
-                    format_past(*at_ms)
+                let message = message!(
+                    "application-failover",
+                    "The application {name} failed over from {node} {age} ago.",
+                    name,
+                    node,
+                    age = duration(runtime::unix_ms().saturating_sub(*at_ms))
                 );
                 finding(
                     "application-failover",
                     Level::Note,
                     &format!("failover {at_ms}"),
                     message,
-                    String::new(),
+                    Message::default(),
                 )
             });
         let lag = header.lag_ms.map(|ms| {
-            let message = format!("If its node is lost, the application {name} can lose {ms} ms of acknowledged writes (--write-lag).");
-            finding("application-write-lag", Level::Note, "", message, String::new())
+            let message = message!(
+                "application-write-lag",
+                "If its node is lost, the application {name} can lose {ms} ms of acknowledged writes (--write-lag).",
+                name,
+                ms
+            );
+            finding("application-write-lag", Level::Note, "", message, Message::default())
         });
         [Some(place), failover, lag].into_iter().flatten()
     }

@@ -5,11 +5,11 @@
 //! trusts. If a user creates the key, it is one of the user's keys instead, limited to the bucket.
 
 use super::find;
-
 use crate::{access_keys, roles, users};
 use command_syntax::{Audience, admin, admin_unaudited};
 use console::report::{Answer, CommandError, Report, done};
 use console::{Caller, Console};
+use protocol::message;
 use protocol::metadata::{KeyLimit, Rights, UserKey, request};
 use serde_json::json;
 
@@ -138,8 +138,11 @@ async fn add(console: &Console, caller: &Caller, bucket: &str, name: &str, write
     let names = keys.iter().map(|(key, _)| &key.name);
     let own = Vec::from_iter(names.filter_map(|name| short_name(name, &bucket)));
     if own.contains(&name) {
-        return Err(CommandError::Failed(format!(
-            "bucket {bucket} already has a key {name}; choose another name"
+        return Err(CommandError::Coded(message!(
+            "bucket-key-exists",
+            "bucket {bucket} already has a key {name}; choose another name",
+            bucket,
+            name
         )));
     }
     if own.len() >= KEYS_MAX || keys.len() >= ALL_KEYS_MAX {
@@ -180,8 +183,10 @@ async fn remove(console: &Console, bucket: &str, name: &str) -> Answer {
         || rights.iter().any(|(other, _)| *other != bucket)
         || roles::all(console).await?.contains_key(&access_key)
     {
-        return Err(CommandError::Failed(format!(
-            "key {name} has other rights; an operator can remove it with `trousseau key delete`"
+        return Err(CommandError::Coded(message!(
+            "key-has-other-rights",
+            "key {name} has other rights; an operator can remove it with `trousseau key delete`",
+            name
         )));
     }
     let fields = json!({"deleted": access_key});

@@ -3,8 +3,10 @@
 use super::find;
 use super::settings::{get, set};
 use console::Console;
-use console::report::{Answer, CommandError, done};
+use console::report::{Answer, CommandError, done, insert_message};
 use protocol::bucket_settings::{SettingKind, SettingKinds};
+use protocol::message;
+use protocol::message::Message;
 use protocol::metadata::Bucket;
 use s3_wire::policy::{PUBLIC_READ_SID, Policy, PolicyOwner, public_read_statement};
 use s3_wire::settings::PublicAccessBlock;
@@ -20,8 +22,10 @@ pub(super) async fn switch(console: &Console, name: &str, on: bool) -> Answer {
     }
     change_policy(console, &bucket, kinds, false).await?;
     if is_public(console, &bucket, kinds).await? {
-        return Err(CommandError::Failed(format!(
-            "bucket {name} is still public because of another statement of its policy: `trousseau explain {name}/KEY` names it, `aws s3api put-bucket-policy` changes it"
+        return Err(CommandError::Coded(message!(
+            "bucket-still-public",
+            "bucket {name} is still public because of another statement of its policy: `trousseau explain {name}/KEY` names it, `aws s3api put-bucket-policy` changes it",
+            name
         )));
     }
     done(
@@ -39,10 +43,11 @@ pub(super) async fn check_policy(console: &Console, name: &str, text: &str) -> A
         .await?
         .block_public_policy;
     let error = match policy {
-        Err(error) => Some(error.message),
-        Ok(_) if is_public && is_blocked => {
-            Some("The bucket has a PublicAccessBlock, which forbids public policies.".into())
-        }
+        Err(error) => Some(Message::from(error.message)),
+        Ok(_) if is_public && is_blocked => Some(message!(
+            "public-policy-blocked",
+            "The bucket has a PublicAccessBlock, which forbids public policies."
+        )),
         Ok(_) => None,
     };
     let message = match (&error, is_public) {
@@ -50,7 +55,8 @@ pub(super) async fn check_policy(console: &Console, name: &str, text: &str) -> A
         (None, true) => "The policy is valid. It allows public access.".into(),
         (None, false) => "The policy is valid.".into(),
     };
-    let fields = json!({"valid": error.is_none(), "public": is_public, "error": error});
+    let mut fields = json!({"valid": error.is_none(), "public": is_public});
+    insert_message(&mut fields, "error", error.as_ref());
     done(message, fields)
 }
 
@@ -114,9 +120,10 @@ pub(super) async fn check_block(
     }
     let block = access_block(console, bucket, kinds).await?;
     if block.block_public_policy || block.restrict_public_buckets {
-        return Err(CommandError::Failed(format!(
-            "bucket {} has a PublicAccessBlock, which forbids public policies; remove it first with `aws s3api delete-public-access-block`",
-            bucket.name
+        return Err(CommandError::Coded(message!(
+            "public-access-blocked",
+            "bucket {bucket} has a PublicAccessBlock, which forbids public policies; remove it first with `aws s3api delete-public-access-block`",
+            bucket = bucket.name
         )));
     }
     Ok(())

@@ -2,14 +2,15 @@
 //! and metrics.
 
 use crate::disk::query;
-use crate::safety::{Assessment, Finding, Kind, Level, UNREADABLE_BLOCKS};
+use crate::safety::{Assessment, Finding, Kind, Level, UNREADABLE_BLOCKS, count_blocks};
 use console::Console;
 use console::metrics::metric;
-use console::report::{CommandError, format_bytes};
+use console::report::{CommandError, insert_message, size};
 use protocol::block::{BLOCK_BYTES_MAX, BlockAnswer, BlockCall, DiskUsage};
 use protocol::disks::{DiskCall, DiskId, RegisteredDisk};
 use protocol::inspect::{InspectAnswer, InspectCall};
-use protocol::text::count;
+use protocol::message;
+use protocol::message::Message;
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -90,19 +91,24 @@ impl Disk {
     }
 
     /// Why it is missing, has failed or is not in use.
-    pub(crate) fn problem(&self) -> Option<&str> {
+    pub(crate) fn problem(&self) -> Option<Message> {
         let failure = self
             .usage
             .as_ref()
             .and_then(|usage| usage.failure.as_deref());
         let unopened = self
             .is_unopened
-            .then_some("the block-store has not opened it");
-        self.entry.problem.as_deref().or(failure).or(unopened)
+            .then(|| message!("not-opened", "the block-store has not opened it"));
+        self.entry
+            .problem
+            .as_deref()
+            .or(failure)
+            .map(Message::from)
+            .or(unopened)
     }
 
     fn is_hung(&self) -> bool {
-        self.problem() == Some(protocol::disks::HANG_REASON)
+        self.problem().as_deref() == Some(protocol::disks::HANG_REASON)
     }
 
     pub(crate) fn blocks(&self) -> Option<u64> {
@@ -115,13 +121,15 @@ impl Disk {
 
     pub(crate) fn to_json(&self) -> Value {
         let usage = self.usage.as_ref().filter(|usage| usage.failure.is_none());
-        json!({
+        let mut fields = json!({
             "disk": self.entry.id.to_string(), "path": self.entry.path, "state": self.state().as_str(),
             "capacity_bytes": usage.map_or(self.entry.capacity_bytes, |usage| usage.capacity_bytes),
             "free_bytes": usage.map(|usage| usage.free_bytes), "blocks": self.blocks(),
-            "stored_bytes": self.stored_bytes(), "problem": self.problem(),
+            "stored_bytes": self.stored_bytes(),
             "scrubbed_ms": usage.map(|usage| usage.scrubbed_ms).filter(|at| *at > 0),
-        })
+        });
+        insert_message(&mut fields, "problem", self.problem().as_ref());
+        fields
     }
 
     /// Removing a disk that has blocks can lose data, so no button does that.
@@ -146,15 +154,20 @@ impl Disk {
     /// `has_room`: whether another disk can take a block.
     fn finding(&self, has_room: bool) -> Option<Finding> {
         let (id, path, problem) = (
-            self.entry.id,
+            self.entry.id.to_string(),
             &self.entry.path,
-            self.problem().unwrap_or(""),
+            self.problem().unwrap_or_default(),
         );
         let left = match self.blocks().zip(self.stored_bytes()) {
             Some((blocks, bytes)) => {
-                format!("{} ({}) left", count(blocks, "block"), format_bytes(bytes))
+                message!(
+                    "drain-left",
+                    "{blocks} ({size}) left",
+                    blocks = count_blocks(blocks),
+                    size = size(bytes)
+                )
             }
-            None => "its blocks are not counted".into(),
+            None => message!("drain-uncounted", "its blocks are not counted"),
         };
         let (level, message, remedy) = match self.state() {
             State::Active => return None,
@@ -163,51 +176,93 @@ impl Disk {
                     true => Level::Degraded,
                     false => Level::Unknown,
                 },
-                format!("The block-store has not opened disk {path}."),
-                format!(
-                    "If this lasts, see `trousseau logs`, and run `trousseau restart block-store`. If it is dead, run `trousseau disk remove {id}`."
+                message!(
+                    "disk-unopened",
+                    "The block-store has not opened disk {path}.",
+                    path
+                ),
+                message!(
+                    "disk-unopened-advice",
+                    "If this lasts, see `trousseau logs`, and run `trousseau restart block-store`. If it is dead, run `trousseau disk remove {id}`.",
+                    id
                 ),
             ),
             State::Missing => (
                 Level::Degraded,
-                format!("Disk {path} is missing: {problem}."),
-                format!(
-                    "Mount it (on an appliance: connect it), and the node uses it again. If it is dead, run `trousseau disk remove {id}`."
+                message!(
+                    "disk-missing",
+                    "Disk {path} is missing: {problem}.",
+                    path,
+                    problem
+                ),
+                message!(
+                    "disk-missing-advice",
+                    "Mount it (on an appliance: connect it), and the node uses it again. If it is dead, run `trousseau disk remove {id}`.",
+                    id
                 ),
             ),
             State::Failed => (
                 Level::Degraded,
                 match self.entry.is_draining {
-                    true => format!("Disk {path} has failed ({problem}), and is draining: {left}."),
-                    false => format!(
-                        "Disk {path} has failed ({problem}). New blocks go to the other disks."
+                    true => message!(
+                        "disk-failed-draining",
+                        "Disk {path} has failed ({problem}), and is draining: {left}.",
+                        path,
+                        problem,
+                        left
+                    ),
+                    false => message!(
+                        "disk-failed",
+                        "Disk {path} has failed ({problem}). New blocks go to the other disks.",
+                        path,
+                        problem
                     ),
                 },
                 match self.is_hung() {
-                    true => format!(
-                        "Check its cable and the kernel's log. The node uses it again when it responds. If it is dead, unplug it, and run `trousseau disk remove {id}`."
+                    true => message!(
+                        "disk-hung-advice",
+                        "Check its cable and the kernel's log. The node uses it again when it responds. If it is dead, unplug it, and run `trousseau disk remove {id}`.",
+                        id
                     ),
-                    false => format!(
-                        "Check its cable and the kernel's log. After a repair, run `trousseau restart block-store`. If it is dead, run `trousseau disk remove {id}`."
+                    false => message!(
+                        "disk-failed-advice",
+                        "Check its cable and the kernel's log. After a repair, run `trousseau restart block-store`. If it is dead, run `trousseau disk remove {id}`.",
+                        id
                     ),
                 },
             ),
             State::Draining if !has_room => (
                 Level::Degraded,
-                format!(
-                    "The drain of disk {path} has stopped, because the other disks are full: {left}."
+                message!(
+                    "disk-drain-stopped",
+                    "The drain of disk {path} has stopped, because the other disks are full: {left}.",
+                    path,
+                    left
                 ),
-                format!("Add a disk, delete objects, or run `trousseau disk drain --cancel {id}`."),
+                message!(
+                    "disk-drain-stopped-advice",
+                    "Add a disk, delete objects, or run `trousseau disk drain --cancel {id}`.",
+                    id
+                ),
             ),
             State::Draining => (
                 Level::Note,
-                format!("Disk {path} is draining: {left}."),
-                String::new(),
+                message!(
+                    "disk-draining",
+                    "Disk {path} is draining: {left}.",
+                    path,
+                    left
+                ),
+                Message::default(),
             ),
             State::Drained => (
                 Level::Note,
-                format!("Disk {path} is drained."),
-                format!("Run `trousseau disk remove {id}`."),
+                message!("disk-drained", "Disk {path} is drained.", path),
+                message!(
+                    "disk-drained-advice",
+                    "Run `trousseau disk remove {id}`.",
+                    id
+                ),
             ),
         };
         let is_alert = level == Level::Degraded;
@@ -268,8 +323,10 @@ impl Disks {
             disk.entry.id.to_string() == name || Path::new(&disk.entry.path) == Path::new(name)
         };
         self.extra.iter().find(is_named).ok_or_else(|| {
-            CommandError::Failed(format!(
-                "no extra disk has the absolute path or id {name:?}; `trousseau disk list` shows them"
+            CommandError::Coded(message!(
+                "no-such-disk",
+                "no extra disk has the absolute path or id {name}; `trousseau disk list` shows them",
+                name = format!("{name:?}")
             ))
         })
     }
@@ -316,13 +373,21 @@ impl Disks {
     fn data_directory_finding(&self) -> Option<Finding> {
         let own = self.own.as_ref().filter(|_| !self.extra.is_empty())?;
         let is_full = own.free_bytes < BLOCK_BYTES_MAX;
-        let [free, all] = [own.free_bytes, own.capacity_bytes].map(format_bytes);
+        let [free, all] = [own.free_bytes, own.capacity_bytes].map(size);
         (is_full || own.free_bytes < own.capacity_bytes / FREE_DIVISOR).then(|| Finding {
             kind: Kind::new("data-directory-full"),
             level: if is_full { Level::Degraded } else { Level::Note },
             subject: "room of the data directory".into(),
-            message: format!("The disk of the data directory has {free} free of {all}. Metadata and small objects cannot use the extra disks."),
-            remedy: "Free space on that disk, or move the data directory to a larger one.".into(),
+            message: message!(
+                "data-directory-full",
+                "The disk of the data directory has {free} free of {all}. Metadata and small objects cannot use the extra disks.",
+                free,
+                all
+            ),
+            remedy: message!(
+                "data-directory-full-advice",
+                "Free space on that disk, or move the data directory to a larger one."
+            ),
         })
     }
 
@@ -333,9 +398,10 @@ impl Disks {
         if let Some(disk) = absent
             && let Some(unreadable) = findings.find(|one| one.subject == UNREADABLE_BLOCKS)
         {
-            unreadable.remedy = format!(
-                "Do not delete them yet: their blocks may be on disk {}. Bring that disk back, or remove it if it is dead.",
-                disk.entry.path
+            unreadable.remedy = message!(
+                "blocks-on-absent-disk",
+                "Do not delete them yet: their blocks may be on disk {path}. Bring that disk back, or remove it if it is dead.",
+                path = disk.entry.path
             );
         }
         for finding in self.findings() {
@@ -403,7 +469,7 @@ mod tests {
                 kind: Kind::new("unreadable-blocks"),
                 level: Level::Unavailable,
                 subject: UNREADABLE_BLOCKS.into(),
-                message: String::new(),
+                message: Message::default(),
                 remedy: "Delete them.".into(),
             });
             let findings = Disks { own: None, extra }.amend(assessment).findings;

@@ -6,9 +6,11 @@ use super::name::{proof_parent, proof_record};
 use super::rate_limit::RateLimit;
 use super::{attach, check_available, check_room, detach, fail, holder_of, managed_site};
 use crate::{buckets, certificates, publish};
-use console::report::{Answer, CommandError, done, format_duration_up};
+use console::report::{Answer, CommandError, done, duration_up};
 use console::{Caller, Console};
 use protocol::bucket_settings::SettingKind;
+use protocol::message;
+use protocol::message::Message;
 use protocol::metadata::Bucket;
 use protocol::resolver::{DomainProofs, FindProofs};
 use protocol::wire::Conversation;
@@ -46,7 +48,7 @@ fn admit(
     };
     let admitted = limit.with_borrow_mut(|limit| limit.admit(user, runtime::since_boot_ms()));
     admitted.or_else(|wait_ms| {
-        let wait = format_duration_up(wait_ms);
+        let wait = duration_up(wait_ms);
         fail(format!("too many {what}; try again in {wait}"))
     })
 }
@@ -122,14 +124,29 @@ async fn proved<'a>(
     }
     let record = proof_record(domain);
     let problem = match texts.iter().any(|text| text.starts_with(PROOF_PREFIX)) {
-        _ if texts.is_empty() => format!("{record} has no TXT record yet. Create one with"),
-        true => format!("the TXT record of {record} holds another proof. Change it to"),
-        false => format!("the TXT record of {record} is not a proof. Change it to"),
+        _ if texts.is_empty() => message!(
+            "proof-missing",
+            "{record} has no TXT record yet. Create one with",
+            record
+        ),
+        true => message!(
+            "proof-differs",
+            "the TXT record of {record} holds another proof. Change it to",
+            record
+        ),
+        false => message!(
+            "proof-malformed",
+            "the TXT record of {record} is not a proof. Change it to",
+            record
+        ),
     };
-    let expected = Vec::from_iter(claims.iter().map(|claim| claim.proof.as_str())).join(" or ");
-    fail(format!(
-        "{problem} the value {expected}. Name servers can take an hour to see a change"
-    ))
+    let expected = Message::any_of(claims.iter().map(|claim| &claim.proof));
+    Err(CommandError::Coded(message!(
+        "proof-expected",
+        "{problem} the value {expected}. Name servers can take an hour to see a change",
+        problem,
+        expected
+    )))
 }
 
 /// Attaches a proved domain, and takes it from its previous owner.

@@ -6,6 +6,7 @@ use crate::{QUERY_TIMEOUT, vault};
 use console::{Console, optional_with_timeout};
 use protocol::drives::{BACKUP_MOUNT_POINT, Drive, Drives, Health};
 use protocol::membership::{Member, MemberState};
+use protocol::message;
 use protocol::text::count;
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
@@ -79,8 +80,14 @@ impl Problem {
             kind: Kind::new("drive-health").with("node", node),
             level: Level::Note,
             subject: format!("drive of {node} for {}", self.subject),
-            message: format!("The drive {} of {node} {}.", self.drive, self.symptom),
-            remedy: self.remedy,
+            message: message!(
+                "drive-health",
+                "The drive {drive} of {node} {symptom}.",
+                drive = self.drive,
+                node,
+                symptom = self.symptom
+            ),
+            remedy: self.remedy.into(),
         }
     }
 }
@@ -162,7 +169,8 @@ mod tests {
                 all: vec![drive],
             };
             let found = of_drives(&drives).into_iter().map(|one| one.finding("n1"));
-            let text = String::from_iter(found.map(|one| one.message + " " + &one.remedy));
+            let text =
+                String::from_iter(found.map(|one| one.message.to_string() + " " + &one.remedy));
             assert_eq!(text.is_empty(), expected.is_empty(), "{text}");
             assert!(text.contains(expected), "{text}");
         };

@@ -6,6 +6,7 @@ use crate::{QUERY_TIMEOUT, access_keys, scheduled_backups};
 use console::report::CommandError;
 use console::{Console, optional_with_timeout};
 use protocol::bucket_settings::SettingKind;
+use protocol::message;
 use protocol::metadata::{PolicyHolder, request};
 use s3_wire::policy::{Policy, PolicyOwner};
 use std::sync::LazyLock;
@@ -21,22 +22,31 @@ pub(super) async fn lacks_backup(console: &Console) -> bool {
 
 pub(super) fn no_backup(is_standalone: bool) -> Finding {
     let (level, message) = match is_standalone {
-        true => (Level::AtRisk, "This is the only copy of your data."),
+        true => (
+            Level::AtRisk,
+            message!("only-copy", "This is the only copy of your data."),
+        ),
         false => (
             Level::Note,
-            "The cluster has no backup. Replicas do not protect against deletion or ransomware.",
+            message!(
+                "no-backup",
+                "The cluster has no backup. Replicas do not protect against deletion or ransomware."
+            ),
         ),
     };
     let remedy = match scheduled_backups::is_configured() {
-        true => "The first scheduled backup is not complete yet.",
-        false => "Set up a backup.",
+        true => message!(
+            "first-backup-pending",
+            "The first scheduled backup is not complete yet."
+        ),
+        false => message!("set-up-backup", "Set up a backup."),
     };
     Finding {
         kind: Kind::new("no-backup"),
         level,
         subject: String::new(),
-        message: message.into(),
-        remedy: remedy.into(),
+        message,
+        remedy,
     }
 }
 
@@ -78,8 +88,14 @@ fn partial_search() -> Finding {
         kind: Kind::new("public-buckets-unchecked"),
         level: Level::Note,
         subject: String::new(),
-        message: "Not all buckets have been checked for public access yet.".into(),
-        remedy: "Each `trousseau overview` continues the check.".into(),
+        message: message!(
+            "public-buckets-unchecked",
+            "Not all buckets have been checked for public access yet."
+        ),
+        remedy: message!(
+            "public-buckets-unchecked-advice",
+            "Each `trousseau overview` continues the check."
+        ),
     }
 }
 
@@ -89,8 +105,16 @@ fn public_bucket(name: &str) -> Finding {
         kind: kind.fixed_by(&["bucket", "public", name, "off"]),
         level: Level::Note,
         subject: String::new(),
-        message: format!("The bucket {name} is open to everybody, without a key."),
-        remedy: format!("If that is not intended: `trousseau bucket public {name} off`."),
+        message: message!(
+            "public-bucket",
+            "The bucket {name} is open to everybody, without a key.",
+            name
+        ),
+        remedy: message!(
+            "public-bucket-advice",
+            "If that is not intended: `trousseau bucket public {name} off`.",
+            name
+        ),
     }
 }
 

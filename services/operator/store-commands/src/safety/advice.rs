@@ -4,6 +4,8 @@
 use layout::REPLICATION_FACTORS;
 use protocol::cluster::{NodeEntry, NodeKey, NodeStatus};
 use protocol::health::{Health, Holder};
+use protocol::message;
+use protocol::message::Message;
 
 /// The minimum number of copies with which the store keeps working after the loss of a node.
 const COPIES_WANTED: usize = 3;
@@ -47,7 +49,7 @@ impl<'a> Advice<'a> {
     }
 
     /// Advice for removing this node from the layout.
-    pub(crate) fn removal(self, key: &NodeKey) -> String {
+    pub(crate) fn removal(self, key: &NodeKey) -> Message {
         let name = self.0.name_of(key);
         let remove = format!("`trousseau layout remove {name}`, `trousseau layout apply`");
         let copies = self.0.layout.as_ref().map_or(1, |one| one.placed.copies);
@@ -59,43 +61,56 @@ impl<'a> Advice<'a> {
         let remaining_nodes = others.filter(is_member).count();
         let needed = usize::from(copies).saturating_sub(remaining_nodes);
         if needed == 0 {
-            return remove;
+            return remove.into();
         }
         let idle = self
             .idle()
             .filter(|one| one.key != *key && self.is_online(&one.key));
         let idle: Vec<&NodeEntry> = idle.take(needed).collect();
         if idle.len() == needed {
-            return format!("{}, {remove}", assign(&idle));
+            return format!("{}, {remove}", assign(&idle)).into();
         }
         let fewer = REPLICATION_FACTORS
             .into_iter()
             .filter(|n| *n <= remaining_nodes);
-        let fewer = fewer.max().map_or_else(String::new, |fewer| {
-            format!(
-                ". Or keep {fewer} instead of {copies} copies of each block: `trousseau layout copies {fewer}`, {remove}"
+        let fewer = fewer.max().map_or_else(Message::default, |fewer| {
+            message!(
+                "keep-fewer-copies",
+                ". Or keep {fewer} instead of {copies} copies of each block: `trousseau layout copies {fewer}`, {remove}",
+                fewer,
+                copies,
+                remove
             )
         });
-        format!(
-            "add a node in its place, because each copy needs a node of its own: `trousseau invite` shows how; then `trousseau layout assign NEW-NODE`, {remove}{fewer}"
+        message!(
+            "add-replacement",
+            "add a node in its place, because each copy needs a node of its own: `trousseau invite` shows how; then `trousseau layout assign NEW-NODE`, {remove}{fewer}",
+            remove,
+            fewer
         )
     }
 
     /// Advice for freeing disk space on a node.
-    pub(crate) fn more_space(self, name: &str) -> String {
+    pub(crate) fn more_space(self, name: &str) -> Message {
         let copies = self.0.layout.as_ref().map_or(1, |one| one.placed.copies);
-        let add = "Delete objects, or add a node: `trousseau invite` shows how; then `trousseau layout assign NEW-NODE`, `trousseau layout apply`.";
+        let add = message!(
+            "add-space",
+            "Delete objects, or add a node: `trousseau invite` shows how; then `trousseau layout assign NEW-NODE`, `trousseau layout apply`."
+        );
         match self.holders().count() > usize::from(copies) {
-            true => format!(
-                "{add} Or give {name} fewer blocks: `trousseau layout assign {name} --capacity SIZE`, `trousseau layout apply`."
+            true => message!(
+                "lower-capacity",
+                "{add} Or give {name} fewer blocks: `trousseau layout assign {name} --capacity SIZE`, `trousseau layout apply`.",
+                add,
+                name
             ),
             // Each node keeps all blocks, whatever its capacity is.
-            false => add.into(),
+            false => add,
         }
     }
 
     /// Advice for raising the replication factor above one.
-    pub(crate) fn more_copies(self) -> String {
+    pub(crate) fn more_copies(self) -> Message {
         let idle: Vec<&NodeEntry> = self
             .idle()
             .filter(|node| self.is_online(&node.key))
@@ -110,13 +125,17 @@ impl<'a> Advice<'a> {
                     idle => format!("{}, ", assign(idle)),
                 };
                 format!("{assign}`trousseau layout copies {copies}`, `trousseau layout apply`.")
+                    .into()
             }
-            _ => "Add a node in another zone: `trousseau invite` shows how; then `trousseau layout assign NEW-NODE`, `trousseau layout copies 2`, `trousseau layout apply`.".into(),
+            _ => message!(
+                "add-zone-and-copy",
+                "Add a node in another zone: `trousseau invite` shows how; then `trousseau layout assign NEW-NODE`, `trousseau layout copies 2`, `trousseau layout apply`."
+            ),
         }
     }
 
     /// Advice for adding replicas outside this zone.
-    pub(crate) fn copies_outside(self, zone: &str) -> String {
+    pub(crate) fn copies_outside(self, zone: &str) -> Message {
         // A node that has moved to another zone keeps its old zone in the layout until it is
         // assigned again.
         let is_in_layout = |node: &&NodeEntry| {
@@ -128,8 +147,11 @@ impl<'a> Advice<'a> {
             .filter(|one| one.capacity_bytes > 0 && one.zone != zone);
         let elsewhere = elsewhere.filter(|node| !is_in_layout(node) && self.is_online(&node.key));
         match elsewhere.collect::<Vec<_>>().as_slice() {
-            [] => "Add a node in another zone: `trousseau invite` shows how; then `trousseau layout assign NEW-NODE`, `trousseau layout apply`.".into(),
-            nodes => format!("{}, `trousseau layout apply`.", assign(nodes)),
+            [] => message!(
+                "add-zone",
+                "Add a node in another zone: `trousseau invite` shows how; then `trousseau layout assign NEW-NODE`, `trousseau layout apply`."
+            ),
+            nodes => format!("{}, `trousseau layout apply`.", assign(nodes)).into(),
         }
     }
 }

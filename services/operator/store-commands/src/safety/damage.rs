@@ -3,6 +3,7 @@
 use super::{Assessor, Kind, Level};
 use protocol::cluster::NodeKey;
 use protocol::damage::{Damage, DamagedObject};
+use protocol::message;
 
 /// The subject of the finding.
 pub(crate) const UNREADABLE_BLOCKS: &str = "unreadable blocks";
@@ -35,30 +36,50 @@ impl Assessor<'_> {
             return;
         }
         let blocks = match damage.blocks {
-            1 => "1 block has".into(),
-            blocks => format!("{blocks} blocks have"),
+            1 => message!("one-block-has", "1 block has"),
+            blocks => message!("blocks-have", "{blocks} blocks have", blocks),
         };
-        let mut message = format!("{blocks} no intact copy on a reachable node. ");
+        let mut message = message!(
+            "no-intact-copy",
+            "{blocks} no intact copy on a reachable node. ",
+            blocks
+        );
         let named: Vec<String> = damage.named.iter().map(short_name).collect();
         let versions = damage.versions.unwrap_or(0);
         let more = versions.saturating_sub(named.len() as u64);
-        message += &match (named.is_empty(), damage.versions, more) {
-            (true, None, _) => "The affected objects are not known yet.".into(),
-            (true, Some(_), _) => {
-                "No affected object was found; snapshots and unfinished uploads were not searched."
-                    .into()
+        message += match (named.is_empty(), damage.versions, more) {
+            (true, None, _) => {
+                message!("damage-unknown", "The affected objects are not known yet.")
             }
-            (false, _, 0) => format!("These objects cannot be read: {}.", named.join(", ")),
-            (false, _, more) => format!(
-                "These objects cannot be read: {}, and at least {more} more.",
-                named.join(", ")
+            (true, Some(_), _) => {
+                message!(
+                    "damage-without-objects",
+                    "No affected object was found; snapshots and unfinished uploads were not searched."
+                )
+            }
+            (false, _, 0) => message!(
+                "unreadable-objects",
+                "These objects cannot be read: {objects}.",
+                objects = named.join(", ")
+            ),
+            (false, _, more) => message!(
+                "many-unreadable-objects",
+                "These objects cannot be read: {objects}, and at least {more} more.",
+                objects = named.join(", "),
+                more
             ),
         };
         let offline = self.names(self.offline_members());
         let remedy = match (offline.is_empty(), named.is_empty()) {
-            (false, _) => format!("Bring back {offline}."),
-            (true, false) => "Upload them again, or delete them. `trousseau restore` repairs those that a backup contains. `trousseau logs block-store` shows the cause.".into(),
-            (true, true) => "`trousseau logs block-store` shows the cause.".into(),
+            (false, _) => message!("bring-back", "Bring back {offline}.", offline),
+            (true, false) => message!(
+                "upload-again",
+                "Upload them again, or delete them. `trousseau restore` repairs those that a backup contains. `trousseau logs block-store` shows the cause."
+            ),
+            (true, true) => message!(
+                "see-block-store-log",
+                "`trousseau logs block-store` shows the cause."
+            ),
         };
         let level = match (named.is_empty(), damage.versions) {
             (true, Some(_)) => Level::Degraded,

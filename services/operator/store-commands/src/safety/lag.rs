@@ -4,10 +4,12 @@
 //! reports it, but it triggers no alert.
 
 use super::{Assessor, Kind, Level, Losses, MetadataLag};
-use console::report::{format_bytes, format_duration_up};
+use console::report::{duration_up, size};
 use protocol::backlog::ZoneLag;
 use protocol::cluster::{NodeKey, NodeStatus};
 use protocol::health::Layout;
+use protocol::message;
+use protocol::message::Message;
 use protocol::release;
 use std::collections::BTreeSet;
 
@@ -46,7 +48,7 @@ impl Assessor<'_> {
 
     /// Adds to `data` the zones that hold the only copy of recent writes. Returns a sentence for
     /// each such zone whose lag is normal.
-    pub(super) fn lag(&mut self, data: &mut Losses) -> Vec<String> {
+    pub(super) fn lag(&mut self, data: &mut Losses) -> Vec<Message> {
         let backlog = self.backlog;
         let mut normal = Vec::new();
         for lag in &backlog.zones {
@@ -54,7 +56,12 @@ impl Assessor<'_> {
             if !data.zones.insert(lag.zone.clone()) {
                 continue;
             }
-            let message = format!("{} in zone {} only.", describe(lag), lag.zone);
+            let message = message!(
+                "in-one-zone",
+                "{subject} in zone {zone} only.",
+                subject = describe(lag),
+                zone = lag.zone
+            );
             let layout = self.health.layout.iter();
             let holders = layout.flat_map(|layout| &layout.placed.holders);
             let outside = holders.filter(|holder| holder.zone != lag.zone);
@@ -66,12 +73,17 @@ impl Assessor<'_> {
                     && (is_stuck || (has_pending_copies && !self.accepts_blocks(key)))
             }));
             let remedy = if !stuck.is_empty() {
-                format!(
-                    "Keep the nodes in {} running, and see the findings about {stuck}.",
-                    lag.zone
+                message!(
+                    "lag-stuck-advice",
+                    "Keep the nodes in {zone} running, and see the findings about {stuck}.",
+                    zone = lag.zone,
+                    stuck
                 )
             } else if lag.amount.age_ms > LAG_MS_MAX {
-                "The copies are being made, but the connection between the zones is too slow for this much data. Pause large uploads until they are complete.".into()
+                message!(
+                    "lag-slow-advice",
+                    "The copies are being made, but the connection between the zones is too slow for this much data. Pause large uploads until they are complete."
+                )
             } else {
                 normal.push(message);
                 continue;
@@ -88,24 +100,35 @@ impl Assessor<'_> {
             data.unknown = true;
             let message = match self.has_leader_of_earlier_release() {
                 true => {
-                    "The newest changes of metadata may be in one zone only: a node of an earlier release leads their shard, and does not report this."
+                    message!(
+                        "metadata-lag-old-leader",
+                        "The newest changes of metadata may be in one zone only: a node of an earlier release leads their shard, and does not report this."
+                    )
                 }
                 false => {
-                    "The newest changes of metadata may be in one zone only: the leader of their shard has not reported its progress yet."
+                    message!(
+                        "metadata-lag-unreported",
+                        "The newest changes of metadata may be in one zone only: the leader of their shard has not reported its progress yet."
+                    )
                 }
             };
             self.add(
                 Kind::new("copies-unknown"),
                 Level::Unknown,
                 message,
-                "Run `trousseau status` again in a minute.",
+                message!("repeat-status", "Run `trousseau status` again in a minute."),
             );
         }
         if data.unknown && !backlog.unreported.is_empty() {
             let names = self.names(&backlog.unreported);
-            self.add(Kind::new("copies-pending"), 
+            self.add(
+                Kind::new("copies-pending"),
                 Level::Note,
-                format!("Copies of blocks on {names} are still to be made. Nodes of an earlier release, and nodes that have just started, do not report where these are missing."),
+                message!(
+                    "copies-unreported",
+                    "Copies of blocks on {names} are still to be made. Nodes of an earlier release, and nodes that have just started, do not report where these are missing.",
+                    names
+                ),
                 "",
             );
         }
@@ -175,19 +198,32 @@ impl Assessor<'_> {
 }
 
 /// Describes the unreplicated data as a sentence subject, followed by "is" or "are".
-fn describe(lag: &ZoneLag) -> String {
-    let bytes = format_bytes(lag.amount.bytes);
+fn describe(lag: &ZoneLag) -> Message {
+    let bytes = size(lag.amount.bytes);
     // Rounded up, so that the period includes the oldest block.
-    let period = format_duration_up(lag.amount.age_ms);
+    let period = duration_up(lag.amount.age_ms);
     let blocks = match (lag.amount.blocks, lag.amount.predates_start) {
         (0, _) => None,
         (_, true) => Some(bytes),
-        (_, false) => Some(format!("{bytes} written in the last {period}")),
+        (_, false) => Some(message!(
+            "lag-recent-bytes",
+            "{bytes} written in the last {period}",
+            bytes,
+            period
+        )),
     };
     match (blocks, lag.entries) {
-        (Some(blocks), 0) => format!("{blocks} are"),
-        (Some(blocks), _) => format!("{blocks} and the newest changes of metadata are"),
-        (None, 1) => "The newest change of metadata is".into(),
-        (None, entries) => format!("The newest {entries} changes of metadata are"),
+        (Some(blocks), 0) => message!("lag-blocks", "{blocks} are", blocks),
+        (Some(blocks), _) => message!(
+            "lag-blocks-and-changes",
+            "{blocks} and the newest changes of metadata are",
+            blocks
+        ),
+        (None, 1) => message!("lag-one-change", "The newest change of metadata is"),
+        (None, entries) => message!(
+            "lag-changes",
+            "The newest {entries} changes of metadata are",
+            entries
+        ),
     }
 }

@@ -1,13 +1,15 @@
 //! Assesses each node separately, with one function for each kind of problem.
 
 use super::advice::Advice;
-use super::{Assessor, Kind, Level};
+use super::{Assessor, Kind, Level, count_blocks};
 use crate::progress::Progress;
-use console::report::{format_bytes, format_duration};
+use console::report::{duration, size};
 use protocol::backlog::Backlog;
 use protocol::block::Usage;
 use protocol::cluster::NodeStatus;
 use protocol::health::NodeReport;
+use protocol::message;
+use protocol::message::Message;
 use protocol::text::count;
 
 /// A disk is nearly full if less than 1/N of it is free.
@@ -41,9 +43,10 @@ impl<'a> Assessor<'a> {
             self.add(
                 Kind::new("copies-pending"),
                 Level::Note,
-                format!(
-                    "Copies of {} will be made when the offline nodes are back.",
-                    count(missing, "block")
+                message!(
+                    "copies-pending",
+                    "Copies of {blocks} will be made when the offline nodes are back.",
+                    blocks = count_blocks(missing)
                 ),
                 "",
             );
@@ -55,29 +58,47 @@ impl<'a> Assessor<'a> {
         let entry = self.health.entry(&node.key);
         let zone = entry.map_or("", |entry| &entry.zone);
         let last_seen = match &node.said {
-            Some(report) => format!(", last seen {} ago", format_duration(report.ago_ms)),
-            None => String::new(),
+            Some(report) => message!(
+                "last-seen",
+                ", last seen {age} ago",
+                age = duration(report.ago_ms)
+            ),
+            None => Message::default(),
         };
         let why = node.silent.as_deref().unwrap_or_default();
         let advice = Advice(self.health);
-        let mut remedy = "Start it again, or repair its network connection.".to_owned();
+        let mut remedy = message!(
+            "node-offline-advice",
+            "Start it again, or repair its network connection."
+        );
         let mut kind = Kind::new("node-offline")
             .with("node", name)
             .with("zone", zone);
         // A node can be revoked only while shard 0 has a leader.
         if advice.can_change() {
             kind = kind.fixed_by(&["node", "replace", name]);
-            remedy += &format!(" If it never comes back: `trousseau node revoke {name}`");
+            remedy += message!(
+                "revoke-node",
+                " If it never comes back: `trousseau node revoke {name}`",
+                name
+            );
             if advice.stores_blocks(&node.key) {
-                remedy += &format!("; then {}", advice.removal(&node.key));
+                remedy += message!("then", "; then {step}", step = advice.removal(&node.key));
             }
-            remedy.push('.');
+            remedy += ".";
         }
         self.add_alert(
             kind,
             Level::Degraded,
             format!("silent {name}"),
-            format!("{name} in zone {zone} does not answer{last_seen} ({why})."),
+            message!(
+                "node-offline",
+                "{name} in zone {zone} does not answer{last_seen} ({why}).",
+                name,
+                zone,
+                last_seen,
+                why
+            ),
             remedy,
         );
     }
@@ -98,8 +119,17 @@ impl<'a> Assessor<'a> {
                     Kind::new("block-store-down").with("node", name),
                     Level::Degraded,
                     format!("block-store {name}"),
-                    format!("{name} answers, but its block-store does not ({why})."),
-                    format!("See `trousseau services` and `trousseau logs block-store` on {name}."),
+                    message!(
+                        "block-store-down",
+                        "{name} answers, but its block-store does not ({why}).",
+                        name,
+                        why
+                    ),
+                    message!(
+                        "block-store-down-advice",
+                        "See `trousseau services` and `trousseau logs block-store` on {name}.",
+                        name
+                    ),
                 );
                 return;
             }
@@ -110,31 +140,53 @@ impl<'a> Assessor<'a> {
 
     fn report_rollback(&mut self, name: &str) {
         self.settled = false;
-        self.add_alert(Kind::new("older-disk").with("node", name), 
+        self.add_alert(
+            Kind::new("older-disk").with("node", name),
             Level::Degraded,
             format!("older disk {name}"),
-            format!("The disk of {name} has an older state than the cluster has seen, as after a restored backup of the disk. The other nodes are sending it the missing data, and it does not vote until that is complete."),
-            "Keep the other nodes running until then.",
+            message!(
+                "older-disk",
+                "The disk of {name} has an older state than the cluster has seen, as after a restored backup of the disk. The other nodes are sending it the missing data, and it does not vote until that is complete.",
+                name
+            ),
+            message!("older-disk-advice", "Keep the other nodes running until then."),
         );
     }
 
     fn check_damage(&mut self, node: &NodeReport, usage: &Usage, name: &str) {
         if usage.damaged > 0 {
+            let blocks = match usage.damaged {
+                1 => message!("one-damaged-block", "1 damaged block"),
+                count => message!("damaged-blocks", "{count} damaged blocks", count),
+            };
             let advice = match self.may_count_foreign_blocks(node) {
                 true => {
-                    "The number can include requested blocks that no node has, even if they were never on this disk. If the log shows growing damage apart from those, the disk is failing: replace it."
+                    message!(
+                        "damage-may-be-foreign",
+                        "The number can include requested blocks that no node has, even if they were never on this disk. If the log shows growing damage apart from those, the disk is failing: replace it."
+                    )
                 }
-                false => "If the number grows, the disk is failing: replace it.",
+                false => message!(
+                    "damage-may-grow",
+                    "If the number grows, the disk is failing: replace it."
+                ),
             };
             self.add_alert(
                 Kind::new("damaged-blocks").with("node", name),
                 Level::Degraded,
                 format!("damage {name}"),
-                format!(
-                    "{name} has {}, not repaired yet.",
-                    count(usage.damaged, "damaged block")
+                message!(
+                    "node-damaged",
+                    "{name} has {blocks}, not repaired yet.",
+                    name,
+                    blocks
                 ),
-                format!("See `trousseau logs block-store` on {name}. {advice}"),
+                message!(
+                    "node-damaged-advice",
+                    "See `trousseau logs block-store` on {name}. {advice}",
+                    name,
+                    advice
+                ),
             );
         }
     }
@@ -160,17 +212,38 @@ impl<'a> Assessor<'a> {
             return;
         }
         let (level, effect) = match usage.is_full() {
-            true => (Level::Degraded, " It is full, and refuses new blocks."),
-            false => (Level::Note, ""),
+            true => (
+                Level::Degraded,
+                message!("refuses-blocks", " It is full, and refuses new blocks."),
+            ),
+            false => (Level::Note, Message::default()),
         };
-        let [free, all] = [usage.free_bytes, usage.capacity_bytes].map(format_bytes);
+        let [free, all] = [usage.free_bytes, usage.capacity_bytes].map(size);
         let mut remedy = Advice(self.health).more_space(name);
         let lag = self.backlog.node(&node.key);
         let message = if lag.is_some_and(|one| one.is_capped) {
-            remedy += &format!(" Or start {name} with a larger --capacity.");
-            format!("{name} has {free} free of its capacity of {all}.{effect}")
+            remedy += message!(
+                "raise-capacity",
+                " Or start {name} with a larger --capacity.",
+                name
+            );
+            message!(
+                "capacity-low",
+                "{name} has {free} free of its capacity of {all}.{effect}",
+                name,
+                free,
+                all,
+                effect
+            )
         } else {
-            format!("The disk of {name} has {free} free of {all}.{effect}")
+            message!(
+                "disk-space-low",
+                "The disk of {name} has {free} free of {all}.{effect}",
+                name,
+                free,
+                all,
+                effect
+            )
         };
         self.add_alert(
             Kind::new("disk-full").with("node", name),
@@ -187,11 +260,21 @@ impl<'a> Assessor<'a> {
         let is_full = usage.is_some_and(Usage::is_full);
         if let (Some(stalled_ms), false) = (self.stalled_ms(&node.key), is_full) {
             self.settled = false;
-            self.add_alert(Kind::new("node-stalled").with("node", name), 
+            self.add_alert(
+                Kind::new("node-stalled").with("node", name),
                 Level::Degraded,
                 format!("stalled {name}"),
-                format!("{name} answers, but has not accepted its missing data for {}.", format_duration(stalled_ms)),
-                format!("Check the disk and the network connection of {name}, and see `trousseau logs` there."),
+                message!(
+                    "node-stalled",
+                    "{name} answers, but has not accepted its missing data for {time}.",
+                    name,
+                    time = duration(stalled_ms)
+                ),
+                message!(
+                    "node-stalled-advice",
+                    "Check the disk and the network connection of {name}, and see `trousseau logs` there.",
+                    name
+                ),
             );
         }
     }
@@ -201,22 +284,29 @@ impl<'a> Assessor<'a> {
             return;
         };
         self.settled = false;
-        let bytes = missing_bytes(node, self.backlog).map_or_else(String::new, |bytes| {
-            format!(", about {}", format_bytes(bytes))
+        let bytes = missing_bytes(node, self.backlog).map_or_else(Message::default, |bytes| {
+            message!("about-size", ", about {size}", size = size(bytes))
         });
         let progress = match self.accepts_blocks(&node.key) {
             true => {
                 let left = Progress::of(node, name.into()).time_left();
-                format!("the other nodes are copying them{left}")
+                message!("copying", "the other nodes are copying them{left}", left)
             }
-            false => "the other nodes copy them when it accepts blocks again".into(),
+            false => message!(
+                "copying-later",
+                "the other nodes copy them when it accepts blocks again"
+            ),
         };
         self.add(
             Kind::new("node-behind").with("node", name),
             Level::Note,
-            format!(
-                "{name} is missing {}{bytes}; {progress}.",
-                count(blocks, "block")
+            message!(
+                "node-behind",
+                "{name} is missing {blocks}{bytes}; {progress}.",
+                name,
+                blocks = count_blocks(blocks),
+                bytes,
+                progress
             ),
             "",
         );
@@ -233,8 +323,8 @@ impl<'a> Assessor<'a> {
             return;
         }
         let event = match standing {
-            Some(NodeStatus::Left) => "has left",
-            _ => "was revoked",
+            Some(NodeStatus::Left) => message!("has-left", "has left"),
+            _ => message!("was-revoked", "was revoked"),
         };
         let removal = Advice(self.health).removal(&node.key);
         self.add_alert(
@@ -247,11 +337,18 @@ impl<'a> Assessor<'a> {
                 .fixed_by(&["node", "replace", name]),
             Level::Degraded,
             format!("removed {name}"),
-            format!(
-                "{name} {event}, but the layout still assigns it {}.",
-                count(partitions, "partition")
+            message!(
+                "node-removed",
+                "{name} {event}, but the layout still assigns it {partitions}.",
+                name,
+                event,
+                partitions = count(partitions, "partition")
             ),
-            format!("Move these partitions to other nodes: {removal}."),
+            message!(
+                "node-removed-advice",
+                "Move these partitions to other nodes: {removal}.",
+                removal
+            ),
         );
     }
 }

@@ -1,8 +1,9 @@
 //! Assesses the replicas of shards that are catching up.
 
 use super::{Assessor, Kind, Level};
-use console::report::{format_bytes, format_duration};
+use console::report::{duration, size};
 use protocol::backlog::ReplicaProgress;
+use protocol::message;
 
 /// A replica that is missing at most this many entries only waits for writes in progress.
 const NORMAL_LAG_MAX: u64 = 256;
@@ -44,13 +45,22 @@ impl Assessor<'_> {
                 continue;
             };
             let (name, changes) = (self.health.name_of(&node.key), lag.changes);
-            let mut message = format!("{name} has yet to apply {changes} changes of metadata.");
+            let mut message = message!(
+                "metadata-behind",
+                "{name} has yet to apply {changes} changes of metadata.",
+                name,
+                changes
+            );
             if let Some(bytes) = lag.received_bytes {
-                message += &format!(" It has received {} so far.", format_bytes(bytes));
+                message += message!(
+                    "metadata-received",
+                    " It has received {size} so far.",
+                    size = size(bytes)
+                );
             }
             if let Some(seconds) = lag.seconds_left {
-                let left = format_duration(seconds.saturating_mul(1_000));
-                message += &format!(" The rest takes about {left}.");
+                let left = duration(seconds.saturating_mul(1_000));
+                message += message!("metadata-time-left", " The rest takes about {left}.", left);
             }
             self.add(
                 Kind::new("metadata-behind").with("node", &name),

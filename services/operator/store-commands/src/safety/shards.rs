@@ -2,6 +2,8 @@
 
 use super::{Assessor, Kind, Level, Losses, join_names};
 use protocol::health::ShardReport;
+use protocol::message;
+use protocol::message::Message;
 use std::collections::BTreeSet;
 
 impl<'a> Assessor<'a> {
@@ -48,11 +50,21 @@ impl<'a> Assessor<'a> {
                 && !shard.voters.iter().any(|number| is_elsewhere(zone, number))
                 && data.zones.insert(zone.to_owned())
             {
-                self.add_alert(Kind::new("zone-critical").with("zone", zone), 
+                self.add_alert(
+                    Kind::new("zone-critical").with("zone", zone),
                     Level::AtRisk,
                     format!("loss of {zone}"),
-                    format!("Losing zone {zone} would lose data: all reachable voters of shard {} are there.", shard.shard),
-                    format!("Keep the nodes in {zone} running until a node in another zone votes."),
+                    message!(
+                        "voters-in-one-zone",
+                        "Losing zone {zone} would lose data: all reachable voters of shard {shard} are there.",
+                        zone,
+                        shard = shard.shard
+                    ),
+                    message!(
+                        "voters-in-one-zone-advice",
+                        "Keep the nodes in {zone} running until a node in another zone votes.",
+                        zone
+                    ),
                 );
             }
         }
@@ -66,14 +78,26 @@ impl<'a> Assessor<'a> {
         }
         let missing = self.voter_names(leaderless.iter().flat_map(|one| missing(one)));
         let remedy = match missing.is_empty() {
-            true => "All of their voters answer, so a new leader is elected within seconds. Run `trousseau status` again."
-                .to_owned(),
-            false if leaderless.iter().all(|one| self.has_majority_online(one.shard)) => format!(
-                "A majority of their voters answers, so wait until these have elected a leader and caught up. If that takes too long, bring back {missing}."
+            true => message!(
+                "wait-for-election",
+                "All of their voters answer, so a new leader is elected within seconds. Run `trousseau status` again."
             ),
-            false => format!(
-                "Bring back {missing}: more than half of the voters must reach each other.{}",
-                crate::recovery::advice(self.health)
+            false
+                if leaderless
+                    .iter()
+                    .all(|one| self.has_majority_online(one.shard)) =>
+            {
+                message!(
+                    "wait-for-majority",
+                    "A majority of their voters answers, so wait until these have elected a leader and caught up. If that takes too long, bring back {missing}.",
+                    missing
+                )
+            }
+            false => message!(
+                "bring-back-voters",
+                "Bring back {missing}: more than half of the voters must reach each other.{recovery}",
+                missing,
+                recovery = crate::recovery::advice(self.health)
             ),
         };
         let numbers = numbers(&leaderless);
@@ -81,7 +105,11 @@ impl<'a> Assessor<'a> {
             Kind::new("no-quorum"),
             Level::Unavailable,
             "leaders",
-            format!("{numbers} no leader, so objects there can be neither read nor written."),
+            message!(
+                "no-quorum",
+                "{numbers} no leader, so objects there can be neither read nor written.",
+                numbers
+            ),
             remedy,
         );
     }
@@ -94,17 +122,23 @@ impl<'a> Assessor<'a> {
         let behind: Vec<&ShardReport> = shards.iter().filter(behind).collect();
         let Some(first) = behind.first() else { return };
         let missing = self.voter_names(behind.iter().flat_map(|one| missing(one)));
-        self.add_alert(Kind::new("voters-missing"), 
+        self.add_alert(
+            Kind::new("voters-missing"),
             Level::Degraded,
             format!("voters {missing}"),
-            format!(
-                "Metadata of {} of {} shards is on {} of {} voters; missing: {missing}.",
-                behind.len(),
-                shards.len(),
-                first.current.len(),
-                first.voters.len()
+            message!(
+                "voters-missing",
+                "Metadata of {count} of {all} shards is on {current} of {voters} voters; missing: {missing}.",
+                count = behind.len(),
+                all = shards.len(),
+                current = first.current.len(),
+                voters = first.voters.len(),
+                missing
             ),
-            "It catches up automatically when it is back. After five minutes another node replaces it as a voter, if there is one.",
+            message!(
+                "voters-missing-advice",
+                "It catches up automatically when it is back. After five minutes another node replaces it as a voter, if there is one."
+            ),
         );
     }
 
@@ -123,19 +157,23 @@ impl<'a> Assessor<'a> {
             true => (
                 Level::Degraded,
                 "few voters",
-                "Do not stop a node until all voters have been added, which takes seconds if the disks have room.",
+                message!(
+                    "voters-changing-advice",
+                    "Do not stop a node until all voters have been added, which takes seconds if the disks have room."
+                ),
             ),
-            false => (Level::Note, "", ""),
+            false => (Level::Note, "", Message::default()),
         };
         self.add_alert(
             Kind::new("voters-changing"),
             level,
             subject,
-            format!(
-                "{} of {} shards do not have their {} voters yet.",
-                unfinished.len(),
-                shards.len(),
-                first.wanted
+            message!(
+                "voters-changing",
+                "{count} of {all} shards do not have their {voters} voters yet.",
+                count = unfinished.len(),
+                all = shards.len(),
+                voters = first.wanted
             ),
             remedy,
         );
@@ -163,10 +201,14 @@ fn missing(shard: &ShardReport) -> impl Iterator<Item = u64> {
     shard.voters.iter().filter(behind).copied()
 }
 
-fn numbers(shards: &[&ShardReport]) -> String {
+fn numbers(shards: &[&ShardReport]) -> Message {
     let numbers: Vec<String> = shards.iter().map(|one| one.shard.to_string()).collect();
     match numbers.as_slice() {
-        [one] => format!("Shard {one} has"),
-        many => format!("Shards {} have", many.join(", ")),
+        [one] => message!("one-shard-has", "Shard {one} has", one),
+        many => message!(
+            "shards-have",
+            "Shards {numbers} have",
+            numbers = many.join(", ")
+        ),
     }
 }

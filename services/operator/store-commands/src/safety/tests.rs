@@ -393,7 +393,7 @@ fn blocks_on_no_reachable_node_are_reported() {
     check(&health, Level::Unavailable, "see below", &[expected]);
     take_offline(&mut health, 2);
     let assessment = assess(&health);
-    let remedy = &assessment.findings[0].remedy;
+    let remedy = assessment.findings[0].remedy.as_str();
     assert_eq!(remedy, "Bring back n2.");
 }
 

@@ -2,6 +2,7 @@
 
 use crate::safety::{Finding, Kind, Level};
 use protocol::backup_writer::{TargetLocation, WrittenBackup};
+use protocol::message;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -175,13 +176,29 @@ impl Record {
         let problem = self.problem.as_deref()?.trim_end_matches('.');
         let (message, remedy) = match self.failures() {
             0 => (
-                format!("The last scheduled backup on {node} reported a problem. {problem}."),
-                format!("Correct it, then run on {node}: `trousseau backup now`."),
+                message!(
+                    "backup-problem",
+                    "The last scheduled backup on {node} reported a problem. {problem}.",
+                    node,
+                    problem
+                ),
+                message!(
+                    "backup-problem-advice",
+                    "Correct it, then run on {node}: `trousseau backup now`.",
+                    node
+                ),
             ),
             _ => (
-                format!("The scheduled backup on {node} has failed: {problem}."),
-                format!(
-                    "The node retries at least once an hour. To retry at once, run on {node}: `trousseau backup now`."
+                message!(
+                    "backup-failed",
+                    "The scheduled backup on {node} has failed: {problem}.",
+                    node,
+                    problem
+                ),
+                message!(
+                    "backup-failed-advice",
+                    "The node retries at least once an hour. To retry at once, run on {node}: `trousseau backup now`.",
+                    node
                 ),
             ),
         };
@@ -207,8 +224,15 @@ impl Record {
             kind: Kind::new("backup-stalled").with("node", node),
             level: Level::Note,
             subject: format!("scheduled backup on {node}"),
-            message: format!("The scheduled backup on {node} has been running for more than a day."),
-            remedy: "`trousseau logs backup-writer` shows its progress. If there is none, check the target and restart the node.".into(),
+            message: message!(
+                "backup-stalled",
+                "The scheduled backup on {node} has been running for more than a day.",
+                node
+            ),
+            remedy: message!(
+                "backup-stalled-advice",
+                "`trousseau logs backup-writer` shows its progress. If there is none, check the target and restart the node."
+            ),
         })
     }
 

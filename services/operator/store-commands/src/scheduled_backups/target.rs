@@ -1,10 +1,11 @@
 //! `backups`: lists the backups in the target of `[backup]`, and restores a bucket from one.
 
-use super::{NOT_CONFIGURED, RESULT_TIMEOUT, is_configured, writer};
+use super::{RESULT_TIMEOUT, is_configured, not_configured, writer};
 use command_syntax::{admin, admin_unaudited};
 use console::Console;
 use console::report::{Answer, CommandError, Report, done};
 use protocol::backup_writer::{BackupAnswer, BackupCall, SERVICE, StageApplication};
+use protocol::message;
 use serde_json::json;
 use std::rc::Rc;
 use std::sync::LazyLock;
@@ -13,7 +14,6 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
-const BUSY: &str = "a backup or a restore is running; try again later";
 
 /// The last restore of this process.
 static RESTORE: LazyLock<watch::Sender<Restore>> = LazyLock::new(watch::Sender::default);
@@ -63,8 +63,11 @@ impl Command {
         let is_busy = writer::is_busy() || matches!(*RESTORE.borrow(), Restore::Running(_));
         match self {
             Self::Result => result(),
-            _ if !is_configured() => Err(CommandError::Failed(NOT_CONFIGURED.into())),
-            _ if is_busy => Err(CommandError::Failed(BUSY.into())),
+            _ if !is_configured() => Err(CommandError::Coded(not_configured())),
+            _ if is_busy => Err(CommandError::Coded(message!(
+                "backup-busy",
+                "a backup or a restore is running; try again later"
+            ))),
             Self::Stage { application } => start(BackupCall::Stage(application)).await,
             Self::List => list(console).await,
             Self::Restore {
@@ -96,7 +99,12 @@ async fn start(call: BackupCall) -> Answer {
 
 async fn list(console: &Console) -> Answer {
     let answer = timeout(LIST_TIMEOUT, writer::call(console, BackupCall::List)).await;
-    let answer = answer.unwrap_or_else(|_| Err("the backup target does not respond".into()));
+    let answer = answer.map_err(|_| {
+        CommandError::Coded(message!(
+            "backup-target-silent",
+            "the backup target does not respond"
+        ))
+    })?;
     let BackupAnswer::Listed(json) = answer.map_err(CommandError::Failed)? else {
         return Err(CommandError::Mismatch(SERVICE));
     };

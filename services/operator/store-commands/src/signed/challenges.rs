@@ -1,6 +1,8 @@
 //! Replay protection: a signed command includes a recent challenge from this process, and each
 //! signature is accepted once. Client clocks are irrelevant.
 
+use protocol::message;
+use protocol::message::Message;
 use protocol::metadata::{KeyUser, user_id};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,17 +62,21 @@ impl Challenges {
         account: &str,
         signature: Vec<u8>,
         limit: usize,
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), Message> {
         let found = self.0.iter_mut().find(|one| one.text == challenge);
-        let found = found.ok_or("the command has expired; try again")?;
+        let found = found
+            .ok_or_else(|| message!("command-expired", "the command has expired; try again"))?;
         let used_signatures = found.used_signatures.entry(account.into()).or_default();
         if used_signatures.len() >= limit {
-            return Err("this key has sent too many commands: wait for two minutes");
+            return Err(message!(
+                "too-many-commands",
+                "this key has sent too many commands: wait for two minutes"
+            ));
         }
         used_signatures
             .insert(signature)
             .then_some(())
-            .ok_or("this signature was used already")
+            .ok_or_else(|| "this signature was used already".into())
     }
 }
 

@@ -7,6 +7,7 @@ use crate::{QUERY_TIMEOUT, buckets, reserved_names};
 use console::report::CommandError;
 use console::{Console, optional_with_timeout};
 use futures_util::future::join_all;
+use protocol::message;
 use protocol::reserved_names::Holder;
 
 /// The sites of buckets that this node's applications and endpoints hide.
@@ -37,13 +38,20 @@ async fn hidden_site(
         level: Level::Note,
         subject: format!("site {name}"),
         message: match holder.application() {
-            Some(application) => format!(
-                "The application {application} hides the site {name} of the bucket {bucket}."
+            Some(application) => message!(
+                "site-hidden-by-application",
+                "The application {application} hides the site {name} of the bucket {bucket}.",
+                application,
+                name,
+                bucket
             ),
-            None => format!(
-                "The host of S3 or of the console hides the site {name} of the bucket {bucket}."
+            None => message!(
+                "site-hidden-by-endpoint",
+                "The host of S3 or of the console hides the site {name} of the bucket {bucket}.",
+                name,
+                bucket
             ),
         },
-        remedy: "Give one of them another name.".into(),
+        remedy: message!("site-hidden-advice", "Give one of them another name."),
     }))
 }

@@ -4,6 +4,7 @@ use super::{find, new_name, with_user_name};
 use command_syntax::{Audience, admin, admin_unaudited};
 use console::report::{Answer, CommandError, Report, done};
 use console::{Caller, Console};
+use protocol::message;
 use protocol::metadata::{MetadataError, request};
 use protocol::text::count;
 use serde_json::json;
@@ -59,12 +60,16 @@ impl Command {
 
 /// Adds the name of the group to an error from metadata.
 pub(crate) fn with_group_name(name: &str, error: CommandError) -> CommandError {
-    CommandError::Failed(match error {
+    CommandError::Coded(match error {
         CommandError::Metadata(MetadataError::NoSuchGroup) => {
-            format!("no group {name}; see `trousseau group list`")
+            message!(
+                "no-such-group",
+                "no group {name}; see `trousseau group list`",
+                name
+            )
         }
         CommandError::Metadata(MetadataError::GroupExists) => {
-            format!("a group {name} already exists")
+            message!("group-exists", "a group {name} already exists", name)
         }
         error => return error,
     })

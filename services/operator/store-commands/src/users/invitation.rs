@@ -3,6 +3,7 @@
 use super::{QuotaBytes, ROLES, change, describe_quota, new_name, quota};
 use console::Console;
 use console::report::{Answer, CommandError, done, format_duration};
+use protocol::message;
 use protocol::metadata::{INVITATION_MS_MAX, INVITATION_MS_MIN, MetadataError, request};
 use protocol::roles::Role;
 use serde::{Deserialize, Serialize};
@@ -99,15 +100,21 @@ async fn create_or_update(console: &Console, options: &Options) -> Result<bool, 
         created => return created.map(|_| true),
     }
     let refusal = match console.read(request::GetUser { user: name.into() }).await {
-        Err(CommandError::Metadata(MetadataError::NoSuchUser)) => Some(format!(
-            "an access key has the name {name}, and policies could not tell them apart; choose another name"
+        Err(CommandError::Metadata(MetadataError::NoSuchUser)) => Some(message!(
+            "key-has-user-name",
+            "an access key has the name {name}, and policies could not tell them apart; choose another name",
+            name
         )),
-        found => found?
-            .suspended
-            .then(|| format!("user {name} is suspended; run `trousseau user resume {name}` first")),
+        found => found?.suspended.then(|| {
+            message!(
+                "user-suspended",
+                "user {name} is suspended; run `trousseau user resume {name}` first",
+                name
+            )
+        }),
     };
     if let Some(refusal) = refusal {
-        return Err(CommandError::Failed(refusal));
+        return Err(CommandError::Coded(refusal));
     }
     if let Some(quota_bytes) = quota_bytes {
         let user = name.into();

@@ -6,6 +6,7 @@ use crate::{access_keys, buckets, key_uses};
 use command_syntax::{Audience, admin, admin_unaudited, duration_ms};
 use console::report::{Answer, CommandError, Report, done};
 use console::{Caller, Console};
+use protocol::message;
 use protocol::metadata::{KeyLimit, MetadataError, Rights, UserKey, request, user_id};
 use serde_json::{Value, json};
 
@@ -93,8 +94,11 @@ pub(crate) async fn create(
     };
     let key = match change(console, user, create).await {
         Err(CommandError::Metadata(MetadataError::KeyExists)) => {
-            return Err(CommandError::Failed(format!(
-                "user {user} already has a key {name}; choose another name"
+            return Err(CommandError::Coded(message!(
+                "user-key-exists",
+                "user {user} already has a key {name}; choose another name",
+                user,
+                name
             )));
         }
         Err(CommandError::Metadata(MetadataError::NoSuchBucket)) => {

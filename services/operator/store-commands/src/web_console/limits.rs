@@ -6,6 +6,7 @@ use command_syntax::Parsed;
 use console::Console;
 use protocol::config::Permission;
 use protocol::inspect::Machine;
+use protocol::message::Message;
 
 /// The options of `server install` and `server restore` in release 0.2, without and with a value.
 const RELEASED_FLAGS: &str = "--yes --internet --activate --notify";
@@ -16,7 +17,7 @@ pub(crate) async fn check(
     console: &Console,
     parsed: &Parsed,
     has_input: bool,
-) -> Result<(), String> {
+) -> Result<(), Message> {
     if !has_input && is_released_server_command(parsed) && machine(console).await.is_some() {
         return Ok(());
     }

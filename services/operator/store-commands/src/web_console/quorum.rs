@@ -2,6 +2,8 @@
 
 use crate::signed::is_operators_read;
 use console::{Console, optional_with_timeout};
+use protocol::message;
+use protocol::message::Message;
 use protocol::metadata::request;
 use protocol::signed::SignedCommand;
 use std::cell::Cell;
@@ -14,9 +16,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// After a timeout, reads do not wait again for this long.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-
-/// The error for everything else.
-pub(crate) const NO_QUORUM: &str = "This node cannot reach a majority of its cluster. Until it can, operators can only look, and other users cannot log in.";
 
 thread_local! {
     static LAST_TIMEOUT: Cell<Option<Instant>> = const { Cell::new(None) };
@@ -53,4 +52,12 @@ pub(super) async fn check(console: &Console, text: &str, signature: &str) -> boo
     }
     LAST_TIMEOUT.set(Some(Instant::now()));
     false
+}
+
+/// The error of a command that needs a quorum.
+pub(crate) fn no_quorum() -> Message {
+    message!(
+        "read-only-without-quorum",
+        "This node cannot reach a majority of its cluster. Until it can, operators can only look, and other users cannot log in."
+    )
 }

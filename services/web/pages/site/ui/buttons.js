@@ -2,8 +2,7 @@
 
 import {classes, fill, h, styled} from "./dom.js";
 import {icon} from "./icons.js";
-import {messageOf, toast} from "./messages.js";
-import {translateMessage} from "./translation.js";
+import {errorToast} from "./messages.js";
 
 /** @import {Child} from "./dom.js" */
 /**
@@ -26,7 +25,7 @@ export function button(label, run, look = {}) {
     try {
       await run();
     } catch (error) {
-      toast(translateMessage(messageOf(error)), "bad");
+      errorToast(error);
     }
   };
   return h("button", {type: "button", onclick, ...attributesOf(label, look)}, contentOf(label, look));

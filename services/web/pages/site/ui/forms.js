@@ -4,8 +4,7 @@ import {command} from "../session.js";
 import {commandLine} from "./copy.js";
 import {classes, fill, flatten, h, uniqueId} from "./dom.js";
 import {shellCommand} from "./format.js";
-import {errorMessage, messageOf, toast} from "./messages.js";
-import {translateMessage} from "./translation.js";
+import {errorMessage, errorToast} from "./messages.js";
 
 /** @import {Attributes, Child} from "./dom.js" */
 /** @typedef {Record<string, string>} Values The fields by name. Only passwords keep their outer spaces. */
@@ -86,7 +85,7 @@ export function form(label, {fields, args, run, finish, danger, buttons}) {
       await finish?.(result, given);
     } catch (failure) {
       if (element.isConnected) fill(error, errorMessage(failure));
-      else toast(translateMessage(messageOf(failure)), "bad"); // its dialog was closed in the meantime
+      else errorToast(failure); // its dialog was closed in the meantime
     }
     submit.ariaDisabled = null;
   });

@@ -5,14 +5,15 @@ import {icon} from "./icons.js";
 import {translateMessage} from "./translation.js";
 
 /** @import {Child, Children} from "./dom.js" */
+/** @import {Coded} from "./node-messages.js" */
 /** @typedef {"good" | "warn" | "bad" | "info" | "neutral"} Tone */
 
 const TOAST_MS = 5000;
 export const TONE_ICONS = /** @type {const} */ ({good: "success", warn: "warning", bad: "error", info: "info", neutral: "info"});
 
-/** Renders a message from the node, in which commands are enclosed in backticks. @param {string} text */
-export function nodeMessage(text) {
-  const translated = translateMessage(text);
+/** Renders a message from the node, in which commands are enclosed in backticks. @param {string} text @param {Coded} [coded] */
+export function nodeMessage(text, coded) {
+  const translated = translateMessage(text, coded);
   const parts = translated.split("`").map((part, index) => index % 2 ? h("code", {}, part) : part);
   return h("span", translated === text ? {lang: "en"} : {}, parts);
 }
@@ -25,7 +26,19 @@ export const notice = (tone, content, ...actions) => h("div", {class: `notice to
 export const messageOf = error => error instanceof Error ? error.message : String(error);
 
 /** @param {unknown} error */
-export const errorMessage = error => h("div", {role: "alert"}, notice("bad", nodeMessage(messageOf(error))));
+const codedOf = error => /** @type {{coded?: Coded} | undefined} */ (error)?.coded;
+
+/** The code of a message that consists of one phrase. @param {Coded} [coded] */
+export const codeOf = coded => typeof coded === "object" && "code" in coded ? coded.code : undefined;
+
+/** @param {unknown} error */
+export const errorText = error => nodeMessage(messageOf(error), codedOf(error));
+
+/** @param {unknown} error */
+export const errorToast = error => toast(translateMessage(messageOf(error), codedOf(error)), "bad");
+
+/** @param {unknown} error */
+export const errorMessage = error => h("div", {role: "alert"}, notice("bad", errorText(error)));
 
 /** Shows a short confirmation, which screen readers announce. @param {string} text @param {Tone} [tone] */
 export function toast(text, tone = "good") {

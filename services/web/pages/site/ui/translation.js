@@ -13,17 +13,17 @@ export const language = () => root.lang;
 /** @param {string} name */
 const load = async name => files.set(name, files.get(name) ?? (await import(`../fr/${name}.js`)).default);
 
-/** @type {((text: string) => string) | undefined} */
+/** @type {typeof import("./node-messages.js") | undefined} */
 let nodeMessages;
 
-async function loadNodeMessages() {
-  const [{messageTranslator}, catalogue] = await Promise.all([import("./node-messages.js"), import("../fr/node-messages.js")]);
-  nodeMessages ??= messageTranslator(catalogue.default);
-}
+const loadNodeMessages = async () => { nodeMessages = await import("./node-messages.js"); };
 if (root.lang === "fr") await loadNodeMessages();
 
-/** Translates a finding, an error or another message of the node. @param {string} text */
-export const translateMessage = text => root.lang === "fr" && nodeMessages ? nodeMessages(text) : text;
+/**
+ * Translates a finding, an error or another message of the node.
+ * @param {string} english @param {import("./node-messages.js").Coded} [coded]
+ */
+export const translateMessage = (english, coded = english) => (root.lang === "fr" && nodeMessages?.toFrench(coded)) || english;
 
 /** @param {"en" | "fr"} next */
 export async function setLanguage(next) {

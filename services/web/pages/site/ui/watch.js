@@ -3,7 +3,7 @@
 
 import {flatten, h} from "./dom.js";
 import {date} from "./format.js";
-import {messageOf, nodeMessage, notice} from "./messages.js";
+import {errorText, notice} from "./messages.js";
 import {t} from "./translation.js";
 
 /** @import {Child} from "./dom.js" */
@@ -20,7 +20,9 @@ const INTERACTIVE = "button, figure, form, .menu-anchor";
  * @param {number} seconds @param {() => Promise<Data>} load @param {(data: Data, redraw: () => void) => Child} render
  */
 export async function watch(seconds, load, render) {
-  let data = await load(), loadedMs = Date.now(), drawnMs = 0, failure = "";
+  let data = await load(), loadedMs = Date.now(), drawnMs = 0;
+  /** @type {Error | string} */
+  let failure = "";
   const content = h("div", {class: "watched"}), warning = h("div", {role: "status"}), box = h("div", {class: "watched"}, warning, content);
   const redraw = () => {
     const focused = content.contains(document.activeElement) && document.activeElement;
@@ -42,8 +44,8 @@ export async function watch(seconds, load, render) {
     if (!box.isConnected) return;
     if (!document.hidden && !isInUse()) {
       // `fetch` throws a TypeError if there is no connection.
-      await update().catch(error => { failure = error instanceof TypeError ? t("The node does not answer.") : messageOf(error); });
-      patch(warning, failure && notice("warn", [h("strong", {}, t("Not updated since {}.", date(loadedMs).slice(11))), " ", nodeMessage(failure)]));
+      await update().catch(error => { failure = error instanceof TypeError ? t("The node does not answer.") : error; });
+      patch(warning, failure && notice("warn", [h("strong", {}, t("Not updated since {}.", date(loadedMs).slice(11))), " ", errorText(failure)]));
     }
     setTimeout(poll, seconds * 1000);
   };

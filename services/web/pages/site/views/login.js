@@ -41,10 +41,10 @@ const withKey = () => [
 ];
 
 function reasonNotice() {
-  const {kind, message} = takeLogoutReason() ?? {};
+  const {kind, message, coded} = takeLogoutReason() ?? {};
   if (kind === "ended") return notice("info", t("Your session has ended. Log in again to continue."));
   if (kind === "unconfirmed") return notice("warn", t("You are logged out of this browser, but the node could not end the session. End it on your account page."));
-  return message && errorMessage(message);
+  return message && errorMessage(Object.assign(new Error(message), {coded}));
 }
 
 export default async function () {

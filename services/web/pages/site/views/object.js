@@ -70,16 +70,15 @@ async function preview(resource, type, bytes) {
 /** @param {string} resource */
 async function readers(resource) {
   const labels = {yes: badge(t("Yes"), "good"), no: badge(t("No")), sometimes: badge(t("Sometimes"), "warn")};
-  /** @type {{who: string, access_key: string | null, can_read: keyof typeof labels, because: string}[]} */
+  /** @type {{who: string, access_key: string | null, can_read: keyof typeof labels, because: string, because_coded: import("../ui/node-messages.js").Coded}[]} */
   const entries = await command("explain", resource);
-  const rules = (/** @type {string} */ because) => because.split("; ").map((rule, index) => [index > 0 && "; ", nodeMessage(rule)]);
   // A key can have any name, and its ID may be hidden, so the position also identifies the fixed rows.
   const who = (/** @type {typeof entries[number]} */ entry, /** @type {number} */ index) => {
     if (index === 0) return h("em", {}, t("Everyone"));
     return index === entries.length - 1 && entry.who === "others" && !entry.access_key ? h("em", {}, t("Other users and keys")) : entry.who;
   };
   return table([t("Who"), t("Can read"), t("Rule")], entries.map((entry, index) =>
-    [who(entry, index), labels[entry.can_read].cloneNode(true), rules(entry.because)]));
+    [who(entry, index), labels[entry.can_read].cloneNode(true), nodeMessage(entry.because, entry.because_coded)]));
 }
 
 /** @param {string} bucket @param {string} key */

@@ -1,6 +1,6 @@
 // The operator's first page: whether the data is safe, what to do, the map of the homes, and the traffic.
 
-import {deferred, emblem, h, nodeMessage, number, pageHeader, plural, relativeTime, size, stat, stats, stylesheet, translator} from "../ui.js";
+import {codeOf, deferred, emblem, h, nodeMessage, number, pageHeader, plural, relativeTime, size, stat, stats, stylesheet, translator} from "../ui.js";
 import {watch} from "../ui/watch.js";
 import {activity} from "./overview/activity.js";
 import {findingList} from "./overview/findings.js";
@@ -41,10 +41,10 @@ function headline({state, standalone}) {
 
 /** @param {Overview} overview @param {import("../ui/dom.js").Child} problems */
 function verdict(overview, problems) {
-  const [tone, title] = headline(overview), {summary, findings} = overview;
+  const [tone, title] = headline(overview), {summary, summary_coded: coded, findings} = overview;
   const isRepeated = findings.some(finding => finding.level !== "note" && summary.startsWith(finding.what));
-  const text = summary.startsWith("Any one zone may be lost") && tone === "good"
-    ? t("Any one home can fail: no file would be lost, and the store would keep working.") : nodeMessage(summary);
+  const text = codeOf(coded) === "any-zone-may-fail" && tone === "good"
+    ? t("Any one home can fail: no file would be lost, and the store would keep working.") : nodeMessage(summary, coded);
   return h("section", {class: `card flush verdict tone-${tone}`},
     h("div", {class: "verdict-header"}, emblem(tone === "good" ? "shield" : tone === "warn" || tone === "bad" ? "warning" : "refresh", tone),
       h("div", {}, h("h2", {"aria-live": "polite"}, title), !isRepeated && h("p", {}, text))),

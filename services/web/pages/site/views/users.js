@@ -29,7 +29,7 @@ const inviteButton = () => action(t("Invite a user"), {
   async run(values) {
     // For an existing user, the command would make a link that takes over their account.
     const existing = await command("user", "info", values.name).catch(error => {
-      if (!error.message.startsWith(`no user ${values.name};`)) throw error;
+      if (error.coded?.code !== "no-such-user") throw error;
     });
     if (existing) throw new Error(t("A user named {} already exists.", values.name));
     return command(...invitation(values));

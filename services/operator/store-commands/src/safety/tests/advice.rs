@@ -116,7 +116,7 @@ fn follow(health: &Health, message: &str) -> usize {
     let mut remedies: Vec<String> = assess(health)
         .findings
         .into_iter()
-        .map(|one| one.remedy)
+        .map(|one| one.remedy.into())
         .collect();
     let members = health.roster.iter().flat_map(|roster| roster.members());
     for node in members {

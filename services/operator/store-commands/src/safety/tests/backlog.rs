@@ -135,7 +135,7 @@ fn earlier_release_is_blamed_only_if_a_leader_runs_it() {
             version: version.into(),
             services: String::new(),
         };
-        let findings = assess_with(&safety, "data", None, &[member], &[]).findings;
+        let findings = assess_with(&safety, &"data".into(), None, &[member], &[]).findings;
         let is_about_metadata = |one: &&Finding| one.message.starts_with("The newest changes");
         let message = &findings.iter().find(is_about_metadata).unwrap().message;
         assert_eq!(

@@ -23,7 +23,7 @@ fn finding(kind: &str, edit: fn(&mut ReplicaProgress)) -> Option<Finding> {
         ..ReplicaProgress::default()
     };
     edit(&mut replica);
-    let findings = assess_with(&safety, "data", None, &[], &[replica]).findings;
+    let findings = assess_with(&safety, &"data".into(), None, &[], &[replica]).findings;
     findings
         .into_iter()
         .find(|one| one.kind.fields()[0].1 == kind)

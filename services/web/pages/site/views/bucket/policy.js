@@ -71,8 +71,8 @@ async function judge(bucket, policy) {
   } catch (error) {
     return notice("bad", t("This is not valid JSON: {}", /** @type {Error} */ (error).message));
   }
-  /** @type {{error: string | null, public: boolean}} */
+  /** @type {{error: string | null, error_coded?: import("../../ui/node-messages.js").Coded, public: boolean}} */
   const result = await commandWithFile(policy, "bucket", "check-policy", bucket, "--file", "policy.json");
-  if (result.error) return notice("bad", nodeMessage(result.error));
+  if (result.error) return notice("bad", nodeMessage(result.error, result.error_coded));
   return result.public ? notice("warn", t("The policy is valid. It lets anyone on the internet access files.")) : notice("good", t("The policy is valid."));
 }

@@ -107,7 +107,7 @@ async function openSchedule() {
 
 /** One process at a time uses the target. @param {number} [attempts] @returns {Promise<Backup[]>} */
 const readTarget = (attempts = LIST_ATTEMPTS) => command("backups", "list").catch(error =>
-  attempts > 1 && error.message.includes("try again") ? pause(2).then(() => readTarget(attempts - 1)) : Promise.reject(error));
+  attempts > 1 && error.coded?.code === "backup-busy" ? pause(2).then(() => readTarget(attempts - 1)) : Promise.reject(error));
 
 /** @param {boolean} hasSucceeded Otherwise the target may be empty, or have the backups of other nodes. */
 async function list(hasSucceeded) {

@@ -17,6 +17,7 @@ const t = await translator("cluster");
  * @property {number | null} [capacity_bytes]
  * @property {number | null} [free_bytes]
  * @property {string | null} [problem]
+ * @property {import("../../ui/node-messages.js").Coded} [problem_coded]
  * @property {Drive[]} [drives]
  */
 
@@ -34,7 +35,7 @@ export default function () {
     const name = disk.disk === "data" ? t("Data directory") : path ?? drives[0]?.name ?? "";
     return [
       identity(emblem("disk"), name, drives.map(drive => [drive.model || drive.name, size(drive.bytes)].join(" · ")).join(", ")),
-      [stateBadge(disk), problem && h("div", {}, h("small", {}, nodeMessage(problem)))],
+      [stateBadge(disk), problem && h("div", {}, h("small", {}, nodeMessage(problem, disk.problem_coded)))],
       usage(name, total === null || free === null ? null : total - free, total), row(drives.map(healthBadge)), canChange() && actions(disk, name),
     ];
   }))));

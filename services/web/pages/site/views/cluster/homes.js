@@ -20,11 +20,12 @@ const t = await translator("cluster");
  * @property {{to: Arrangement, waiting_for: string[], progress?: {bytes: number | null}[]}} [moving]
  * @property {{to?: Arrangement, impossible?: string}} [staged]
  * @property {string} [error] Why the layout is not known.
+ * @property {import("../../ui/node-messages.js").Coded} [coded]
  */
 
 export default function () {
   /** @returns {Promise<[import("../overview/model.js").Overview, {name: string, draining: boolean}[], Layout]>} */
-  const load = () => Promise.all([loadOverview(), command("members"), command("layout").catch(error => ({error: messageOf(error)}))]);
+  const load = () => Promise.all([loadOverview(), command("members"), command("layout").catch(error => ({error: messageOf(error), coded: error.coded}))]);
   return watch(4, load, ([overview, members, layout]) => {
     const newest = layout.staged?.to ?? layout.moving?.to ?? layout.present;
     const stores = (/** @type {ClusterNode} */ {node}) => Boolean(newest?.nodes.some(one => one.node === node));
@@ -73,8 +74,8 @@ function actions(node, stores, isDraining, isOwn) {
 }
 
 /** @param {Layout} layout */
-function layoutCard({version, present, moving, staged, error}) {
-  if (error) return card({title: t("Layout")}, hint(nodeMessage(error)));
+function layoutCard({version, present, moving, staged, error, coded}) {
+  if (error) return card({title: t("Layout")}, hint(nodeMessage(error, coded)));
   if (!present) return card({}, emptyState("cluster", t("This node is alone"), t("Invite friends to keep copies in their homes. With three homes, any one can fail without loss or downtime.")));
   /** @type {[string, Arrangement | undefined][]} */
   const candidates = [[t("Now"), present], [t("After the move"), moving?.to], [t("Staged"), staged?.to]];

@@ -1,14 +1,14 @@
 // Replaces a node that is lost for good: invites a new one if necessary, and then moves the data.
 
 import {command} from "../../session.js";
-import {dropdown, field, fill, form, h, hint, nodeMessage, notice, openDialog, refresh, steps, toast, translator} from "../../ui.js";
+import {codeOf, dropdown, field, fill, form, h, hint, nodeMessage, notice, openDialog, refresh, steps, toast, translator} from "../../ui.js";
 import {watch} from "../../ui/watch.js";
 import {loadOverview} from "../overview/model.js";
 import {instructions, invitationFields} from "./invite.js";
 
 const t = await translator("cluster");
 
-/** @typedef {{new: string | null, candidates: string[], steps: string[], possible: boolean, why: string | null}} Plan */
+/** @typedef {{new: string | null, candidates: string[], steps: string[], possible: boolean, why: string | null, why_coded?: import("../../ui/node-messages.js").Coded}} Plan */
 
 /** @param {string} name */
 export async function openReplacement(name) {
@@ -20,7 +20,7 @@ export async function openReplacement(name) {
   /** @param {Plan} plan */
   const render = plan => {
     if (plan.possible && !plan.steps.length) return notice("good", t("{} is replaced already.", name));
-    const {candidates, why} = plan, mustChoose = Boolean(why?.includes("--with")), isReady = plan.possible || mustChoose;
+    const {candidates, why, why_coded: coded} = plan, mustChoose = codeOf(coded) === "replacement-ambiguous", isReady = plan.possible || mustChoose;
     const hasPlace = isReady || candidates.length > 0;
     const place = candidates.length ? t("Ready to take over: {}.", candidates.join(", ")) : t("The remaining nodes can take over its data.");
     return steps([
@@ -28,7 +28,7 @@ export async function openReplacement(name) {
       {
         title: t("Exclude {}, and copy its data again", name),
         content: isReady ? confirmation(name, mustChoose ? candidates : [], plan.new, finish)
-          : why?.includes("needs a new node") ? hint(t("Each copy needs a node of its own, so this step waits for the new one.")) : notice("warn", nodeMessage(why ?? "")),
+          : codeOf(coded) === "replacement-needs-node" ? hint(t("Each copy needs a node of its own, so this step waits for the new one.")) : notice("warn", nodeMessage(why ?? "", coded)),
       },
     ]);
   };

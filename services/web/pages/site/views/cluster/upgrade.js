@@ -7,7 +7,7 @@ import {allows, canChange, commandButton, isMember, loadOverview, nodeBadge, run
 
 const t = await translator("cluster");
 
-/** @typedef {{upgrade?: string, rolling_restart?: string, rollout?: string, upgrade_keys?: string[]}} Status */
+/** @typedef {{upgrade?: string, upgrade_pending?: boolean, rolling_restart?: string, rollout?: string, upgrade_keys?: string[]}} Status */
 
 /** In base64, a piece fits into a signed command. */
 const PIECE_BYTES = 23_040, SYSTEM_BYTES_MAX = 256 << 20;
@@ -19,7 +19,7 @@ export default function () {
     h("div", {class: "stack", role: "status"}, [status.upgrade, status.rollout, status.rolling_restart].map(text => text && notice("info", nodeMessage(text)))),
     h("div", {class: "columns"},
       canChange() && card({title: t("Upgrade")}, steps([
-        {title: t("Install the new release"), done: status.upgrade?.includes("`trousseau upgrade`"), content: installation(status, standalone)},
+        {title: t("Install the new release"), done: status.upgrade_pending, content: installation(status, standalone)},
         {
           title: t("Start it"),
           content: [

@@ -32,12 +32,13 @@ export function findingList(findings) {
 
 /** @param {Finding} finding */
 function item(finding) {
-  const {level, kind, what} = finding, tone = level === "note" || level === "not known yet" ? "neutral" : level === "degraded" ? "warn" : "bad";
-  const advice = finding.do && h("p", {class: "advice"}, nodeMessage(finding.do)), isOffline = kind === "node-offline";
-  const title = isOffline ? h("strong", {}, t("{} in {} does not answer.", finding.parameters.node, finding.parameters.zone)) : nodeMessage(what);
+  const {level, kind} = finding, what = nodeMessage(finding.what, finding.what_coded);
+  const tone = level === "note" || level === "not known yet" ? "neutral" : level === "degraded" ? "warn" : "bad";
+  const advice = finding.do && h("p", {class: "advice"}, nodeMessage(finding.do, finding.do_coded)), isOffline = kind === "node-offline";
+  const title = isOffline ? h("strong", {}, t("{} in {} does not answer.", finding.parameters.node, finding.parameters.zone)) : what;
   return h("li", {}, emblem(ICONS.find(([kinds]) => kinds.test(kind))?.[1] ?? "info", tone),
     h("div", {}, h("p", {}, title), isOffline || finding.do.includes("`")
-      ? h("details", {}, h("summary", {}, t("What to do")), isOffline && h("p", {class: "advice"}, nodeMessage(what)), advice) : advice),
+      ? h("details", {}, h("summary", {}, t("What to do")), isOffline && h("p", {class: "advice"}, what), advice) : advice),
     (canChange() && fixButton(finding)) || pageLink(finding));
 }
 

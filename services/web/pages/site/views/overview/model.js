@@ -7,11 +7,14 @@ const t = await translator("overview");
 await stylesheet("system");
 
 /** @import {Child} from "../../ui/dom.js" */
+/** @import {Coded} from "../../ui/node-messages.js" */
 /**
  * @typedef {object} Finding
  * @property {"note" | "not known yet" | "degraded" | "at risk" | "out of reach"} level
  * @property {string} what
+ * @property {Coded} what_coded
  * @property {string} do
+ * @property {Coded} do_coded
  * @property {string} kind
  * @property {Record<string, string>} parameters
  * @property {{words: string[], node: string | null} | null} fix
@@ -43,6 +46,7 @@ await stylesheet("system");
  * @property {string} node
  * @property {string} state
  * @property {string} summary
+ * @property {Coded} summary_coded
  * @property {boolean} standalone
  * @property {number | null} copies
  * @property {{buckets: number, objects: number, bytes: number} | null} stored
