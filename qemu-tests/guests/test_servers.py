@@ -4,6 +4,7 @@ steps in docs/operations/servers.md."""
 import gzip
 import json
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -56,7 +57,8 @@ def test_package_owns_its_data_directory_and_stops_by_its_signal(own_home):
         trap 'sleep 1; echo stop >>scratch; exit' USR1
         orphan=$(sleep 0.2 >/dev/null & echo $!); while test -e /proc/$orphan; do sleep 0.1; done
         httpd -f -p 80 & wait"""
-    options = [*packages("busybox-static"), extra, "--port", 80, "--listen", address, "--stop", "SIGUSR1", "--"]
+    package = shutil.copy(*packages("busybox-static"), home.directory)
+    options = [package, extra, "--port", 80, "--listen", address, "--stop", "SIGUSR1", "--"]
     assert "cannot run none: No such file" in install(home, "plain", *options, "none", fails=True)
     killed = install(home, "plain", *options, "busybox", "sh", "-c", "kill -9 $$", fails=True)
     assert "plain exited with status 137" in killed
