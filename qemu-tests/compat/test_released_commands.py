@@ -11,10 +11,10 @@ import subprocess
 import pytest
 
 from console import console_options
-from home import Home, program, wait_until
+from home import REPOSITORY, Home, program, wait_until
 from ports import free_port
 from replicated import shell_image
-from stored import RELEASE_0_1, RELEASE_0_2, RELEASE_0_3, RELEASED, RELEASES, commit_of
+from stored import RELEASE_0_1, RELEASE_0_2, RELEASE_0_3, RELEASED, RELEASES, commit_of, released_program
 
 POLICY = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}]}
 SCRIPT = """\
@@ -234,12 +234,34 @@ def flags_by_command(built):
     return {name: flags_in_help(built, "help", *name.split()) for name in commands}
 
 
+def current_flags(*names):
+    flags = set().union(*(flags_in_help(program(), "help", *name.split()) for name in names))
+    if "backup" in names:  # Its help lists the group. A usage error shows the form without a verb.
+        usage = subprocess.run([program(), "backup", "--keep"], capture_output=True, text=True).stderr
+        flags |= set(re.findall(r"--[a-z-]+", usage))
+    return flags
+
+
+def test_new_spellings_work_with_a_released_node():
+    with Home.start(built=released_program(RELEASE_0_3)) as home:
+        def run(line):
+            return json.loads(subprocess.check_output([program(), "--data", home.data, "--json", *line.split()]))
+
+        run("bucket create photos")
+        run("bucket snapshot create photos")
+        for line, released in {
+            "node list": "members", "key first": "first-key", "bucket snapshot list photos": "snapshot list photos",
+        }.items():
+            assert run(line) == home.run_json(*released.split())
+
+
 def test_every_released_flag_is_still_in_the_help(old_program):
-    current = flags_by_command(program())
     if commit_of(old_program) in (RELEASE_0_1, RELEASE_0_2):  # They have one page of help.
-        released, current = {"": flags_in_help(old_program, "--help")}, {"": set().union(*current.values())}
+        listed = re.findall(r"(?m)^### `(.+)`", (REPOSITORY / "docs/reference/command-line.md").read_text())
+        released, current = {"": flags_in_help(old_program, "--help")}, {"": current_flags("backup", *listed)}
     else:
         released = flags_by_command(old_program)
+        current = {name: current_flags(name) for name in released}
     assert {"--join", "--max-size", "-o"} <= set().union(*released.values())
     assert {name: lost for name, flags in released.items() if (lost := flags - current[name])} == {}
 

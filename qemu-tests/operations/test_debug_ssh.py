@@ -104,9 +104,9 @@ def test_exit_statuses_are_0_1_and_2(home):
     assert home.ssh("fds", "nobody").returncode == 1
     assert home.ssh("logs", "--lines", "many").returncode == 2
     assert home.ssh("trace", "s3-frontend", "--seconds", "3600").returncode == 2
-    result = home.ssh("help", key="inspect")
-    assert result.returncode == 0 and "trace SERVICE" in result.stdout and "poweroff" not in result.stdout
-    assert "poweroff" in home.ssh("help").stdout
+    result = home.ssh("help node", key="inspect")
+    assert result.returncode == 0 and "node list" in result.stdout and "poweroff" not in result.stdout
+    assert "poweroff" in home.ssh("help node").stdout
 
 
 def test_quoted_name_is_one_argument(home):
@@ -211,7 +211,7 @@ def run_session(home, keys, key="admin", terminal=True):
 
 
 def test_session_has_commands_help_and_history(home):
-    status, output = run_session(home, "help\rmembers\r\x1b[A\r\x04", key="inspect")
+    status, output = run_session(home, "help service\rmembers\r\x1b[A\r\x04", key="inspect")
     assert status == 0
     assert "role inspect" in output and "trace SERVICE" in output
     assert output.count("ADDRESS") == 2, f"the up arrow repeats the command: {output!r}"

@@ -1,13 +1,13 @@
 //! `trousseau backup`.
 
-use super::{SharedOptions, manage_guests};
-use crate::control::connect_for_backup;
+use super::{SharedOptions, manage_guests, restore};
+use crate::control::{self, connect_for_backup};
 use crate::output::{Error, show, show_output, warn};
 use crate::running_node::query;
 use app_commands::BackupOptions;
 use backup_repository::{Arguments, Report, read_passphrase};
 use clap::{Args, Subcommand};
-use command_syntax::local;
+use command_syntax::{admin_unaudited, local};
 use servers::{Catalog, Server, State};
 use std::num::NonZeroUsize;
 use std::path::Path;
@@ -21,18 +21,8 @@ pub(super) struct Options {
     /// A directory, or s3://BUCKET/PREFIX.
     #[arg(required_unless_present = "server")]
     target: Option<String>,
-    /// Back up only this bucket. The default is all buckets and the access keys.
-    #[arg(long = "bucket", value_name = "BUCKET")]
-    buckets: Vec<String>,
-    /// Keep N backups, and remove this cluster's older backups that have the same --bucket options.
-    /// With --server, only backups made by this node count.
-    #[arg(long, value_name = "N", value_parser = count)]
-    keep: Option<NonZeroUsize>,
-    /// Accept a target whose earlier backups are gone.
-    #[arg(long)]
-    new: bool,
     #[command(flatten)]
-    passphrase: Passphrase,
+    create: CreateOptions,
     /// Instead of a TARGET: copy this installed server with its data into the store, or take a snapshot
     /// of its replicated volume.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["target", "buckets", "new", "passphrase_file"])]
@@ -42,13 +32,53 @@ pub(super) struct Options {
     former_nodes: bool,
 }
 
+#[derive(Args)]
+struct CreateOptions {
+    /// Back up only this bucket. The default is all buckets and the access keys.
+    #[arg(long = "bucket", value_name = "BUCKET")]
+    buckets: Vec<String>,
+    /// Keep N backups, and remove this cluster's older backups that have the same --bucket options.
+    #[arg(long, value_name = "N", value_parser = count)]
+    keep: Option<NonZeroUsize>,
+    /// Accept a target whose earlier backups are gone.
+    #[arg(long)]
+    new: bool,
+    #[command(flatten)]
+    passphrase: Passphrase,
+}
+
 #[derive(Subcommand)]
 enum Command {
+    /// Make an incremental backup to a directory or another S3 store.
+    ///
+    /// The exit status is 1 if the node cannot read an object. For s3://, set AWS_ENDPOINT_URL,
+    /// AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_CA_BUNDLE for a private
+    /// certificate authority. See docs/operations/backup.md.
+    #[command(add = local("backup create /mnt/usb/trousseau --keep 30"))]
+    Create {
+        /// A directory, or s3://BUCKET/PREFIX.
+        target: String,
+        #[command(flatten)]
+        options: CreateOptions,
+    },
+    /// Restore missing data from a backup.
+    ///
+    /// The exit status is 1 if it finds damage or cannot restore an object. See
+    /// docs/operations/backup.md.
+    #[command(add = local("backup restore /mnt/usb/trousseau --bucket photos --as photos-copy"))]
+    Restore(restore::StoreOptions),
     #[command(flatten)]
     Scheduled(store_commands::BackupCommand),
     /// List the backups, oldest first.
-    #[command(add = local("backup list /mnt/usb/trousseau"))]
-    List(Target),
+    #[command(add = admin_unaudited("backup list\nbackup list /mnt/usb/trousseau"))]
+    #[command(mut_arg("passphrase_file", |option| option.requires("target")))]
+    List {
+        /// On the command line: a directory, or s3://BUCKET/PREFIX. Without it, the node lists the
+        /// newest backups in the target of `[backup]`.
+        target: Option<String>,
+        #[command(flatten)]
+        passphrase: Passphrase,
+    },
     /// Read all backups, and report what is damaged or missing.
     ///
     /// The exit status is 1 if there is any damage.
@@ -90,7 +120,7 @@ impl Options {
         if let Some(server) = self.server {
             let command = app_commands::Command::Backup(BackupOptions {
                 server,
-                keep: self.keep,
+                keep: self.create.keep,
                 former_nodes: self.former_nodes,
             });
             return Ok(show_output(
@@ -101,28 +131,41 @@ impl Options {
         let to_arguments = |target: Target| arguments(target.target, target.passphrase, Vec::new());
         let report = match self.command {
             Some(Command::Scheduled(_)) => return send_to_node(),
-            Some(Command::List(target)) => backup_repository::list(&to_arguments(target)),
+            Some(Command::Create { target, options }) => return options.run(target, shared),
+            Some(Command::Restore(options)) => return options.run(shared),
+            Some(Command::List { target: None, .. }) => {
+                let args = ["backups", "list"].map(String::from);
+                return Ok(control::run(&shared.data, &args, shared.json)?);
+            }
+            Some(Command::List {
+                target: Some(target),
+                passphrase,
+            }) => backup_repository::list(&arguments(target, passphrase, Vec::new())),
             Some(Command::Check(target)) => backup_repository::check(&to_arguments(target)),
             Some(Command::Delete { target, backup }) => {
                 backup_repository::delete(&to_arguments(target), &backup)
             }
             None => {
-                let arguments = Arguments {
-                    keep: self.keep.map(NonZeroUsize::get),
-                    is_new: self.new,
-                    ..arguments(
-                        self.target.unwrap_or_default(),
-                        self.passphrase,
-                        self.buckets,
-                    )
-                };
-                check_not_mistyped(&arguments.target, &shared.data)?;
-                if arguments.buckets.is_empty() {
-                    warn_of_local_servers(&shared.data);
-                }
-                backup_repository::back_up(&arguments, &shared.data, connect_for_backup)
+                let target = self.target.unwrap_or_default();
+                check_not_mistyped(&target, &shared.data)?;
+                return self.create.run(target, shared);
             }
         };
+        Ok(show_report(report.map_err(String::from)?, shared.json))
+    }
+}
+
+impl CreateOptions {
+    fn run(self, target: String, shared: &SharedOptions) -> Result<ExitCode, Error> {
+        let arguments = Arguments {
+            keep: self.keep.map(NonZeroUsize::get),
+            is_new: self.new,
+            ..arguments(target, self.passphrase, self.buckets)
+        };
+        if arguments.buckets.is_empty() {
+            warn_of_local_servers(&shared.data);
+        }
+        let report = backup_repository::back_up(&arguments, &shared.data, connect_for_backup);
         Ok(show_report(report.map_err(String::from)?, shared.json))
     }
 }

@@ -43,7 +43,7 @@ fn candidates(typed: &str, names: Names) -> Vec<String> {
     let last = words.pop_if(|_| !typed.ends_with(char::is_whitespace));
     let last = last.unwrap_or_default();
     let words: Vec<String> = words.into_iter().skip(1).collect();
-    let mut root = definitions().args(SharedOptions::definitions());
+    let mut root = command_syntax::listing(&definitions()).args(SharedOptions::definitions());
     // This fails while the value of --data is being typed.
     let words = match SharedOptions::extract(words.clone()) {
         Ok((shared, words)) => {
@@ -107,7 +107,11 @@ mod tests {
     fn commands_options_and_names_are_completed() {
         let buckets = ["a-bucket-list", "b-bucket-list"];
         for (line, expected) in [
-            ("trousseau snap", &["snapshot"][..]),
+            ("trousseau bucket snap", &["snapshot"][..]),
+            ("trousseau ap", &["app"]),
+            ("trousseau app ins", &["install"]),
+            ("trousseau bucket show ", &buckets),
+            ("trousseau bucket info ", &buckets),
             (
                 "trousseau --data=x --json snapshot ",
                 &["create", "list", "restore", "delete"],

@@ -4,11 +4,11 @@ use super::{SharedOptions, definitions};
 use clap::Command;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, roman};
-use command_syntax::{examples, runnable_commands, synopsis};
+use command_syntax::{examples, listing, runnable_commands, synopsis};
 use std::io;
 
 pub(super) fn page() -> io::Result<String> {
-    let root = definitions().version(super::VERSION);
+    let root = listing(&definitions()).version(super::VERSION);
     let mut page = Vec::new();
     let man = Man::new(root.clone());
     man.render_title(&mut page)?;

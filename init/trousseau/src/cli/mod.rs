@@ -28,7 +28,7 @@ use crate::control;
 use crate::output::{Error, Output, print, show_output};
 use app_commands::{ApplicationCommand, ServiceCommand};
 use clap::{FromArgMatches, Subcommand};
-use command_syntax::{Parsed, Rejection, inspect, local};
+use command_syntax::{Parsed, Place, Rejection, Spellings, inspect, local};
 use protocol::roles::Role;
 use shared_options::SharedOptions;
 use std::path::Path;
@@ -43,7 +43,7 @@ enum Command {
     /// Run a node in the foreground. This is the default command.
     ///
     /// SIGTERM or Ctrl-C stops it. Options override the settings in the --config file. The secret
-    /// key is printed at the first start; `first-key` shows it later. With --json, it prints one line
+    /// key is printed at the first start; `key first` shows it later. With --json, it prints one line
     /// when the node is ready: `ready`, `s3`, `access_key`, `secret_key`, `region`, and `ssh`, `web`,
     /// `https` and `console` if they are enabled.
     ///
@@ -51,19 +51,12 @@ enum Command {
     /// 127.0.0.1.
     #[command(add = local("up --s3 :3900 --web :3902\nup --nodes 3"))]
     Up(Box<up::Options>),
-    /// Make an incremental backup to a directory or another S3 store.
-    ///
-    /// The exit status is 1 if the node cannot read an object. For s3://, set AWS_ENDPOINT_URL,
-    /// AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_CA_BUNDLE for a private
-    /// certificate authority. See docs/operations/backup.md.
-    #[command(add = local("backup /mnt/usb/trousseau --keep 30\nbackup --server wiki"))]
+    /// The same as `backup create`, or with --server as `app backup`.
+    #[command(add = local("backup create /mnt/usb/trousseau --keep 30\napp backup wiki"))]
     Backup(backup::Options),
-    /// Restore missing data from a backup, or run a server from its backup.
-    ///
-    /// The exit status is 1 if it finds damage or cannot restore an object. See
-    /// docs/operations/backup.md.
+    /// The same as `backup restore`, or with --at as `app rollback`.
     #[command(add = local(
-        "restore /mnt/usb/trousseau --bucket photos --as photos-copy\nrestore wiki --at now"
+        "backup restore /mnt/usb/trousseau --bucket photos --as photos-copy\napp rollback wiki --at now"
     ))]
     Restore(Box<restore::Options>),
     /// Copy buckets from another S3 store, with their settings, versions, ETags and dates.
@@ -73,7 +66,7 @@ enum Command {
     /// preserves clients' writes and deletions here. The exit status is 1 if something was not
     /// copied or differs. See docs/operations/import.md.
     #[command(add = local(
-        "import s3://photos --rate 20Mbit\nimport --all --read-through\nimport --all --finish"
+        "bucket import s3://photos --rate 20Mbit\nbucket import --all --read-through\nbucket import --all --finish"
     ))]
     Import(import::Options),
     #[command(flatten)]
@@ -89,14 +82,14 @@ enum Command {
     /// Create a project for a service or a function of your own.
     ///
     /// See docs/operations/services.md.
-    #[command(add = local("new hello --library ~/trousseau"))]
+    #[command(add = local("service create hello --library ~/trousseau"))]
     New(new::Options),
     #[command(flatten)]
     Service(ServiceCommand),
     /// Build a disk image that boots as a node: an appliance.
     ///
     /// See docs/install.md.
-    #[command(add = local("image -o trousseau.img\nimage --node node.toml -o attic.img\nimage --efi BOOTX64.EFI"))]
+    #[command(add = local("node image -o trousseau.img\nnode image --node node.toml -o attic.img\nnode image --efi BOOTX64.EFI"))]
     Image(image::Options),
     /// Set up a machine that has booted the generic image.
     ///
@@ -104,7 +97,7 @@ enum Command {
     /// machine's disks. It changes nothing until --erase repeats the ID of that disk. See
     /// docs/install.md.
     #[command(add = local(
-        "setup\nsetup 192.168.1.20 --code 7QKM-2XWD-9RTB\nsetup --code 7QKM-2XWD-9RTB --name attic --admin id_ed25519.pub --new-cluster --disk nvme0n1"
+        "node setup\nnode setup 192.168.1.20 --code 7QKM-2XWD-9RTB\nnode setup --code 7QKM-2XWD-9RTB --name attic --admin id_ed25519.pub --new-cluster --disk nvme0n1"
     ))]
     Setup(Box<setup::Options>),
     /// Print the version of this program.
@@ -131,6 +124,10 @@ fn definitions() -> clap::Command {
     command_syntax::extend::<Command>(&store_commands::APPLICATION.definitions())
         .name("trousseau")
         .about("Trousseau joins computers in several homes into one cluster, with an S3 store, web sites and applications.")
+        .add(Spellings {
+            place: Place::Host,
+            forwarded: app_commands::Command::augment_subcommands,
+        })
 }
 
 /// Runs a command. Exit status: 0 success, 1 refused or failed, 2 usage error.
@@ -140,7 +137,7 @@ pub(crate) fn run(arguments: Vec<String>) -> ExitCode {
         let definitions = definitions().args(SharedOptions::definitions());
         let cli_args = command_first(&definitions, cli_args);
         match parse(definitions, &cli_args) {
-            Ok(parsed) => dispatch(parsed, &shared, &cli_args),
+            Ok(parsed) => dispatch(parsed, &shared, &Place::Host.resolve(&cli_args)),
             Err(status) => Ok(status),
         }
     };
@@ -181,6 +178,7 @@ fn command_first(definitions: &clap::Command, mut cli_args: Vec<String>) -> Vec<
     cli_args
 }
 
+/// `cli_args` have the declared words of the command, which nodes of all releases understand.
 fn dispatch(
     parsed: Parsed,
     shared: &SharedOptions,
@@ -209,11 +207,20 @@ fn dispatch(
             _ => send_to_node(),
         };
     };
+    let is_restore = parsed.path == ["backup", "restore"];
     drop(parsed);
-    if let Command::Restore(_) | Command::Import(_) | Command::Service(_) = command {
+    if is_restore
+        || matches!(
+            command,
+            Command::Restore(_) | Command::Import(_) | Command::Service(_)
+        )
+    {
         // These commands bypass the node's `console` service, so log them here. Errors are ignored:
         // the commands report a stopped node themselves.
-        let _ = control::call(data, &["note", &cli_args.join(" ")], false, None);
+        let words = cli_args.iter().skip(is_restore.into()).map(String::as_str);
+        // An application's variables and arguments can be secret.
+        let words = Vec::from_iter(words.take_while(|word| !["--env", "--"].contains(word)));
+        let _ = control::call(data, &["note", &words.join(" ")], false, None);
     }
     let result: Output = match command {
         Command::Up(options) => return options.run(shared),

@@ -4,7 +4,7 @@
 use super::definitions;
 use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, Command};
-use command_syntax::{Access, examples, runnable_commands, synopsis};
+use command_syntax::{Access, Place, examples, listing, runnable_commands, sections, synopsis};
 
 const PAGE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -80,19 +80,51 @@ fn section(name: &str, command: &Command) -> String {
     format!("{text}\n```\n{}```\n", examples.collect::<String>())
 }
 
+/// The table of the other spellings of each command.
+fn aliases() -> String {
+    let rows = || Place::Host.spellings().chain(Place::Node.spellings());
+    let mut lines = Vec::new();
+    for row in rows().filter(|row| row.is_listed) {
+        let alias = |place: Place| {
+            let mut all = place.spellings();
+            let found = all.find(|one| one.typed == row.typed && one.declared != row.typed);
+            found.map_or(String::new(), |one| {
+                format!("`{}`", one.declared.trim_end_matches(" --plain"))
+            })
+        };
+        let (host, node) = (alias(Place::Host), alias(Place::Node));
+        lines.push(format!("| `{}` | {host} | {node} |\n", row.typed));
+    }
+    lines.sort();
+    lines.dedup();
+    "\n## Aliases\n\n| command | on the command line | over ssh |\n|---|---|---|\n".to_owned()
+        + &lines.concat()
+}
+
 #[test]
 fn reference_page_is_current() {
-    let (root, node_commands) = (definitions(), store_commands::APPLICATION.definitions());
-    let mut commands = runnable_commands("", &root);
-    // The node's `install` command is shadowed by the command line's own, so add it explicitly.
-    commands.push((
-        "install".into(),
-        node_commands.find_subcommand("install").unwrap(),
-    ));
-    let sections = commands.iter().map(|(name, one)| section(name, one));
+    let roots = [definitions(), store_commands::APPLICATION.definitions()].map(|one| listing(&one));
+    let mut commands = Vec::from_iter(roots.iter().flat_map(|root| runnable_commands("", root)));
+    let mut seen = std::collections::BTreeSet::new();
+    commands.retain(|(name, _)| seen.insert(name.clone()));
+    let (mut index, mut text) = (
+        "\n| word | purpose |\n|---|---|\n".to_owned(),
+        String::new(),
+    );
+    for (heading, words) in sections() {
+        text += &format!("\n## {heading}\n");
+        for (word, summary) in words {
+            let own = commands
+                .iter()
+                .filter(|(name, _)| name.split(' ').next() == Some(word));
+            let anchor = own.clone().next().unwrap().0.replace(' ', "-");
+            index += &format!("| [`{word}`](#{anchor}) | {summary} |\n");
+            text.extend(own.map(|(name, one)| section(name, one)));
+        }
+    }
     let page = std::fs::read_to_string(PAGE).unwrap();
     let (introduction, _) = page.split_once(MARKER).unwrap();
-    let expected = format!("{introduction}{MARKER}{}", sections.collect::<String>());
+    let expected = format!("{introduction}{MARKER}{index}{text}{}", aliases());
     if std::env::var_os("UPDATE_DOCS").is_some() {
         return std::fs::write(PAGE, expected).unwrap();
     }

@@ -1,4 +1,4 @@
-//! `trousseau restore`.
+//! `trousseau backup restore`, and `restore`, which with `--at` is `app rollback`.
 
 use super::backup::{Passphrase, arguments, show_report};
 use super::{SharedOptions, manage_guests};
@@ -25,13 +25,29 @@ fn only_with_at(group: clap::ArgGroup) -> clap::ArgGroup {
     mut_group("storage_options", only_with_at)
 )]
 pub(super) struct Options {
-    /// A directory, or s3://BUCKET/PREFIX. With --at: the name of a server.
+    #[command(flatten)]
+    store: StoreOptions,
+    /// Roll back the application named TARGET to this time; see `app rollback`.
+    #[arg(long, value_name = "TIME", conflicts_with_all = STORE_OPTIONS)]
+    at: Option<String>,
+    #[command(
+        flatten,
+        next_help_heading = "With --at, the rights and limits of `app install`"
+    )]
+    server: servers::Options,
+    #[command(flatten)]
+    storage: servers::StorageOptions,
+}
+
+#[derive(clap::Args)]
+pub(super) struct StoreOptions {
+    /// A directory, or s3://BUCKET/PREFIX.
     target: String,
     /// Use the newest backup whose name has this prefix, such as 2027-01-15. The default is the
     /// newest.
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
-    /// Restore only this bucket, without access keys. With --at: let the server use this bucket.
+    /// Restore only this bucket, without access keys.
     #[arg(long = "bucket", value_name = "BUCKET")]
     buckets: Vec<String>,
     /// Restore a single --bucket under this name.
@@ -46,27 +62,15 @@ pub(super) struct Options {
     dry_run: bool,
     #[command(flatten)]
     passphrase: Passphrase,
-    /// Run a server on this node as it was at this time: now, 2027-01-15 or 2027-01-15T03:00, in UTC.
-    /// `latest` keeps the data of a replicated volume as it is. `previous` returns to the version and
-    /// the data from before the last update.
-    #[arg(long, value_name = "TIME", conflicts_with_all = STORE_OPTIONS)]
-    at: Option<String>,
-    #[command(
-        flatten,
-        next_help_heading = "With --at, the rights and limits of `install`"
-    )]
-    server: servers::Options,
-    #[command(flatten)]
-    storage: servers::StorageOptions,
 }
 
 impl Options {
     pub(super) fn run(self, shared: &SharedOptions) -> Result<ExitCode, Error> {
         if let Some(at) = self.at {
             let command = Command::Restore(Box::new(RestoreOptions {
-                name: self.target,
+                name: self.store.target,
                 at,
-                buckets: self.buckets,
+                buckets: self.store.buckets,
                 server: self.server,
                 storage: self.storage,
             }));
@@ -75,6 +79,12 @@ impl Options {
                 shared.json,
             ));
         }
+        self.store.run(shared)
+    }
+}
+
+impl StoreOptions {
+    pub(super) fn run(self, shared: &SharedOptions) -> Result<ExitCode, Error> {
         let arguments = Arguments {
             backup: self.backup,
             name: self.name,

@@ -54,7 +54,7 @@ pub(super) struct Options {
     /// Form a new cluster.
     #[arg(long)]
     new_cluster: bool,
-    /// Join a cluster with the token of `invite`. @FILE reads it from a file.
+    /// Join a cluster with the token of `node invite`. @FILE reads it from a file.
     #[arg(long, value_name = "TOKEN")]
     join: Option<String>,
     /// Encrypt the disk. This is the default with --join. See docs/operations/disk-encryption.md.

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use super::*;
-use command_syntax::{examples, runnable_commands};
+use command_syntax::{examples, listing, runnable_commands};
 
 /// Parses a command line. The command is `None` if it would be sent to the node.
 pub(super) fn parse(arguments: &[&str]) -> Result<(Option<Command>, SharedOptions), Error> {
@@ -13,6 +13,10 @@ pub(super) fn parse(arguments: &[&str]) -> Result<(Option<Command>, SharedOption
         Ok(parsed) => Ok((Command::from_arg_matches(&parsed.matches).ok(), shared)),
         Err(Rejection::Usage(error) | Rejection::Help(error)) => Err(Error::Usage(error)),
     }
+}
+
+fn words(line: &str) -> Vec<String> {
+    line.split(' ').map(str::to_owned).collect()
 }
 
 fn error_of(line: &str) -> Option<String> {
@@ -29,7 +33,9 @@ fn every_command_has_help_and_a_valid_example() {
     );
     for root in [root, node_commands] {
         root.clone().debug_assert();
-        let commands = runnable_commands("", &root);
+        let listed = listing(&root);
+        listed.clone().debug_assert();
+        let commands = runnable_commands("", &listed);
         assert!(commands.len() > 70);
         for (name, command) in commands {
             assert!(
@@ -46,7 +52,10 @@ fn every_command_has_help_and_a_valid_example() {
                 command_syntax::parse(&root, &Vec::from_iter(args.map(str::to_owned)), Role::Admin)
             };
             for example in examples(command) {
-                assert_eq!(parse(example).unwrap().path.join(" "), name);
+                assert!(example.starts_with(&name), "{name}: {example}");
+                let place = root.get::<Spellings>().unwrap().place;
+                let path = parse(example).unwrap().path;
+                assert!(place.resolve(&words(&name)).starts_with(&path), "{example}");
             }
             for line in [format!("{name} --help"), format!("help {name}")] {
                 assert!(
@@ -56,6 +65,82 @@ fn every_command_has_help_and_a_valid_example() {
             }
         }
     }
+}
+
+#[test]
+fn table_lists_every_command_and_shadows_none() {
+    for root in [definitions(), store_commands::APPLICATION.definitions()] {
+        let (place, listed) = (root.get::<Spellings>().unwrap().place, listing(&root));
+        let names = runnable_commands("", &listed).into_iter();
+        let names = Vec::from_iter(names.map(|(name, _)| words(&name)));
+        let places = [place, Place::Node];
+        let reached = names
+            .iter()
+            .flat_map(|name| places.map(|one| one.resolve(name)));
+        let reached = Vec::from_iter(reached);
+        for (name, _) in runnable_commands("", &root) {
+            let declared = words(&name);
+            assert_eq!(place.resolve(&declared), declared);
+            assert!(
+                reached.iter().any(|one| one.starts_with(&declared)),
+                "{name} is missing in spellings.txt"
+            );
+        }
+        for row in place.spellings() {
+            let is_listed = names.iter().any(|name| name.starts_with(&words(row.typed)));
+            assert_eq!(is_listed, row.is_listed, "{row:?}");
+        }
+    }
+}
+
+#[test]
+fn spellings_resolve_to_the_released_words() {
+    for (place, typed, declared) in [
+        (
+            Place::Host,
+            "app backup db --keep 2",
+            "backup --server db --keep 2",
+        ),
+        (
+            Place::Host,
+            "app backup --keep 2 db",
+            "backup --keep 2 --server db",
+        ),
+        (
+            Place::Host,
+            "app exec db -- app list",
+            "exec db -- app list",
+        ),
+        (Place::Host, "node install", "node install"),
+        (Place::Node, "node install", "install"),
+        (Place::Node, "app install", "server install"),
+        (Place::Node, "cluster restart", "restart --rolling"),
+        (
+            Place::Node,
+            "disk recovery-key confirm",
+            "recovery-key confirm",
+        ),
+    ] {
+        assert_eq!(place.resolve(&words(typed)), words(declared));
+    }
+}
+
+#[test]
+fn help_is_short_and_errors_use_the_listed_spelling() {
+    for (line, part) in [
+        ("membres", "did you mean `node list`?"),
+        ("instal", "did you mean `app install`?"),
+        ("app lst", "did you mean `list`?"),
+        ("node list x", "`node list` takes no argument `x`"),
+        ("app backup --help", "Usage: trousseau app backup NAME"),
+        ("backup", "`trousseau help backup` lists the commands"),
+        ("backup t --kep 1", "did you mean `--keep`?"),
+        ("help members", "trousseau node list"),
+    ] {
+        let text = error_of(line).unwrap();
+        assert!(text.contains(part), "{line}: {text}");
+    }
+    assert!(error_of("--help").unwrap().lines().count() < 45);
 }
 
 #[test]
@@ -137,6 +222,12 @@ fn options_that_would_have_no_effect_are_refused() {
         "function logs f --public",
         "withdraw db",
         "withdraw db --site --internet",
+        "app rollback db",
+        "app backup",
+        "app backup db --bucket b",
+        "backup create t --server db",
+        "backup restore db --at now",
+        "node restart web",
         "restart",
         "restart web --node",
     ] {
@@ -157,6 +248,6 @@ fn manual_page_has_every_command_and_option() {
     }
     assert_eq!(
         page.matches("\n.SS ").count(),
-        runnable_commands("", &definitions()).len()
+        runnable_commands("", &listing(&definitions())).len()
     );
 }

@@ -1,6 +1,6 @@
 //! The commands that back up and restore one application.
 
-use command_syntax::local;
+use command_syntax::admin;
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroUsize;
 
@@ -11,8 +11,8 @@ pub enum AppCommand {
     ///
     /// It need not be installed. Its current data is kept, and if it fails to start, nothing
     /// changes. If it starts and then crashes, the data stays restored, and the command fails. See
-    /// docs/operations/backup.md#one-application.
-    #[command(add = local("app restore wiki --from /mnt/usb/trousseau\napp restore wiki --backup 2027-01-15"))]
+    /// docs/operations/backup.md#one-application. For the copies of `app backup`, use `app rollback`.
+    #[command(add = admin("app restore wiki --from /mnt/usb/trousseau\napp restore wiki --backup 2027-01-15"))]
     Restore(AppRestoreOptions),
 }
 
@@ -35,7 +35,7 @@ pub struct AppRestoreOptions {
     #[arg(long, value_name = "FILE", requires = "from")]
     pub passphrase_file: Option<String>,
     /// Its rights, limits and start settings.
-    #[command(flatten, next_help_heading = "The rights and limits of `install`")]
+    #[command(flatten, next_help_heading = "The rights and limits of `app install`")]
     pub server: servers::Options,
     /// Where its data is stored.
     #[command(flatten)]
@@ -61,7 +61,8 @@ pub struct BackupOptions {
 pub struct RestoreOptions {
     /// The server.
     pub name: String,
-    /// now, latest, previous, 2027-01-15 or 2027-01-15T03:00, in UTC.
+    /// now, 2027-01-15 or 2027-01-15T03:00, in UTC. `latest` keeps the data of a replicated volume
+    /// as it is. `previous` returns to the version and the data from before the last update.
     #[arg(long, value_name = "TIME")]
     pub at: String,
     /// Let it use this bucket.

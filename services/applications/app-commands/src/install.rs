@@ -44,7 +44,7 @@ pub struct InstallOptions {
 pub struct UpdateOptions {
     /// The server.
     pub name: String,
-    /// How long to wait until the new version is ready, as for `install`.
+    /// How long to wait until the new version is ready, as for `app install`.
     #[arg(long, value_name = "SECONDS", value_parser = number(1..=u32::MAX))]
     pub wait: Option<u32>,
     /// How long an updated server must run without a crash before it is accepted. Its clients wait

@@ -18,7 +18,7 @@ pub use install::{InstallOptions, Right, UpdateOptions, WithdrawOptions};
 pub use volume::{Part, VolumeCommand};
 
 use clap::{FromArgMatches, Subcommand};
-use command_syntax::{Rejection, local};
+use command_syntax::{Rejection, admin, admin_unaudited};
 use protocol::roles::Role;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -33,10 +33,15 @@ pub enum Command {
     #[command(flatten)]
     Service(ServiceCommand),
     /// Copy a server with its data into the store, or take a snapshot of its replicated volume.
-    #[command(add = local("backup --server wiki"))]
+    ///
+    /// `app rollback` returns to it.
+    #[command(add = admin("app backup wiki"))]
     Backup(BackupOptions),
     /// Run a server on this node as it was at an earlier time.
-    #[command(add = local("restore wiki --at now"))]
+    ///
+    /// It uses the copies and snapshots inside the cluster, such as those of `app backup`. `app restore`
+    /// reads a backup of the store instead.
+    #[command(add = admin("app rollback wiki --at now"))]
     Restore(Box<RestoreOptions>),
     /// Fails with this usage error, so that `server result` does not show an earlier success.
     #[command(skip)]
@@ -48,26 +53,29 @@ pub enum Command {
 pub enum ApplicationCommand {
     /// Run or update an unmodified server from a Compose file, an image, Debian packages or tar archives.
     ///
+    /// Over ssh, the source is an image in a registry; without one, it is the file of `app upload`.
     /// See docs/operations/containers.md and docs/operations/servers.md.
-    #[command(add = local("install compose.yaml --site cloud\ninstall wiki.tar --name wiki --site wiki --use db"))]
+    #[command(add = admin("app install compose.yaml --site cloud\napp install wiki.tar --name wiki --site wiki --use db"))]
     Install(Box<InstallOptions>),
     /// Install a server again from its sources, and roll back if the new version fails.
-    #[command(add = local("update wiki"))]
+    #[command(add = admin("app update wiki"))]
     Update(UpdateOptions),
     /// List the installed servers of this node: state, node, addresses, health, memory and version.
-    #[command(add = local("apps"))]
+    #[command(add = admin_unaudited("app list"))]
     Apps,
     /// Restore an application from a backup.
     #[command(subcommand)]
     App(Box<AppCommand>),
     /// Run a command in a container of an application. The exit status is the command's.
-    #[command(add = local("exec cloud --service db -- psql"))]
+    ///
+    /// Over ssh, it has no input, runs for at most 10 minutes, and the exit status is 0 or 1.
+    #[command(add = admin("app exec cloud --service db -- psql"))]
     Exec(ExecOptions),
     /// Revoke one right of a server.
-    #[command(add = local("withdraw wiki --internet"))]
+    #[command(add = admin("app withdraw wiki --internet"))]
     Withdraw(WithdrawOptions),
     /// Stop a server, and remove its files and rights. Its data is kept.
-    #[command(add = local("uninstall wiki"))]
+    #[command(add = admin("app uninstall wiki"))]
     Uninstall {
         /// The server.
         name: String,
@@ -83,14 +91,16 @@ pub enum ApplicationCommand {
 #[derive(Subcommand, Serialize, Deserialize)]
 pub enum ServiceCommand {
     /// Run services of your own on this node, now and at each start.
-    #[command(add = local("run hello/manifest.toml"))]
+    ///
+    /// Over ssh, the manifests are in the tar archive of `app upload`.
+    #[command(add = admin("service run hello/manifest.toml"))]
     Run {
         /// Their manifests. See docs/reference/manifest.md.
         #[arg(required = true, value_name = "MANIFEST")]
         manifests: Vec<PathBuf>,
     },
     /// Stop services of your own, and remove them from the node. Their data is kept.
-    #[command(add = local("stop hello"))]
+    #[command(add = admin("service stop hello"))]
     Stop {
         /// The services.
         #[arg(required = true, value_name = "SERVICE")]
@@ -110,6 +120,16 @@ impl Command {
             Self::Restore(options) => Some(&mut options.server),
             _ => None,
         }
+    }
+
+    /// Adds the commands as ssh offers them: the uploaded file can replace the source of `install`.
+    pub fn remote_definitions(root: clap::Command) -> clap::Command {
+        Self::augment_subcommands(root).mut_subcommand("install", |install| {
+            install.mut_args(|one| match one.get_id() == "sources" {
+                true => one.required(false),
+                false => one,
+            })
+        })
     }
 
     /// Parses the words after `server`. `install` without a source installs the uploaded file.

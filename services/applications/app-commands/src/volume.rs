@@ -1,6 +1,6 @@
 //! `trousseau volume`.
 
-use command_syntax::{local, number};
+use command_syntax::{admin, local, number};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ pub enum VolumeCommand {
     /// Move the data of a server from this node's disk to a replicated volume.
     ///
     /// The server is stopped during the copy. If it then fails to start, nothing changes.
-    #[command(add = local("volume replicate wiki"))]
+    #[command(add = admin("app volume replicate wiki"))]
     Replicate {
         /// The server.
         name: String,
@@ -24,7 +24,7 @@ pub enum VolumeCommand {
     /// Grow an application's volume while it runs.
     ///
     /// A node without CAP_SYS_RESOURCE restarts the application for this. A volume cannot shrink.
-    #[command(add = local("volume grow db --disk 20480"))]
+    #[command(add = admin("app volume grow db --disk 20480"))]
     Grow {
         /// The application.
         name: String,
@@ -35,7 +35,7 @@ pub enum VolumeCommand {
     /// Replace an application's data, or a part of it, with a copy of a directory.
     ///
     /// The application is stopped during the copy. If it then fails to start, nothing changes.
-    #[command(add = local("volume import cloud /var/lib/docker/volumes/cloud_db/_data --path db"))]
+    #[command(add = local("app volume import cloud /var/lib/docker/volumes/cloud_db/_data --path db"))]
     Import {
         /// The application.
         name: String,
@@ -49,7 +49,7 @@ pub enum VolumeCommand {
         yes: bool,
     },
     /// Copy an application's data to a new directory. The application is stopped during the copy.
-    #[command(add = local("volume export cloud ./cloud-data"))]
+    #[command(add = local("app volume export cloud ./cloud-data"))]
     Export {
         /// The application.
         name: String,
@@ -60,7 +60,7 @@ pub enum VolumeCommand {
         part: Part,
     },
     /// Delete the data and the snapshots of an uninstalled application, on all nodes.
-    #[command(add = local("volume delete wiki"))]
+    #[command(add = admin("app volume delete wiki"))]
     Delete {
         /// The application.
         name: String,

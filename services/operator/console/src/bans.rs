@@ -15,10 +15,10 @@ pub(crate) enum Command {
     /// List the IP addresses that an appliance blocks.
     ///
     /// See docs/operations/network.md#bans.
-    #[command(add = inspect("ban list"))]
+    #[command(add = inspect("node ban list"))]
     List,
     /// Block an IP address.
-    #[command(add = admin("ban add 192.0.2.7 --minutes 600"))]
+    #[command(add = admin("node ban add 192.0.2.7 --minutes 600"))]
     Add {
         /// An IPv4 address, or an IPv6 address, which blocks its /64 network.
         #[arg(value_parser = address)]
@@ -28,9 +28,9 @@ pub(crate) enum Command {
         minutes: u32,
     },
     /// Unblock an IP address.
-    #[command(add = admin("ban remove 192.0.2.7"))]
+    #[command(add = admin("node ban remove 192.0.2.7"))]
     Remove {
-        /// The address, as `ban list` shows it.
+        /// The address, as `node ban list` shows it.
         #[arg(value_parser = address)]
         address: IpAddr,
     },

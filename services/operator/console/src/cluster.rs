@@ -104,7 +104,7 @@ pub enum NodeCommand {
     /// Remove a node from the cluster after its data has moved.
     ///
     /// It can join again with a new invitation.
-    #[command(add = admin("node leave attic"))]
+    #[command(add = admin("node remove attic"))]
     Leave {
         /// The node's name.
         node: String,

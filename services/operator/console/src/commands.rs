@@ -18,12 +18,12 @@ pub(crate) enum Command {
     #[command(add = inspect("status"))]
     Status,
     /// List the nodes of the cluster: zone, state, address, capacity, version, services.
-    #[command(add = inspect("members"))]
+    #[command(add = inspect("node list"))]
     Members,
     /// Create a token that lets one node join the cluster.
     ///
     /// See docs/operations/cluster.md.
-    #[command(add = admin("invite --for 2h"))]
+    #[command(add = admin("node invite --for 2h"))]
     Invite(crate::invitation::InviteOptions),
     /// Drain or remove a node.
     #[command(subcommand)]
@@ -32,13 +32,13 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Cluster(reconnect::ClusterCommand),
     /// List the processes: state, restarts, denied system calls, reason for the last exit.
-    #[command(add = inspect("services"))]
+    #[command(add = inspect("service list"))]
     Services,
     /// Show what each process was granted, and what it holds.
     #[command(add = inspect("caps\ncaps --can web metadata:keys"))]
     Caps(can::CapsOptions),
     /// List all open descriptors.
-    #[command(add = inspect("fds metadata"))]
+    #[command(add = inspect("service fds metadata"))]
     Fds {
         /// Show only this service's descriptors.
         service: Option<String>,
@@ -50,15 +50,15 @@ pub(crate) enum Command {
     #[command(add = inspect("metrics"))]
     Metrics,
     /// Count the calls, descriptors and denied system calls of a service for some seconds.
-    #[command(add = inspect("trace s3-frontend --seconds 10"))]
+    #[command(add = inspect("service trace s3-frontend --seconds 10"))]
     Trace(trace::Options),
     /// Manage the IP addresses that an appliance blocks.
     #[command(subcommand)]
     Ban(bans::Command),
     /// Add a line to the audit log.
     ///
-    /// `restore`, `run` and `stop` each add a note when they start.
-    #[command(add = admin("note replaced the disk"))]
+    /// `backup restore`, `service run` and `service stop` each add a note when they start.
+    #[command(add = admin("node note replaced the disk"))]
     Note {
         /// The line.
         #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
@@ -69,10 +69,10 @@ pub(crate) enum Command {
     Restart(RestartTarget),
     /// Apply the stored configuration of your servers and services to the running node.
     ///
-    /// `install`, `run` and the other commands that change them do this themselves, and add the
+    /// `app install` and the other commands that change them do this themselves, and add the
     /// change to the audit log. Run it to roll back an update that was interrupted, or to retry a
     /// listener whose address was in use.
-    #[command(add = admin_unaudited("reload"))]
+    #[command(add = admin_unaudited("service reload"))]
     Reload,
     /// Show and change node.toml while the node runs.
     ///
@@ -82,12 +82,12 @@ pub(crate) enum Command {
     /// Start the installed program; in a cluster, on all nodes one at a time.
     ///
     /// See docs/operations/upgrade.md.
-    #[command(add = admin("upgrade"))]
+    #[command(add = admin("cluster upgrade"))]
     Upgrade,
     /// Over ssh, on an appliance: install a new system from standard input.
     ///
     /// See docs/operations/upgrade.md#appliance.
-    #[command(add = admin("install < BOOTX64.EFI"))]
+    #[command(add = admin("node install < BOOTX64.EFI"))]
     Install {
         #[command(subcommand)]
         step: Option<install::Step>,
@@ -98,18 +98,18 @@ pub(crate) enum Command {
     /// Over ssh, on an appliance: unlock the disk with the recovery key from standard input.
     ///
     /// See docs/operations/disk-encryption.md.
-    #[command(add = admin("unlock < recovery-key.txt"))]
+    #[command(add = admin("disk unlock < recovery-key.txt"))]
     Unlock,
     /// Manage the recovery key of an appliance's encrypted disk.
     #[command(subcommand)]
     RecoveryKey(encryption::RecoveryKeyCommand),
     /// Stop all processes in order, and reboot an appliance.
-    #[command(add = admin("reboot"))]
+    #[command(add = admin("node reboot"))]
     Reboot,
     /// Stop all processes in order, and power off an appliance.
     ///
     /// On a host that is not an appliance, only the node stops.
-    #[command(add = admin("poweroff"))]
+    #[command(add = admin("node poweroff"))]
     Poweroff,
 }
 

@@ -9,7 +9,7 @@ use crate::report::{Answer, CommandError, of_rejection};
 use crate::rollout::Rollout;
 use crate::withdrawal::RolledOut;
 use clap::{ArgMatches, FromArgMatches};
-use command_syntax::{Access, Parsed};
+use command_syntax::{Access, Parsed, Place, Spellings, precedes_secrets};
 use manifests::{APP_SPAWNER, Destinations, Policy};
 use protocol::Conversation;
 use protocol::inspect::{
@@ -42,7 +42,12 @@ impl Application {
     /// does not keep them in memory.
     pub fn definitions(&self) -> clap::Command {
         let platform = command_syntax::extend::<Command>(&clap::Command::new(""));
-        (self.extend)(&platform).about("Operate this node and its cluster")
+        (self.extend)(&platform)
+            .about("Operate this node and its cluster")
+            .add(Spellings {
+                place: Place::Node,
+                forwarded: app_commands::Command::remote_definitions,
+            })
     }
 }
 
@@ -166,8 +171,8 @@ impl Console {
 
     /// Records in the audit log that an authenticated caller may not run a command.
     pub fn audit_denial(&self, caller: &str, words: &[String]) {
-        let has_secrets = |word: &String| SECRET_ARGUMENTS.contains(&word.as_str());
-        let shown = words.iter().position(has_secrets);
+        let words = Place::Node.resolve(words);
+        let shown = words.iter().position(|word| precedes_secrets(word));
         let words = words.iter().take(shown.map_or(WORDS_MAX, |at| at + 1));
         let words = Vec::from_iter(words.take(WORDS_MAX).map(String::as_str));
         self.audit.deny(caller, &words, runtime::since_boot_ms());
@@ -207,7 +212,8 @@ impl Console {
         // A `server` command logs the rights that it grants, and `config` reports its changes.
         let group = matches.subcommand_name().unwrap_or_default();
         let has_secrets = SECRET_ARGUMENTS.contains(&group);
-        let audited = if has_secrets { &path } else { &command.words };
+        let words = Place::Node.resolve(&command.words);
+        let audited = if has_secrets { &path } else { &words };
         let entry =
             (access == Access::Admin).then(|| self.audit.begin(Ring::Operators, name, audited));
         let caller = Caller::Operator(user);

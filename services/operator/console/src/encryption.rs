@@ -20,10 +20,10 @@ const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Subcommand)]
 pub(crate) enum RecoveryKeyCommand {
     /// Show a new recovery key, which becomes valid when you confirm it.
-    #[command(add = admin("recovery-key replace"))]
+    #[command(add = admin("disk recovery-key replace"))]
     Replace,
     /// Over ssh: make the new recovery key from standard input valid, and invalidate the old one.
-    #[command(add = admin("recovery-key confirm < recovery-key.txt"))]
+    #[command(add = admin("disk recovery-key confirm < recovery-key.txt"))]
     Confirm,
 }
 

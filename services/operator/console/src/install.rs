@@ -71,10 +71,10 @@ fn installed(machine: Option<Machine>) -> Answer {
 
 #[derive(Subcommand)]
 pub(crate) enum ServerCommand {
-    /// Over ssh: receive the file for `server install` or `server run` from standard input.
+    /// Over ssh: receive the file for `app install` or `service run` from standard input.
     ///
     /// See docs/operations/servers.md#over-ssh.
-    #[command(add = admin("server upload < wiki.tar"))]
+    #[command(add = admin("app upload < wiki.tar"))]
     Upload {
         /// The file's hash, which debug-ssh sends after the last piece.
         #[arg(hide = true, value_parser = FileHash::parse)]
@@ -88,7 +88,11 @@ pub(crate) enum ServerCommand {
     Update(Arguments),
     /// Over ssh: run `apps`.
     #[command(add = admin_unaudited("server apps"))]
-    Apps,
+    Apps {
+        /// Print only the list, as the command line does.
+        #[arg(long, hide = true)]
+        plain: bool,
+    },
     /// Over ssh: run `exec`, without input and for at most 10 minutes.
     #[command(add = admin("server exec cloud --service db -- ls /"))]
     Exec(Arguments),
@@ -116,8 +120,8 @@ pub(crate) enum ServerCommand {
     /// Over ssh: start `stop`.
     #[command(add = admin("server stop hello"))]
     Stop(Arguments),
-    /// Show the result of the last `server` command.
-    #[command(add = admin_unaudited("server result"))]
+    /// Show the result of the last `app` or `service` command that was started over ssh.
+    #[command(add = admin_unaudited("app result"))]
     Result,
     /// Start a job for the command line that waits at this socket. The job audits its changes.
     #[command(hide = true, add = admin_unaudited(""))]
@@ -156,14 +160,17 @@ impl ServerCommand {
                 console.call_init(call).await?;
                 return done("Started.", json!({"running": true}));
             }
-            Self::Apps => {
+            Self::Apps { plain } => {
                 // The listing is a job of its own, which `server result` does not show.
                 let progress = apps::run(console, Request::List, RESULT_TIMEOUT).await?;
                 if progress.state == State::Running {
                     let why = "the applications are not listed yet; try again";
                     return Err(CommandError::Failed(why.into()));
                 }
-                return describe(progress);
+                return match progress.state {
+                    State::Succeeded(rows) if plain => done(progress.output.trim_end(), rows),
+                    _ => describe(progress),
+                };
             }
             Self::Install(arguments) => {
                 if let Some(text) = input {

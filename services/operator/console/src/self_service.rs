@@ -30,7 +30,7 @@ impl Console {
         }
         let (link, words) = (
             Link::<UserCommands>::new(self.bus.clone(), SERVICE),
-            command.words.clone(),
+            command_syntax::Place::Node.resolve(&command.words),
         );
         // The service may be exiting because it was idle. Once it has replied, it stays.
         let is_audited = match response(SERVICE, link.repeat(&UserCall::Prepare(command)).await)? {

@@ -1,6 +1,7 @@
 //! Splits a typed line into arguments. This is not a shell: quotes keep spaces in an argument, and
 //! no other character is special.
 
+use command_syntax::Place;
 use protocol::inspect::{WORD_BYTES_MAX, WORDS_MAX};
 
 /// The longest line in bytes.
@@ -51,6 +52,11 @@ impl CommandLine {
             json: words.len() < all,
             words,
         })
+    }
+
+    /// Whether the line is exactly the command with these declared words, in any spelling.
+    pub(crate) fn is(&self, declared: &[&str]) -> bool {
+        Place::Node.resolve(&self.words) == declared
     }
 }
 

@@ -8,8 +8,8 @@ use tokio::sync::mpsc;
 
 /// Whether the command reads its file from standard input.
 pub(crate) fn is_wanted(line: &CommandLine) -> bool {
-    line.words == ["unlock"]
-        || line.words == ["recovery-key", "confirm"]
+    line.is(&["unlock"])
+        || line.is(&["recovery-key", "confirm"])
         || matches!(line.words.as_slice(), [first, second, rest @ ..]
         if first == "config" && second == "apply" && rest.iter().any(|word| word == "-"))
 }

@@ -392,8 +392,8 @@ impl Handler for SshConnection {
         state.presence = Some(presence);
         let mut uploaded = None;
         if let Ok(line) = &parsed
-            && (line.words == ["install"]
-                || line.words == ["server", "upload"]
+            && (line.is(&["install"])
+                || line.is(&["server", "upload"])
                 || config_upload::is_wanted(line))
         {
             let (inputs, received) = mpsc::channel(system_upload::INPUTS_MAX);

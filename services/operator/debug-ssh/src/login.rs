@@ -3,7 +3,8 @@
 
 use crate::command_line::CommandLine;
 use crate::console::Console;
-use protocol::inspect::{OperatorCommand, Outcome, SECRET_ARGUMENTS};
+use command_syntax::precedes_secrets;
+use protocol::inspect::{OperatorCommand, Outcome};
 use protocol::roles::Role;
 use protocol::trace::Side;
 use runtime::trace::{self, CallInProgress};
@@ -92,7 +93,7 @@ impl Drop for Response {
 /// Like [`quoted`], but without arguments that can be secret, because any key can read the log.
 pub(crate) fn quoted_command(line: &str) -> String {
     let mut words = line.split_whitespace();
-    match words.find(|word| SECRET_ARGUMENTS.contains(word)) {
+    match words.find(|word| precedes_secrets(word)) {
         Some(first) => {
             // `unlock` has no subcommand, so its next word would be the key.
             let second = words

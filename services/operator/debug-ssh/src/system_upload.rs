@@ -54,7 +54,7 @@ pub(crate) async fn run(
         }
     }
     let hash = BASE64_STANDARD.encode(hash.finalize().as_bytes());
-    let last = if line.words == ["install"] {
+    let last = if line.is(&["install"]) {
         ["install", "complete", &hash]
     } else {
         ["server", "upload", &hash]

@@ -48,7 +48,7 @@ pub(crate) enum Command {
         _file: String,
     },
     /// Show a bucket's aliases, usage, unfinished uploads, quota and web site.
-    #[command(add = inspect("bucket info photos").or(Audience::BucketKeys))]
+    #[command(add = inspect("bucket show photos").or(Audience::BucketKeys))]
     Info {
         /// The bucket.
         bucket: String,

@@ -17,7 +17,7 @@ pub(crate) enum Command {
     /// Accept the time of a clock that has jumped.
     ///
     /// See docs/operations/node.md#wrong-clock.
-    #[command(add = command_syntax::admin("clock accept --downtime"))]
+    #[command(add = command_syntax::admin("node clock accept --downtime"))]
     Accept {
         /// The node was off for that long, so objects have aged.
         #[arg(long)]

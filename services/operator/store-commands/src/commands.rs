@@ -37,7 +37,7 @@ pub(crate) enum Command {
     ///
     /// It also reports a missing backup and public buckets. With --json, it has the web console's
     /// map.
-    #[command(add = inspect("overview"))]
+    #[command(add = inspect("cluster overview"))]
     Overview,
     /// Show and test the alerts.
     ///
@@ -65,7 +65,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Key(access_keys::Command),
     /// Show the root key that was created at the first start, with its secret.
-    #[command(add = admin_unaudited("first-key"))]
+    #[command(add = admin_unaudited("key first"))]
     FirstKey,
     /// Manage users, with their quotas, sessions and keys.
     ///
@@ -82,7 +82,7 @@ pub(crate) enum Command {
     ///
     /// `sometimes` means that it depends on the request. `everybody` includes the users and keys
     /// that are not listed.
-    #[command(add = admin_unaudited("explain photos/2027/cat.jpg").or(Audience::BucketOwners))]
+    #[command(add = admin_unaudited("bucket explain photos/2027/cat.jpg").or(Audience::BucketOwners))]
     Explain {
         /// The object.
         #[arg(value_name = "BUCKET/OBJECT", value_parser = explain::object_path)]
@@ -104,7 +104,7 @@ pub(crate) enum Command {
     ///
     /// Everybody may then read all its files. The bucket changes only after its address has passed
     /// the tests. See docs/operations/https.md.
-    #[command(add = admin("publish blog"))]
+    #[command(add = admin("site publish blog"))]
     Publish {
         /// The bucket. It is created if it does not exist.
         bucket: String,
@@ -119,7 +119,7 @@ pub(crate) enum Command {
     ///
     /// The exit status is 1 if something is still open to visitors. See
     /// docs/operations/https.md#unpublish.
-    #[command(add = admin("unpublish blog"))]
+    #[command(add = admin("site unpublish blog"))]
     Unpublish {
         /// The bucket.
         bucket: String,
@@ -127,7 +127,7 @@ pub(crate) enum Command {
     /// Ask members in other zones to test the public addresses now.
     ///
     /// See docs/operations/https.md#tests-from-outside.
-    #[command(add = inspect("reach blog.example.org"))]
+    #[command(add = inspect("site reach blog.example.org"))]
     Reach {
         /// Test this host name instead of those of this node.
         host: Option<String>,
@@ -159,7 +159,7 @@ pub(crate) enum Command {
     /// Move a replicated application to another node.
     ///
     /// The command returns when the application serves there. See docs/operations/failover.md.
-    #[command(add = admin("move db attic"))]
+    #[command(add = admin("app move db attic"))]
     Move {
         /// The application.
         application: String,
@@ -172,7 +172,7 @@ pub(crate) enum Command {
     /// Let applications that are installed on another node run on this one.
     ///
     /// `layout assign` does this, too. See docs/operations/failover.md#trust.
-    #[command(add = admin("trust attic"))]
+    #[command(add = admin("node trust attic"))]
     Trust {
         /// The other node.
         node: String,
@@ -184,17 +184,17 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Cluster(recovery::Command),
     /// Show the Raft state of the metadata shards: leader, term, voters.
-    #[command(add = inspect("shards"))]
+    #[command(add = inspect("cluster shards"))]
     Shards,
     /// Run garbage collection now, which removes unreferenced blocks.
-    #[command(add = admin("sweep"))]
+    #[command(add = admin("cluster sweep"))]
     Sweep {
         /// Check only the blocks that are new since the last such check; the node does so once an hour.
         #[arg(long)]
         recent: bool,
     },
     /// Apply the lifecycle rules of all buckets now; the node does so at least once a day.
-    #[command(add = admin("lifecycle"))]
+    #[command(add = admin("bucket lifecycle"))]
     Lifecycle,
     /// Handle a clock that has jumped.
     #[command(subcommand)]

@@ -32,7 +32,7 @@ pub(crate) enum Command {
     ///
     /// If the domain is verified already, it moves to this site. See
     /// docs/operations/users.md#domains.
-    #[command(add = admin("domain add www.example.net --site blog").or(Audience::Users))]
+    #[command(add = admin("site domain add www.example.net --site blog").or(Audience::Users))]
     Add {
         /// The domain.
         #[arg(value_parser = name::parse)]
@@ -42,17 +42,17 @@ pub(crate) enum Command {
         site: String,
     },
     /// Check the proof of a domain, attach it to its site, and order its certificate.
-    #[command(add = admin("domain verify www.example.net").or(Audience::Users))]
+    #[command(add = admin("site domain verify www.example.net").or(Audience::Users))]
     Verify {
         /// The domain.
         #[arg(value_parser = name::parse)]
         domain: String,
     },
     /// List the domains with the state of their proofs and certificates. A user sees their own.
-    #[command(add = admin_unaudited("domain list --site blog").or(Audience::Users))]
+    #[command(add = admin_unaudited("site domain list --site blog").or(Audience::Users))]
     List(listing::Options),
     /// Stop serving a site under a domain. Adding it again needs a new proof.
-    #[command(add = admin("domain remove www.example.net").or(Audience::Users))]
+    #[command(add = admin("site domain remove www.example.net").or(Audience::Users))]
     Remove {
         /// The domain.
         #[arg(value_parser = name::parse)]

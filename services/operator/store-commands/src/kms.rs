@@ -14,20 +14,20 @@ pub(crate) enum Command {
     /// Create a KMS key.
     ///
     /// See docs/reference/s3.md#encryption-at-rest.
-    #[command(add = admin("kms create payroll"))]
+    #[command(add = admin("key kms create payroll"))]
     Create {
         /// Its name.
         #[arg(value_parser = key_name)]
         name: String,
     },
     /// Create a new version of a KMS key, for new objects.
-    #[command(add = admin("kms rotate payroll"))]
+    #[command(add = admin("key kms rotate payroll"))]
     Rotate {
         /// Its name, id or ARN.
         kms_key: String,
     },
     /// List the KMS keys with their ARNs.
-    #[command(add = admin_unaudited("kms list"))]
+    #[command(add = admin_unaudited("key kms list"))]
     List,
 }
 

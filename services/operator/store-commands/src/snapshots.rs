@@ -26,7 +26,7 @@ pub(crate) enum Command {
     /// Preserve the current contents of a bucket.
     ///
     /// See docs/operations/backup.md#snapshots.
-    #[command(add = admin("snapshot create photos --name before-cleanup --for 30d").or(Audience::BucketManagers))]
+    #[command(add = admin("bucket snapshot create photos --name before-cleanup --for 30d").or(Audience::BucketManagers))]
     Create {
         /// The bucket.
         bucket: String,
@@ -38,7 +38,7 @@ pub(crate) enum Command {
         for_ms: Option<u64>,
     },
     /// List the snapshots of a bucket.
-    #[command(add = inspect("snapshot list photos").or(Audience::BucketManagers))]
+    #[command(add = inspect("bucket snapshot list photos").or(Audience::BucketManagers))]
     List {
         /// The bucket.
         bucket: String,
@@ -46,7 +46,7 @@ pub(crate) enum Command {
     /// Roll a bucket back to a snapshot.
     ///
     /// A new snapshot keeps the current contents for 7 days.
-    #[command(add = admin("snapshot restore photos before-cleanup --prefix 2027/").or(Audience::BucketManagers))]
+    #[command(add = admin("bucket snapshot restore photos before-cleanup --prefix 2027/").or(Audience::BucketManagers))]
     Restore {
         /// The bucket.
         bucket: String,
@@ -58,7 +58,7 @@ pub(crate) enum Command {
         prefix: Option<String>,
     },
     /// Delete a snapshot.
-    #[command(add = admin("snapshot delete photos before-cleanup").or(Audience::BucketManagers))]
+    #[command(add = admin("bucket snapshot delete photos before-cleanup").or(Audience::BucketManagers))]
     Delete {
         /// The bucket.
         bucket: String,

@@ -34,7 +34,7 @@ pub(crate) enum Command {
     #[command(add = admin_unaudited("user list --search an --limit 50"))]
     List(listing::Options),
     /// Show a user's quota, usage, buckets and groups.
-    #[command(add = admin_unaudited("user info ana").or(Audience::NamedUser))]
+    #[command(add = admin_unaudited("user show ana").or(Audience::NamedUser))]
     Info {
         /// The user.
         user: String,

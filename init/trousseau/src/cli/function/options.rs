@@ -30,7 +30,7 @@ pub(in crate::cli) enum Command {
     #[command(add = local("function logs resize --bucket photos"))]
     Logs(Function),
     /// Remove a function.
-    #[command(add = local("function remove resize --bucket photos"))]
+    #[command(add = local("function delete resize --bucket photos"))]
     Remove(Function),
     #[command(flatten)]
     OfNode(FunctionCommand),

@@ -29,14 +29,14 @@ enum Restore {
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
     /// List the newest backups in the target of `[backup]`, oldest first.
-    #[command(add = admin_unaudited("backups list"))]
+    #[command(add = admin_unaudited("backup list"))]
     List,
-    /// Restore the missing objects of one bucket from that target. Nothing is replaced.
+    /// Restore the missing objects of one bucket from the target of `[backup]`. Nothing is replaced.
     ///
     /// A deleted bucket comes back with its owner, shares, domains and settings. The command waits
     /// 20 seconds. A longer restore continues in the background. See
     /// docs/operations/backup.md#scheduled-backups.
-    #[command(add = admin("backups restore photos --as photos-copy"))]
+    #[command(add = admin("bucket restore photos --as photos-copy"))]
     Restore {
         /// The bucket's name in the backup.
         bucket: String,
@@ -53,8 +53,8 @@ pub(crate) enum Command {
         #[arg(value_parser = |json: &str| serde_json::from_str::<StageApplication>(json))]
         application: StageApplication,
     },
-    /// Show the result of the last `backups restore`.
-    #[command(add = admin_unaudited("backups result"))]
+    /// Show the result of the last `bucket restore`.
+    #[command(add = admin_unaudited("backup result"))]
     Result,
 }
 

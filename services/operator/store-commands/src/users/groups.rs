@@ -12,7 +12,7 @@ use serde_json::json;
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
     /// Create a group.
-    #[command(add = admin("group create board"))]
+    #[command(add = admin("user group create board"))]
     Create {
         /// Lower-case letters, digits, `.`, `_`, `-` and `@`.
         #[arg(value_name = "NAME", value_parser = new_name)]
@@ -21,16 +21,16 @@ pub(crate) enum Command {
     /// List the groups. `user list --group` lists the members of one.
     ///
     /// A user sees only their own groups.
-    #[command(add = admin_unaudited("group list").or(Audience::Users))]
+    #[command(add = admin_unaudited("user group list").or(Audience::Users))]
     List,
     /// Add users to a group.
-    #[command(add = admin("group add board ana ben"))]
+    #[command(add = admin("user group add board ana ben"))]
     Add(Members),
     /// Remove users from a group.
-    #[command(add = admin("group remove board ben"))]
+    #[command(add = admin("user group remove board ben"))]
     Remove(Members),
     /// Delete a group, and its rights on buckets. Its users stay.
-    #[command(add = admin("group delete board"))]
+    #[command(add = admin("user group delete board"))]
     Delete {
         /// The group.
         group: String,

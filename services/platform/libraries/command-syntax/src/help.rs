@@ -1,6 +1,6 @@
 //! Generates help text from the command definitions.
 
-use crate::{Access, Declaration};
+use crate::{Access, Declaration, Spellings, sections};
 use clap::{Arg, ArgAction, Command};
 use protocol::roles::Role;
 
@@ -8,6 +8,8 @@ use protocol::roles::Role;
 const WIDTH: usize = 100;
 /// The width of the first column in a list of commands.
 const COLUMN: usize = 34;
+/// The same in the list of top-level words.
+const WORD_COLUMN: usize = 11;
 /// A synopsis with more optional options than this shows them as `[OPTIONS]`.
 const OPTIONS_MAX: usize = 7;
 
@@ -79,8 +81,12 @@ pub(crate) fn text(root: &Command, path: &[String], command: &Command, role: Rol
     if command.has_subcommands() {
         let mut commands = runnable_commands(&name, command);
         commands.retain(|(_, command)| Access::of(command).role() <= role);
-        let lines = commands.iter().map(|(name, command)| line(name, command));
-        last.push(format!("Commands:{}\n", lines.collect::<String>()));
+        if path.is_empty() && root.get::<Spellings>().is_some() {
+            last.extend(overview(&commands));
+        } else {
+            let lines = commands.iter().map(|(name, command)| line(name, command));
+            last.push(format!("Commands:{}\n", lines.collect::<String>()));
+        }
         let help = join(program, "help COMMAND");
         last.push(format!("`{help}` explains a command and its options.\n"));
     }
@@ -96,6 +102,20 @@ pub(crate) fn text(root: &Command, path: &[String], command: &Command, role: Rol
         .help_template(template + "{all-args}");
     let page = page.render_help().to_string();
     format!("{}\n\n{}", page.trim(), last.join("\n"))
+}
+
+/// The top-level words of `commands`: one paragraph for each section.
+fn overview(commands: &[(String, &Command)]) -> impl Iterator<Item = String> {
+    sections().filter_map(move |(heading, words)| {
+        let mut lines = String::new();
+        for (word, summary) in words {
+            let mut names = commands.iter().map(|(name, _)| name);
+            if names.any(|name| name.split(' ').next() == Some(word)) {
+                lines += &format!("  {word:WORD_COLUMN$}  {summary}\n");
+            }
+        }
+        (!lines.is_empty()).then(|| format!("{heading}:\n{lines}"))
+    })
 }
 
 /// The second line of a usage error.
@@ -120,6 +140,6 @@ fn line(name: &str, command: &Command) -> String {
     }
 }
 
-fn join(first: &str, second: &str) -> String {
+pub(crate) fn join(first: &str, second: &str) -> String {
     format!("{first} {second}").trim().into()
 }

@@ -12,16 +12,20 @@
 //! `admin("…").or(Audience::NamedUser)` opens a command to more than operators.
 //!
 //! The command line, ssh, the web console, shell completion, the manual page and the reference page
-//! all use this one definition.
+//! all use this one definition. `spellings.txt` says under which words they list it.
 #![forbid(unsafe_code)]
 
 mod help;
+mod listing;
 mod parse;
+mod spellings;
 #[cfg(test)]
 mod tests;
 
 pub use help::{examples, is_runnable, runnable_commands, synopsis};
+pub use listing::{Spellings, listing};
 pub use parse::{Parsed, Rejection, parse};
+pub use spellings::{Place, Spelling, precedes_secrets, sections};
 
 use clap::builder::CommandExt;
 use clap::{Command, Subcommand};

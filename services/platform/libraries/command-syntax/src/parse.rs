@@ -1,6 +1,6 @@
 //! Parses the arguments of a command, and explains a usage error in two lines.
 
-use crate::{Access, Audience, VARIABLE, help};
+use crate::{Access, Audience, Spellings, VARIABLE, help, listing};
 use clap::builder::ArgExt;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
@@ -13,7 +13,7 @@ use std::error::Error;
 pub struct Parsed {
     /// Its arguments, for `FromArgMatches`.
     pub matches: ArgMatches,
-    /// Its subcommand path, for example `["key", "create"]`.
+    /// Its declared words, for example `["members"]` for both `node list` and `members`.
     pub path: Vec<String>,
     /// Who may run it.
     pub access: Access,
@@ -57,10 +57,30 @@ impl ArgExt for Single {}
 /// lists only the commands that `role` may run. The caller must check [`Parsed::access`] against
 /// `role`.
 pub fn parse(root: &Command, args: &[String], role: Role) -> Result<Parsed, Rejection> {
+    let Some(Spellings { place, .. }) = root.get() else {
+        return parse_exactly(root, args, role);
+    };
+    let as_listed = || parse_exactly(&listing(root), args, role);
+    let spelling = place.find(args).map(|(spelling, _)| spelling);
+    if spelling.is_some_and(|one| one.forwarded.is_some()) {
+        // The declared command accepts more: `restore` without `--at` restores the whole store.
+        as_listed()?;
+    }
+    parse_exactly(root, &place.resolve(args), role).map_err(|rejection| {
+        let is_declared = spelling.is_none() && help::is_runnable(locate(root, args).1);
+        match rejection {
+            Rejection::Usage(_) if is_declared && args.len() > 1 => rejection,
+            _ => as_listed().err().unwrap_or(rejection),
+        }
+    })
+}
+
+/// As [`parse`], but without other spellings than those in `root`.
+fn parse_exactly(root: &Command, args: &[String], role: Role) -> Result<Parsed, Rejection> {
     if let Some(("help", topic)) = args.split_first().map(|(first, rest)| (&**first, rest)) {
         return Err(match (locate(root, topic), topic.first()) {
             (([], _), Some(word)) if !word.starts_with('-') => {
-                return parse(root, topic.get(..1).unwrap_or_default(), role);
+                return parse_exactly(root, topic.get(..1).unwrap_or_default(), role);
             }
             ((path, command), _) => Rejection::Help(help::text(root, path, command, role)),
         });
@@ -82,7 +102,7 @@ pub fn parse(root: &Command, args: &[String], role: Role) -> Result<Parsed, Reje
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {
             return Err(Rejection::Help(help::text(root, path, command, role)));
         }
-        Err(error) => return Err(usage(describe(&error, &path.join(" ")))),
+        Err(error) => return Err(usage(describe(root, &error, &path.join(" ")))),
     };
     // Derive the access level from the parsed command, not from the raw arguments.
     let (mut path, mut command, mut sub_matches) = (Vec::new(), &parser, &matches);
@@ -105,7 +125,7 @@ pub fn parse(root: &Command, args: &[String], role: Role) -> Result<Parsed, Reje
 }
 
 /// The leading arguments that name a command or a group of commands, and its definition.
-fn locate<'a>(root: &'a Command, args: &'a [String]) -> (&'a [String], &'a Command) {
+pub(crate) fn locate<'a>(root: &'a Command, args: &'a [String]) -> (&'a [String], &'a Command) {
     let (mut depth, mut command) = (0, root);
     while let Some(found) = args.get(depth).and_then(|w| command.find_subcommand(w)) {
         (depth, command) = (depth + 1, found);
@@ -162,14 +182,14 @@ fn check_repeats(option: &Arg, matches: &ArgMatches) -> Result<(), String> {
 
 /// Summarizes clap's error in one line. Quotes a value only if its parser does, because it may be
 /// a token or a password.
-fn describe(error: &clap::Error, command: &str) -> String {
+fn describe(root: &Command, error: &clap::Error, command: &str) -> String {
     let context = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.as_str(),
         // Suggestions are sorted by increasing similarity.
         Some(ContextValue::Strings(texts)) => texts.last().map_or("", String::as_str),
         _ => "",
     };
-    let suggestion = |kind| match context(kind) {
+    let suggestion = |word: &str| match word {
         "" => String::new(),
         word => format!("; did you mean `{word}`?"),
     };
@@ -183,14 +203,18 @@ fn describe(error: &clap::Error, command: &str) -> String {
         }
         (ErrorKind::InvalidSubcommand, _) => {
             let args = format!("{command} {}", context(ContextKind::InvalidSubcommand));
-            let suggestion = suggestion(ContextKind::SuggestedSubcommand);
+            let word = context(ContextKind::SuggestedSubcommand);
+            let name = help::join(command, word);
+            let spellings = root.get::<Spellings>().filter(|_| !word.is_empty());
+            let listed = spellings.and_then(|all| all.place.replacement(&name));
+            let suggestion = suggestion(listed.unwrap_or(word));
             format!("`{}` is not a command{suggestion}", args.trim_start())
         }
         (ErrorKind::UnknownArgument, _) if command.is_empty() => {
             format!("`{argument}` is not a command")
         }
         (ErrorKind::UnknownArgument, _) if argument.starts_with('-') => {
-            let suggestion = suggestion(ContextKind::SuggestedArg);
+            let suggestion = suggestion(context(ContextKind::SuggestedArg));
             format!("{argument} is not an option of `{command}`{suggestion}")
         }
         (ErrorKind::UnknownArgument, _) => format!("`{command}` takes no argument `{argument}`"),

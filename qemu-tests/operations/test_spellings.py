@@ -1,0 +1,116 @@
+"""A command has the same spelling on the command line, over ssh and in the web console, and its
+aliases have the same output, role, limits and audit entry."""
+
+import json
+
+import pytest
+
+from console import command, console_options
+from home import wait_until
+from replicated import shell_image
+from ssh import Keys, SshHome
+
+
+@pytest.fixture(scope="module")
+def home(tmp_path_factory):
+    with SshHome.start(keys=Keys(tmp_path_factory.mktemp("keys")), options=console_options()) as home:
+        home.wait_until_serving()
+        home.run_json("bucket", "create", "photos")
+        yield home
+
+
+def last_audit_entry(home):
+    entry = home.run_json("logs", "--audit")[-1]
+    return entry["command"], entry["result"]
+
+
+def test_help_is_short(home):
+    for text in home.trousseau("--help").stdout, home.ssh("help").stdout:
+        assert len(text.splitlines()) < 50 and "\n  app " in text and "members" not in text
+    assert "--internet" in home.ssh("app install --help").stdout
+    volume = home.ssh("help app volume").stdout
+    assert "app volume grow" in volume and "export" not in volume
+
+
+@pytest.mark.parametrize(("line", "alias"), [
+    ("node list", "members"), ("app list", "apps"), ("bucket show photos", "bucket info photos"),
+    ("key first", "first-key"), ("user group list", "group list"),
+])
+def test_every_spelling_has_the_same_output_everywhere(home, line, alias):
+    text, document = home.trousseau(*alias.split()).stdout, home.run_json(*alias.split())
+    for words in line.split(), alias.split():
+        assert home.trousseau(*words).stdout == home.ssh(*words).stdout == text
+        assert home.run_json(*words) == json.loads(home.ssh(*words, "--json").stdout) == document
+        assert command(home, home.ready, *words) == {"done": document}
+
+
+@pytest.mark.parametrize(("line", "audited"), [
+    ("node poweroff", "poweroff"), ("cluster restart", "restart --rolling"), ("key first", "first-key"),
+    ("apps", "server"), ("service stop mine", "server"), ("backup list", "backups list"),
+])
+def test_new_spellings_need_the_same_role(home, line, audited):
+    assert "requires the admin role" in home.ssh(line, key="inspect").stderr
+    assert last_audit_entry(home) == (audited, "denied")
+
+
+def test_audit_log_has_one_spelling(home):
+    assert home.ssh("user group create a").returncode == 0
+    assert last_audit_entry(home)[0] == "group create a"
+    home.run_json("user", "group", "delete", "a")
+    assert last_audit_entry(home)[0] == "group delete a"
+
+
+def test_web_console_has_the_same_limits(home):
+    for line, reason in {
+        "app install --name a --yes": "console.allow+=applications",
+        "app rollback a --at now": "console.allow+=applications",
+        "app restore a": "console.allow+=applications",
+        "app exec a -- ls": "console.allow+=applications",
+        "service run manifest.toml": "console.allow+=host",
+        "node install": "console.allow+=host",
+        "disk recovery-key replace": "console.allow+=host",
+        "service trace metadata": "may not use",
+    }.items():
+        assert reason in command(home, home.ready, *line.split())["denied"], line
+
+
+def test_secret_arguments_reach_no_log(home):
+    stranger = home.run_json("key", "create", "stranger")
+    for line in (
+        "app install --name a --dry-run --env A=sesame", "app instal --env A=sesame", "app exec a -- login sesame",
+        "app install --env 'A=sesame", "disk unlock sesame", "disk recovery-key confirm sesame",
+    ):
+        for key in "admin", "inspect":
+            home.ssh(line, key=key)
+        for key in home.ready, stranger:
+            command(home, key, *line.split())
+    home.trousseau("app", "rollback", "a", "--at", "now", "--env", "A=sesame")
+    wait_until(lambda: '"recovery-key confirm"' in home.log(), 10, "the last command is logged")
+    audit = home.trousseau("logs", "--audit").stdout
+    assert "server exec" in audit and "restore a --at now" in audit
+    assert "sesame" not in audit + home.log()
+
+
+def test_application_is_managed_over_ssh(home, tmp_path):
+    def run(line):
+        assert home.ssh(line).returncode == 0, line
+        wait_until(lambda: not home.run_json("app", "result")["running"], 120, line)
+
+    with shell_image(tmp_path / "image.tar").open("rb") as file:
+        assert home.ssh("app upload", stdin=file).returncode == 0
+    run("app install --name wiki --yes")
+    assert [row["name"] for row in json.loads(home.ssh("app list --json").stdout)] == ["wiki"]
+    run("app backup --keep 1 wiki")
+    home.run_json("app", "rollback", "wiki", "--at", "now", "--watch", "0", "--yes")
+    run("app uninstall wiki")
+    assert home.run_json("app", "list") == []
+
+
+def test_backup_is_created_listed_and_restored(home, tmp_path):
+    target = tmp_path / "target"
+    home.run_json("backup", "create", target, "--bucket", "photos")
+    assert home.run_json("backup", "list", target)
+    home.run_json("backup", "restore", target, "--bucket", "photos", "--as", "copy")
+    assert last_audit_entry(home)[0].startswith("note restore ")
+    assert home.run_json("bucket", "show", "copy")
+    assert home.trousseau("backup", "list").stderr == home.trousseau("backups", "list").stderr != ""
