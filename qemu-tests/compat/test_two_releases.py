@@ -17,7 +17,7 @@ import time
 import pytest
 
 from cluster import Writers
-from guests import install
+from guests import HTTPD, image, install
 from history import FAILED
 from home import Home, program, wait_until
 from mixed_cluster import RECOVERY_TIMEOUT, MixedCluster
@@ -149,6 +149,16 @@ def test_new_command_line_backs_up_a_node_of_0_3(tmp_path):
     with Home.start() as home:
         home.run_json("restore", tmp_path / "backup")
         check(home.s3, expected)
+
+
+def test_new_command_line_installs_on_a_node_of_0_3(tmp_path):
+    with Home() as home:
+        home.program = released_program(RELEASE_0_3)
+        home.run()
+        home.program = program()
+        install(home, "box", image(tmp_path / "box.tar", HTTPD), "--single-user")
+        assert home.services()["box"]["state"] == "ready"
+        home.run_json("backup", "--server", "box")
 
 
 def test_nodes_of_two_releases_join_each_other(old_program, tmp_path):

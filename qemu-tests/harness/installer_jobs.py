@@ -25,7 +25,7 @@ def exercise_installer_jobs(learner: Path, directory: Path) -> str:
         registry.failures = 1
         (directory / ".env").write_text(f"IMAGE={registry.address}/box\n")
         (directory / "compose.yaml").write_text("services: {box: {image: $IMAGE, environment: [A=$DB_PASSWORD]}}")
-        reports = install(home, "pulled", directory / "compose.yaml")
-        reports += install(home, "single", image(file, HTTPD), directory / "more.tar", "--single-user")
+        install(home, "pulled", directory / "compose.yaml")
+        install(home, "single", image(file, HTTPD), directory / "more.tar", "--single-user")
         assert home.stop(60) == 0
-        return reports + home.log()
+        return home.log()

@@ -222,3 +222,28 @@ fn open(host: &OwnFiles<'_>, request: Request) -> io::Result<(Reply, Option<Owne
     let path = path.into();
     Ok((Reply::Opened { path, entry }, Some(file)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn job_gets_only_the_files_that_the_command_names() {
+        let data = tempfile::tempdir().unwrap();
+        for (words, expected) in [
+            ("install b.tar a.tar", true),
+            ("install b.tar", false),
+            ("update a.tar", false),
+            ("uninstall a.tar", false),
+            ("volume import wiki b", false),
+        ] {
+            let command = Command::parse_remote(words.split(' ').map(Into::into).collect());
+            let request = Request::File("a.tar".into());
+            assert_eq!(
+                is_named(data.path(), &command, &request),
+                expected,
+                "{words}"
+            );
+        }
+    }
+}
