@@ -157,7 +157,7 @@ def test_profile_is_narrowed_and_disk_space_is_limited(tmp_path):
         wait_until(lambda: "more than 1 MiB" in home.services()["counter"]["last_reason"], 30, home.log)
 
 
-@pytest.mark.parametrize("name", ["backup", "resolver", "netfilter", "functions", "self-service"])
+@pytest.mark.parametrize("name", ["backup", "resolver", "netfilter", "functions"])
 def test_service_may_share_its_name_with_a_newer_built_in(tmp_path, name):
     manifest, port = counter_in(tmp_path)
     manifest.write_text(manifest.read_text().replace('name = "counter"', f'name = "{name}"'))

@@ -79,7 +79,7 @@ def pid_of(home, name):
     elif name == "accounts" and time.monotonic() >= NEXT_CHALLENGE.get(home, 0):
         logins.post(home, "challenge")  # It keeps the service running for ten minutes.
         NEXT_CHALLENGE[home] = time.monotonic() + 60
-    elif name == "self-service" and time.monotonic() >= NEXT_COMMAND.get(home, 0):
+    elif name == "_self-service" and time.monotonic() >= NEXT_COMMAND.get(home, 0):
         result(home, home.run_json("key", "create", f"plain-{time.monotonic_ns()}"), "whoami")
         NEXT_COMMAND[home] = time.monotonic() + 10
     if (home, name) not in PIDS or not is_alive(PIDS[home, name]):

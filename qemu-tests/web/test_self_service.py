@@ -20,11 +20,11 @@ IDLE_S = 30
 def home():
     with hosting([]) as world:
         yield world.home
-        assert not world.home.services()["self-service"].get("denied")
+        assert not world.home.services()["_self-service"].get("denied")
 
 
 def state(home):
-    return home.services()["self-service"]["state"]
+    return home.services()["_self-service"]["state"]
 
 
 def audited(home, user):
@@ -63,7 +63,7 @@ def test_console_does_not_run_what_a_role_lacks(home, role):
     session = new_user(home, role)
     home.run_json("user", "role", role, role)
     result(home, session, "user", "info", role)
-    pid = home.pid("self-service")
+    pid = home.pid("_self-service")
     os.kill(pid, signal.SIGSTOP)
     with ThreadPoolExecutor() as pool:
         running = pool.submit(result, home, session, "bucket", "create", role)

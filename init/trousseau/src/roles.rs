@@ -69,7 +69,7 @@ const ROLES: &[Role] = &[
     role!("backup-writer", backup_writer::MANIFEST, backup_writer::run, settings::backup_writer),
     role!("importer", importer::MANIFEST, importer::run),
     role!("accounts", accounts::MANIFEST, accounts::run, settings::accounts),
-    role!("self-service", self_service::MANIFEST, self_service::run, settings::self_service),
+    role!("_self-service", self_service::MANIFEST, self_service::run, settings::self_service),
     role!("volume", volume::MANIFEST, volume::run),
     role!("volume-mount", volume_mount::MANIFEST, volume_mount::run),
     role!("compose-reader", compose_reader::MANIFEST, compose_reader::run),

@@ -8,7 +8,7 @@ use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 
 /// The name of the service.
-pub const SERVICE: &str = "self-service";
+pub const SERVICE: &str = "_self-service";
 
 /// The commands of users, and of keys without a role.
 pub enum UserCommands {}

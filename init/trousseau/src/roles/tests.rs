@@ -32,6 +32,34 @@ fn built_in_manifests_are_consistent() {
 }
 
 #[test]
+fn new_services_cannot_collide_with_a_guest() {
+    const IN_RELEASE_0_3: &str = "accounts app-spawner backup backup-writer block-store bus \
+        certificates clock console debug-ssh function functions http3 https importer init \
+        membership metadata names netfilter network notifier orchestrator pages portmap reach \
+        relay resolver s3-frontend setup volume volume-mount web";
+    let is_new = |one: &&Manifest| IN_RELEASE_0_3.split(' ').all(|old| old != one.name);
+    let policy = built_in();
+    for service in policy.all().into_iter().filter(is_new) {
+        let with_guest = |name: &str| {
+            let text = format!(
+                "name = {name:?}\nabout = 'x'\nrank = 99\nuser = {}\nprofile = 'guest'\n\
+                 program = 'x'\nlimits = {{ memory_mb = 1, processes = 1, open_files = 16 }}",
+                service.user.unwrap()
+            );
+            Policy::with_extra(&manifests(), &[("guest".into(), text)])
+        };
+        let error = with_guest(&service.name).unwrap_err().to_string();
+        assert!(error.contains("invalid name"), "{error}");
+        let plain = service.name.trim_start_matches('_');
+        let both = with_guest(plain).unwrap();
+        assert_eq!(both.get(&service.name), Some(service));
+        assert_eq!(both.full_name(plain), plain);
+        assert_eq!(policy.full_name(plain), service.name);
+        assert!(policy.jobs().all(|job| job.user != service.user));
+    }
+}
+
+#[test]
 fn reachability_is_proved_or_disproved() {
     let policy = built_in();
     let Reach::Path(path) = policy.can("s3-frontend", "directory:metadata") else {
@@ -42,7 +70,7 @@ fn reachability_is_proved_or_disproved() {
         panic!("the block-store must never reach the network");
     };
     assert!(!all.contains("metadata"));
-    for service in ["s3-frontend", "metadata", "self-service"] {
+    for service in ["s3-frontend", "metadata", "_self-service"] {
         let Reach::Never(all) = policy.can(service, "spawn") else {
             panic!("{service} must never start a process");
         };
@@ -84,7 +112,7 @@ fn each_client_gets_only_its_own_store_scopes() {
         ("backup-writer", &["backup"], &["object-blocks"]),
         ("importer", &["import"], &["object-blocks"]),
         ("accounts", &["accounts"], &[]),
-        ("self-service", &["self-service", "public-objects"], &[]),
+        ("_self-service", &["self-service", "public-objects"], &[]),
     ] {
         assert_eq!(
             conversations_of(client, "metadata"),

@@ -35,7 +35,7 @@ pub fn can(policy: &Policy, from: &str, to: &str, json: bool) -> (u8, String) {
 }
 
 pub(crate) fn reach(policy: &Policy, from: &str, to: &str) -> Answer {
-    let reach = policy.can(from, to);
+    let reach = policy.can(&policy.full_name(from), &policy.full_name(to));
     let mut fields = match &reach {
         Reach::Path(steps) => json!({"from": from, "to": to, "can": true, "path": steps}),
         Reach::Never(all) => json!({"from": from, "to": to, "can": false, "reachable": all}),

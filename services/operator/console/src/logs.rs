@@ -44,6 +44,7 @@ pub async fn logs(console: &Console, options: Options) -> Answer {
         return Ok(console.audit.last(count));
     }
     let service = options.name.or(options.service);
+    let service = service.map(|name| console.grants().policy.full_name(&name));
     lines(console, service, count).await.map(Report::Lines)
 }
 

@@ -188,6 +188,7 @@ fn upgrade_status(upgrade: &Upgrade) -> String {
 
 /// `restart SERVICE`.
 pub(crate) async fn restart(console: &Console, service: &str) -> Answer {
+    let service = &console.grants().policy.full_name(service);
     let supervisor = console.supervisor_of(service).await?;
     let call = InspectCall::Restart {
         service: service.into(),
@@ -227,6 +228,8 @@ pub(crate) async fn power(console: &Console, then: Power) -> Answer {
 
 /// `fds [SERVICE]`. An idle service has no descriptors.
 pub(crate) async fn descriptors(console: &Console, service: Option<&str>) -> Answer {
+    let service = service.map(|name| console.grants().policy.full_name(name));
+    let service = service.as_deref();
     let processes = Inventory::take_settled(console).await?.processes;
     let rows: Vec<Value> = processes
         .iter()

@@ -22,12 +22,6 @@ impl Console {
         if let Err(error) = check_bounds(&command.words, command.input.as_deref()) {
             return Ok(Some(Err(error)));
         }
-        let grants = self.grants();
-        if grants.policy.replaced().iter().any(|name| name == SERVICE) {
-            return Err(CommandError::Failed(format!(
-                "this node cannot run the commands of users until its operator renames their own service {SERVICE}"
-            )));
-        }
         let (link, words) = (
             Link::<UserCommands>::new(self.bus.clone(), SERVICE),
             command_syntax::Place::Node.resolve(&command.words),

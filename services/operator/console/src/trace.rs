@@ -25,7 +25,8 @@ pub(crate) struct Options {
 
 /// `trace`.
 pub(crate) async fn trace(console: &Console, options: Options) -> Answer {
-    let (service, seconds) = (options.service.as_str(), options.seconds);
+    let service = console.grants().policy.full_name(&options.service);
+    let (service, seconds) = (service.as_str(), options.seconds);
     let supervisor = console.supervisor_of(service).await?;
     let begin = InspectCall::Trace {
         service: service.into(),

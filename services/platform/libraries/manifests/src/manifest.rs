@@ -18,6 +18,10 @@ pub const CONTAINER_PROFILE: &str = "container";
 /// The profile of script function runtimes.
 pub const SCRIPT_PROFILE: &str = "script";
 
+/// No guest's name can begin with this character. The name of each new built-in service does, so
+/// that neither its name nor its user collides with a guest that is already installed.
+pub(crate) const RESERVED_PREFIX: char = '_';
+
 /// The first host uid and gid for containers with this user number. Each number maps to 65,536 ids,
 /// above the ranges that systemd and useradd(8) allocate and below 2³¹.
 pub fn first_container_id(user_number: u32) -> u32 {
@@ -408,14 +412,9 @@ impl Manifest {
     /// The offset of its uid from the node's first uid.
     pub fn user_number(&self) -> u32 {
         // An operator's service can have any `user`, so later additions have their own range.
-        let has_own_range = self.job.is_some() || self.is_new_in_0_4();
+        let has_own_range = self.job.is_some() || self.name.starts_with(RESERVED_PREFIX);
         (u32::from(has_own_range) << u16::BITS)
             + self.user.map_or_else(|| self.rank.into(), u32::from)
-    }
-
-    /// Whether it is a built-in service whose name and `user` release 0.3 left to any guest.
-    pub(crate) fn is_new_in_0_4(&self) -> bool {
-        self.is_built_in() && self.name == "self-service"
     }
 
     /// Whether it is a job that serves the connections which init passes to it.

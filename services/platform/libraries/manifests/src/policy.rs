@@ -4,6 +4,7 @@ mod graph;
 
 pub use graph::Reach;
 
+use crate::manifest::RESERVED_PREFIX;
 use crate::{Call, Diagnostic, Endpoint, Grant, Manifest, ManifestError, Outside, Serve};
 use protocol::Conversation;
 use protocol::applications::VOLUME_SERVICE;
@@ -104,16 +105,14 @@ impl Policy {
         }
     }
 
-    /// Lets an operator's service replace a built-in one of the same name that was added after the
-    /// first release, so that existing manifests stay valid. The node then runs without the
-    /// features of the built-in service.
+    /// Lets an operator's service replace a built-in one of the same name that release 0.2 or 0.3
+    /// has added, so that existing manifests stay valid. The node then runs without the features
+    /// of the built-in service. Later ones have the [`RESERVED_PREFIX`].
     fn replace_built_in(&mut self, own: &Manifest) {
         let name = &own.name;
-        let is_replaceable = |one: &Manifest| match own.program {
-            Some(_) => one.is_built_in() && one.user_number() > u8::MAX.into(),
-            None => own.tree.is_some() && one.is_new_in_0_4(),
-        };
-        if !self.get(name).is_some_and(is_replaceable) {
+        let is_replaceable =
+            |one: &Manifest| one.is_built_in() && one.user_number() > u8::MAX.into();
+        if own.program.is_none() || !self.get(name).is_some_and(is_replaceable) {
             return;
         }
         self.manifests.remove(name);
@@ -341,6 +340,14 @@ impl Policy {
     /// The manifest of the service with this name or, if there is none, of the job.
     pub fn of_process(&self, name: &str) -> Option<&Manifest> {
         self.get(name).or_else(|| self.jobs.get(name))
+    }
+
+    /// The process that an operator means by `name`. The underscore of a built-in service is
+    /// optional, unless another process has the name without it.
+    pub fn full_name(&self, name: &str) -> String {
+        let built_in = || self.get(&format!("{RESERVED_PREFIX}{name}"));
+        let manifest = self.of_process(name).or_else(built_in);
+        manifest.map_or(name, |one| &one.name).into()
     }
 
     /// The manifests of all jobs, by name.

@@ -1,6 +1,6 @@
 //! The rules that apply to a single manifest. All violations are reported at once.
 
-use super::{Call, Dial, Grant, Kind, Limits, Manifest, Serve};
+use super::{Call, Dial, Grant, Kind, Limits, Manifest, RESERVED_PREFIX, Serve};
 use crate::endpoint::UDP_LISTENER;
 use crate::{Outside, port_of};
 use protocol::bus::NAME_BYTES_MAX;
@@ -49,15 +49,20 @@ impl Manifest {
             .collect()
     }
 
-    fn names(&self) -> impl Iterator<Item = &String> {
-        let calls = self.calls.iter();
-        [&self.name, &self.profile]
+    fn names(&self) -> impl Iterator<Item = &str> {
+        let callees = self.calls.iter().map(|call| &call.service);
+        let services = [&self.name].into_iter().chain(callees).map(|name| {
+            let rest = name.strip_prefix(RESERVED_PREFIX);
+            rest.filter(|_| self.is_built_in()).unwrap_or(name)
+        });
+        let others = [&self.profile]
             .into_iter()
             .chain(&self.root)
             .chain(self.grants.iter().map(|grant| &grant.name))
             .chain(self.serves.iter().map(|serve| &serve.conversation))
             .chain(&self.needs)
-            .chain(calls.flat_map(|call| [&call.service, &call.conversation]))
+            .chain(self.calls.iter().map(|call| &call.conversation));
+        services.chain(others.map(String::as_str))
     }
 
     /// `at` is the position of `grant`.
@@ -240,12 +245,12 @@ fn check_endpoint(grant: &Grant) -> Option<&'static str> {
     }
 }
 
-fn check_name(name: &String) -> Option<Violation<'_>> {
+fn check_name(name: &str) -> Option<Violation<'_>> {
     let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b':');
     let is_name = (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(allowed);
     let message =
         format!("invalid name {name:?}: use 1 to {NAME_BYTES_MAX} of a-z, 0-9, '-' and ':'");
-    (!is_name).then_some((name.as_str(), message))
+    (!is_name).then_some((name, message))
 }
 
 /// The rule that the combination of `to`, `across` and `strangers` violates.
