@@ -10,6 +10,7 @@ import urllib.request
 
 import pytest
 
+from console import console_options, result
 from guests import DEBIANS_PYTHON, EXAMPLES, archive, at_free_port, counter_in, get, install, python
 from home import REPOSITORY, TARGET, Home, program, wait_until
 from ports import free_port
@@ -164,6 +165,19 @@ def test_service_may_share_its_name_with_a_newer_built_in(tmp_path, name):
     with Home.start(web_domains=[], options=["--service", str(manifest)]) as home:
         home.wait_until_serving()
         assert visit(port) == "1\n" and f"the built-in {name} is disabled" in home.log()
+
+
+@pytest.mark.parametrize("name, user", [("self-service", 313), ("monitor", 314)])
+def test_service_runs_beside_the_built_in_of_its_name(tmp_path, name, user):
+    manifest, port = counter_in(tmp_path)
+    text = re.sub(r"(?m)^user = .*", "", manifest.read_text())
+    manifest.write_text(text.replace('name = "counter"', f'name = "{name}"\nuser = {user}'))
+    with Home.start(options=["--service", str(manifest), *console_options()]) as home:
+        home.wait_until_serving()
+        assert visit(port) == "1\n" and home.run_json("findings")["node"]
+        result(home, home.run_json("key", "create", "plain"), "whoami")
+        assert home.pid(name) != home.pid(f"_{name}")
+        assert home.run_json("restart", name) == {"restarted": name}
 
 
 def test_reference_has_every_key_and_kind(tmp_path):

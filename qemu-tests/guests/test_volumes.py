@@ -265,7 +265,9 @@ def test_new_nodes_applications_run_only_after_it_is_trusted(cluster, tmp_path):
     wait_until(lambda: len(new.run_json("members")) == 4, 60, "the node knows the cluster")
     install(new, "late", shell_image(tmp_path / "late.tar"), "--replicated", "--disk", 128)
     wait_until(lambda: "trust n3" in first.trousseau("status").stdout, 60, first.log)
+    wait_until(lambda: "trust n3" in str(first.run_json("findings")), 60, "it raises an alert")
     assert "late" not in first.services()
     assert "has an application named late" in install(first, "late", tmp_path / "late.tar", "--local", fails=True)
     first.run_json("trust", "n3")
     assert owner(cluster, "late", standbys=3) == 3
+    wait_until(lambda: "trust n3" not in str(first.run_json("findings")), 60, "the alert is resolved")

@@ -4,7 +4,7 @@ import socket
 
 from home import START_TIMEOUT
 
-STOP_WHEN_IDLE = {"accounts", "backup", "backup-writer", "pages", "_self-service"}
+STOP_WHEN_IDLE = {"accounts", "backup", "backup-writer", "pages", "_monitor", "_self-service"}
 
 
 def permanent_pids(services):

@@ -272,6 +272,7 @@ def test_missing_limits_of_the_host_are_reported(own_home):
     missing = own_home.run_json("status")["limits_missing"]
     for message in missing:
         assert message in own_home.log(), "the startup log also reports it"
+    own_home.run_json("findings")  # starts monitor
     with connect_to_backup(own_home):
         for name, service in own_home.services().items():
             if name == "init":
@@ -301,6 +302,7 @@ def test_two_nodes_with_one_name_share_no_cgroup():
 
 
 def test_services_show_state_and_pid(own_home):
+    own_home.run_json("findings")  # starts monitor
     with connect_to_backup(own_home):
         wait_until(lambda: own_home.services()["backup"]["state"] == "ready", 30, "its client starts backup")
         for name, service in own_home.services().items():

@@ -42,7 +42,7 @@ SERVICES = sorted(name for name in RUNNING if MANIFESTS[name]["rank"] >= 4)
 FILTERED = sorted(RUNNING - {"init"})
 OWN_NAMESPACES = ["user", "mnt", "pid", "ipc", "uts", "cgroup"]
 CAP_DAC_READ_SEARCH, CAP_SYS_ADMIN, CAP_SYS_RESOURCE = 1 << 2, 1 << 21, 1 << 24
-PIDS, NEXT_CHALLENGE, NEXT_COMMAND = {}, {}, {}
+PIDS, NEXT_CHALLENGE, NEXT_COMMAND, NEXT_REPORT = {}, {}, {}, {}
 
 
 @pytest.fixture(scope="module", params=USERS)
@@ -82,6 +82,9 @@ def pid_of(home, name):
     elif name == "_self-service" and time.monotonic() >= NEXT_COMMAND.get(home, 0):
         result(home, home.run_json("key", "create", f"plain-{time.monotonic_ns()}"), "whoami")
         NEXT_COMMAND[home] = time.monotonic() + 10
+    elif name == "_monitor" and time.monotonic() >= NEXT_REPORT.get(home, 0):
+        home.run_json("findings")
+        NEXT_REPORT[home] = time.monotonic() + 60
     if (home, name) not in PIDS or not is_alive(PIDS[home, name]):
         PIDS[home, name] = home.pid(name)
     return PIDS[home, name]

@@ -70,6 +70,7 @@ const ROLES: &[Role] = &[
     role!("importer", importer::MANIFEST, importer::run),
     role!("accounts", accounts::MANIFEST, accounts::run, settings::accounts),
     role!("_self-service", self_service::MANIFEST, self_service::run, settings::self_service),
+    role!("_monitor", monitor::MANIFEST, with_manifests(monitor::run), settings::monitor),
     role!("volume", volume::MANIFEST, volume::run),
     role!("volume-mount", volume_mount::MANIFEST, volume_mount::run),
     role!("compose-reader", compose_reader::MANIFEST, compose_reader::run),

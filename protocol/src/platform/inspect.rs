@@ -27,9 +27,6 @@ pub const TEXT_BYTES_MAX: usize = 64 * 1024;
 /// The groups of commands whose arguments can contain passwords, and so are never logged.
 pub const SECRET_ARGUMENTS: [&str; 4] = ["server", "config", "unlock", "recovery-key"];
 
-/// The command `findings`, and the scope that allows only this command.
-pub const FINDINGS: &str = "findings";
-
 /// The command `signed`, and the scope that allows only this command: see [`crate::signed`].
 pub const SIGNED: &str = "signed";
 
@@ -42,7 +39,7 @@ impl Conversation for Operator {
     const NAME: &'static str = "operator";
     const NUMBER: u8 = 8;
     const VERSION: u8 = 2;
-    const SCOPES: &'static [&'static str] = &[FINDINGS, SIGNED];
+    const SCOPES: &'static [&'static str] = &[SIGNED];
     fn is_in_scope(scope: &str, call: &OperatorCommand) -> bool {
         Self::SCOPES.contains(&scope)
             && call.words.first().is_some_and(|first| first == scope)

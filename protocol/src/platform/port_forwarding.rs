@@ -16,7 +16,14 @@ impl Conversation for Ports {
     const NAME: &'static str = "ports";
     const NUMBER: u8 = 30;
     const VERSION: u8 = 1;
+    const SCOPES: &'static [&'static str] = &[MAPPINGS];
+    fn is_in_scope(scope: &str, call: &ListPorts) -> bool {
+        scope == MAPPINGS && matches!(call, ListPorts::Last | ListPorts::Mesh)
+    }
 }
+
+/// The scope of the calls that send nothing to the router.
+pub const MAPPINGS: &str = "mappings";
 
 /// Asks for the HTTPS port mappings, or for the optional mesh port mapping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

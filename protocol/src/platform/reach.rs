@@ -9,7 +9,9 @@ use std::net::IpAddr;
 pub const ROUTES: &str = "routes";
 /// The scope of [`ReachCall::CheckHost`].
 pub const LEADS: &str = "leads";
-/// The scope of the other calls.
+/// The scope of [`ReachCall::Last`].
+pub const RESULTS: &str = "results";
+/// The scope of [`ReachCall::Test`].
 pub const TESTS: &str = "tests";
 
 /// Marker of the conversation on one node.
@@ -21,12 +23,13 @@ impl Conversation for Reach {
     const NAME: &'static str = "reach";
     const NUMBER: u8 = 35;
     const VERSION: u8 = 1;
-    const SCOPES: &'static [&'static str] = &[ROUTES, LEADS, TESTS];
+    const SCOPES: &'static [&'static str] = &[ROUTES, LEADS, RESULTS, TESTS];
     fn is_in_scope(scope: &str, call: &ReachCall) -> bool {
         match call {
             ReachCall::Routes => scope == ROUTES,
             ReachCall::CheckHost(_) => scope == LEADS,
-            ReachCall::Last | ReachCall::Test(_) => scope == TESTS,
+            ReachCall::Last => scope == RESULTS,
+            ReachCall::Test(_) => scope == TESTS,
         }
     }
 }

@@ -136,6 +136,7 @@ impl Conversation for Metadata {
     fn is_in_scope(scope: &str, call: &Call) -> bool {
         match scope {
             scope::SELF_SERVICE => call.operation.is_self_service(),
+            scope::MONITOR => call.operation.is_monitoring(),
             _ => call.operation.scopes().contains(&scope),
         }
     }

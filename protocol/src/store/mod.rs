@@ -12,6 +12,7 @@ pub mod health;
 pub mod import;
 pub mod inventory;
 pub mod metadata;
+pub mod monitor;
 pub mod peers;
 pub mod placement;
 pub mod recovery;

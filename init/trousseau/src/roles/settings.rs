@@ -23,7 +23,7 @@ const LOCAL_WEB_DOMAINS: [&str; 2] = ["web.localhost", "localhost"];
 /// The number of metadata shards.
 const SHARDS: u32 = 8;
 /// The only services of a node whose disk is locked: it must reach its helpers, and accept `unlock`.
-const WHILE_LOCKED: [&str; 3] = ["portmap", "console", "relay"];
+const WHILE_LOCKED: [&str; 4] = ["portmap", "console", "_monitor", "relay"];
 
 pub(super) fn membership(facts: &Facts<'_>) -> membership::Settings {
     let (cluster, identity) = (&facts.node.cluster, facts.identity);
@@ -42,7 +42,11 @@ pub(super) fn membership(facts: &Facts<'_>) -> membership::Settings {
         // An appliance keeps running, so that ssh stays available.
         exit_if_refused: !is_appliance(facts) || facts.is_in_setup,
         version: env!("CARGO_PKG_VERSION").into(),
-        services: services(facts).map(|one| one.name.clone()).collect(),
+        // Gossip truncates the list, and other nodes must still find `web` in it.
+        services: services(facts)
+            .map(|one| one.name.clone())
+            .filter(|name| !name.starts_with(manifests::RESERVED_PREFIX))
+            .collect(),
         challenges: facts.challenges.map(<[_]>::to_vec),
     }
 }
@@ -422,6 +426,12 @@ pub(super) fn self_service(facts: &Facts<'_>) -> self_service::Settings {
     self_service::Settings {
         address: public_address(facts.node),
         web_console: web_console(facts),
+    }
+}
+
+pub(super) fn monitor(facts: &Facts<'_>) -> monitor::Settings {
+    monitor::Settings {
+        address: public_address(facts.node),
     }
 }
 

@@ -1,5 +1,6 @@
 //! The scopes of metadata. Manifests grant them, and this table lists the calls of each.
 
+mod monitor;
 mod self_service;
 
 use super::identity::FIRST_USER_PREFIX;
@@ -35,6 +36,8 @@ pub const IMPORT: &str = "import";
 pub const ACCOUNTS: &str = "accounts";
 /// What users may ask for themselves: a part of the [`OPERATOR`] scopes, without stored secrets.
 pub const SELF_SERVICE: &str = "self-service";
+/// The reads of `status`, alerts and metrics, without stored secrets and contents of objects.
+pub const MONITOR: &str = "monitor";
 
 /// The calls that a node without a metadata replica makes to another node on its own behalf. No
 /// manifest grants it.
@@ -55,12 +58,13 @@ pub const ALL: &[&str] = &[
     IMPORT,
     ACCOUNTS,
     SELF_SERVICE,
+    MONITOR,
 ];
 /// The scopes that operator commands use.
 pub const OPERATOR: [&str; 4] = [KEYS, BUCKETS, CLUSTER, VAULT];
 
 impl Operation {
-    /// The scopes that include this operation, apart from [`SELF_SERVICE`].
+    /// The scopes that include this operation, apart from [`SELF_SERVICE`] and [`MONITOR`].
     pub fn scopes(&self) -> &'static [&'static str] {
         match self {
             Self::Authorize {
@@ -302,6 +306,7 @@ mod tests {
                 "functions",
                 "import",
                 "self-service",
+                "monitor",
             ],
         );
         check(
@@ -316,6 +321,7 @@ mod tests {
                 "buckets",
                 "backup",
                 "self-service",
+                "monitor",
             ],
         );
         check(

@@ -10,7 +10,7 @@ use crate::rollout::Rollout;
 use crate::withdrawal::RolledOut;
 use clap::{ArgMatches, FromArgMatches};
 use command_syntax::{Access, Parsed, Place, Spellings, precedes_secrets};
-use manifests::{APP_SPAWNER, Destinations, Policy};
+use manifests::{APP_SPAWNER, BuiltIn, Destinations, Policy};
 use protocol::Conversation;
 use protocol::inspect::{
     INPUT_BYTES_MAX, Inspect, InspectAnswer, InspectCall, OperatorCommand, SECRET_ARGUMENTS,
@@ -18,7 +18,7 @@ use protocol::inspect::{
 };
 use protocol::membership::{self, Membership};
 use protocol::metadata::{Call, Metadata, MetadataError, Request, request, scope};
-use runtime::{AbuseReports, Bus, CallError, Link};
+use runtime::{AbuseReports, Bus, CallError, Given, Link};
 use std::cell::RefCell;
 use std::os::fd::OwnedFd;
 use std::pin::Pin;
@@ -76,6 +76,8 @@ pub struct Grants {
 tokio::task_local! {
     /// Set while metadata is read from this node's last copy of the registry.
     static USES_LAST_COPY: ();
+    /// Set while only the calls of `monitor` may be sent to metadata.
+    static IS_MONITORING: ();
 }
 
 /// The way by which a command has arrived.
@@ -115,9 +117,9 @@ impl Console {
         audit: AuditLog,
         application: Application,
     ) -> Self {
-        let metadata = |scope| (scope, Link::in_scope(bus.clone(), "metadata", scope));
+        let scopes = scope::OPERATOR.into_iter().chain([scope::PUBLIC_OBJECTS]);
         Self {
-            metadata: scope::OPERATOR.map(metadata).into(),
+            metadata: metadata_links(&bus, scopes),
             init: Link::new(bus.clone(), "init"),
             orchestrator: Link::new(bus.clone(), "orchestrator"),
             app_spawner: Link::new(bus.clone(), APP_SPAWNER),
@@ -134,16 +136,41 @@ impl Console {
         }
     }
 
-    /// The context of commands in `self-service`: one scope of metadata, no manifests and no audit
+    /// The context of commands in `self-service`: its scopes of metadata, no manifests and no audit
     /// log. The bus refuses its calls to supervisors.
     pub fn for_self_service(bus: Bus, application: Application) -> Result<Self, crate::Error> {
         let policy = Policy::parse([]).map_err(crate::Error::Manifest)?;
-        let link = Link::in_scope(bus.clone(), "metadata", scope::SELF_SERVICE);
         let (addresses, audit) = (Destinations::default(), AuditLog::new(None));
         Ok(Self {
-            metadata: vec![(scope::SELF_SERVICE, link)],
+            metadata: metadata_links(&bus, [scope::SELF_SERVICE, scope::PUBLIC_OBJECTS]),
             ..Self::new(bus, policy, addresses, audit, application)
         })
+    }
+
+    /// The context of `monitor`: only scopes that read, and no audit log.
+    pub fn for_monitor(bus: Bus, policy: Policy, application: Application) -> Self {
+        let status = |name| Link::in_scope(bus.clone(), name, protocol::inspect::scope::STATUS);
+        let (addresses, audit) = (Destinations::default(), AuditLog::new(None));
+        Self {
+            init: status("init"),
+            orchestrator: status("orchestrator"),
+            app_spawner: status(APP_SPAWNER),
+            metadata: metadata_links(&bus, [scope::MONITOR]),
+            ..Self::new(bus, policy, addresses, audit, application)
+        }
+    }
+
+    /// Applies the guests' manifests in an update from the supervisor.
+    pub fn update_grants(
+        &self,
+        update: &mut Given,
+        built_in: BuiltIn<'_>,
+        addresses: Destinations,
+    ) -> Result<(), runtime::Error> {
+        let policy = crate::policy_of(update, built_in)
+            .map_err(|error| runtime::Error::Setting("manifests".into(), error.to_string()))?;
+        self.grants.replace(Rc::new(Grants { policy, addresses }));
+        Ok(())
     }
 
     /// The current policy.
@@ -288,6 +315,12 @@ impl Console {
         USES_LAST_COPY.scope((), work).await
     }
 
+    /// Runs `work`, and refuses each of its calls to metadata that `monitor` could not make. So a
+    /// finding cannot appear in `status` while alerts lack the right to read its data.
+    pub async fn with_monitor_scope<T>(work: impl Future<Output = T>) -> T {
+        IS_MONITORING.scope((), work).await
+    }
+
     /// Changes metadata. Never retried: if the response is lost, the change may have happened, and
     /// the error says so.
     pub async fn change<R: Request>(&self, request: R) -> Result<R::Reply, CommandError> {
@@ -300,7 +333,10 @@ impl Console {
     fn metadata(&self, call: &Call) -> Result<&Link<Metadata>, CommandError> {
         let mut links = self.metadata.iter();
         let link = links.find(|(scope, _)| Metadata::is_in_scope(scope, call));
-        let link = link.map(|(_, link)| link);
+        let is_allowed = IS_MONITORING.try_with(|()| Metadata::is_in_scope(scope::MONITOR, call));
+        let link = link
+            .map(|(_, link)| link)
+            .filter(|_| is_allowed.unwrap_or(true));
         link.ok_or_else(|| CommandError::Failed("this service may not make this call".into()))
     }
 
@@ -373,6 +409,14 @@ impl Console {
             Supervisor::Orchestrator => (&self.orchestrator, "orchestrator"),
         }
     }
+}
+
+fn metadata_links(
+    bus: &Bus,
+    scopes: impl IntoIterator<Item = &'static str>,
+) -> Vec<(&'static str, Link<Metadata>)> {
+    let link = |scope| (scope, Link::in_scope(bus.clone(), "metadata", scope));
+    scopes.into_iter().map(link).collect()
 }
 
 /// Refuses a command that is too large.

@@ -10,7 +10,7 @@ use protocol::cluster::{INVITATION_MS_DEFAULT, address_of};
 use protocol::metadata::reply::Invited;
 use protocol::metadata::{INVITATION_MS_MAX, INVITATION_MS_MIN, request};
 use protocol::paths::{Contact, Paths};
-use protocol::port_forwarding::{ListPorts, Ports};
+use protocol::port_forwarding::{ListPorts, MAPPINGS, Ports};
 use protocol::text::count;
 use protocol::token::{OTHER_CONTACTS_MAX, Token};
 use protocol::units;
@@ -72,7 +72,7 @@ pub(crate) async fn invite(console: &Console, options: InviteOptions) -> Answer 
 async fn mapped_address(console: &Console) -> Option<SocketAddr> {
     let services = node::supervised(console).await.ok()?;
     services.iter().find(|service| service.name == "portmap")?;
-    let ports = console.call::<Ports>("portmap", "ports", &ListPorts::Mesh);
+    let ports = console.call::<Ports>("portmap", MAPPINGS, &ListPorts::Mesh);
     let mapping = optional_with_timeout(PORTMAP_TIMEOUT, ports).await?.pop()?;
     let address = mapping.public.filter(|_| mapping.problem.is_none())?;
     Some((address, mapping.port).into())

@@ -28,6 +28,7 @@ mod inventory;
 mod invitation;
 pub mod logs;
 pub mod metrics;
+mod monitor;
 pub mod node;
 pub mod reconnect;
 pub mod report;
@@ -107,8 +108,7 @@ pub fn run(
     let door = given.channel("door")?;
     let bus = given.channel("bus")?;
     let audit = audit::AuditLog::new(given.descriptor("audit").ok());
-    let policy = Policy::with_extra(built_in, &given.settings_named(manifests::SETTING_PREFIX));
-    let policy = policy.map_err(Error::Manifest)?;
+    let policy = policy_of(&mut given, built_in)?;
     let supervisor = given.finish()?;
     runtime::run(bus, async |bus| {
         let mut console = Console::new(
@@ -131,12 +131,11 @@ pub fn run(
         let follow = |mut given: Given| {
             let invalid = || runtime::Error::Setting(ENCODED_SETTINGS.into(), String::new());
             let settings = update(&console, &given.setting(ENCODED_SETTINGS)?);
-            let manifests = given.settings_named(manifests::SETTING_PREFIX);
-            console.grants.replace(Rc::new(Grants {
-                policy: Policy::with_extra(built_in, &manifests).map_err(|_| invalid())?,
-                addresses: settings.ok_or_else(invalid)?.destinations,
-            }));
-            Ok(())
+            console.update_grants(
+                &mut given,
+                built_in,
+                settings.ok_or_else(invalid)?.destinations,
+            )
         };
         tokio::select! {
             ended = runtime::supervise_with_updates(&supervisor, || true, follow) => ended.map_err(Error::Runtime),
@@ -147,4 +146,10 @@ pub fn run(
         let _ = tokio::time::timeout(FINISH_TIMEOUT, console.in_flight.write()).await;
         Ok(())
     })
+}
+
+/// The policy of the built-in manifests and of the guests' manifests in `given`.
+pub fn policy_of(given: &mut Given, built_in: BuiltIn<'_>) -> Result<Policy, Error> {
+    let guests = given.settings_named(manifests::SETTING_PREFIX);
+    Policy::with_extra(built_in, &guests).map_err(Error::Manifest)
 }

@@ -9,6 +9,7 @@ use console::{Console, optional_with_timeout};
 use protocol::inspect::{InspectAnswer, InspectCall};
 use protocol::message;
 use protocol::message::Message;
+use protocol::monitor;
 use serde_json::{Value, json};
 use std::cell::RefCell;
 
@@ -81,15 +82,20 @@ async fn show(console: &Console, receivers: Vec<String>) -> Answer {
     Ok(Report::Page(vec![Report::Lines(lines)], fields))
 }
 
-/// `findings`: the findings that trigger alerts.
-pub(crate) async fn findings(console: &Console) -> Answer {
+/// The findings that trigger alerts.
+pub(crate) async fn findings(console: &Console) -> Result<monitor::Findings, CommandError> {
     let (node, assessment) = open_alerts(console, Freshness::Periodic).await?;
-    let alerts = assessment.findings.iter().map(|Finding { level, subject, message, remedy, .. }| {
-        json!({"level": status::level_name(*level), "what": message.as_str(), "do": remedy.as_str(), "subject": subject})
+    let alerts = assessment.findings.into_iter().map(|one| monitor::Finding {
+        level: status::level_name(one.level).into(),
+        what: one.message.as_str().into(),
+        todo: one.remedy.as_str().into(),
+        subject: one.subject,
     });
-    Ok(Report::Facts(json!({
-        "node": node, "summary": assessment.summary.as_str(), "findings": Value::from_iter(alerts),
-    })))
+    Ok(monitor::Findings {
+        node,
+        summary: assessment.summary.as_str().into(),
+        findings: alerts.collect(),
+    })
 }
 
 /// This node's name, and its assessment with only the findings that trigger alerts.

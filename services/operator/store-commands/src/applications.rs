@@ -2,6 +2,7 @@
 
 pub(crate) mod crash_loops;
 pub(crate) mod findings;
+pub(crate) mod sync_problem;
 
 use crate::vault;
 use console::cluster::roster_entry;
@@ -98,6 +99,9 @@ async fn sync_if_changed(console: &Console) -> Result<(), CommandError> {
         runtime::warn!("cannot install the cluster's applications: {why}");
     }
     PROBLEM.set(problem);
+    if sync_problem::publish(console).await.is_none() {
+        SYNCED.set((SYNCED.get().0, Some(Instant::now() + SYNC_RETRY_DELAY)));
+    }
     Ok(())
 }
 

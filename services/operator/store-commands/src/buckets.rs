@@ -21,8 +21,7 @@ use protocol::bucket_settings::{SettingKind, SettingKinds};
 use protocol::message;
 use protocol::message::Message;
 use protocol::metadata::{
-    Bucket, BucketId, BucketUsage, Metadata, MetadataError, Object, Quota, Request, Rights,
-    request, scope, user_id,
+    Bucket, BucketId, BucketUsage, MetadataError, Object, Quota, Request, Rights, request, user_id,
 };
 use protocol::text::count;
 use serde_json::{Value, json};
@@ -418,11 +417,11 @@ pub(crate) async fn object(
         key,
         version: None,
     };
-    let call = request.into();
-    let answer = console.call::<Metadata>("metadata", scope::PUBLIC_OBJECTS, &call);
-    match answer.await?.result.and_then(request::GetObject::unpack) {
-        Err(MetadataError::NoSuchKey | MetadataError::DeleteMarker { .. }) => Ok(None),
-        result => Ok(Some(result?)),
+    match console.read(request).await {
+        Err(CommandError::Metadata(
+            MetadataError::NoSuchKey | MetadataError::DeleteMarker { .. },
+        )) => Ok(None),
+        result => result.map(Some),
     }
 }
 

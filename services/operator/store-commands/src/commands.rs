@@ -4,8 +4,8 @@ use crate::buckets::functions::FunctionCommand;
 use crate::scheduled_backups::BackupCommand;
 use crate::{
     access_keys, applications, buckets, certificates, clock, disk, disks, domains, explain,
-    history, kms, layout, leaving, maintenance, prometheus, publish, reach, recovery, requests,
-    snapshots, status, users,
+    history, kms, layout, leaving, maintenance, publish, reach, recovery, requests, snapshots,
+    status, users,
 };
 use clap::{FromArgMatches, Subcommand};
 use command_syntax::{Audience, admin, admin_unaudited, inspect};
@@ -13,6 +13,7 @@ use console::cluster::NodeCommand;
 use console::report::{Answer, CommandError, Report};
 use console::{Application, Caller, Console};
 use protocol::inspect::OperatorCommand;
+use protocol::monitor::ReportCall;
 
 /// The store as the application of the `console` service.
 ///
@@ -211,7 +212,7 @@ pub(crate) enum Command {
     /// For `install` and `apps`: where the replicated applications run.
     #[command(hide = true, add = inspect(""))]
     Placement,
-    /// For the notifier: the conditions that alerts report.
+    /// The findings that `monitor` reports to the notifier.
     #[command(hide = true, add = inspect(""))]
     Findings,
     /// For `pages`: a command that an access key has signed. Its arguments come from a browser.
@@ -252,7 +253,12 @@ impl Command {
                 history,
             } => match history {
                 Some(period) => history::show(&period),
-                None if prometheus => prometheus::metrics(console).await,
+                None if prometheus => {
+                    let has_quorum = crate::web_console::has_quorum();
+                    console
+                        .ask_monitor(ReportCall::Metrics { has_quorum })
+                        .await
+                }
                 None => disk::metrics(console).await,
             },
             Self::Key(command) => command.run(console, input).await,
@@ -299,7 +305,7 @@ impl Command {
             Self::Clock(clock::Command::Accept { downtime }) => {
                 clock::accept(console, downtime).await
             }
-            Self::Findings => crate::alerts::findings(console).await,
+            Self::Findings => console.ask_monitor(ReportCall::Findings).await,
             Self::Signed {
                 signature_and_address,
             } => crate::web_console::serve(console, &signature_and_address, input).await,

@@ -3,6 +3,7 @@
 //!
 //! The `console` service runs them alongside the platform's commands. `status` and `metrics` add
 //! the store's output to the platform's. `self-service` runs those of users: see [`confined`].
+//! `monitor` runs the assessment of `status` for alerts and metrics: see [`monitoring`].
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -33,6 +34,7 @@ mod kms;
 mod layout;
 mod leaving;
 mod maintenance;
+pub mod monitoring;
 pub mod offline;
 mod overview;
 mod policy_status;

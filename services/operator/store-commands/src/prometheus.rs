@@ -5,7 +5,7 @@
 
 use crate::requests::{self, METRICS_TIMEOUT};
 use crate::{disk, status};
-use console::report::{Answer, Report};
+use console::report::CommandError;
 use console::{Console, optional_with_timeout};
 use protocol::metadata::request;
 use protocol::traffic::{Counts, DURATIONS_US};
@@ -208,7 +208,7 @@ impl Samples {
 }
 
 /// `metrics --prometheus`.
-pub(crate) async fn metrics(console: &Console) -> Answer {
+pub(crate) async fn metrics(console: &Console) -> Result<Vec<String>, CommandError> {
     let (rows, counts, status, shards, leased_reads, schedule) = tokio::join!(
         disk::metric_rows(console),
         requests::counts(console),
@@ -236,5 +236,5 @@ pub(crate) async fn metrics(console: &Console) -> Answer {
     for (service, nodes) in schedule.unwrap_or_default().services {
         samples.add("service_leases", &[("of", &service)], nodes.len());
     }
-    Ok(Report::Lines(samples.into_lines()))
+    Ok(samples.into_lines())
 }

@@ -7,7 +7,7 @@ use console::report::{Answer, CommandError, Report};
 use console::{Console, optional_with_timeout};
 use protocol::message;
 use protocol::message::Message;
-use protocol::reach::{Obstacle, Reach, ReachAnswer, ReachCall, TESTS, Test};
+use protocol::reach::{Obstacle, RESULTS, Reach, ReachAnswer, ReachCall, TESTS, Test};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 use stored_certificates::is_address;
@@ -60,7 +60,12 @@ async fn query(console: &Console, call: ReachCall) -> Result<Vec<Test>, CommandE
              and --domain NAME if you have one, or set [https] in node.toml"
         )));
     }
-    match console.call::<Reach>("reach", TESTS, &call).await? {
+    let scope = if call == ReachCall::Last {
+        RESULTS
+    } else {
+        TESTS
+    };
+    match console.call::<Reach>("reach", scope, &call).await? {
         ReachAnswer::Tests(tests) => Ok(tests),
         _ => Err(CommandError::Mismatch("reach")),
     }

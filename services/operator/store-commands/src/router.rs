@@ -6,7 +6,7 @@ use crate::safety::{Finding, Kind, Level};
 use console::{Console, optional_with_timeout};
 use protocol::message;
 use protocol::message::Message;
-use protocol::port_forwarding::{ListPorts, PortMapping, PortProblem, Ports};
+use protocol::port_forwarding::{ListPorts, MAPPINGS, PortMapping, PortProblem, Ports};
 use protocol::reach::Test;
 use serde_json::{Value, json};
 
@@ -16,7 +16,7 @@ pub(crate) async fn ports(console: &Console) -> Vec<PortMapping> {
     if !address().is_some_and(|address| address.opens_ports) {
         return Vec::new();
     }
-    let ports = console.call::<Ports>("portmap", "ports", &ListPorts::Last);
+    let ports = console.call::<Ports>("portmap", MAPPINGS, &ListPorts::Last);
     optional_with_timeout(QUERY_TIMEOUT, ports)
         .await
         .unwrap_or_default()

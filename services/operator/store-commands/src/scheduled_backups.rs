@@ -285,6 +285,13 @@ impl Records {
     }
 }
 
+/// In `monitor`: reads this node's record, which `console` maintains.
+pub(crate) async fn load(console: &Console) {
+    if let Ok(records) = Records::read(console).await {
+        STATE.with_borrow_mut(|state| state.own = records.stored);
+    }
+}
+
 /// For `status`: the fields of this node's schedule, and the findings of all nodes.
 pub(crate) async fn status(console: &Console) -> (Vec<(&'static str, Value)>, Vec<Finding>) {
     let (records, members) = tokio::join!(

@@ -16,7 +16,7 @@ pub use protocol::volumes::SERVERS_BUCKET as BUCKET;
 
 /// The time limit for reading the backups of all servers.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// The number of servers whose backups are read at a time. Each read needs a connection.
+/// The number of servers whose backups are read at a time.
 const READS_MAX: usize = 8;
 /// A lookup is reused for at most this long, because changes of the usage can cancel out.
 const REUSE_MAX: Duration = Duration::from_secs(600);

@@ -197,6 +197,13 @@ pub(crate) async fn collect(
     console: &Console,
     freshness: Freshness,
 ) -> Result<Collected, CommandError> {
+    Console::with_monitor_scope(Box::pin(read_and_assess(console, freshness))).await
+}
+
+async fn read_and_assess(
+    console: &Console,
+    freshness: Freshness,
+) -> Result<Collected, CommandError> {
     let store = async {
         let node = console::status::of_node(console).await?;
         Ok::<_, CommandError>((Membership::read(console, &node).await, node))

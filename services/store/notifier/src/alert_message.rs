@@ -1,31 +1,12 @@
 //! The content of an alert: the differences between the reported findings and the current ones.
 
+use protocol::monitor::{Finding, Findings};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
 
 /// The maximum length of the headline in a subject line. Longer ones are truncated.
 const HEADLINE_CHARS_MAX: usize = 160;
-
-/// A finding of `status`.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub(crate) struct Finding {
-    pub(crate) subject: String,
-    pub(crate) level: String,
-    what: String,
-    #[serde(rename = "do")]
-    todo: String,
-}
-
-/// The reply of the `console` service to [`protocol::inspect::FINDINGS`].
-#[derive(Debug, Default, Deserialize)]
-pub(crate) struct Findings {
-    node: String,
-    /// The state of the stored data. It says nothing about other findings.
-    summary: String,
-    /// Sorted by severity, most serious first.
-    pub(crate) findings: Vec<Finding>,
-}
 
 /// The findings already reported to the receiver, by subject.
 pub(crate) type Reported = BTreeMap<String, ReportedFinding>;

@@ -6,16 +6,15 @@
 //! repeats none and can report when they are resolved. If metadata cannot assign the duty, each
 //! notifier sends its own alerts.
 
-use crate::alert_message::{Findings, Message, Reported, into_reported, message};
+use crate::alert_message::{Message, Reported, into_reported, message};
 use crate::client::ReceiverClient;
 use crate::delivery::{LoggedFailure, Timing};
 use crate::discord;
 use crate::receivers::Receiver;
 use events::Duty;
 use outside::Tls;
-use protocol::inspect::{FINDINGS, Operator, OperatorCommand};
 use protocol::metadata::Metadata;
-use protocol::roles::Role;
+use protocol::monitor::{self, Findings, ReportAnswer, ReportCall, Reports};
 use runtime::{Bus, Link};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -54,7 +53,7 @@ impl AlertTiming {
 pub(crate) struct Alerts {
     receiver: Receiver,
     client: ReceiverClient,
-    console: Link<Operator>,
+    monitor: Link<Reports>,
     duty: Duty,
     timing: AlertTiming,
     /// Whether this process is the active sender. If so, `reported` is up to date.
@@ -82,7 +81,7 @@ impl Alerts {
         Self {
             duty: Duty::new(metadata, format!("{DUTY}{}", receiver.name()), holder),
             receiver,
-            console: Link::in_scope(bus.clone(), "console", FINDINGS),
+            monitor: Link::new(bus.clone(), monitor::SERVICE),
             client: ReceiverClient::new(bus, tls, delivery),
             timing,
             is_sender: false,
@@ -108,7 +107,8 @@ impl Alerts {
             return;
         }
         // Without a reply, the state is unknown, so no finding counts as resolved.
-        let Some(findings) = self.findings().await else {
+        let reply = self.monitor.repeat(&ReportCall::Findings).await;
+        let Ok((ReportAnswer::Findings(findings), _)) = reply else {
             return;
         };
         let now = Instant::now();
@@ -166,18 +166,6 @@ impl Alerts {
                 has_timed_out
             }
         }
-    }
-
-    async fn findings(&self) -> Option<Findings> {
-        let command = OperatorCommand {
-            words: vec![FINDINGS.into()],
-            json: true,
-            input: None,
-            role: Role::Inspect,
-        };
-        let (outcome, _) = self.console.repeat(&command).await.ok()?;
-        let text = Some(outcome.text).filter(|_| outcome.status == 0)?;
-        serde_json::from_str(&text).ok()
     }
 
     async fn send(&mut self, message: Message, findings: Findings) {

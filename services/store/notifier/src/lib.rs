@@ -1,9 +1,9 @@
 //! notifier: delivers object events and alerts to webhooks, and alerts by mail. Each event or alert
 //! is one request, sent in order and retried until the webhook accepts it.
 //!
-//! Given: `bus` (restricted to metadata, the `console` service and the configured webhooks).
-//! Serves: nobody. Calls: metadata, which grants it only the pending events, and the `console`
-//! service, which grants it only the findings of `status`. Stores nothing: an event stays in
+//! Given: `bus` (restricted to metadata, `monitor` and the configured webhooks).
+//! Serves: nobody. Calls: metadata, which grants it only the pending events, and `monitor`,
+//! which reports the findings of `status`. Stores nothing: an event stays in
 //! metadata until its webhook has answered 2xx, so a restarted notifier repeats the deliveries that
 //! were not yet confirmed. It opens no socket and knows no address.
 //!

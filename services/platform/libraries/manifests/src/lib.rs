@@ -23,7 +23,7 @@ pub use host_directory::HostDirectory;
 pub use job::{Isolation, Job, TASK_FILE};
 pub use manifest::{
     CONTAINER_PROFILE, Call, Diagnostic, Dial, Grant, Kind, Limits, Manifest, ManifestError,
-    Placement, SCRIPT_PROFILE, Serve, first_container_id,
+    Placement, RESERVED_PREFIX, SCRIPT_PROFILE, Serve, first_container_id,
 };
 pub use outside::{
     Destination, Destinations, OWN_S3, Outside, WEB_PORTS, port_of, port_of_any_host,

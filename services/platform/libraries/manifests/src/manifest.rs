@@ -20,7 +20,7 @@ pub const SCRIPT_PROFILE: &str = "script";
 
 /// No guest's name can begin with this character. The name of each new built-in service does, so
 /// that neither its name nor its user collides with a guest that is already installed.
-pub(crate) const RESERVED_PREFIX: char = '_';
+pub const RESERVED_PREFIX: char = '_';
 
 /// The first host uid and gid for containers with this user number. Each number maps to 65,536 ids,
 /// above the ranges that systemd and useradd(8) allocate and below 2³¹.

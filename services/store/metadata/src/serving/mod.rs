@@ -15,6 +15,7 @@
 //! - `last_changes.rs`: when each bucket was last written
 //! - `last_copy.rs`: operators' reads without a quorum
 //! - `program_buckets.rs`: how the functions of a bucket are deleted with it
+//! - `monitor.rs`: the reads for alerts and metrics
 //! - `self_service.rs`: how secrets are kept from the service that runs users' commands
 //! - `site_passwords.rs`: when the password of an application's site is acknowledged
 //! - `snapshots.rs`: how a bucket is reverted to a snapshot
@@ -30,6 +31,7 @@ pub(crate) mod key_uses;
 pub(crate) mod keyring;
 pub(crate) mod last_changes;
 mod last_copy;
+mod monitor;
 pub(crate) mod peer_service;
 mod program_buckets;
 pub(crate) mod read_leases;

@@ -26,18 +26,23 @@ impl Service {
             }
             _ => {}
         }
-        // Leaders of release 0.3 do not know this scope, so the call travels in an operator's.
-        let mut scopes = scope::OPERATOR.into_iter();
-        let scope = scopes.find(|scope| operation.scopes().contains(scope));
-        let scope = scope.ok_or_else(|| refused("no such operation"))?;
+        let scope = scope_for_leader(&operation)?;
         let mut reply = self.answer_in(scope, Call::from(operation)).await.result?;
         remove_secret(&mut reply);
         Ok(reply)
     }
 }
 
+/// The scope in which a call travels to a leader, because release 0.3 knows neither `self-service`
+/// nor `monitor`.
+pub(super) fn scope_for_leader(operation: &Operation) -> Result<&'static str, MetadataError> {
+    let mut scopes = scope::OPERATOR.into_iter().chain([scope::PUBLIC_OBJECTS]);
+    let scope = scopes.find(|scope| operation.scopes().contains(scope));
+    scope.ok_or_else(|| refused("no such operation"))
+}
+
 /// Listings have no secrets in any scope.
-fn remove_secret(reply: &mut Reply) {
+pub(super) fn remove_secret(reply: &mut Reply) {
     match reply {
         Reply::Authorized { key: Some(key), .. } => key.secret_key.clear(),
         Reply::AuthorizedUser(authorization) => {

@@ -91,6 +91,10 @@ impl Serve<Metadata> for Service {
             let outcome = Box::pin(self.answer_self_service(call.operation)).await;
             return (self.answer_with(outcome), Vec::new());
         }
+        if scope == scope::MONITOR {
+            let outcome = Box::pin(self.answer_monitor(call)).await;
+            return (self.answer_with(outcome), Vec::new());
+        }
         // Operator calls are served even before the node knows the block placement.
         let is_operator = scope::OPERATOR.contains(&scope.as_str());
         if !is_operator && !self.proposer.is_alone() && !self.block_layout.has_placement().await {

@@ -1,15 +1,19 @@
-//! The scope `self-service` neither reads nor chooses a stored secret.
+//! The scopes `self-service` and `monitor` neither read nor choose a stored secret.
 
 use super::*;
 use protocol::Conversation;
 use protocol::metadata::{AccessKey, Metadata, VaultEntry, VaultSecret, scope, user_id};
 use runtime::Serve;
 
-/// Sends a request through a node that has joined the founder.
 async fn ask<R: Request>(world: &World, request: R) -> R::Reply {
+    ask_in(scope::SELF_SERVICE, world, request).await
+}
+
+/// Sends a request through a node that has joined the founder.
+async fn ask_in<R: Request>(scope: &str, world: &World, request: R) -> R::Reply {
     let (node, call) = (world.node("n1"), Call::from(request));
-    assert!(Metadata::is_in_scope(scope::SELF_SERVICE, &call));
-    let session = (scope::SELF_SERVICE.to_owned(), None);
+    assert!(Metadata::is_in_scope(scope, &call));
+    let session = (scope.to_owned(), None);
     let (answer, _) =
         Serve::<Metadata>::answer(&*node.parts.service, &session, call, Vec::new()).await;
     answer.result.and_then(R::unpack).unwrap()
@@ -85,4 +89,29 @@ fn secrets_are_neither_read_nor_chosen() {
         assert_eq!(stored.revision, shown.revision + 1);
         assert_eq!(stored.secret, VaultSecret::Plain("private".into()));
     });
+}
+
+#[test]
+fn monitor_reads_a_certificate_without_its_key() {
+    World::run(1, 1, |world| async move {
+        world.join("n1", "zone-1", 1).await;
+        world.get("n1", entry("certificate/a", 0, "private")).await;
+        let name = "certificate/a".into();
+        let found = ask_in(scope::MONITOR, &world, request::VaultEntry { name }).await;
+        assert_eq!(found.unwrap().secret, VaultSecret::Plain(Vec::new()));
+    });
+}
+
+#[test]
+fn monitor_cannot_change_what_it_reads() {
+    let name = "local-authority".into();
+    for call in [
+        Call::from(entry("certificate/a", 0, "")),
+        Call::from(entry("alerts/test", 0, "")),
+        Call::from(request::AcceptClock { is_downtime: true }),
+        Call::from(request::RestartRolling),
+        Call::from(request::VaultEntry { name }),
+    ] {
+        assert!(!Metadata::is_in_scope(scope::MONITOR, &call), "{call:?}");
+    }
 }
