@@ -3,9 +3,9 @@
 //! the key sealed to the TPM while the node is alone.
 
 use crate::{DataDir, Init, appliance_facts};
-use disks::crypt::RecoveryKey;
-use disks::crypt::token::Helper;
-use disks::tpm::{self, Tpm};
+use disk_jobs::crypt::RecoveryKey;
+use disk_jobs::crypt::token::Helper;
+use disk_jobs::tpm::{self, Tpm};
 use machine::{EncryptedData, FileTimes, KeyPrompt};
 use node_config::NodeConfig;
 use protocol::cluster::{NodeEntry, NodeKey, Roster};

@@ -8,9 +8,9 @@ mod watched;
 
 use crate::log::Log;
 use crate::{Config, Init};
-use disks::drives::data_disk::{self, DataDisk};
-use disks::drives::{self, Mounts};
-use disks::{Error, Runner};
+use disk_jobs::drives::data_disk::{self, DataDisk};
+use disk_jobs::drives::{self, Mounts};
+use disk_jobs::{Error, Runner};
 use mounter::{Change, Mounter, Running};
 use node_config::{NodeConfig, Platform};
 use protocol::disks::{DISKS_MAX, RegisteredDisk};

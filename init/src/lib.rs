@@ -248,7 +248,7 @@ impl Init {
         let (mut appliance, console) = config.devices.take().map(Appliance::new).unzip();
         let mut log = log::Log::new(console);
         let spawner = daemons::spawner(&config, cgroups)?;
-        let jobs = ::disks::Runner::new(spawner.clone());
+        let jobs = disk_jobs::Runner::new(spawner.clone());
         let jobs = jobs.map_err(|errno| Error::Host("epoll", errno))?;
         let drives = drives::Drives::open(&config, jobs, &mut log, || {
             if let Some(appliance) = &mut appliance {

@@ -17,7 +17,7 @@ pub use waiting::Claim;
 
 use crate::appliance_facts;
 use crate::log::Log;
-use disks::tpm::Tpm;
+use disk_jobs::tpm::Tpm;
 use early_daemon::EarlyDaemon;
 use guesses::Guesses;
 use inventory::Inventory;

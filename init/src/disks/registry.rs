@@ -8,7 +8,7 @@ use super::Problem;
 use crate::data::{DIRECTORY, mark_disks};
 use crate::files;
 use crate::identity::Keys;
-use disks::drives::data_disk::DataDisk;
+use disk_jobs::drives::data_disk::DataDisk;
 use protocol::cluster::NodeKey;
 use protocol::disks::{DISKS_MAX, DiskId, RegisteredDisk};
 use protocol::text::os_error;

@@ -1,9 +1,9 @@
 //! Keeps the extra disks of an appliance mounted: mounts a wanted disk when it appears, and
 //! unmounts one that has disappeared or is no longer wanted.
 
-use disks::drives::data_disk::{self, DataDisk, Location};
-use disks::drives::{Drive, Mounts};
-use disks::{Error, Operation, Runner};
+use disk_jobs::drives::data_disk::{self, DataDisk, Location};
+use disk_jobs::drives::{Drive, Mounts};
+use disk_jobs::{Error, Operation, Runner};
 use std::path::{Path, PathBuf};
 
 pub(super) struct Mounter {

@@ -1,7 +1,7 @@
 //! The last readings of one drive, and when the next are due.
 
-use disks::drives::{Access, Drive, Inspection, Reading};
-use disks::{Cause, Error, Operation, Runner};
+use disk_jobs::drives::{Access, Drive, Inspection, Reading};
+use disk_jobs::{Cause, Error, Operation, Runner};
 use protocol::drives::{self, DriveContents, Health};
 use std::time::{Duration, Instant};
 

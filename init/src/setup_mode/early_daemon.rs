@@ -28,9 +28,9 @@ pub(super) fn spawner(cgroup: &str) -> Result<Spawner, String> {
 }
 
 /// Runs the jobs that unlock or install an appliance. It outlives each node.
-pub fn boot_jobs() -> Result<disks::Runner, String> {
+pub fn boot_jobs() -> Result<disk_jobs::Runner, String> {
     let spawner = spawner("trousseau-boot")?;
-    disks::Runner::new(spawner.into()).map_err(|errno| format!("epoll: {errno}"))
+    disk_jobs::Runner::new(spawner.into()).map_err(|errno| format!("epoll: {errno}"))
 }
 
 pub(super) struct EarlyDaemon {

@@ -1,9 +1,9 @@
 //! Describes the disks to the owner. A failing disk can block a read for minutes, so jobs read
 //! the contents, and init waits for them only briefly.
 
-use disks::Cause;
-use disks::drives::data_disk::DRIVE_BYTES_MIN;
-use disks::drives::{self, Drive, Inspection};
+use disk_jobs::Cause;
+use disk_jobs::drives::data_disk::DRIVE_BYTES_MIN;
+use disk_jobs::drives::{self, Drive, Inspection};
 use machine::install::Medium;
 use setup::calls::Disk;
 use std::collections::{BTreeMap, BTreeSet};

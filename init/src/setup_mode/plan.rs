@@ -1,9 +1,9 @@
 //! Validates the owner's plan before anything is erased.
 
 use super::KeyCheck;
-use disks::crypt::RecoveryKey;
-use disks::drives::Drive;
-use disks::tpm::Tpm;
+use disk_jobs::crypt::RecoveryKey;
+use disk_jobs::drives::Drive;
+use disk_jobs::tpm::Tpm;
 use node_config::{Document, NodeConfig};
 use protocol::disks::DISKS_MAX;
 use setup::calls::{Disk, Plan};

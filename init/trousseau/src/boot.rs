@@ -4,8 +4,8 @@
 use crate::extra_services::Service;
 use crate::guest_reader::GuestReader;
 use crate::{output, text_file};
-use disks::crypt::RecoveryKey;
-use disks::tpm::Tpm;
+use disk_jobs::crypt::RecoveryKey;
+use disk_jobs::tpm::Tpm;
 use init::{Claim, Config, ConfigSource, DataDir, Devices, Next, Setup, Summary, UpgradeOutcome};
 use machine::boot::{self, BootDisk, DATA};
 use machine::install::{CODE_FILE, Start};

@@ -73,7 +73,7 @@ fn init_starts_no_process_without_a_manifest() {
     let folders = [
         "init/src",
         "services/platform/libraries/machine/src",
-        "services/platform/disks/src",
+        "services/platform/libraries/disk-jobs/src",
     ];
     let mut pending = Vec::from(folders.map(|folder| root.join(folder)));
     while let Some(path) = pending.pop() {

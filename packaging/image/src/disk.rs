@@ -3,7 +3,7 @@
 
 use crate::Error;
 use crate::fat32::{self, Entry};
-use disks::table::{self, NewPartition, PartitionKind};
+use disk_jobs::table::{self, NewPartition, PartitionKind};
 use machine::layout::{
     DATA_BYTES_MIN, DATA_NAME, EFI_NAME, GENERIC_MARKER, GENERIC_TEXT, NODE_TOML,
 };

@@ -5,10 +5,10 @@ use crate::encrypted_data::EncryptedData;
 use crate::error::Error;
 use crate::layout::{BLANK_BYTES, DATA_BYTES_MIN, DATA_NAME, EFI_NAME};
 use crate::table;
-use disks::Runner;
-use disks::crypt::RecoveryKey;
-use disks::drives::named_partitions::{Partition, partitions};
-use disks::ext4::{self, Content};
+use disk_jobs::Runner;
+use disk_jobs::crypt::RecoveryKey;
+use disk_jobs::drives::named_partitions::{Partition, partitions};
+use disk_jobs::ext4::{self, Content};
 use node_config::NodeConfig;
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
@@ -78,7 +78,7 @@ pub(crate) fn prepare(
     let disk = File::options().read(true).write(true).open(&path);
     let disk = disk.map_err(disk_error(&boot_disk.name))?;
     if table::grow(&disk, boot_disk.sector_bytes)? {
-        disks::reread_partitions(&disk)
+        disk_jobs::reread_partitions(&disk)
             .map_err(|errno| Error::Table(format!("the kernel cannot reread it: {errno}")))?;
     }
     drop(disk);

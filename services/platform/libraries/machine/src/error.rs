@@ -60,5 +60,5 @@ pub enum Error {
     Disk(String, std::io::Error),
     /// Mounting or growing the data file system.
     #[error(transparent)]
-    FileSystem(#[from] disks::ext4::Error),
+    FileSystem(#[from] disk_jobs::ext4::Error),
 }

@@ -14,9 +14,9 @@ use crate::layout::{
 use crate::node_toml::Place;
 use crate::systems::with_mounted;
 use crate::{Console, NodeToml, boot_entry};
-use disks::drives::{Drive, Mounts, data_disk};
-use disks::ext4::{self, Content};
-use disks::{Runner, crypt, table};
+use disk_jobs::drives::{Drive, Mounts, data_disk};
+use disk_jobs::ext4::{self, Content};
+use disk_jobs::{Runner, crypt, table};
 use protocol::text::os_error;
 use rustix::fs::{Advice, fadvise};
 use rustix::mount::MountFlags;

@@ -25,7 +25,7 @@ mod watchdog;
 
 pub use boot::{End, Machine, since_boot};
 pub use console::Console;
-pub use disks::layout;
+pub use disk_jobs::layout;
 pub use encrypted_data::{EncryptedData, FileTimes};
 pub use error::Error;
 pub use key_prompt::KeyPrompt;

@@ -1,8 +1,8 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 use super::*;
 use crate::layout::{DATA_TYPE, EFI_NAME};
-use disks::legacy_bios;
-use disks::table::{NewPartition, PartitionKind, create};
+use disk_jobs::legacy_bios;
+use disk_jobs::table::{NewPartition, PartitionKind, create};
 use gpt::partition_types;
 
 const MIB: u64 = 1 << 20;

@@ -2,7 +2,7 @@
 """Generates data.template: the empty ext4 file system that the first boot writes to the data
 partition and then extends.
 
-    services/platform/disks/ext4/make-template.py
+    services/platform/libraries/disk-jobs/ext4/make-template.py
 
 This needs mke2fs 1.47 or later; the same version gives the same bytes.
 
