@@ -1,9 +1,9 @@
 //! An appliance's devices (power button, watchdog, screen and serial line), and the sockets of its
 //! daemons.
 
-use crate::peer_upload::PeerUpload;
-use crate::{Setup, Summary};
-use machine::{Buttons, Console, EncryptedData, Systems, Watchdog};
+use crate::{Descriptors, Init, Next, handover};
+use devices::{Buttons, Watchdog};
+use protocol::inspect::Power;
 use rustix::io::Errno;
 use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
@@ -17,73 +17,60 @@ const UNHEALTHY_TIMEOUT: Duration = Duration::from_secs(180);
 /// The interval at which init flushes output to a slow screen or serial line.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The opened devices of an appliance.
-pub struct Devices {
-    /// The screen and the serial line.
-    pub console: Console,
-    /// The power buttons. Pressing one powers the appliance off.
-    pub buttons: Buttons,
-    /// Resets the machine when init no longer pings it.
-    pub watchdog: Option<Watchdog>,
-    /// The kernel's boot time, up to the start of PID 1.
-    pub kernel_boot_time: Duration,
-    /// The systems on the EFI partition.
-    pub systems: Systems,
-    /// The data partition, if it is encrypted.
-    pub encrypted: Option<EncryptedData>,
-    /// The page on the screen.
-    pub summary: Summary,
-    /// The setup that has just installed the node, until its owner has seen the result.
-    pub setup: Option<Setup>,
-}
+/// If a new system is not ready within this time, the machine restarts. After several attempts, the
+/// previous system boots.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The appliance state of a running node.
+/// The devices of a running appliance.
 pub(crate) struct Appliance {
     buttons: Buttons,
-    pub(crate) watchdog: Option<Watchdog>,
+    watchdog: Option<Watchdog>,
     last_healthy: Instant,
-    pub(crate) systems: Systems,
-    pub(crate) peer_upload: PeerUpload,
-    pub(crate) started: Instant,
-    pub(crate) summary: Summary,
-    pub(crate) setup: Option<Setup>,
-    /// The kernel's boot time, up to the start of PID 1.
-    pub(crate) kernel_boot_time: Duration,
+}
+
+impl Init<'_> {
+    /// Reads the power button, pings the watchdog, and flushes output to the screen and the serial
+    /// line.
+    pub(crate) fn serve_devices(&mut self) {
+        let Some(appliance) = &mut self.appliance else {
+            return;
+        };
+        appliance.ping_watchdog(Instant::now(), self.daemons.all_ready());
+        if appliance.buttons.pressed() {
+            self.log.info("the power button was pressed");
+            self.stop(Next::Power(Power::Off));
+        }
+        // A new system may be the reason why the disk stays locked. Waiting for a person has no limit.
+        let board = &self.board;
+        let is_starting = !board.is_ready
+            || board
+                .disks
+                .as_ref()
+                .is_some_and(|disks| disks.should_unlock);
+        let has_timed_out =
+            board.systems.is_unconfirmed && self.started.elapsed() > CONFIRM_TIMEOUT;
+        if is_starting && has_timed_out && self.stopping.is_none() {
+            self.log.error("new system did not become ready; rebooting");
+            self.stop(Next::Power(Power::Reboot));
+        }
+        self.log.flush();
+    }
 }
 
 impl Appliance {
-    pub(crate) fn new(devices: Devices) -> (Self, Console) {
-        let machine = Self {
-            buttons: devices.buttons,
-            watchdog: devices.watchdog,
+    pub(crate) fn open(descriptors: &Descriptors) -> Self {
+        Self {
+            buttons: Buttons::open(),
+            watchdog: descriptors
+                .duplicate(handover::WATCHDOG)
+                .ok()
+                .map(Watchdog::from),
             last_healthy: Instant::now(),
-            systems: devices.systems,
-            peer_upload: PeerUpload::default(),
-            started: Instant::now(),
-            summary: devices.summary,
-            setup: devices.setup,
-            kernel_boot_time: devices.kernel_boot_time,
-        };
-        (machine, devices.console)
-    }
-
-    /// Returns the devices for reuse when the node restarts.
-    pub(crate) fn into_devices(self, encrypted: Option<EncryptedData>) -> Devices {
-        Devices {
-            console: Console::open(),
-            buttons: self.buttons,
-            watchdog: self.watchdog,
-            kernel_boot_time: self.kernel_boot_time,
-            systems: self.systems,
-            encrypted,
-            summary: self.summary,
-            setup: self.setup,
         }
     }
 
     pub(crate) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        let setup = self.setup.iter().flat_map(Setup::descriptors);
-        self.buttons.descriptors().chain(setup)
+        self.buttons.descriptors()
     }
 
     pub(crate) fn deadline(&self) -> Instant {
@@ -92,12 +79,8 @@ impl Appliance {
         watchdog.map_or(flush, |at| at.min(flush))
     }
 
-    pub(crate) fn pressed(&mut self) -> bool {
-        self.buttons.pressed()
-    }
-
     /// Pings the watchdog, unless the node has been unhealthy for [`UNHEALTHY_TIMEOUT`].
-    pub(crate) fn ping_watchdog(&mut self, now: Instant, is_healthy: bool) {
+    fn ping_watchdog(&mut self, now: Instant, is_healthy: bool) {
         if is_healthy {
             self.last_healthy = now;
         }
@@ -111,7 +94,7 @@ impl Appliance {
 
 /// The sockets passed to an appliance daemon at startup, by name. Init creates them, because the
 /// bus lacks the privilege and starts later.
-pub(crate) fn daemon_sockets(daemon: &str) -> Result<Vec<(&'static str, OwnedFd)>, Errno> {
+pub fn daemon_sockets(daemon: &str) -> Result<Vec<(&'static str, OwnedFd)>, Errno> {
     Ok(match daemon {
         "network" => vec![
             ("routes", route_socket(LINK_GROUP)?),
@@ -123,7 +106,8 @@ pub(crate) fn daemon_sockets(daemon: &str) -> Result<Vec<(&'static str, OwnedFd)
     })
 }
 
-pub(crate) const FLAGS: SocketFlags = SocketFlags::CLOEXEC.union(SocketFlags::NONBLOCK);
+/// The flags of every socket.
+pub const FLAGS: SocketFlags = SocketFlags::CLOEXEC.union(SocketFlags::NONBLOCK);
 
 /// The multicast group for link changes (RTMGRP_LINK of rtnetlink(7)).
 const LINK_GROUP: u32 = 1;

@@ -1,14 +1,12 @@
 //! Status information about an appliance, for its screen, its serial line and `trousseau status`:
 //! privileged processes, executable files, addresses, memory.
 
-use crate::appliance::Appliance;
-use node_config::NodeConfig;
 use protocol::encryption::DiskEncryption;
 use protocol::inspect::{LIST_MAX, Machine, Process};
 use std::fs::read_to_string;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
-use system_files::signature::fingerprint;
+use system_service::{Board, NodeNotice};
 
 /// A line for the screen with the privileges of all processes, as the kernel reports them.
 pub(crate) fn privileges(processes: &[Process]) -> String {
@@ -34,14 +32,14 @@ pub(crate) fn privileges(processes: &[Process]) -> String {
 
 /// A line for the screen that explains how the operator gets the access key, which is never logged.
 /// `None` if the key is configured. `s3` is the client-facing S3 address.
-pub(crate) fn key_hint(node: &NodeConfig, s3: &str) -> Option<String> {
-    if node.s3.access_key.is_some() {
+pub(crate) fn key_hint(node: &NodeNotice, s3: &str) -> Option<String> {
+    if node.has_access_key {
         return None;
     }
     let host = s3.rsplit_once(':').map_or(s3, |(host, _)| host);
-    Some(match node.ssh.admin.is_empty() {
-        false => format!("trousseau: `ssh root@{host} first-key` shows the S3 access key"),
-        true => "trousseau: the S3 access key cannot be retrieved: add a public key (`admin` in [ssh]) or `access_key` and `secret_key` (in [s3]) to node.toml".into(),
+    Some(match node.has_admin_key {
+        true => format!("trousseau: `ssh root@{host} first-key` shows the S3 access key"),
+        false => "trousseau: the S3 access key cannot be retrieved: add a public key (`admin` in [ssh]) or `access_key` and `secret_key` (in [s3]) to node.toml".into(),
     })
 }
 
@@ -71,7 +69,7 @@ fn executable_mounts(mounts: &str) -> Vec<&str> {
 
 /// A line for the screen with the total boot time and the part spent in init.
 pub(crate) fn boot_time(init_start: Duration) -> String {
-    let now = machine::since_boot();
+    let now = Duration::from_millis(runtime::since_boot_ms());
     let own = now.saturating_sub(init_start);
     format!(
         "trousseau: boot took {} ms, of which {} ms in init",
@@ -81,25 +79,25 @@ pub(crate) fn boot_time(init_start: Duration) -> String {
 }
 
 /// Addresses, memory and systems, for `trousseau status`.
-pub(crate) fn machine(
-    appliance: &Appliance,
-    node: &NodeConfig,
-    encryption: DiskEncryption,
-) -> Machine {
+pub(crate) fn machine(board: &Board) -> Machine {
     let memory = read_to_string("/proc/meminfo").unwrap_or_default();
     let addresses = addresses().into_iter().map(|ip| ip.to_string());
     Machine {
         addresses: addresses.take(LIST_MAX).collect(),
         memory_bytes: meminfo(&memory, "MemTotal:"),
         memory_available_bytes: meminfo(&memory, "MemAvailable:"),
-        encryption,
-        has_secure_boot: appliance.systems.has_secure_boot,
-        upgrade_keys: appliance
-            .trusted_keys(node)
+        encryption: board
+            .disks
+            .as_ref()
+            .map_or(DiskEncryption::Off, |disks| disks.encryption.clone()),
+        has_secure_boot: board.systems.has_secure_boot,
+        upgrade_keys: board
+            .node
+            .upgrade_keys
             .iter()
-            .map(fingerprint)
+            .map(|(_, fingerprint)| fingerprint.clone())
             .collect(),
-        pending_system: appliance.systems.pending().cloned(),
+        pending_system: board.systems.pending.clone(),
     }
 }
 
@@ -112,10 +110,7 @@ fn meminfo(text: &str, name: &str) -> u64 {
 
 /// An address at which clients reach a listener on `listen`. For a listener on all addresses, this
 /// is the appliance's first external address.
-pub(crate) fn client_address(listen: &str) -> String {
-    let Ok(listen) = listen.parse::<SocketAddr>() else {
-        return listen.to_owned();
-    };
+pub(crate) fn client_address(listen: SocketAddr) -> String {
     if !listen.ip().is_unspecified() {
         return listen.to_string();
     }
@@ -124,7 +119,7 @@ pub(crate) fn client_address(listen: &str) -> String {
 }
 
 /// The external addresses of the appliance, with IPv4 first because it is easier to type.
-pub(crate) fn addresses() -> Vec<IpAddr> {
+pub fn addresses() -> Vec<IpAddr> {
     let own = nix::ifaddrs::getifaddrs().into_iter().flatten();
     let own = own.filter_map(|interface| {
         let address = interface.address?;
@@ -149,18 +144,22 @@ mod tests {
 
     #[test]
     fn screen_shows_how_to_get_the_access_key() {
-        let hint = |text: &str| key_hint(&NodeConfig::parse(text).unwrap(), "192.168.1.20:3900");
-        let key =
-            "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIPzZ0XqJ4zS5qV0m1F0qYb0v6o0r0eXb8m8yq0b3J0aH";
-        let by_ssh = hint(&format!("[ssh]\nadmin = [{key:?}]"));
+        let hint = |has_admin_key, has_access_key| {
+            let node = NodeNotice {
+                has_admin_key,
+                has_access_key,
+                ..NodeNotice::default()
+            };
+            key_hint(&node, "192.168.1.20:3900")
+        };
+        let by_ssh = hint(true, false);
         assert!(
             by_ssh
                 .unwrap()
                 .contains("`ssh root@192.168.1.20 first-key`")
         );
-        assert!(hint("").unwrap().contains("cannot be retrieved"));
-        let chosen = "[s3]\naccess_key = \"GK1234\"\nsecret_key = \"12345678\"";
-        assert_eq!(hint(chosen), None);
+        assert!(hint(false, false).unwrap().contains("cannot be retrieved"));
+        assert_eq!(hint(false, true), None);
     }
 
     #[test]

@@ -1,36 +1,33 @@
 //! The daemons: starts them in order of rank, restarts them when they exit, and stops them in
 //! reverse order.
+//!
+//! Init creates the socket pairs between them, and keeps neither end. The bus creates all other
+//! connections, so when it exits, the daemons that use it restart with it. The others restart
+//! individually, and the bus gets the new channel ends.
 
 mod channels;
 mod resources;
 
-pub(crate) use resources::spawner;
+pub(crate) use resources::Resources;
 
-use crate::disks::{Disk, Disks};
-use crate::identity::Keys;
 use crate::log::Log;
-use crate::processes::Processes;
-use crate::{Config, Error, Identity};
+use crate::{Error, Manifests};
 use channels::Channels;
-use manifests::{APP_SPAWNER, Manifest, Policy};
-use node_config::NodeConfig;
+use manifests::{APP_SPAWNER, Manifest};
 use protocol::Channel;
 use protocol::channel::ReceiveBuffer;
-use protocol::config::Restarts;
-use protocol::encryption::{Challenge, Share};
-use protocol::inspect::{Inspect, InspectAnswer, InspectCall, Service};
+use protocol::encryption::Share;
 use protocol::start::SupervisorMessage;
-use resources::DaemonResources;
-use runtime::PollServer;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 use supervision::{
-    Event, Isolation, Reason, STOP_TIMEOUT, Spawner, StartOptions, SupervisedProcess,
+    Event, Isolation, Reason, STOP_TIMEOUT, Spawner, StartError, StartOptions, SupervisedProcess,
 };
+use system_service::Plan;
 
 /// All daemons in start order.
-const DAEMONS: [&str; 8] = [
+pub(crate) const DAEMONS: [&str; 9] = [
+    "setup",
     "network",
     "clock",
     "membership",
@@ -40,8 +37,7 @@ const DAEMONS: [&str; 8] = [
     APP_SPAWNER,
     "debug-ssh",
 ];
-/// The daemons that run only on an appliance.
-const APPLIANCE_DAEMONS: [&str; 3] = ["network", "clock", "netfilter"];
+
 /// The daemons that hold listeners or channels from the bus, and so stop and start with it.
 const BUS_CLIENTS: [&str; 4] = ["netfilter", "orchestrator", APP_SPAWNER, "debug-ssh"];
 
@@ -61,14 +57,13 @@ const LISTEN_RETRY_DELAY: Duration = Duration::from_secs(1);
 const NETWORK_RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// The daemons and the resources needed to start them.
-pub(crate) struct Daemons {
-    daemons: Vec<SupervisedProcess>,
+pub(crate) struct Daemons<'a> {
+    /// Those of the plan, in start order.
+    pub(crate) all: Vec<SupervisedProcess>,
     channels: Channels,
     /// Init's own door, on which connections from the bus arrive. `None` while the bus is down.
-    pub(crate) door: Option<PollServer<Inspect>>,
-    policy: Policy,
-    resources: DaemonResources,
-    processes: Processes,
+    pub(crate) door: Option<Channel>,
+    pub(crate) resources: Resources<'a>,
     stopping: bool,
     /// When [`Daemons::retry_listeners`] is next due.
     listeners_due: Option<Instant>,
@@ -76,8 +71,8 @@ pub(crate) struct Daemons {
     network_restart: Option<Instant>,
     /// The text with which debug-ssh has last reported that it is ready.
     pub(crate) ssh: String,
-    /// A confined child of init that is supervised elsewhere: the `setup` process.
-    pub(crate) other_child: Option<u32>,
+    /// The other end of the channel of `setup`, until `config` takes it.
+    pub(crate) setup_channel: Option<Channel>,
 }
 
 /// The events of one event loop iteration.
@@ -85,8 +80,8 @@ pub(crate) struct Daemons {
 pub(crate) struct Events {
     /// A daemon's fatal error, which stops the node.
     pub(crate) failed: Option<String>,
-    /// The orchestrator has become ready: every service is ready.
-    pub(crate) ready: bool,
+    /// `config` has crashed, or was restarted.
+    pub(crate) has_config_exited: bool,
     /// The orchestrator reports that all services are about to restart; see
     /// [`protocol::start::ProcessMessage::Renew`].
     pub(crate) renew: Option<u64>,
@@ -97,122 +92,56 @@ pub(crate) struct Events {
     pub(crate) missing: Vec<String>,
 }
 
-impl Daemons {
-    pub(crate) fn new(
-        config: &Config,
-        identity: &Identity,
-        disks: &[Disk],
-        keys: Keys,
-        spawner: Arc<Spawner>,
-        challenges: Option<Vec<Challenge>>,
-        is_appliance: bool,
-    ) -> Result<Self, Error> {
-        let resources = DaemonResources::new(config, identity, disks, keys, spawner, challenges)?;
-        let policy = &config.guests.policy;
-        Ok(Self {
-            daemons: DAEMONS
-                .into_iter()
-                .filter(|name| *name != "debug-ssh" || resources.has_ssh())
-                .filter(|name| is_appliance || !APPLIANCE_DAEMONS.contains(name))
-                .filter(|name| *name != APP_SPAWNER || policy.has_servers())
-                .filter(|name| policy.get(name).is_some_and(Manifest::is_built_in))
-                .map(SupervisedProcess::new)
-                .collect(),
+impl<'a> Daemons<'a> {
+    /// None runs until the first plan.
+    pub(crate) fn new(resources: Resources<'a>) -> Self {
+        Self {
+            all: Vec::new(),
             channels: Channels::default(),
             door: None,
-            policy: policy.clone(),
             resources,
-            processes: Processes::new()?,
             stopping: false,
-            listeners_due: Some(Instant::now()),
+            listeners_due: None,
             network_restart: None,
             ssh: String::new(),
-            other_child: None,
-        })
+            setup_channel: None,
+        }
     }
 
-    /// Applies changed guests or settings: sends them to the running daemons that need it,
-    /// starting with the bus.
-    pub(crate) fn reload(&mut self, config: &Config, identity: &Identity) -> Result<(), Error> {
-        self.resources.load(config, identity)?;
-        self.listeners_due = Some(Instant::now());
-        self.policy = config.guests.policy.clone();
-        let position = |name| self.daemons.iter().position(|one| one.name() == name);
-        if let (None, Some(at)) = (position(APP_SPAWNER), position("orchestrator"))
-            && self.policy.has_servers()
-            && self
-                .policy
-                .get(APP_SPAWNER)
-                .is_some_and(Manifest::is_built_in)
-        {
-            let spawner = SupervisedProcess::new(APP_SPAWNER);
-            self.daemons.insert(at + 1, spawner);
+    /// Adds the daemons of `plan`, and sends its settings to the running ones that take them,
+    /// starting with the bus. Only `setup` is ever removed.
+    pub(crate) fn apply(&mut self, mut plan: Plan) {
+        for name in DAEMONS {
+            let is_wanted = plan.daemons.iter().any(|one| one == name);
+            match self.all.iter_mut().find(|one| one.name() == name) {
+                None if is_wanted => self.all.push(SupervisedProcess::new(name)),
+                Some(setup) if !is_wanted && name == "setup" => setup.stop(STOP_TIMEOUT),
+                _ => {}
+            }
         }
-        for daemon in &mut self.daemons {
+        self.all
+            .sort_by_key(|one| DAEMONS.iter().position(|name| *name == one.name()));
+        let restarts = std::mem::take(&mut plan.restarts);
+        self.resources.apply(plan);
+        self.listeners_due = Some(Instant::now());
+        for daemon in self.all.iter_mut().filter(|one| !one.is_stopped()) {
             let name = daemon.name().to_owned();
-            if takes_updates(&name) {
-                let programs = self.resources.programs_of(&name);
-                daemon.update(self.resources.settings_of(&name), programs);
+            if Plan::takes_updates(&name) {
+                daemon.update(
+                    self.resources.settings_of(&name),
+                    self.resources.programs_of(&name),
+                );
             }
             if name == "bus" {
                 attach(daemon, self.resources.added_listeners());
             }
         }
-        Ok(())
-    }
-
-    /// Applies a change of the extra disks. The orchestrator restarts the block-store.
-    pub(crate) fn set_disks(
-        &mut self,
-        config: &Config,
-        identity: &Identity,
-        disks: &[Disk],
-    ) -> Result<(), Error> {
-        let before = std::mem::replace(&mut self.resources.disks, disks.to_vec());
-        self.reload(config, identity)?;
-        if Disks::capacity_bytes(&before) != Disks::capacity_bytes(disks) {
-            // It announces the node's capacity.
-            self.restart(&["membership".into()]);
-        }
-        Ok(())
-    }
-
-    /// The processes that are affected if the configuration becomes `node`.
-    pub(crate) fn restarts_for(
-        &self,
-        config: &Config,
-        identity: &Identity,
-        node: &NodeConfig,
-    ) -> Restarts {
-        let [old, new] =
-            [&config.node, node].map(|node| self.resources.facts(config, identity, node));
-        let has_changed = |name: &&str| {
-            (config.settings_of)(name, &old) != (config.settings_of)(name, &new)
-                || (*name == "debug-ssh" && old.node.ssh != new.node.ssh)
-        };
-        let daemons = self.daemons.iter().map(SupervisedProcess::name);
-        let daemons = daemons
-            .filter(|name| !takes_updates(name))
-            .filter(has_changed);
-        let mut restarts = Restarts {
-            restarted: daemons.map(str::to_owned).collect(),
-            ..Restarts::default()
-        };
-        let mut services = (config.services_of)(&old);
-        for (name, settings) in (config.services_of)(&new) {
-            match services.remove(&name) {
-                None => restarts.started.push(name),
-                Some(before) if before != settings => restarts.restarted.push(name),
-                Some(_) => {}
-            }
-        }
-        restarts.stopped.extend(services.into_keys());
-        restarts
+        self.restart(&restarts);
     }
 
     /// Restarts the daemons among `names`. The other supervisors restart their own services.
     pub(crate) fn restart(&mut self, names: &[String]) {
-        for daemon in &mut self.daemons {
+        for daemon in &mut self.all {
             match daemon.name() {
                 name if !names.iter().any(|one| one == name) => {}
                 "network" => self.network_restart = Some(Instant::now() + NETWORK_RESTART_DELAY),
@@ -228,7 +157,7 @@ impl Daemons {
 
     /// Retries the replicated servers' listeners whose address was in use, and gives the bus any
     /// that now open.
-    pub(crate) fn retry_listeners(&mut self, config: &Config) {
+    fn retry_listeners(&mut self) {
         if self
             .listeners_due
             .take_if(|due| *due <= Instant::now())
@@ -236,11 +165,10 @@ impl Daemons {
         {
             return;
         }
-        let listeners = &mut self.resources.guest_listeners;
-        let (opened, is_incomplete) =
-            listeners.retry(&self.policy, |at| (config.listen)(at, &config.node));
+        let (opened, is_incomplete) = self.resources.retry_listeners();
+        let listeners = &self.resources.guest_listeners;
         self.listeners_due = is_incomplete.then(|| Instant::now() + LISTEN_RETRY_DELAY);
-        if let Some(bus) = self.daemons.iter().find(|one| one.name() == "bus") {
+        if let Some(bus) = self.all.iter().find(|one| one.name() == "bus") {
             attach(
                 bus,
                 listeners.open().filter(|(name, _)| opened.contains(name)),
@@ -250,41 +178,54 @@ impl Daemons {
 
     /// Restarts all installed servers, as part of a rolling restart.
     pub(crate) fn restart_servers(&mut self) {
-        let mut daemons = self.daemons.iter_mut();
+        let mut daemons = self.all.iter_mut();
         if let Some(spawner) = daemons.find(|daemon| daemon.name() == APP_SPAWNER) {
             spawner.restart(SERVICES_STOP_TIMEOUT);
         }
     }
 
     /// The spawner of the daemons, for jobs.
-    pub(crate) fn spawner(&self) -> &supervision::Spawner {
+    pub(crate) fn spawner(&self) -> &Spawner {
         &self.resources.spawner
     }
 
+    pub(crate) fn running(&self) -> usize {
+        self.all.iter().filter(|daemon| daemon.is_running()).count()
+    }
+
     fn is_running(&self, name: &str) -> bool {
-        let mut running = self.daemons.iter().filter(|daemon| daemon.is_running());
+        let mut running = self.all.iter().filter(|daemon| daemon.is_running());
         running.any(|daemon| daemon.name() == name)
     }
 
-    /// Starts each daemon whose start is due and whose conditions are met.
-    pub(crate) fn start_due(&mut self, log: &mut Log) {
+    /// Starts each daemon whose start is due and whose conditions are met. Given the number of
+    /// running daemons, `has_orphans` says whether a service has outlived the one that started it.
+    pub(crate) fn start_due(
+        &mut self,
+        manifests: &Manifests,
+        has_orphans: &dyn Fn(usize) -> bool,
+        log: &mut Log,
+    ) {
+        self.retry_listeners();
         let now = Instant::now();
         if self.network_restart.take_if(|at| *at <= now).is_some()
-            && let Some(network) = self.daemons.iter_mut().find(|one| one.name() == "network")
+            && let Some(network) = self.all.iter_mut().find(|one| one.name() == "network")
         {
             network.restart(STOP_TIMEOUT);
         }
         for name in DAEMONS {
-            let mut daemons = self.daemons.iter();
+            let mut daemons = self.all.iter();
             let Some(at) = daemons.position(|daemon| daemon.name() == name && daemon.due(now))
             else {
                 continue;
             };
-            if self.may_start(name) {
-                if let Err(why) = self.start(name, at) {
+            if let Some(manifest) = manifests.get(name)
+                && self.may_start(name, || has_orphans(self.running()))
+            {
+                if let Err(why) = self.start(name, manifest, at) {
                     log.error(format!("{name} {why}"));
                 }
-            } else if let Some(daemon) = self.daemons.get_mut(at) {
+            } else if let Some(daemon) = self.all.get_mut(at) {
                 daemon.postpone(now + START_CHECK_INTERVAL);
             }
         }
@@ -293,74 +234,68 @@ impl Daemons {
     /// Whether all processes that must not overlap with a new `daemon` have exited. The bus and the
     /// daemons that start services wait for the services of a terminated daemon, because those
     /// services hold the node's listeners and data directories.
-    fn may_start(&self, daemon: &str) -> bool {
+    fn may_start(&self, daemon: &str, has_orphans: impl Fn() -> bool) -> bool {
         match daemon {
-            "network" | "clock" | "membership" => true,
+            "setup" | "network" | "clock" | "membership" => true,
             "bus" => {
                 let in_use = BUS_CLIENTS.iter().any(|name| self.is_running(name));
-                !in_use && self.services_have_exited()
+                !in_use && !has_orphans()
             }
             "debug-ssh" | "netfilter" => self.is_running("bus"),
-            _ => self.is_running("bus") && self.services_have_exited(),
+            _ => self.is_running("bus") && !has_orphans(),
         }
-    }
-
-    /// Whether no service has outlived the daemon that started it.
-    fn services_have_exited(&self) -> bool {
-        let daemons = self.daemons.iter();
-        let running = daemons.filter(|daemon| daemon.is_running()).count();
-        let others = jobs::running().len() + usize::from(self.other_child.is_some());
-        self.processes.confined_children() <= running + others
     }
 
     /// Starts the daemon `name`, which is at index `at`, with the descriptors and settings of its
     /// manifest.
-    fn start(&mut self, name: &'static str, at: usize) -> Result<(), String> {
+    fn start(
+        &mut self,
+        name: &'static str,
+        manifest: &Manifest,
+        at: usize,
+    ) -> Result<(), StartError> {
         let opened = self.open_grants(name);
-        let Some(daemon) = self.daemons.get_mut(at) else {
+        let Some(daemon) = self.all.get_mut(at) else {
             return Ok(());
         };
-        let (Ok(opened), Some(manifest)) = (&opened, self.policy.get(name)) else {
-            let why = opened.err().unwrap_or("no manifest".into());
-            return Err(daemon.not_started(why).to_string());
-        };
+        let mut context = |error: Error| daemon.not_started(error.to_string());
+        let opened = opened.map_err(&mut context)?;
+        let root = self.resources.root_of(name).map_err(context)?;
         let opened = opened
             .iter()
             .map(|(grant, descriptor)| ((*grant).to_owned(), descriptor.as_fd()));
+        let isolation = match name {
+            "bus" => Isolation::HostNetwork,
+            _ if starts_services(name) => Isolation::ProfileOnly,
+            _ => Isolation::Full,
+        };
         let options = StartOptions {
-            manifest,
-            isolation: match name {
-                "bus" => Isolation::HostNetwork,
-                _ if starts_services(name) => Isolation::ProfileOnly,
-                _ => Isolation::Full,
-            },
-            program: None,
-            root: self.resources.root_of(name),
-            tree: None,
-            folder: None,
-            volume: None,
+            root: root.as_ref().map(AsFd::as_fd),
             grants: opened.chain(self.resources.shared_with(name)).collect(),
             settings: self.resources.settings_of(name),
+            ..StartOptions::new(manifest, isolation)
         };
         let started = daemon.start(&self.resources.spawner, options);
         if name == "bus" {
             attach(daemon, self.resources.guest_listeners.open());
         }
-        started.map_err(|error| error.to_string())
+        started
     }
 
     /// Opens the descriptors that must be new for each start of `daemon`. Returns them by grant
     /// name.
-    fn open_grants(
-        &mut self,
-        daemon: &'static str,
-    ) -> Result<Vec<(&'static str, OwnedFd)>, String> {
-        let ends = self.channels.ends_of(daemon, &self.daemons);
-        let mut ends = ends.map_err(|errno| errno.to_string())?;
-        if daemon == "bus" {
-            let (ours, theirs) = Channel::pair().map_err(|errno| errno.to_string())?;
-            self.door = Some(PollServer::new(ours));
-            ends.push(("door:init", theirs));
+    fn open_grants(&mut self, daemon: &'static str) -> Result<Vec<(&'static str, OwnedFd)>, Error> {
+        let context = |errno| Error::Host("socketpair", errno);
+        let mut ends = self.channels.ends_of(daemon, &self.all).map_err(context)?;
+        let own = match daemon {
+            "bus" => Some((&mut self.door, "door:init")),
+            "setup" => Some((&mut self.setup_channel, "init")),
+            _ => None,
+        };
+        if let Some((slot, grant)) = own {
+            let (ours, theirs) = Channel::pair().map_err(context)?;
+            *slot = Some(ours);
+            ends.push((grant, theirs));
         }
         let ends = ends
             .into_iter()
@@ -373,14 +308,14 @@ impl Daemons {
     /// The descriptors that become readable when [`Daemons::handle_events`] or init's door has
     /// something to do.
     pub(crate) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        let door = self.door.iter().flat_map(PollServer::descriptors);
-        let daemons = self.daemons.iter();
+        let door = self.door.iter().map(AsFd::as_fd);
+        let daemons = self.all.iter();
         daemons.flat_map(SupervisedProcess::descriptors).chain(door)
     }
 
     /// When [`Daemons::handle_events`] must next run, even if no descriptor becomes readable.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        let daemons = self.daemons.iter();
+        let daemons = self.all.iter();
         daemons
             .filter_map(SupervisedProcess::deadline)
             .chain(self.listeners_due)
@@ -393,7 +328,7 @@ impl Daemons {
     pub(crate) fn handle_events(&mut self, log: &mut Log, buffer: &mut ReceiveBuffer) -> Events {
         let mut events = Events::default();
         let mut bus_has_exited = false;
-        for daemon in &mut self.daemons {
+        for daemon in &mut self.all {
             let name = daemon.name().to_owned();
             for event in daemon.turn(Instant::now(), buffer) {
                 match event {
@@ -431,6 +366,8 @@ impl Daemons {
                 }
             }
         }
+        self.all
+            .retain(|one| one.name() != "setup" || one.is_running() || !one.is_stopped());
         if bus_has_exited && !self.stopping {
             self.door = None;
             self.kill_bus_clients();
@@ -439,26 +376,10 @@ impl Daemons {
     }
 
     fn kill_bus_clients(&mut self) {
-        for daemon in &mut self.daemons {
+        for daemon in &mut self.all {
             if BUS_CLIENTS.contains(&daemon.name()) {
                 daemon.kill(Reason::Restarted);
             }
-        }
-    }
-
-    /// Reaps orphaned processes, as PID 1 must.
-    pub(crate) fn reap_orphans(&self) {
-        use nix::sys::wait::{Id, WaitPidFlag, waitid};
-        let peek = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
-        while let Some(pid) = waitid(Id::All, peek).ok().and_then(|status| status.pid()) {
-            // Daemons and jobs are reaped by `SupervisedProcess`, which needs the exit status.
-            let raw = u32::try_from(pid.as_raw()).ok();
-            let is_job = raw.is_some_and(|pid| jobs::running().contains(&pid));
-            if is_job || self.other_child == raw || self.daemons.iter().any(|one| one.pid() == raw)
-            {
-                return;
-            }
-            let _ = waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG);
         }
     }
 
@@ -466,8 +387,9 @@ impl Daemons {
     /// `true` once all have stopped.
     pub(crate) fn stop(&mut self) -> bool {
         self.stopping = true;
-        let mut last_first = self.daemons.iter_mut().rev();
+        let mut last_first = self.all.iter_mut().rev();
         match last_first.find(|daemon| daemon.is_running()) {
+            Some(last) if last.is_stopped() => {}
             Some(last) if starts_services(last.name()) => last.stop(SERVICES_STOP_TIMEOUT),
             Some(last) => last.stop(STOP_TIMEOUT),
             None => return true,
@@ -478,36 +400,14 @@ impl Daemons {
     /// Whether every daemon is ready. A daemon that has failed permanently does not count: if the
     /// node needed it, the node would have stopped.
     pub(crate) fn all_ready(&self) -> bool {
-        let mut daemons = self.daemons.iter();
-        daemons.all(|daemon| daemon.is_ready() || daemon.has_failed())
-    }
-
-    /// The state of the daemons for operators.
-    pub(crate) fn describe(&self) -> Vec<Service> {
-        let describe = |daemon: &SupervisedProcess| {
-            let manifest = self.policy.get(daemon.name());
-            let grants = manifest.iter().flat_map(|manifest| &manifest.grants);
-            let kinds = grants.map(|grant| (grant.name.clone(), grant.kind.as_str().to_owned()));
-            daemon.describe(kinds.collect())
-        };
-        self.daemons.iter().map(describe).collect()
-    }
-
-    /// Answers a call that restarts or traces a daemon.
-    pub(crate) fn answer(&mut self, call: &InspectCall) -> InspectAnswer {
-        let answer = supervision::answer(&mut self.daemons, call);
-        answer.unwrap_or_else(|| InspectAnswer::Refused("no such daemon".into()))
+        let mut daemons = self.all.iter();
+        !self.all.is_empty() && daemons.all(|daemon| daemon.is_ready() || daemon.has_failed())
     }
 }
 
 /// Whether this daemon is the supervisor of services.
 pub(crate) fn starts_services(daemon: &str) -> bool {
     matches!(daemon, "orchestrator" | APP_SPAWNER)
-}
-
-/// Whether this daemon gets new settings while it runs.
-fn takes_updates(daemon: &str) -> bool {
-    daemon == "bus" || starts_services(daemon)
 }
 
 /// Sends listeners to the bus in separate messages, because they might not all fit into the start
@@ -522,9 +422,7 @@ impl Events {
     /// `about` is the text that `daemon` reported with its readiness.
     fn record_ready(&mut self, daemon: &str, about: &str, log: &mut Log) {
         let mut lines = about.lines();
-        if daemon == "orchestrator" {
-            self.ready = true;
-        } else if daemon != APP_SPAWNER {
+        if !starts_services(daemon) {
             let first = lines.next().unwrap_or_default();
             log.info(format!("{daemon} is ready {first}"));
         }

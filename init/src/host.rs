@@ -1,7 +1,6 @@
 //! Host resources: the open file limit, and the cgroup v1 or v2 directories (cgroups(7)).
 
-use crate::Identity;
-use manifests::Policy;
+use crate::Error;
 use protocol::cluster::NodeKey;
 use protocol::text::os_error;
 use rustix::fs::{Mode, OFlags, mkdirat, open, openat, statfs};
@@ -9,24 +8,18 @@ use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use supervision::Cgroups;
+use supervision::{Cgroups, Spawner};
 
 /// `CGROUP2_SUPER_MAGIC` of statfs(2).
 const CGROUP2: i64 = 0x6367_7270;
 
+/// The name of the dm-crypt device of an appliance's data partition.
+pub const DATA_MAPPING: &str = "trousseau-data";
+
 /// Raises init's open file limit to the highest limit in any manifest, because a child cannot
 /// exceed its parent's. If the host refuses, each affected process reports its lower limit.
-pub(crate) fn raise_open_files(policy: &Policy) {
-    let wanted = policy
-        .all()
-        .iter()
-        .map(|one| {
-            one.limits
-                .open_files
-                .max(one.limits.open_files_max.unwrap_or(0))
-        })
-        .max();
-    let wanted = wanted.map(u64::from);
+pub(crate) fn raise_open_files(wanted: u32) {
+    let wanted = Some(u64::from(wanted));
     let now = getrlimit(Resource::Nofile);
     if now.maximum < wanted && now.maximum.is_some() {
         let maximum = Rlimit {
@@ -37,17 +30,35 @@ pub(crate) fn raise_open_files(policy: &Policy) {
     }
 }
 
+/// A spawner with a new empty network namespace.
+pub fn spawner(
+    program: OwnedFd,
+    empty: OwnedFd,
+    cgroups: Cgroups,
+    first_user: u32,
+) -> Result<Spawner, Error> {
+    let network = sandbox_profiles::empty_network()
+        .map_err(|error| Error::Failed(format!("empty network namespace: {error}")))?;
+    Ok(Spawner {
+        program,
+        empty,
+        network,
+        cgroups,
+        first_user,
+    })
+}
+
 /// The name of the node's cgroups. It contains a part of the node's key, because two nodes on one
 /// host can have the same name.
-pub(crate) fn cgroup_name(identity: &Identity, key: &NodeKey) -> String {
+pub fn cgroup_name(node: &str, key: &NodeKey) -> String {
     let [a, b, c, d, ..] = key.0;
     let key = u32::from_be_bytes([a, b, c, d]);
-    format!("trousseau-{}-{key:08x}", identity.name)
+    format!("trousseau-{node}-{key:08x}")
 }
 
 /// The cgroup directories of the node, in which each daemon and service gets a cgroup, and a
 /// warning for each missing one.
-pub(crate) fn cgroups(name: &str, root: bool, disk: Option<String>) -> (Cgroups, Vec<String>) {
+pub fn cgroups(name: &str, root: bool, disk: Option<String>) -> (Cgroups, Vec<String>) {
     if !root {
         let why = "memory, process and CPU limits: only root can create cgroups";
         return (Cgroups::new(Vec::new(), None), vec![why.into()]);
@@ -99,13 +110,13 @@ fn has_unlimited_swap(cgroups: &[(String, OwnedFd)]) -> bool {
 }
 
 /// `MAJOR:MINOR` of the whole disk that contains a directory.
-pub(crate) fn disk_of(directory: impl AsFd) -> Option<String> {
+pub fn disk_of(directory: impl AsFd) -> Option<String> {
     let device = rustix::fs::fstat(directory).ok()?.st_dev;
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
     let mut path = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
     // An appliance's encrypted partition has no queue of its own.
     let name = std::fs::read_to_string(path.join("dm/name")).unwrap_or_default();
-    if name.trim_end() == machine::layout::DATA_NAME {
+    if name.trim_end() == DATA_MAPPING {
         path = path.join("slaves").read_dir().ok()?.next()?.ok()?.path();
     }
     if path.join("partition").exists() {
@@ -123,7 +134,7 @@ pub(crate) fn enable_io_weights(disk: &str) -> std::io::Result<()> {
 
 /// Removes the cgroups of the node, which are empty after all processes have stopped. Absent and
 /// non-empty ones are skipped.
-pub(crate) fn remove_cgroups(name: &str) {
+pub fn remove_cgroups(name: &str) {
     fn remove(cgroup: &Path) {
         std::fs::read_dir(cgroup)
             .into_iter()

@@ -1,11 +1,12 @@
 //! The log of all processes. Each line is timestamped and goes to standard error, or to an
 //! appliance's screen and serial line; `trousseau logs` shows the last ones.
 
-use machine::Console;
+use devices::Console;
 use protocol::inspect::{LIST_MAX, TEXT_BYTES_MAX};
 use protocol::text::os_error;
 use std::collections::VecDeque;
 use std::fmt::Display;
+use system_service::SystemService;
 use time::OffsetDateTime;
 use time::macros::format_description;
 
@@ -16,7 +17,7 @@ const BYTES_MAX: usize = 512 * 1024;
 
 /// The last lines of every process.
 #[derive(Default)]
-pub(crate) struct Log {
+pub struct Log {
     lines: VecDeque<String>,
     bytes: usize,
     /// On an appliance, the screen and the serial line show the important lines. On a host, every
@@ -25,28 +26,37 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    pub(crate) fn new(console: Option<Console>) -> Self {
+    /// An empty log.
+    pub fn new(is_appliance: bool) -> Self {
         Self {
-            console,
+            console: is_appliance.then(Console::open),
             ..Self::default()
         }
     }
 
     /// Writes the lines that a slow screen or serial line has not accepted yet.
-    pub(crate) fn flush(&mut self) {
+    pub fn flush(&mut self) {
         if let Some(console) = &mut self.console {
             console.flush();
         }
     }
 
+    /// Gives them a second for the rest, before another program is executed.
+    pub fn drain(&mut self) {
+        if let Some(console) = &mut self.console {
+            console.drain(std::time::Duration::from_secs(1));
+        }
+    }
+
     /// Writes a line without a timestamp to the screen and the serial line, on an appliance.
-    pub(crate) fn announce(&mut self, text: &str) {
+    pub fn announce(&mut self, text: &str) {
         if let Some(console) = &mut self.console {
             console.line(text);
         }
     }
 
-    pub(crate) fn info(&mut self, text: impl Display) {
+    /// Adds a line of init.
+    pub fn info(&mut self, text: impl Display) {
         self.line("init", &format!("info: {text}"));
     }
 
@@ -54,13 +64,14 @@ impl Log {
         self.line("init", &format!("warn: {}", os_error(&text)));
     }
 
-    pub(crate) fn error(&mut self, text: impl Display) {
+    /// Adds an error of init.
+    pub fn error(&mut self, text: impl Display) {
         self.line("init", &format!("error: {}", os_error(&text)));
     }
 
     /// Adds a line of `daemon`. The orchestrator and app-spawner forward lines of services, which
     /// already begin with the name of their service.
-    pub(crate) fn line(&mut self, daemon: &str, text: &str) {
+    pub fn line(&mut self, daemon: &str, text: &str) {
         let now = format_time(OffsetDateTime::now_utc());
         let is_forwarded = crate::daemons::starts_services(daemon) && !has_level(text);
         let line = match is_forwarded {
@@ -87,7 +98,11 @@ impl Log {
         let count = (count as usize).min(LIST_MAX);
         let matches_service = |line: &&String| {
             let name = line.split(' ').nth(1).unwrap_or_default();
-            service.is_none_or(|service| name.trim_end_matches(':') == service)
+            let name = name.trim_end_matches(':');
+            // Scripts for release 0.3 look for the lines of the system services under `init`.
+            let is_system_service = || SystemService::ALL.iter().any(|one| one.name() == name);
+            service
+                .is_none_or(|service| name == service || service == "init" && is_system_service())
         };
         let mut room = TEXT_BYTES_MAX;
         let mut last: Vec<String> = self

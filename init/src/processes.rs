@@ -20,6 +20,8 @@ pub(crate) struct Processes {
     proc: OwnedFd,
     /// Init's pid in the PID namespace of that /proc.
     own: u32,
+    /// The killed jobs of the boot stage or of the previous node, which wait for a hung drive.
+    inherited: Vec<u32>,
 }
 
 impl Processes {
@@ -29,7 +31,16 @@ impl Processes {
         let own = readlinkat(&proc, "self", Vec::new()).map_err(context)?;
         let own = own.to_string_lossy().parse();
         let own = own.map_err(|_| context(Errno::BADMSG))?;
-        Ok(Self { proc, own })
+        let mut processes = Self {
+            proc,
+            own,
+            inherited: Vec::new(),
+        };
+        // On a host, init begins without children.
+        if own == 1 {
+            processes.inherited = processes.confined_children();
+        }
+        Ok(processes)
     }
 
     /// Init and all its descendants, by pid; at most [`LIST_MAX`]. The processes of an installed
@@ -73,15 +84,17 @@ impl Processes {
         });
     }
 
-    /// Counts init's confined children: the daemons, and orphaned services of a daemon that has
+    /// Init's confined children: the daemons, and orphaned services of a daemon that has
     /// exited. Jobs count, too.
-    pub(crate) fn confined_children(&self) -> usize {
+    pub(crate) fn confined_children(&self) -> Vec<u32> {
         // Not `tree`, which can miss a child while another one exits.
-        let statuses = self.statuses(self.ids(".")).into_values();
+        let statuses = self.statuses(self.ids(".")).into_iter();
         statuses
-            .filter(|status| parsed(status, "PPid:") == Some(self.own))
-            .filter(|status| field(status, "NoNewPrivs:") != Some("0"))
-            .count()
+            .filter(|(_, status)| parsed(status, "PPid:") == Some(self.own))
+            .filter(|(_, status)| field(status, "NoNewPrivs:") != Some("0"))
+            .map(|(pid, _)| pid)
+            .filter(|pid| !self.inherited.contains(pid))
+            .collect()
     }
 
     /// The `status` files of init and all its descendants among `pids`.
@@ -203,6 +216,20 @@ impl Processes {
             .collect();
         all.sort_unstable();
         all
+    }
+}
+
+/// Reaps orphaned processes, as PID 1 must. The `supervised` ones are reaped where their exit
+/// status is needed.
+pub(crate) fn reap_orphans(supervised: impl Fn() -> Vec<u32>) {
+    use nix::sys::wait::{Id, WaitPidFlag, waitid};
+    let exited = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG;
+    while let Some(pid) = waitid(Id::All, exited | WaitPidFlag::WNOWAIT)
+        .ok()
+        .and_then(|status| status.pid())
+        && !supervised().contains(&pid.as_raw().cast_unsigned())
+    {
+        let _ = waitid(Id::Pid(pid), exited);
     }
 }
 

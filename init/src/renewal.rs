@@ -1,12 +1,18 @@
-//! Upgrade restarts: detects a newly installed program, and records the outcome of the last
-//! upgrade.
+//! Restarts of the whole node, with the running program or with a newly installed one.
 
+use crate::{Init, Next};
+use protocol::inspect::{Power, Upgrade};
+use protocol::start::{ProcessMessage, Start};
 use rustix::fs::stat;
+use rustix::net::SendFlags;
+use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use system_service::UpgradeOutcome;
 
 /// The installed program, which may by now differ from the running one.
+#[derive(Serialize, Deserialize)]
 pub struct InstalledProgram {
     path: PathBuf,
     /// The device and inode numbers of the running program.
@@ -25,45 +31,57 @@ impl InstalledProgram {
 
     /// Whether the file has been replaced. A running program's file cannot be written (ETXTBSY in
     /// open(2)), so an installation always creates a new file.
-    pub(crate) fn is_replaced(&self) -> bool {
+    fn is_replaced(&self) -> bool {
         stat(&self.path).is_ok_and(|file| (file.st_dev, file.st_ino) != self.running)
     }
 }
 
-/// The outcome of this node's last upgrade restart.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct UpgradeOutcome {
-    /// See [`protocol::start::ProcessMessage::Renew`].
-    pub number: u64,
-    /// Why the upgrade was rolled back; `None` if it succeeded.
-    pub failed: Option<String>,
-}
+impl Init<'_> {
+    /// The installed program or system, if it differs from the running one.
+    pub(crate) fn upgrade(&self) -> Option<Upgrade> {
+        let Some(installed) = &self.node.installed else {
+            return self.board.systems.upgrade.clone();
+        };
+        installed.is_replaced().then(|| {
+            self.node
+                .rollback
+                .clone()
+                .map_or(Upgrade::Waits, Upgrade::Failed)
+        })
+    }
 
-/// The file in which an appliance keeps the restart number across a reboot.
-const RESTART_NUMBER_FILE: &str = "renewal";
-
-impl UpgradeOutcome {
-    /// Reads the restart number after an appliance reboots. `failed` is the reason for a rollback.
-    pub fn after_restart(data: &Path, failed: Option<String>) -> Self {
-        let number = std::fs::read_to_string(data.join(RESTART_NUMBER_FILE));
-        let number = number.ok().and_then(|text| text.trim().parse().ok());
-        Self {
-            number: number.unwrap_or(0),
-            failed,
+    /// Stops the node so that it starts again. An appliance does not reboot.
+    pub(crate) fn restart_node(&mut self) {
+        match self.appliance {
+            Some(_) => self.stop(Next::RestartNode),
+            None => self.renew(0),
         }
     }
 
-    /// Saves the restart number before an appliance reboots.
-    pub(crate) fn before_restart(data: &Path, number: u64) -> std::io::Result<()> {
-        std::fs::write(data.join(RESTART_NUMBER_FILE), format!("{number}\n"))
+    /// Stops the node so that it restarts with the installed program.
+    pub(crate) fn renew(&mut self, number: u64) {
+        if self.stopping.is_some() {
+            return;
+        }
+        let Some(launcher) = &self.launcher else {
+            return self.reboot_to_upgrade(number);
+        };
+        let renew = ProcessMessage::Renew { number };
+        let sent = launcher.send_message::<Start>(&renew, &[], SendFlags::DONTWAIT);
+        if let Err(error) = sent {
+            let line = format!("cannot request a restart from the launcher: {error}");
+            return self.log.error(line);
+        }
+        self.log.info("restarting with the installed version");
+        self.stop(Next::Power(Power::Off));
     }
 
-    /// Returns `(completed, failed)`: `(number, 0)` after a successful upgrade, and `(0, number)`
-    /// after a rollback.
-    pub fn numbers(&self) -> (u64, u64) {
-        match self.failed {
-            None => (self.number, 0),
-            Some(_) => (0, self.number),
+    /// Reboots the appliance into the installed system.
+    fn reboot_to_upgrade(&mut self, number: u64) {
+        if let Err(error) = UpgradeOutcome::before_restart(&self.node.data, number) {
+            return self.log.error(format!("cannot reboot: {error}"));
         }
+        self.log.info("rebooting into the installed system");
+        self.stop(Next::Power(Power::Reboot));
     }
 }

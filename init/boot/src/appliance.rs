@@ -1,28 +1,69 @@
-//! The first process of an appliance: boots the machine, runs the node, and powers off or restarts
-//! the machine.
+//! The programs that PID 1 of an appliance executes, one after the other: [`first_stage`],
+//! [`second_stage`], and then [`init_stage`] and [`last_stage`] for each start of the node.
 
-use crate::extra_services::Service;
-use crate::guest_reader::GuestReader;
-use crate::{output, text_file};
+use crate::install::Start;
+use crate::setup_mode::{self, Claim, Installer, KeyCheck};
+use crate::stages::{self, Machine};
+use crate::{Failure, Node, services};
+use apps::extra_services::Service;
+use apps::guest_reader::GuestReader;
+use config::{ConfigFile, ConfigSource};
+use devices::{Console, Watchdog};
 use disk_jobs::crypt::RecoveryKey;
 use disk_jobs::tpm::Tpm;
-use init::{Claim, Config, ConfigSource, DataDir, Devices, Next, Setup, Summary, UpgradeOutcome};
-use machine::boot::{self, BootDisk, DATA};
-use machine::install::{CODE_FILE, Start};
-use machine::{Buttons, Console, End, Machine, NodeToml, Watchdog};
+use init::{Descriptors, Next, handover};
+use jobs::TaskFile;
+use machine::NodeToml;
+use machine::mounts::DATA;
+use manifests::BuiltIn;
 use node_config::Platform;
+use node_data::DataDir;
 use protocol::inspect::Power;
+use protocol::text::os_error;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use setup::Session;
 use std::fs::File;
 use std::io::Read;
 use std::os::fd::{AsFd, OwnedFd};
-use std::path::Path;
-use std::rc::Rc;
+use std::time::Duration;
 use system_files::slots::Upgrade;
+use system_service::{SystemService, UpgradeOutcome};
+
+/// The `argv[0]` of [`init_stage`].
+pub const INIT_STAGE: &str = "init";
+/// The `argv[0]` of [`last_stage`].
+pub const LAST_STAGE: &str = "stopped";
+/// The descriptor with a [`Boot`] and the [`NodeToml`], which init keeps.
+const BOOT: &str = "boot";
+
+/// What only the program as a whole knows.
+#[derive(Clone, Copy)]
+pub struct Program<'a> {
+    /// The built-in manifests.
+    pub built_in: BuiltIn<'a>,
+    /// Says why ssh would ignore a public key.
+    pub check_key: KeyCheck,
+    /// Opens a guest's listener.
+    pub listen: init::Listen,
+}
+
+/// What holds from the boot until the machine powers off.
+#[derive(Serialize, Deserialize)]
+struct Boot {
+    /// The services of `trousseau image --service`.
+    embedded: Vec<Service>,
+    tpm: Tpm,
+    /// The kernel's boot time, up to the start of the first stage.
+    kernel_time: Duration,
+    /// Set if the machine has booted unconfigured.
+    installer: Option<Installer>,
+}
 
 /// Runs the first stage, which the kernel starts. It executes the second stage.
-pub(crate) fn first_stage() -> ! {
-    let error = boot::first_stage(|file| seal_sparse(file).map_err(|error| error.to_string()));
-    boot::fail(&mut Console::open(), &error)
+pub fn first_stage() -> ! {
+    let error = stages::first_stage(seal_sparse);
+    stages::fail(&mut Console::open(), &error)
 }
 
 /// Copies the program into sealed memory. Its erased unwind tables become holes, which saves a
@@ -38,190 +79,232 @@ fn seal_sparse(mut program: &File) -> std::io::Result<OwnedFd> {
     Ok(sandbox_profiles::seal_program(memory.into())?)
 }
 
-/// Runs the second stage: boots the machine, and runs the node until an operator stops or restarts
-/// the machine.
-pub(crate) fn second_stage(kernel_ms: Option<&str>) -> ! {
+/// Finds the boot disk, and starts the node on it, or setup.
+pub fn second_stage(kernel_ms: Option<&str>, program: Program<'_>) -> ! {
+    let kernel_time =
+        Duration::from_millis(kernel_ms.and_then(|word| word.parse().ok()).unwrap_or(0));
+    finish(|console| {
+        console.line(concat!("trousseau ", env!("CARGO_PKG_VERSION")));
+        let boot_disk = stages::second_stage(console)?;
+        let mut descriptors = Descriptors::default();
+        let embedded = image_services(&mut descriptors)?;
+        let mut boot = Boot {
+            embedded,
+            tpm: Tpm::default(),
+            kernel_time,
+            installer: None,
+        };
+        let jobs = setup_mode::jobs()?;
+        let mut finish_boot = |console: &mut Console| {
+            boot.tpm = Tpm::finish_boot(&jobs, machine::secure_boot::is_enabled)?;
+            arm_watchdog(console, &mut descriptors);
+            Ok::<_, Failure>(())
+        };
+        match Start::detect(boot_disk, console)? {
+            Start::Node(disk) => {
+                let mut machine = stages::open_disk(&jobs, console, &disk, |console| {
+                    let key = RecoveryKey::generate();
+                    console.line(&key.announcement());
+                    Ok(key)
+                })?;
+                if machine
+                    .encrypted
+                    .as_mut()
+                    .is_some_and(|one| one.try_tpm(&jobs))
+                {
+                    console.line("trousseau: the TPM has unlocked the disk");
+                }
+                finish_boot(console)?;
+                boot.start_node(machine, None, descriptors, program, console)
+            }
+            Start::Setup(medium) => {
+                finish_boot(console)?;
+                let session = setup_mode::begin(&medium, &mut descriptors, console)?;
+                boot.installer = Some(Installer::new(medium));
+                boot.set_up(session, descriptors, program, console)
+            }
+        }
+    })
+}
+
+/// Runs the node.
+pub fn init_stage(program: Program<'_>) -> ! {
+    finish(|_| {
+        let (node, mut descriptors) = handover::receive()?;
+        let next = init::run(node, &mut descriptors, program.built_in, program.listen);
+        match handover::execute(LAST_STAGE, &next, &descriptors)? {}
+    })
+}
+
+/// After the node has stopped: powers off, starts it again, or returns to setup.
+pub fn last_stage(program: Program<'_>) -> ! {
+    finish(|console| {
+        let (next, mut descriptors) = handover::receive()?;
+        let error = match next {
+            Next::Power(power) => return Ok(power),
+            Next::RestartNode => None,
+            Next::Failed(why) => Some(why),
+        };
+        let (mut boot, node_toml): (Boot, NodeToml) = read_state(&descriptors, BOOT)?;
+        let mut config: config::State = read_state(&descriptors, SystemService::Config.name())?;
+        let (encrypted, ..): disks::State = read_state(&descriptors, SystemService::Disks.name())?;
+        let updater: updater::State = read_state(&descriptors, SystemService::Updater.name())?;
+        descriptors.0.retain(|name, _| boot.keeps(name));
+        config.note_admission();
+        match (config.setup, error) {
+            (Some(session), _) if session.is_abandoned() => {
+                boot.set_up(session, descriptors, program, console)
+            }
+            // The owner can try again.
+            (Some(mut session), Some(why)) if !session.is_final => {
+                session.abandon(Some(why));
+                boot.set_up(session, descriptors, program, console)
+            }
+            (_, Some(why)) => Err(why.into()),
+            (session, None) => {
+                let systems = updater.systems.ok_or(jobs::Error::Malformed)?;
+                boot.start_node(
+                    Machine {
+                        node_toml,
+                        encrypted,
+                        systems,
+                    },
+                    session,
+                    descriptors,
+                    program,
+                    console,
+                )
+            }
+        }
+    })
+}
+
+/// Powers off or restarts the machine, unless `stage` executes the next one.
+fn finish(stage: impl FnOnce(&mut Console) -> Result<Power, Failure>) -> ! {
     let _ = rustix::thread::set_name(c"init");
-    // Only init writes to the screen and the serial line. The output of libraries is discarded.
-    output::detach();
-    let mut console = Console::open();
-    console.line(concat!("trousseau ", env!("CARGO_PKG_VERSION")));
-    match boot::second_stage(&mut console, kernel_ms)
-        .map_err(|error| error.to_string())
-        .and_then(run)
-    {
-        Ok(Power::Off) => boot::end(&mut console, End::PowerOff),
-        Ok(Power::Reboot) => boot::end(&mut console, End::Reboot),
-        Err(why) => boot::fail(&mut console, &protocol::text::os_error(&why)),
+    let console = &mut Console::open();
+    match stage(console) {
+        Ok(power) => stages::end(console, power),
+        Err(why) => stages::fail(console, &os_error(&why)),
     }
 }
 
-fn run(boot_disk: BootDisk) -> Result<Power, String> {
-    let mut console = Console::open();
-    let embedded = image_services()?;
-    let jobs = init::boot_jobs()?;
-    let finish_boot =
-        || Tpm::finish_boot(&jobs, machine::secure_boot::is_enabled).map_err(|why| why.to_string());
-    let start = Start::detect(&jobs, boot_disk, &mut console);
-    let medium = match start.map_err(|error| error.to_string())? {
-        Start::Setup(medium) => medium,
-        Start::Node(disk) => {
-            let machine = boot::open_disk(&jobs, &mut console, &disk, |console| {
-                let key = RecoveryKey::generate();
-                console.line(&key.announcement());
-                Ok(key)
-            });
-            let mut machine = machine.map_err(|error| error.to_string())?;
-            if machine.encrypted.as_mut().is_some_and(|one| one.try_tpm()) {
-                console.line("trousseau: the TPM has unlocked the disk");
-            }
-            let tpm = finish_boot()?;
-            let controls = open_controls(&mut console);
-            return match run_machine(machine, &tpm, controls, None, &embedded)? {
-                Next::Power(power) => Ok(power),
-                Next::Node(_) => Ok(Power::Reboot),
-            };
-        }
-    };
-    let code = medium.code_file.clone();
-    let code = code.map(|bytes| text_file::decode(bytes, CODE_FILE));
-    let tpm = finish_boot()?;
-    let mut setup = Setup::new(medium, tpm.clone(), code, debug_ssh::check_key, |warning| {
-        console.line(warning)
-    })?;
-    let (mut buttons, mut watchdog) = open_controls(&mut console);
-    loop {
-        let machine = match setup.wait_for_owner(&mut buttons, &mut watchdog)? {
+impl Boot {
+    /// Whether the next node needs this descriptor of the last one.
+    fn keeps(&self, name: &str) -> bool {
+        let program = name.strip_prefix(handover::PROGRAMS);
+        name == handover::WATCHDOG
+            || name.starts_with(handover::SETUP)
+            || self.embedded.iter().any(|one| program == Some(&one.name))
+    }
+
+    /// Undoes a previous attempt, waits for the owner, installs, and starts the node.
+    fn set_up(
+        &mut self,
+        mut session: Session,
+        descriptors: Descriptors,
+        program: Program<'_>,
+        console: &mut Console,
+    ) -> Result<Power, Failure> {
+        let installer = self.installer.as_mut().ok_or(jobs::Error::Malformed)?;
+        let machine = match installer.wait_for_owner(
+            &mut session,
+            &self.tpm,
+            &descriptors,
+            program.check_key,
+        )? {
             Claim::Installed(machine) => *machine,
             Claim::Stopped(power) => return Ok(power),
         };
-        let undo = setup.undo_on_error();
-        let next = run_machine(machine, &tpm, (buttons, watchdog), Some(setup), &embedded);
-        if next.is_err()
-            && let Err(why) = undo()
-        {
+        let failed = self.start_node(machine, Some(session), descriptors, program, console);
+        // Otherwise the machine would restart into the same error.
+        if let Some(Err(why)) = self.installer.as_mut().map(Installer::undo) {
             console.line(&format!("trousseau: {why}"));
         }
-        let devices = match next? {
-            Next::Power(power) => return Ok(power),
-            Next::Node(devices) => *devices,
-        };
-        let Some(same) = devices.setup else {
-            return Ok(Power::Reboot);
-        };
-        (setup, buttons, watchdog) = (same, devices.buttons, devices.watchdog);
+        failed
     }
-}
 
-/// Opens the power buttons, and arms the watchdog.
-fn open_controls(console: &mut Console) -> (Buttons, Option<Watchdog>) {
-    let watchdog = Watchdog::open();
-    match &watchdog {
-        Some(watchdog) => console.line(&format!("trousseau: watchdog {}", watchdog.about)),
-        None => console.line("trousseau: no watchdog found"),
-    }
-    (Buttons::open(), watchdog)
-}
-
-/// Runs the node, and restarts it on request. Returns [`Next::Node`] only if `setup` has abandoned
-/// the node.
-fn run_machine(
-    mut machine: Machine,
-    tpm: &Tpm,
-    (buttons, watchdog): (Buttons, Option<Watchdog>),
-    setup: Option<Setup>,
-    embedded: &[(Service, Rc<OwnedFd>)],
-) -> Result<Next, String> {
-    if let Some(encrypted) = &mut machine.encrypted {
-        encrypted.tpm = tpm.clone();
-    }
-    let mut devices = Devices {
-        console: Console::open(),
-        buttons,
-        watchdog,
-        kernel_boot_time: machine.kernel_boot_time,
-        systems: machine.systems,
-        encrypted: machine.encrypted,
-        summary: Summary::open(),
-        setup,
-    };
-    loop {
-        let file = match &mut devices.encrypted {
-            Some(encrypted) => encrypted.mount().map_err(|error| error.to_string())?,
-            None => machine.node_toml.clone(),
-        };
-        if let Some(encrypted) = &mut devices.encrypted {
+    /// Executes init. Returns only after an error.
+    fn start_node(
+        &self,
+        mut machine: Machine,
+        session: Option<Session>,
+        mut descriptors: Descriptors,
+        program: Program<'_>,
+        console: &mut Console,
+    ) -> Result<Power, Failure> {
+        let (mut file, mut notes) = (machine.node_toml, Vec::new());
+        if let Some(encrypted) = &mut machine.encrypted {
+            encrypted.tpm = self.tpm.clone();
+            file = encrypted.mount()?;
             encrypted.efi_error = file.remove_clear_secrets().err().map(|error| {
-                let error = protocol::text::os_error(&error);
-                format!("cannot remove the secrets from the EFI partition: {error}")
+                format!(
+                    "cannot remove the secrets from the EFI partition: {}",
+                    os_error(&error)
+                )
             });
-            if let Some(error) = &encrypted.efi_error {
-                devices.console.line(&format!("trousseau: {error}"));
-            }
+            notes.extend(encrypted.efi_error.clone());
         }
-        match run_node(&file, devices, embedded)? {
-            Next::Node(same) if !same.setup.as_ref().is_some_and(Setup::is_abandoned) => {
-                devices = *same;
-            }
-            next => return Ok(next),
+        let (data, lock) =
+            DataDir::lock(DATA.as_ref()).map_err(|error| format!("{DATA}: {error}"))?;
+        let (text, saved) = file.load(&mut notes);
+        for note in notes {
+            console.line(&format!("trousseau: {note}"));
         }
+        descriptors.insert("lock", lock);
+        descriptors.insert(BOOT, TaskFile::new(&(self, &file))?);
+        // The sealed copy that the first stage has made.
+        descriptors.insert(handover::PROGRAM, File::open("/proc/self/exe")?);
+        let mut source = ConfigSource::new(ConfigFile::Appliance(file), text, Platform::Appliance);
+        let failed = (machine.systems.upgrade == Some(Upgrade::Failed))
+            .then(|| "it did not become ready".into());
+        let node = Node {
+            config: source.take_trial(data.path()).unwrap_or(saved),
+            source: Some(source),
+            guests: GuestReader::new(data.path(), self.embedded.clone(), Vec::new()),
+            is_root: true,
+            renewal: UpgradeOutcome::after_restart(data.path(), failed),
+            name_files: None,
+            installed: None,
+            appliance: Some((machine.systems, machine.encrypted, session)),
+            data,
+        };
+        let mut node = node.prepare(program.built_in, &mut descriptors)?;
+        node.kernel_boot_time = self.kernel_time;
+        init::host::remove_cgroups(setup_mode::CGROUP);
+        console.drain(Duration::from_secs(1));
+        match handover::execute(INIT_STAGE, &node, &descriptors)? {}
     }
 }
 
-fn run_node(
-    file: &NodeToml,
-    mut devices: Devices,
-    embedded: &[(Service, Rc<OwnedFd>)],
-) -> Result<Next, String> {
-    let failed = (devices.systems.upgrade == Some(Upgrade::Failed))
-        .then(|| "it did not become ready".into());
-    let data = DataDir::open(Path::new(DATA)).map_err(|error| format!("{DATA}: {error}"))?;
-    let mut notes = Vec::new();
-    let (text, saved) = file.load(&mut notes);
-    for note in notes {
-        devices.console.line(&format!("trousseau: {note}"));
-    }
-    let mut source = ConfigSource::new(file.clone(), text, Platform::Appliance);
-    let node = source.take_trial(Path::new(DATA)).unwrap_or(saved);
-    // The second stage runs from the sealed copy that the first stage has made.
-    let program = File::open("/proc/self/exe").map_err(|error| format!("program: {error}"))?;
-    let mut guests = GuestReader::new(DATA.as_ref(), embedded.to_vec(), Vec::new())?;
-    init::run(Config {
-        data,
-        program: program.into(),
-        node,
-        source: Some(source),
-        settings_of: crate::roles::settings_of,
-        services_of: crate::roles::services_of,
-        platform: Platform::Appliance,
-        guests: guests.read(),
-        read_guests: Box::new(move || guests.read()),
-        listen: crate::listeners::open_for_guest,
-        name_files: None,
-        launcher: None,
-        is_in_setup: devices.setup.is_some(),
-        devices: Some(devices),
-        root: true,
-        installed: None,
-        renewal: UpgradeOutcome::after_restart(Path::new(DATA), failed),
-        listeners: Vec::new(),
-    })
-    .map_err(|error| error.to_string())
+fn read_state<T: DeserializeOwned>(
+    descriptors: &Descriptors,
+    name: &'static str,
+) -> Result<T, Failure> {
+    Ok(TaskFile::from(descriptors.duplicate(name)?).read()?)
 }
 
-/// The services of `trousseau image --service`, with their sealed programs.
-fn image_services() -> Result<Vec<(Service, Rc<OwnedFd>)>, String> {
+fn arm_watchdog(console: &mut Console, descriptors: &mut Descriptors) {
+    let Some((device, about)) = Watchdog::open() else {
+        return console.line("trousseau: no watchdog found");
+    };
+    console.line(&format!("trousseau: watchdog {about}"));
+    descriptors.insert(handover::WATCHDOG, device);
+}
+
+/// The services of `trousseau image --service`. Their sealed programs go into `descriptors`.
+fn image_services(descriptors: &mut Descriptors) -> Result<Vec<Service>, Failure> {
     let mut all = Vec::new();
-    for one in machine::services::take().map_err(|error| error.to_string())? {
+    for one in services::take()? {
         let sealed = sandbox_profiles::program(&one.name, one.program.as_fd());
         let sealed = sealed.map_err(|error| format!("{}: {error}", one.name))?;
-        let service = Service {
+        descriptors.insert(format!("{}{}", handover::PROGRAMS, one.name), sealed);
+        all.push(Service {
             file: format!("{}/manifest.toml", one.name),
             name: one.name,
             manifest: one.manifest,
             program: None,
-        };
-        all.push((service, Rc::new(sealed)));
+        });
     }
     Ok(all)
 }

@@ -2,8 +2,8 @@
 //! neither a setup stick nor the entry of an erased system takes precedence.
 
 use crate::layout::EFI_NAME;
-use crate::secure_boot::{variable, with_variables};
 use gpt::partition::Partition;
+use machine::secure_boot::{variable, with_variables};
 use rustix::mount::MountFlags;
 use std::fs;
 use std::io;

@@ -1,22 +1,23 @@
 //! Finds the machine's partitions by GPT name, and prepares the data partition at first boot.
 
-use crate::boot::DATA;
-use crate::encrypted_data::EncryptedData;
-use crate::error::Error;
 use crate::layout::{BLANK_BYTES, DATA_BYTES_MIN, DATA_NAME, EFI_NAME};
 use crate::table;
 use disk_jobs::Runner;
 use disk_jobs::crypt::RecoveryKey;
 use disk_jobs::drives::named_partitions::{Partition, partitions};
 use disk_jobs::ext4::{self, Content};
+use machine::EncryptedData;
+use machine::Error;
+use machine::mounts::DATA;
 use node_config::NodeConfig;
+use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// A disk with a Trousseau EFI partition. Devices are named as in /sys/class/block and /dev.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Disk {
     pub(crate) name: String,
     pub(crate) efi: String,

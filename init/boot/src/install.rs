@@ -5,18 +5,21 @@
 //! then commits by writing `node.toml`. A power cut therefore leaves the target unbootable,
 //! unconfigured or installed.
 
-use crate::boot::{BootDisk, unmount_data};
 use crate::disk::{self, Disk};
-use crate::error::Error;
 use crate::layout::{
-    BLANK_BYTES, DATA_BYTES_MIN, DATA_NAME, GENERIC_MARKER, GENERIC_TEXT, NODE_TOML,
+    BLANK_BYTES, DATA_BYTES_MIN, DATA_NAME, GENERIC_MARKER, GENERIC_TEXT, NODE_TOML, REINSTALL_FILE,
 };
-use crate::node_toml::Place;
-use crate::systems::with_mounted;
-use crate::{Console, NodeToml, boot_entry};
+use crate::stages::{BootDisk, unmount_data};
+use machine::Error;
+use serde::{Deserialize, Serialize};
+
+use crate::boot_entry;
+use devices::Console;
 use disk_jobs::drives::{Drive, Mounts, data_disk};
 use disk_jobs::ext4::{self, Content};
 use disk_jobs::{Runner, crypt, table};
+use machine::NodeToml;
+use machine::mounts::with_mounted;
 use protocol::text::os_error;
 use rustix::fs::{Advice, fadvise};
 use rustix::mount::MountFlags;
@@ -28,9 +31,8 @@ use system_files::slots::{self, Location};
 use system_files::tag;
 
 /// The owner's file with a setup code, for a machine without a screen.
-pub const CODE_FILE: &str = "setup-code.txt";
-/// The owner's file that enables setup although another disk has an installation.
-pub(crate) const REINSTALL_FILE: &str = "reinstall.txt";
+pub(crate) const CODE_FILE: &str = "setup-code.txt";
+
 const CODE_FILE_BYTES_MAX: u64 = 4_096;
 const CLASS: &str = "/sys/class/block";
 /// The sector size of the image's FAT file system.
@@ -38,7 +40,7 @@ const SECTOR_BYTES: u64 = 512;
 const CHUNK_BYTES: u64 = 1 << 20;
 
 /// What a machine does after it has found its boot disk.
-pub enum Start {
+pub(crate) enum Start {
     /// It runs the node on this disk.
     Node(BootDisk),
     /// It waits for its owner.
@@ -46,21 +48,19 @@ pub enum Start {
 }
 
 /// An unconfigured boot disk.
-#[derive(Debug)]
-pub struct Medium {
-    /// Runs the jobs of setup.
-    pub jobs: Runner,
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Medium {
     boot: BootDisk,
     location: Location,
     efi_bytes: u64,
     /// The bytes of [`CODE_FILE`], if it exists.
-    pub code_file: Option<Vec<u8>>,
+    pub(crate) code_file: Option<Vec<u8>>,
 }
 
 impl Start {
     /// Decides between setup and a node. An unconfigured stick that was left in an installed machine
     /// starts the installed node.
-    pub fn detect(jobs: &Runner, boot: BootDisk, console: &mut Console) -> Result<Self, Error> {
+    pub(crate) fn detect(boot: BootDisk, console: &mut Console) -> Result<Self, Error> {
         let (Some(location), true) = (boot.running, is_unconfigured(&boot.disk)) else {
             return Ok(Self::Node(boot));
         };
@@ -80,7 +80,6 @@ impl Start {
         }
         let size = File::open(device(efi)).and_then(|mut file| file.seek(SeekFrom::End(0)));
         Ok(Self::Setup(Medium {
-            jobs: jobs.clone(),
             efi_bytes: size.map_err(disk_error)?,
             boot,
             location,
@@ -122,7 +121,6 @@ fn hand_over(
             Ok(BootDisk {
                 disk: disk.clone(),
                 running: Some(location),
-                ..stick
             })
         }
         _ => {
@@ -140,17 +138,17 @@ fn hand_over(
 
 impl Medium {
     /// Whether the machine has booted from this disk.
-    pub fn is_boot_disk(&self, drive: &Drive) -> bool {
+    pub(crate) fn is_boot_disk(&self, drive: &Drive) -> bool {
         drive.name == self.boot.disk.name
     }
 
     /// Whether an installation is on the boot disk.
-    pub fn is(&self, installed: &BootDisk) -> bool {
+    pub(crate) fn is(&self, installed: &BootDisk) -> bool {
         installed.disk.name == self.boot.disk.name
     }
 
     /// Why `drive` cannot be the system disk.
-    pub fn obstacle(&self, drive: &Drive) -> Option<&'static str> {
+    pub(crate) fn obstacle(&self, drive: &Drive) -> Option<&'static str> {
         let partitions = table::system_partitions(self.efi_bytes, Some(DATA_BYTES_MIN));
         if drive.read_only {
             Some("it is write-protected")
@@ -165,8 +163,9 @@ impl Medium {
 
     /// Installs on `drive`, which is erased unless it is the boot disk. `fingerprint` is that of
     /// [`Drive::inspect`]. `progress` gets the percentage of the copy.
-    pub fn install(
+    pub(crate) fn install(
         &self,
+        jobs: &Runner,
         drive: &Drive,
         fingerprint: &str,
         node_toml: &str,
@@ -175,7 +174,7 @@ impl Medium {
     ) -> io::Result<BootDisk> {
         let disk = match self.is_boot_disk(drive) {
             true => self.boot.disk.clone(),
-            false => self.copy_to(drive, fingerprint, progress)?,
+            false => self.copy_to(jobs, drive, fingerprint, progress)?,
         };
         with_mounted(&disk.efi, MountFlags::empty(), |root| {
             tag::renew(&self.location.file(root))
@@ -187,8 +186,7 @@ impl Medium {
                 owner_files(root, REINSTALL_FILE).try_for_each(fs::remove_file)
             });
         }
-        let (device, place) = (disk.efi.clone(), Place::Efi);
-        NodeToml { device, place }.write(node_toml)?;
+        NodeToml::on_efi(&disk.efi).write(node_toml)?;
         with_mounted(&disk.efi, MountFlags::empty(), |root| {
             owner_files(root, CODE_FILE).try_for_each(fs::remove_file)?;
             fs::remove_file(root.join(GENERIC_MARKER))
@@ -209,10 +207,10 @@ impl Medium {
 
     /// Makes a disk unconfigured again, after its node has failed to start or to join. This deletes
     /// the node's data. The node must have stopped.
-    pub fn undo(&self, installed: &BootDisk) -> io::Result<()> {
+    pub(crate) fn undo(&self, jobs: &Runner, installed: &BootDisk) -> io::Result<()> {
         let disk = &installed.disk;
         for extra in data_disk::mounted(&Mounts::read()) {
-            let unmounted = self.jobs.block_on(extra.unmount(&self.jobs, None));
+            let unmounted = jobs.block_on(extra.unmount(jobs, None));
             unmounted.map_err(io::Error::other)?;
         }
         unmount_data()?;
@@ -234,6 +232,7 @@ impl Medium {
 
     fn copy_to(
         &self,
+        jobs: &Runner,
         drive: &Drive,
         fingerprint: &str,
         progress: impl Fn(u64),
@@ -244,8 +243,8 @@ impl Medium {
             ));
         }
         let source = File::open(device(&self.boot.disk.efi))?;
-        let erased = drive.make_system_disk(&self.jobs, fingerprint, self.efi_bytes);
-        self.jobs.block_on(erased).map_err(io::Error::other)?;
+        let erased = drive.make_system_disk(jobs, fingerprint, self.efi_bytes);
+        jobs.block_on(erased).map_err(io::Error::other)?;
         let mut disks = disk::all(Path::new(CLASS)).into_iter();
         let disk = disks.find(|disk| disk.name == drive.name);
         let disk = disk.ok_or(io::ErrorKind::NotFound)?;

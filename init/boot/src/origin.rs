@@ -2,8 +2,8 @@
 //! [tag](system_files::tag).
 
 use crate::disk::{self, Disk};
-use crate::error::Error;
-use crate::systems::with_mounted;
+use machine::Error;
+use machine::mounts::with_mounted;
 use protocol::text::os_error;
 use rustix::mount::MountFlags;
 use std::path::Path;

@@ -4,7 +4,7 @@
 //! The first stage bind-mounts the directory into the new root. The second stage reads it and frees
 //! its memory, so that no executable file is left when the node runs.
 
-use crate::error::Error;
+use machine::Error;
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use std::fs::{self, File};
@@ -18,13 +18,13 @@ const MANIFEST_BYTES_MAX: u64 = 64 * 1024;
 /// A service embedded in the image. Its executable is unlinked, so dropping this value frees the
 /// memory.
 #[derive(Debug)]
-pub struct ImageService {
+pub(crate) struct ImageService {
     /// The name of its directory.
-    pub name: String,
+    pub(crate) name: String,
     /// The text of its manifest.
-    pub manifest: String,
+    pub(crate) manifest: String,
     /// Its program, opened for reading.
-    pub program: File,
+    pub(crate) program: File,
 }
 
 /// Bind-mounts the services, if any, into `new_root`. Called by the first stage.
@@ -38,7 +38,7 @@ pub(crate) fn bind_into(new_root: &Path) -> Result<(), Error> {
 }
 
 /// Reads the services, sorted by name, and removes their files. Called once, by the second stage.
-pub fn take() -> Result<Vec<ImageService>, Error> {
+pub(crate) fn take() -> Result<Vec<ImageService>, Error> {
     let mut services = Vec::new();
     let Ok(entries) = fs::read_dir(DIRECTORY) else {
         return Ok(services);

@@ -6,29 +6,31 @@
 //! from the rootfs, and executes the copy: after that no file system contains an executable file.
 //! The second stage is that copy.
 
-use crate::console::Console;
 use crate::disk::{self, Disk};
-use crate::encrypted_data::EncryptedData;
-use crate::error::Error;
-use crate::firmware;
-use crate::node_toml::{NodeToml, Place};
 use crate::origin::{self, Origin};
-use crate::power::Buttons;
-use crate::screen;
 use crate::services;
 use crate::sys;
-use crate::systems::Systems;
+use devices::Buttons;
+use devices::Console;
 use disk_jobs::Runner;
 use disk_jobs::crypt::RecoveryKey;
 use disk_jobs::drives::{Mounts, data_disk};
+use machine::EncryptedData;
+use machine::Error;
+use machine::NodeToml;
+use machine::Systems;
+use machine::firmware;
+use machine::mounts::{DATA, RESTRICTED};
 use nix::sys::reboot::{RebootMode, reboot, set_cad_enabled};
+use protocol::inspect::Power;
 use protocol::text::os_error;
 use rustix::fs::{Mode, mkdir, unlink};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags, mount, mount_move, mount_remount, unmount};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use rustix::process::{chdir, chroot};
-use rustix::time::{ClockId, clock_gettime};
+use serde::{Deserialize, Serialize};
+
 use std::ffi::{CStr, CString};
 use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
@@ -40,12 +42,11 @@ use system_files::tag::{self, TAG_FILE, Tag};
 /// The path that the kernel executes as PID 1 from an initramfs.
 pub const FIRST_STAGE: &str = "/init";
 /// The `argv[0]` of the second stage.
-pub const SECOND_STAGE: &str = "init";
-const SECOND_STAGE_C: &CStr = c"init";
-/// The mount point of the data partition.
-pub const DATA: &str = "/data";
+pub const SECOND_STAGE: &str = "boot";
+const SECOND_STAGE_C: &CStr = c"boot";
+
 /// An empty directory: the root of the processes that run before the data partition is mounted.
-pub const EMPTY: &str = "/empty";
+pub(crate) const EMPTY: &str = "/empty";
 
 /// The first stage builds the new root here.
 const NEW_ROOT: &str = "/root";
@@ -54,10 +55,6 @@ const NEW_ROOT: &str = "/root";
 const UNMOUNT_ATTEMPTS: u32 = 50;
 /// An error stays on the screen for this long before the machine restarts.
 const RESTART_DELAY: Duration = Duration::from_secs(60);
-
-pub(crate) const RESTRICTED: MountFlags = MountFlags::NOSUID
-    .union(MountFlags::NODEV)
-    .union(MountFlags::NOEXEC);
 
 /// The mounts of the new root: type, directory, flags, options.
 const MOUNTS: [(&CStr, &str, MountFlags, Option<&CStr>); 5] = [
@@ -86,41 +83,30 @@ const SYSCTLS: [(&str, &str); 4] = [
 ];
 
 /// The disk from which a machine runs.
-#[derive(Debug, Clone)]
-pub struct BootDisk {
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct BootDisk {
     pub(crate) disk: Disk,
     /// The running system, or `None` if it is not on this disk.
     pub(crate) running: Option<Location>,
-    pub(crate) kernel_boot_time: Duration,
 }
 
 /// A machine that is ready to run a node on [`DATA`].
 #[derive(Debug)]
-pub struct Machine {
+pub(crate) struct Machine {
     /// The configuration file.
-    pub node_toml: NodeToml,
+    pub(crate) node_toml: NodeToml,
     /// Set if the data partition is encrypted. Then [`EncryptedData::mount`] provides [`DATA`] and
     /// the configuration file.
-    pub encrypted: Option<EncryptedData>,
-    /// The kernel's boot time, up to the start of the first stage.
-    pub kernel_boot_time: Duration,
-    /// The systems on the EFI partition.
-    pub systems: Systems,
-}
+    pub(crate) encrypted: Option<EncryptedData>,
 
-/// How a machine shuts down.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
-    /// Power off.
-    PowerOff,
-    /// Restart.
-    Reboot,
+    /// The systems on the EFI partition.
+    pub(crate) systems: Systems,
 }
 
 /// Runs the first stage. Returns only after a failure. `seal` copies a program into sealed memory.
-pub fn first_stage(seal: impl FnOnce(&File) -> Result<OwnedFd, String>) -> Error {
-    let kernel_time = since_boot();
-    match build_root().and_then(|()| become_second_stage(kernel_time, seal)) {
+pub(crate) fn first_stage(seal: impl FnOnce(&File) -> std::io::Result<OwnedFd>) -> Error {
+    let kernel_ms = runtime::since_boot_ms();
+    match build_root().and_then(|()| become_second_stage(kernel_ms, seal)) {
         Ok(never) => match never {},
         Err(error) => error,
     }
@@ -165,19 +151,12 @@ fn move_loader() -> std::io::Result<()> {
     std::fs::remove_file(loader)
 }
 
-/// The system uptime (`CLOCK_BOOTTIME`).
-pub fn since_boot() -> Duration {
-    let now = clock_gettime(ClockId::Boottime);
-    let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
-    Duration::from_secs(seconds) + Duration::from_nanos(u64::try_from(now.tv_nsec).unwrap_or(0))
-}
-
 fn become_second_stage(
-    kernel_time: Duration,
-    seal: impl FnOnce(&File) -> Result<OwnedFd, String>,
+    kernel_ms: u64,
+    seal: impl FnOnce(&File) -> std::io::Result<OwnedFd>,
 ) -> Result<std::convert::Infallible, Error> {
     let file = File::open(FIRST_STAGE).map_err(|error| Error::Program(error.to_string()))?;
-    let program = seal(&file).map_err(Error::Program)?;
+    let program = seal(&file).map_err(|error| Error::Program(error.to_string()))?;
     drop(file);
     // The kernel frees the file's memory when this process executes the copy.
     unlink(FIRST_STAGE).map_err(Error::Root)?;
@@ -187,15 +166,13 @@ fn become_second_stage(
     chdir("/").map_err(Error::Root)?;
     mount_remount("/", RESTRICTED | MountFlags::RDONLY, c"").map_err(Error::Root)?;
     let exec_error = |error: nix::errno::Errno| Error::Program(error.to_string());
-    let kernel_ms = CString::new(kernel_time.as_millis().to_string()).unwrap_or_default();
+    let kernel_ms = CString::new(kernel_ms.to_string()).unwrap_or_default();
     let arguments = [SECOND_STAGE_C, &kernel_ms];
     nix::unistd::fexecve(program.as_fd(), &arguments, &[] as &[&CStr]).map_err(exec_error)
 }
 
 /// Runs the second stage until it has found the boot disk. Messages go to `console` immediately.
-/// `kernel_ms` is the kernel's boot time, passed by the first stage.
-pub fn second_stage(console: &mut Console, kernel_ms: Option<&str>) -> Result<BootDisk, Error> {
-    let kernel_ms = kernel_ms.and_then(|word| word.parse().ok());
+pub(crate) fn second_stage(console: &mut Console) -> Result<BootDisk, Error> {
     for (file, value) in SYSCTLS {
         if let Err(error) = std::fs::write(format!("/proc/sys/{file}"), value) {
             console.line(&format!(
@@ -220,7 +197,7 @@ pub fn second_stage(console: &mut Console, kernel_ms: Option<&str>) -> Result<Bo
             console.line(&format!(
                 "trousseau: {disks} have copies of the same system; restarting once to identify the boot disk"
             ));
-            end(console, End::Reboot)
+            end(console, Power::Reboot)
         }
     };
     notes
@@ -229,22 +206,18 @@ pub fn second_stage(console: &mut Console, kernel_ms: Option<&str>) -> Result<Bo
     Ok(BootDisk {
         disk: boot_disk,
         running,
-        kernel_boot_time: kernel_ms.map_or_else(since_boot, Duration::from_millis),
     })
 }
 
 /// Mounts the data partition, which is created or grown first if necessary. `recovery_key` provides
 /// the key before a new partition is encrypted; the owner must be able to see it by then.
-pub fn open_disk(
+pub(crate) fn open_disk(
     jobs: &Runner,
     console: &mut Console,
     boot: &BootDisk,
     recovery_key: impl FnOnce(&mut Console) -> std::io::Result<RecoveryKey>,
 ) -> Result<Machine, Error> {
-    let node_toml = NodeToml {
-        device: boot.disk.efi.clone(),
-        place: Place::Efi,
-    };
+    let node_toml = NodeToml::on_efi(&boot.disk.efi);
     let text = node_toml.read();
     let new_key = || recovery_key(console);
     let disk::Prepared { note, encrypted } = disk::prepare(jobs, &boot.disk, text, new_key)?;
@@ -254,7 +227,7 @@ pub fn open_disk(
     Ok(Machine {
         node_toml,
         encrypted,
-        kernel_boot_time: boot.kernel_boot_time,
+
         systems: Systems::find(boot.disk.efi.clone(), boot.running),
     })
 }
@@ -268,8 +241,8 @@ fn enable_loopback() -> Result<(), Errno> {
 
 /// Shows an error on the screen and the serial line for [`RESTART_DELAY`] and restarts the machine,
 /// because a slow disk may appear in time at the next boot.
-pub fn fail(console: &mut Console, error: &dyn std::fmt::Display) -> ! {
-    screen::show_log();
+pub(crate) fn fail(console: &mut Console, error: &dyn std::fmt::Display) -> ! {
+    devices::show_log();
     console.line(&format!("trousseau: {error}"));
     console.line(&format!(
         "trousseau: the machine restarts in {} seconds",
@@ -280,16 +253,16 @@ pub fn fail(console: &mut Console, error: &dyn std::fmt::Display) -> ! {
     while Instant::now() < deadline {
         console.flush();
         if buttons.pressed() {
-            end(console, End::PowerOff);
+            end(console, Power::Off);
         }
         std::thread::sleep(Duration::from_millis(100));
     }
-    end(console, End::Reboot)
+    end(console, Power::Reboot)
 }
 
 /// Unmounts the disks, and powers off or restarts the machine. The node must have stopped.
-pub fn end(console: &mut Console, how: End) -> ! {
-    screen::show_log();
+pub(crate) fn end(console: &mut Console, how: Power) -> ! {
+    devices::show_log();
     rustix::fs::sync();
     let extra = data_disk::mounted(&Mounts::read());
     let extra = extra.into_iter().map(|disk| disk.mount_point());
@@ -302,8 +275,8 @@ pub fn end(console: &mut Console, how: End) -> ! {
     }
     rustix::fs::sync();
     let (mode, what) = match how {
-        End::PowerOff => (RebootMode::RB_POWER_OFF, "power off"),
-        End::Reboot => (RebootMode::RB_AUTOBOOT, "restart"),
+        Power::Off => (RebootMode::RB_POWER_OFF, "power off"),
+        Power::Reboot => (RebootMode::RB_AUTOBOOT, "restart"),
     };
     console.line(&format!("trousseau: {what}"));
     console.drain(Duration::from_secs(1));

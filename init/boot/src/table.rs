@@ -1,9 +1,9 @@
 //! Extends the last partition of a GPT to the end of the disk (UEFI specification, 5.3).
 
-use crate::error::Error;
 use crate::layout::DATA_NAME;
 use gpt::GptConfig;
 use gpt::disk::LogicalBlockSize;
+use machine::Error;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;

@@ -1,166 +1,136 @@
 //! The files, directories and settings that the daemons get.
 
-use super::{DAEMONS, starts_services};
-use crate::data::FIRST_USER;
-use crate::disks::{Disk, Disks};
-use crate::guests::GuestListeners;
-use crate::identity::Keys;
-use crate::{Config, DataDir, Error, Facts, Identity, NameFiles, Ssh, appliance};
-use manifests::{ENCODED_SETTINGS, SETTING_PREFIX};
-use node_config::NodeConfig;
-use protocol::encryption::Challenge;
-use rustix::io::Errno;
+use super::starts_services;
+use crate::handover::{DATA, LISTENERS, PROGRAM, PROGRAMS, SETUP};
+use crate::listeners::GuestListeners;
+use crate::{Descriptors, Error, Handover, Listen, appliance, ssh};
+use manifests::Endpoint;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::rc::Rc;
-use std::sync::Arc;
 use supervision::{Cgroups, Spawner};
+use system_service::{Plan, files};
+
+const WEB_LISTENER: &str = "listener:web";
+
+type Settings = Vec<(String, String)>;
 
 /// The resources of all daemons.
-pub(super) struct DaemonResources {
-    pub(super) spawner: Arc<Spawner>,
-    keys: Keys,
-    /// See [`Facts::challenges`].
-    challenges: Option<Vec<Challenge>>,
-    /// The disk size at startup, cached so that a reload does not change the settings of the store.
-    disk_bytes: u64,
-    pub(super) disks: Vec<Disk>,
-    /// The programs of the services that are not built in.
-    programs: Vec<(String, Rc<OwnedFd>)>,
-    data: OwnedFd,
-    /// The root directory of the bus, which creates the node's UNIX sockets there.
-    run: OwnedFd,
-    /// The ssh options, and the directory with the keys.
-    ssh: Option<(Ssh, OwnedFd)>,
-    /// The encoded settings of each daemon.
-    settings: BTreeMap<&'static str, String>,
-    /// Whether port forwarding is requested from the home router.
-    opens_ports: bool,
-    manifests: Vec<(String, String)>,
-    listeners: Vec<(&'static str, OwnedFd)>,
+pub(crate) struct Resources<'a> {
+    pub(super) spawner: Spawner,
+    descriptors: &'a mut Descriptors,
+    secrets: [[u8; 32]; 2],
+    listen: Listen,
+    plan: Plan,
+    /// The settings of each daemon, which init does not decode, and those of the next plan.
+    settings: BTreeMap<String, Settings>,
+    staged: BTreeMap<String, Settings>,
     pub(super) guest_listeners: GuestListeners,
 }
 
-/// The spawner of the node's daemons and jobs.
-pub(crate) fn spawner(config: &Config, cgroups: Cgroups) -> Result<Arc<Spawner>, Error> {
-    Ok(Arc::new(Spawner {
-        program: duplicate(config.program.as_fd())?,
-        empty: config.data.subdirectory("empty")?,
-        network: sandbox_profiles::empty_network()
-            .map_err(|error| Error::Failed(format!("empty network namespace: {error}")))?,
-        cgroups,
-        first_user: if config.root { FIRST_USER } else { 0 },
-    }))
-}
-
-impl DaemonResources {
-    pub(super) fn new(
-        config: &Config,
-        identity: &Identity,
-        disks: &[Disk],
-        keys: Keys,
-        spawner: Arc<Spawner>,
-        challenges: Option<Vec<Challenge>>,
+impl<'a> Resources<'a> {
+    pub(crate) fn new(
+        node: &Handover,
+        descriptors: &'a mut Descriptors,
+        cgroups: Cgroups,
+        first_user: u32,
+        listen: Listen,
     ) -> Result<Self, Error> {
-        let ssh = match &config.ssh() {
-            Some(ssh) => Some((ssh.clone(), crate::ssh::subdirectory(&config.data)?)),
-            None => None,
-        };
-        let mut resources = Self {
-            spawner,
+        let empty = subdirectory(descriptors, "empty")?;
+        Ok(Self {
+            spawner: crate::host::spawner(
+                descriptors.duplicate(PROGRAM)?,
+                empty,
+                cgroups,
+                first_user,
+            )?,
+            descriptors,
+            secrets: node.secrets,
+            listen,
+            plan: Plan::default(),
             settings: BTreeMap::new(),
-            opens_ports: config.node.https.open_ports == Some(true),
-            keys,
-            challenges,
-            disk_bytes: config.data.disk_bytes(),
-            disks: disks.to_vec(),
-            programs: Vec::new(),
-            data: duplicate(config.data.as_fd())?,
-            run: config.data.subdirectory("run")?,
-            ssh,
-            manifests: Vec::new(),
-            listeners: Vec::new(),
+            staged: BTreeMap::new(),
             guest_listeners: GuestListeners::default(),
-        };
-        resources.load(config, identity)?;
-        Ok(resources)
+        })
     }
 
-    /// Loads the parts of `config` that can change while the node runs.
-    pub(super) fn load(&mut self, config: &Config, identity: &Identity) -> Result<(), Error> {
-        let listeners = config.listeners.iter();
-        let listeners = listeners.map(|(name, one)| Ok((*name, duplicate(one.as_fd())?)));
-        self.listeners = listeners.collect::<Result<_, Error>>()?;
-        if let (Some((keys, _)), Some(new)) = (&mut self.ssh, config.ssh()) {
-            *keys = new;
+    pub(crate) fn stage(&mut self, daemon: String, settings: Settings) {
+        self.staged.insert(daemon, settings);
+    }
+
+    /// See [`system_service::Call::Programs`].
+    pub(crate) fn set_programs(&mut self, names: &[String], new: Vec<OwnedFd>) {
+        let names = Vec::from_iter(names.iter().map(|name| format!("{PROGRAMS}{name}")));
+        self.descriptors
+            .0
+            .retain(|name, _| !name.starts_with(PROGRAMS) || names.contains(name));
+        self.descriptors.0.extend(names.into_iter().zip(new));
+    }
+
+    /// The error is that of [`Listen`].
+    pub(crate) fn listen_for_web(&mut self, address: SocketAddr) -> Result<(), String> {
+        if self.descriptors.get(WEB_LISTENER).is_err() {
+            let listener = (self.listen)(Endpoint::of_listener("web", address))?;
+            self.descriptors.insert(WEB_LISTENER, listener);
         }
-        let facts = self.facts(config, identity, &config.node);
-        let settings_of = |daemon| Some((daemon, (config.settings_of)(daemon, &facts)?));
-        self.settings = DAEMONS.into_iter().filter_map(settings_of).collect();
-        self.programs = config.guests.programs.clone();
-        self.manifests = config.guests.manifests.clone();
-        self.guest_listeners.reconcile(&config.guests.policy, |at| {
-            (config.listen)(at, &config.node)
-        });
         Ok(())
     }
 
-    /// The inputs for the settings of all processes, if the configuration is `node`.
-    pub(super) fn facts<'a>(
-        &'a self,
-        config: &'a Config,
-        identity: &'a Identity,
-        node: &'a NodeConfig,
-    ) -> Facts<'a> {
-        Facts {
-            node,
-            platform: config.platform,
-            is_in_setup: config.is_in_setup,
-            policy: &config.guests.policy,
-            hosts: config.name_files.as_ref().map_or(&[], NameFiles::hosts),
-            identity,
-            node_key: self.keys.node_key,
-            disk_bytes: self.disk_bytes + Disks::capacity_bytes(&self.disks),
-            disks: &self.disks,
-            disk: self.spawner.cgroups.disk.as_deref(),
-            first_user: self.spawner.first_user,
-            renewal: &config.renewal,
-            challenges: self.challenges.as_deref(),
+    pub(super) fn apply(&mut self, plan: Plan) {
+        self.settings = std::mem::take(&mut self.staged);
+        self.guest_listeners.reconcile(&plan.listeners, self.listen);
+        if !plan.daemons.iter().any(|name| name == "setup") {
+            self.descriptors
+                .0
+                .retain(|name, _| !name.starts_with(SETUP));
         }
+        self.plan = plan;
     }
 
-    /// Whether ssh is enabled.
-    pub(super) fn has_ssh(&self) -> bool {
-        self.ssh.is_some()
+    /// See [`GuestListeners::retry`].
+    pub(super) fn retry_listeners(&mut self) -> (Vec<String>, bool) {
+        self.guest_listeners
+            .retry(&self.plan.listeners, self.listen)
     }
 
-    /// The directory that `daemon` sees as `/`; `None`: an empty one.
-    pub(super) fn root_of(&self, daemon: &str) -> Option<BorrowedFd<'_>> {
-        (daemon == "bus").then(|| self.run.as_fd())
+    /// The directory that `daemon` sees as `/`; `None`: an empty one. The bus creates the node's
+    /// UNIX sockets in its own.
+    pub(super) fn root_of(&self, daemon: &str) -> Result<Option<OwnedFd>, Error> {
+        (daemon == "bus")
+            .then(|| subdirectory(self.descriptors, "run"))
+            .transpose()
     }
 
     /// The files and sockets that are reopened for each start of `daemon`, by grant name.
     pub(super) fn descriptors_for(
         &self,
         daemon: &str,
-    ) -> Result<Vec<(&'static str, OwnedFd)>, String> {
-        let context = |what: &str, errno: Errno| format!("{what}: {errno}");
-        let sockets = appliance::daemon_sockets(daemon);
-        let mut opened = sockets.map_err(|errno| errno.to_string())?;
-        let secrets = self.keys.files_of(daemon);
-        opened.extend(secrets.map_err(|errno| context("secrets", errno))?);
-        match (daemon, &self.ssh) {
-            ("membership", _) => {
-                let roster = DataDir::roster(self.data.as_fd());
-                opened.push(("roster", roster.map_err(|errno| context("roster", errno))?));
+    ) -> Result<Vec<(&'static str, OwnedFd)>, Error> {
+        let (data, [identity, gossip]) = (self.descriptors.get(DATA)?, &self.secrets);
+        let context = |what| move |errno| Error::Host(what, errno);
+        let secret = |name, bytes| {
+            files::sealed(name, bytes)
+                .map(|file| (name, file))
+                .map_err(context("secrets"))
+        };
+        let mut opened = appliance::daemon_sockets(daemon).map_err(context("sockets"))?;
+        match daemon {
+            "membership" => {
+                let roster = files::open_or_create(data, "roster").map_err(context("roster"))?;
+                opened.extend([secret("gossip-key", gossip)?, ("roster", roster)]);
             }
-            ("bus", _) if self.opens_ports => {
-                let routes = appliance::route_socket(0);
-                opened.push(("routes", routes.map_err(|errno| context("routes", errno))?));
+            "bus" => {
+                opened.push(secret("identity", identity)?);
+                if self.plan.opens_ports {
+                    opened.push((
+                        "routes",
+                        appliance::route_socket(0).map_err(context("routes"))?,
+                    ));
+                }
             }
-            ("debug-ssh", Some((ssh, dir))) => {
-                let keys = ssh.files(dir);
-                opened.extend(keys.map_err(|errno| context("keys in ssh", errno))?);
+            "debug-ssh" => {
+                let keys = ssh::files(data, self.plan.ssh_keys.as_deref());
+                opened.extend(keys.map_err(context("keys in ssh"))?);
             }
             _ => {}
         }
@@ -168,61 +138,60 @@ impl DaemonResources {
     }
 
     /// The descriptors that `daemon` shares with init, by grant name: those that the orchestrator
-    /// needs to start services, and the open listeners of the bus.
+    /// needs to start services, and open listeners.
     pub(super) fn shared_with(&self, daemon: &str) -> Vec<(String, BorrowedFd<'_>)> {
-        if daemon == "bus" {
-            return self.node_listeners().collect();
+        match daemon {
+            "bus" => self.descriptors.named(LISTENERS).collect(),
+            "setup" => self.descriptors.of_setup().collect(),
+            _ if starts_services(daemon) => {
+                let Spawner {
+                    program,
+                    empty,
+                    cgroups,
+                    ..
+                } = &self.spawner;
+                let mut all = vec![
+                    ("program".into(), program.as_fd()),
+                    ("empty".into(), empty.as_fd()),
+                ];
+                all.extend(
+                    self.descriptors
+                        .named(DATA)
+                        .chain(self.programs_of(daemon))
+                        .chain(cgroups.grants()),
+                );
+                all
+            }
+            _ => Vec::new(),
         }
-        if !starts_services(daemon) {
-            return Vec::new();
-        }
-        let fixed = [
-            ("program", &self.spawner.program),
-            ("data", &self.data),
-            ("empty", &self.spawner.empty),
-        ];
-        let fixed = fixed.map(|(name, descriptor)| (name.to_owned(), descriptor.as_fd()));
-        let (programs, cgroups) = (self.programs_of(daemon), self.spawner.cgroups.grants());
-        fixed.into_iter().chain(programs).chain(cgroups).collect()
     }
 
-    fn node_listeners(&self) -> impl Iterator<Item = (String, BorrowedFd<'_>)> {
-        let listeners = self.listeners.iter();
-        listeners.map(|(name, one)| (format!("listener:{name}"), one.as_fd()))
-    }
-
-    /// The web site and guest listeners, which a reload can add.
+    /// The web site and guest listeners, which a plan can add.
     pub(super) fn added_listeners(&self) -> impl Iterator<Item = (String, BorrowedFd<'_>)> {
-        let web = self
-            .node_listeners()
-            .filter(|(name, _)| name == "listener:web");
-        web.chain(self.guest_listeners.open())
+        self.descriptors
+            .named(WEB_LISTENER)
+            .chain(self.guest_listeners.open())
     }
 
     /// The programs of the guests that `daemon` starts, by grant name.
     pub(super) fn programs_of(&self, daemon: &str) -> Vec<(String, BorrowedFd<'_>)> {
-        let programs = self.programs.iter().filter(|_| daemon == "orchestrator");
-        Vec::from_iter(programs.map(|(name, one)| (format!("program:{name}"), one.as_fd())))
+        self.descriptors
+            .named(PROGRAMS)
+            .filter(|_| daemon == "orchestrator")
+            .collect()
     }
 
-    /// The settings of `daemon`. Daemons that check the policy also get the guests' manifests.
-    pub(super) fn settings_of(&self, daemon: &str) -> Vec<(String, String)> {
-        let encoded = self.settings.get(daemon).cloned();
-        let mut settings = Vec::from_iter(encoded.map(|text| (ENCODED_SETTINGS.into(), text)));
+    /// The settings of `daemon`.
+    pub(super) fn settings_of(&self, daemon: &str) -> Settings {
+        let mut settings = self.settings.get(daemon).cloned().unwrap_or_default();
         if daemon == "bus" {
             settings.extend(self.guest_listeners.unavailable());
-        }
-        if daemon == "bus" || starts_services(daemon) {
-            let manifests = self.manifests.iter();
-            settings.extend(
-                manifests.map(|(file, text)| (format!("{SETTING_PREFIX}{file}"), text.clone())),
-            );
         }
         settings
     }
 }
 
-fn duplicate(descriptor: BorrowedFd<'_>) -> Result<OwnedFd, Error> {
-    let duplicate = descriptor.try_clone_to_owned();
-    duplicate.map_err(|_| Error::Host("descriptors", Errno::MFILE))
+fn subdirectory(descriptors: &Descriptors, name: &str) -> Result<OwnedFd, Error> {
+    files::subdirectory(descriptors.get(DATA)?, name)
+        .map_err(|errno| Error::Data(name.into(), errno))
 }

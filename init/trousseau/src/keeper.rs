@@ -10,7 +10,6 @@
 use crate::listeners::Listeners;
 use crate::output::warn;
 use crate::up::{self, WAIT_MAX};
-use init::UpgradeOutcome;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::signalfd::SignalFd;
 use nix::unistd::Pid;
@@ -26,6 +25,7 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
+use system_service::UpgradeOutcome;
 
 /// The message with which the keeper passes the listeners.
 const LISTENERS: &str = "listeners";

@@ -2,6 +2,7 @@
 //! bind ports below 1024. The launcher keeps them open across upgrade restarts, so that clients
 //! wait instead of being refused.
 
+use config::listeners::addresses;
 use manifests::Endpoint;
 use node_client::web_address::chosen_web;
 use node_config::{Console, NodeConfig, Platform};
@@ -12,21 +13,6 @@ use std::path::Path;
 
 /// Listeners, under the names that manifests use.
 pub(crate) type Listeners = Vec<(&'static str, OwnedFd)>;
-
-/// The configured addresses for clients, by their names in manifests.
-pub(crate) fn addresses(node: &NodeConfig) -> impl Iterator<Item = (&'static str, SocketAddr)> {
-    let all = [
-        ("s3", node.s3.listen),
-        ("ssh", node.ssh.listen),
-        ("web", node.web.listen),
-        ("https", node.https.listen),
-        ("http3", node.https.http3_address()),
-        ("http", node.https.http),
-        ("console-plain", node.console_without_tls()),
-        ("console-tls", node.console_with_tls()),
-    ];
-    all.into_iter().filter_map(|(name, at)| Some((name, at?)))
-}
 
 /// The address at which a client on this host reaches a listener.
 pub(crate) fn local(address: SocketAddr) -> SocketAddr {
@@ -60,30 +46,6 @@ pub(crate) fn close_unused(open: &mut Listeners, mut next: NodeConfig, data: &Pa
     let wanted = addresses(&next).map(|(name, at)| Some(Endpoint::of_listener(name, at)));
     let wanted = Vec::from_iter(wanted);
     open.retain(|(_, listener)| wanted.contains(&endpoint_of(listener)));
-}
-
-/// Opens a guest's listener, unless the node needs the address. Init opens the guests' listeners
-/// before the bus opens the node's own, and a guest must not keep the node from starting.
-pub(crate) fn open_for_guest(endpoint: Endpoint, node: &NodeConfig) -> Result<OwnedFd, String> {
-    let wanted = endpoint.address;
-    let overlaps = |(name, at): (_, SocketAddr)| {
-        let is_any = at.ip().is_unspecified() || wanted.ip().is_unspecified();
-        let is_same_protocol = Endpoint::of_listener(name, at).is_udp == endpoint.is_udp;
-        is_same_protocol && at.port() == wanted.port() && (is_any || at.ip() == wanted.ip())
-    };
-    // An appliance binds the mesh and gossip ports on all addresses.
-    let cluster_address = match endpoint.is_udp {
-        true => node.cluster.gossip(),
-        false => node.cluster.mesh(),
-    };
-    match addresses(node).any(overlaps)
-        || cluster_address.is_some_and(|at| at.port() == wanted.port())
-    {
-        true => Err(format!(
-            "{endpoint} is in use by the node itself: choose another address"
-        )),
-        false => bus::open_endpoint(endpoint),
-    }
 }
 
 /// The default port of the web console.

@@ -6,7 +6,7 @@ mod variables;
 
 pub(crate) use settings::services_of;
 
-use init::Facts;
+use config::Facts;
 use manifests::{BuiltIn, ENCODED_SETTINGS};
 use runtime::Given;
 use serde::de::DeserializeOwned;
@@ -20,7 +20,7 @@ pub(crate) struct Role {
     manifest: Option<&'static str>,
     /// Runs in the role's own process. All its capabilities come in [`Given`].
     entry: fn(Given) -> Result<(), Box<dyn Error>>,
-    /// Runs in init, and encodes the settings that `entry` decodes.
+    /// Runs in `config`, and encodes the settings that `entry` decodes.
     settings: fn(&Facts<'_>) -> Option<String>,
 }
 
@@ -84,12 +84,16 @@ const ROLES: &[Role] = &[
     role!("reach", reach::MANIFEST, reach::run, settings::reach),
     role!("netfilter", netfilter::MANIFEST, netfilter::run, settings::netfilter),
     role!("console", console::MANIFEST, with_manifests(store_commands::run), settings::console),
-    role!("apps", apps::MANIFEST, run_apps),
+    role!("_apps", apps::service::MANIFEST, apps::service::run),
+    role!("installer", apps::MANIFEST, run_installer),
     role!("debug-ssh", debug_ssh::MANIFEST, debug_ssh::run, settings::debug_ssh),
     Role { name: "server-init", manifest: None, entry: server_init::run, settings: |_| None },
     Role { name: "script-init", manifest: None, entry: activation::script, settings: |_| None },
-    role!("config", config::MANIFEST, config::run),
-    role!("updater", updater::MANIFEST, updater::run),
+    role!("_config", config::MANIFEST, run_config),
+    role!("config-reader", config::reader::MANIFEST, config::reader::run),
+    role!("_updater", updater::MANIFEST, updater::run),
+    role!("system-writer", updater::writer::MANIFEST, updater::writer::run),
+    role!("_disks", disks::MANIFEST, disks::run),
     role!("drive-reader", disk_jobs::drives::reader::MANIFEST, disk_jobs::drives::reader::run),
     role!("drive-commands", disk_jobs::drives::commands::MANIFEST, disk_jobs::drives::commands::run),
     role!("drive-health", disk_jobs::drives::health::MANIFEST, disk_jobs::drives::health::run),
@@ -111,7 +115,18 @@ fn decode<S: DeserializeOwned>(
     Ok(serde_json::from_str(&given.setting(ENCODED_SETTINGS)?)?)
 }
 
-fn run_apps(given: Given) -> Result<(), Box<dyn Error>> {
+fn run_config(given: Given) -> Result<(), Box<dyn Error>> {
+    let program = config::Program {
+        built_in: &manifests(),
+        settings_of,
+        services_of,
+    };
+    Ok(config::run::<apps::guest_reader::GuestReader>(
+        given, program,
+    )?)
+}
+
+fn run_installer(given: Given) -> Result<(), Box<dyn Error>> {
     Ok(apps::run(given, &manifests())?)
 }
 

@@ -2,19 +2,20 @@
 //! as PID 1 of a new PID namespace.
 
 use crate::certificate_files::CertificateFiles;
-use crate::config_file::HostFile;
-use crate::guest_reader::{self, GuestReader};
 use crate::keeper::{self, Handover};
 use crate::listeners::{self, Listeners};
 use crate::namespaces::User;
 use crate::ready::Announcement;
 use crate::{extra_services, output, static_program, sys};
-use init::{Config, ConfigSource, DataDir, InstalledProgram, NameFiles, UpgradeOutcome};
+use apps::guest_reader::{self, GuestReader};
+use config::{ConfigFile, ConfigSource, HostFile, NameFiles};
+use init::{Descriptors, InstalledProgram, Next, handover};
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::Pid;
 use node_config::{NodeConfig, PeerAddress, Platform};
+use node_data::DataDir;
 use protocol::Channel;
 use protocol::channel::ReceiveBuffer;
 use protocol::start::{ProcessMessage, Start};
@@ -24,6 +25,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
+use system_service::UpgradeOutcome;
 
 /// The poll timeout when no deadline is pending.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(3_600);
@@ -57,7 +59,7 @@ pub(crate) struct Layers {
 impl Options {
     /// `None` if the node does not have a configuration of its own.
     fn source(&self) -> Option<ConfigSource> {
-        let file = HostFile::new(self.config.as_deref(), &self.data);
+        let file = ConfigFile::Host(HostFile::new(self.config.as_deref(), &self.data));
         let Layers {
             text,
             flags,
@@ -140,22 +142,25 @@ fn start(
     if static_program::is_dynamically_linked(&executable) {
         return Err(static_program::NOT_STATIC.into());
     }
-    let mut fixed = Vec::new();
-    for service in extra_services::read(&crate::roles::manifests(), &options.services)?.0 {
-        let program = guest_reader::seal(&service)?;
-        fixed.push((service, program));
+    let (fixed, _) = extra_services::read(&crate::roles::manifests(), &options.services)?;
+    let mut descriptors = Descriptors::default();
+    for service in &fixed {
+        descriptors.insert(
+            format!("{}{}", handover::PROGRAMS, service.name),
+            guest_reader::seal(service)?,
+        );
     }
     let secret_files = options
         .config
         .iter()
         .chain(&options.node.https.certificates);
-    let mut guests = GuestReader::new(&options.data, fixed, secret_files.cloned().collect())?;
-    let data = DataDir::open(&options.data).map_err(|error| match error {
-        init::OpenError::InUse => format!(
+    let guests = GuestReader::new(&options.data, fixed, secret_files.cloned().collect());
+    let (data, lock) = DataDir::lock(&options.data).map_err(|error| match error {
+        node_data::OpenError::InUse => format!(
             "{} is in use by another node: stop it first, or choose another directory with --data",
             options.data.display()
         ),
-        init::OpenError::System(errno) => format!("{}: {errno}", options.data.display()),
+        node_data::OpenError::System(errno) => format!("{}: {errno}", options.data.display()),
     })?;
     let program = sandbox_profiles::program(init::PROGRAM, executable.as_fd())
         .map_err(|error| error.to_string())?;
@@ -176,25 +181,19 @@ fn start(
     let mut node = complete_config(options, name);
     let name_files = Some(NameFiles::read("/etc".into(), &mut node));
     let listeners = listeners::open(&node, open);
-    let config = Config {
+    descriptors.insert("lock", lock);
+    descriptors.insert(handover::PROGRAM, program);
+    descriptors.insert(handover::LAUNCHER, theirs.into_socket());
+    let node = boot::Node {
         data,
-        program,
-        node,
+        config: node,
         source,
-        settings_of: crate::roles::settings_of,
-        services_of: crate::roles::services_of,
-        platform: Platform::Host,
-        guests: guests.read(),
-        read_guests: Box::new(move || guests.read()),
-        listen: listeners::open_for_guest,
-        name_files,
-        launcher: Some(theirs),
-        devices: None,
-        is_in_setup: false,
-        root: user.is_root(),
-        installed,
+        guests,
+        is_root: user.is_root(),
         renewal: handover.map_or_else(UpgradeOutcome::default, |handover| handover.renewal.clone()),
-        listeners,
+        name_files,
+        installed,
+        appliance: None,
     };
     let forked = sys::fork_into(user.namespaces());
     match forked.map_err(|errno| format!("cannot create namespaces: {errno}; {}", user.advice()))? {
@@ -203,35 +202,57 @@ fn start(
             init,
             channel: ours,
             signals,
-            listeners: config.listeners,
+            listeners,
         }),
         None => {
             drop(ours);
-            std::process::exit(run_init(config, &user));
+            for (name, listener) in listeners {
+                descriptors.insert(format!("{}{name}", handover::LISTENERS), listener);
+            }
+            let Err(error) = run_init(node, &mut descriptors, &user) else {
+                std::process::exit(0);
+            };
+            let message = ProcessMessage::Failed {
+                reason: error.to_string(),
+            };
+            if let Ok(launcher) = descriptors.duplicate(handover::LAUNCHER) {
+                let _ = Channel::from(launcher).send_message::<Start>(
+                    &message,
+                    &[],
+                    SendFlags::empty(),
+                );
+            }
+            std::process::exit(1);
         }
     }
 }
 
-/// Runs the child, which is PID 1 of the node.
-fn run_init(config: Config, user: &User) -> i32 {
+/// Runs the child, which is PID 1 of the node. It executes no program, so that it keeps sharing
+/// the relocated pages of the launcher.
+fn run_init(
+    node: boot::Node,
+    descriptors: &mut Descriptors,
+    user: &User,
+) -> Result<(), boot::Failure> {
     // The kernel kills the node when its launcher exits, for any reason.
-    let bound =
-        rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
+
+    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     // In its own session, the node does not get the Ctrl-C of the terminal. The launcher gets it,
     // and shuts the node down cleanly.
     let _ = rustix::process::setsid();
     let _ = rustix::thread::set_name(c"init");
     output::detach();
-    let prepared = bound.map_err(|errno| errno.to_string());
-    if let Err(reason) = prepared.and_then(|()| user.enter()) {
-        let message = ProcessMessage::Failed { reason };
-        if let Some(launcher) = &config.launcher {
-            let _ = launcher.send_message::<Start>(&message, &[], SendFlags::empty());
-        }
-        return 1;
+    user.enter()?;
+    let built_in = &crate::roles::manifests();
+    match init::run(
+        node.prepare(built_in, descriptors)?,
+        descriptors,
+        built_in,
+        bus::open_endpoint,
+    ) {
+        Next::Failed(why) => Err(why.into()),
+        Next::Power(_) | Next::RestartNode => Ok(()),
     }
-    // Init itself reports its errors to the launcher.
-    i32::from(init::run(config).is_err())
 }
 
 pub(crate) fn catch_signals() -> Result<SignalFd, String> {

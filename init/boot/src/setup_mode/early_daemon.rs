@@ -1,36 +1,36 @@
 //! A sandboxed daemon that runs before the node, when there is no data directory and no bus.
 
-use crate::data::FIRST_USER;
-use crate::host;
-use crate::log::Log;
+use crate::Failure;
+use init::host;
+use init::log::Log;
 use manifests::{ENCODED_SETTINGS, Manifest};
 use protocol::channel::ReceiveBuffer;
 use serde::Serialize;
 use std::fs::File;
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::BorrowedFd;
 use std::time::Instant;
-use supervision::{Event, Isolation, Reason, Spawner, StartOptions, SupervisedProcess};
+use supervision::{Event, FIRST_USER, Isolation, Reason, Spawner, StartOptions, SupervisedProcess};
 
-/// The spawner for such daemons. `cgroup` names the parent of their cgroups.
-pub(super) fn spawner(cgroup: &str) -> Result<Spawner, String> {
-    let open = |path: &str| {
-        let file = File::open(path).map_err(|error| format!("{path}: {error}"));
-        file.map(OwnedFd::from)
-    };
-    Ok(Spawner {
-        program: open("/proc/self/exe")?,
-        empty: open(machine::boot::EMPTY)?,
-        network: sandbox_profiles::empty_network()
-            .map_err(|error| format!("empty network namespace: {error}"))?,
-        cgroups: host::cgroups(cgroup, true, None).0,
-        first_user: FIRST_USER,
-    })
+/// The spawner for such daemons.
+pub(super) fn spawner() -> Result<Spawner, Failure> {
+    let (program, empty) = (
+        File::open("/proc/self/exe")?,
+        File::open(crate::stages::EMPTY)?,
+    );
+    let (cgroups, _) = host::cgroups(super::CGROUP, true, None);
+    Ok(host::spawner(
+        program.into(),
+        empty.into(),
+        cgroups,
+        FIRST_USER,
+    )?)
 }
 
-/// Runs the jobs that unlock or install an appliance. It outlives each node.
-pub fn boot_jobs() -> Result<disk_jobs::Runner, String> {
-    let spawner = spawner("trousseau-boot")?;
-    disk_jobs::Runner::new(spawner.into()).map_err(|errno| format!("epoll: {errno}"))
+/// Runs the jobs that unlock or install an appliance.
+pub(crate) fn jobs() -> Result<disk_jobs::Runner, Failure> {
+    Ok(disk_jobs::Runner::new(
+        jobs::Launcher::Boot(spawner()?).into(),
+    )?)
 }
 
 pub(super) struct EarlyDaemon {
@@ -39,8 +39,8 @@ pub(super) struct EarlyDaemon {
 }
 
 impl EarlyDaemon {
-    pub(super) fn new(manifest: &str) -> Result<Self, String> {
-        let manifest = Manifest::parse("built-in", manifest).map_err(|error| error.to_string())?;
+    pub(super) fn new(manifest: &str) -> Result<Self, Failure> {
+        let manifest = Manifest::parse("built-in", manifest)?;
         Ok(Self {
             process: SupervisedProcess::new(&manifest.name),
             manifest,
@@ -50,20 +50,14 @@ impl EarlyDaemon {
     pub(super) fn start(
         &mut self,
         spawner: &Spawner,
-        grants: Vec<(&str, BorrowedFd<'_>)>,
+        grants: Vec<(String, BorrowedFd<'_>)>,
         settings: &impl Serialize,
         log: &mut Log,
     ) {
         let options = StartOptions {
-            manifest: &self.manifest,
-            isolation: Isolation::Full,
-            program: None,
-            root: None,
-            tree: None,
-            folder: None,
-            volume: None,
-            grants: Vec::from_iter(grants.into_iter().map(|(name, one)| (name.into(), one))),
+            grants,
             settings: encode(settings),
+            ..StartOptions::new(&self.manifest, Isolation::Full)
         };
         if let Err(error) = self.process.start(spawner, options) {
             log.error(format!("{} {error}", self.manifest.name));

@@ -1,10 +1,11 @@
 //! Describes the disks to the owner. A failing disk can block a read for minutes, so jobs read
-//! the contents, and init waits for them only briefly.
+//! the contents, and setup waits for them only briefly.
 
-use disk_jobs::Cause;
+use crate::install::Medium;
 use disk_jobs::drives::data_disk::DRIVE_BYTES_MIN;
 use disk_jobs::drives::{self, Drive, Inspection};
-use machine::install::Medium;
+use disk_jobs::{Cause, Runner};
+use serde::{Deserialize, Serialize};
 use setup::calls::Disk;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,7 +14,7 @@ use std::time::{Duration, Instant};
 /// All disks must respond within this time. It is below the timeouts of the server and the watchdog.
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct Inventory {
     /// The [`Drive::sequence`] of each disk that has timed out. It is not read again.
     unresponsive: BTreeSet<u64>,
@@ -21,16 +22,14 @@ pub(super) struct Inventory {
 
 impl Inventory {
     /// All disks, with their current contents.
-    pub(super) fn disks(&mut self, medium: &Medium) -> Vec<(Disk, Drive)> {
+    pub(super) fn disks(&mut self, jobs: &Runner, medium: &Medium) -> Vec<(Disk, Drive)> {
         let deadline = Instant::now() + READ_TIMEOUT;
         let drives = drives::list();
         let (mut reads, mut results) = (BTreeMap::new(), BTreeMap::new());
         for drive in drives.iter().cloned() {
             if !self.unresponsive.contains(&drive.sequence) {
                 let name = drive.name.clone();
-                let read = medium
-                    .jobs
-                    .start(async move |jobs| drive.inspect(jobs).await);
+                let read = jobs.start(async move |jobs| drive.inspect(jobs).await);
                 reads.insert(name, read);
             }
         }
@@ -42,7 +41,7 @@ impl Inventory {
             if reads.is_empty() || Instant::now() >= deadline {
                 break;
             }
-            medium.jobs.wait(deadline);
+            jobs.wait(deadline);
         }
         let described = |drive: Drive| {
             let found = results.remove(&drive.name).unwrap_or_else(|| {

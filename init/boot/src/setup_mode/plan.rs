@@ -36,7 +36,8 @@ impl Installation {
                 .map_err(|why| format!("cannot use an ssh public key: {why}"))?;
         }
         if node.disk.tpm == Some(true) {
-            crate::disk_lock::check_tpm(tpm, node.cluster.join.is_none())?;
+            tpm.check(node.cluster.join.is_none())
+                .map_err(|why| why.to_string())?;
         }
         let recovery_key = (node.disk.encrypt == Some(true)).then(RecoveryKey::generate);
         let data_disks = data_disks(plan, disks.iter().map(|(disk, _)| disk))?;

@@ -1,51 +1,42 @@
-//! The sockets of the `setup` process. Init keeps them, so clients wait while the process restarts.
+//! The sockets of the `setup` process. PID 1 keeps them, so clients wait while the process restarts.
 
-use crate::appliance::FLAGS;
+use init::Descriptors;
+use init::appliance::FLAGS;
+use init::handover::SETUP;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketType, bind, listen, socket_with, sockopt};
 use setup::mdns::GROUP;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::OwnedFd;
 
 const HTTP_PORT: u16 = 80;
 const BACKLOG: i32 = 128;
 
-pub(super) struct Sockets {
-    https: OwnedFd,
-    http: OwnedFd,
-    mdns: OwnedFd,
+pub(super) fn open(descriptors: &mut Descriptors) -> Result<(), Errno> {
+    let mdns = socket_with(AddressFamily::INET, SocketType::DGRAM, FLAGS, None)?;
+    sockopt::set_ip_multicast_ttl(&mdns, 255)?; // RFC 6762, 11
+    bind(
+        &mdns,
+        &SocketAddr::from((Ipv4Addr::UNSPECIFIED, GROUP.port())),
+    )?;
+    for (name, socket) in [
+        ("https", listener(setup::HTTPS_PORT)?),
+        ("http", listener(HTTP_PORT)?),
+        ("mdns", mdns),
+    ] {
+        descriptors.insert(format!("{SETUP}{name}"), socket);
+    }
+    Ok(())
 }
 
-impl Sockets {
-    pub(super) fn open() -> Result<Self, Errno> {
-        let mdns = socket_with(AddressFamily::INET, SocketType::DGRAM, FLAGS, None)?;
-        sockopt::set_ip_multicast_ttl(&mdns, 255)?; // RFC 6762, 11
-        bind(
-            &mdns,
-            &SocketAddr::from((Ipv4Addr::UNSPECIFIED, GROUP.port())),
-        )?;
-        Ok(Self {
-            https: listener(setup::HTTPS_PORT)?,
-            http: listener(HTTP_PORT)?,
-            mdns,
-        })
-    }
-
-    pub(super) fn grants(&self) -> Vec<(&'static str, BorrowedFd<'_>)> {
-        let all = [
-            ("https", &self.https),
-            ("http", &self.http),
-            ("mdns", &self.mdns),
-        ];
-        all.map(|(name, socket)| (name, socket.as_fd())).into()
-    }
-
-    /// Receives mDNS queries on the interfaces that have these addresses.
-    pub(super) fn join_mdns_group(&self, addresses: impl Iterator<Item = Ipv4Addr>) {
-        for address in addresses {
-            // This fails if the interface has already joined.
-            let _ = sockopt::set_ip_add_membership(&self.mdns, GROUP.ip(), &address);
-        }
+/// Receives mDNS queries on the interfaces that have these addresses.
+pub(super) fn join_mdns_group(descriptors: &Descriptors, addresses: &[Ipv4Addr]) {
+    let Some((_, mdns)) = descriptors.of_setup().find(|(name, _)| name == "mdns") else {
+        return;
+    };
+    for address in addresses {
+        // This fails if the interface has already joined.
+        let _ = sockopt::set_ip_add_membership(mdns, GROUP.ip(), address);
     }
 }
 

@@ -1,30 +1,35 @@
-//! Init's loop before the node exists: shows the code, waits for a plan, and installs.
+//! The loop before the node exists: shows the code, waits for a plan, and installs.
 
 use super::early_daemon::EarlyDaemon;
 use super::plan::Installation;
-use super::{Setup, undo, working};
-use crate::log::Log;
-use crate::{appliance, signals};
-use machine::boot::{self, BootDisk};
-use machine::install::{CODE_FILE, Medium};
-use machine::{Buttons, Console, Machine, Screen, Watchdog};
+use super::{Installer, KeyCheck, early_daemon, page, sockets};
+use crate::Failure;
+use crate::install::Medium;
+use crate::stages::{self, BootDisk, Machine};
+use devices::{Buttons, Console, Screen, Watchdog};
+use disk_jobs::Runner;
+use disk_jobs::tpm::Tpm;
+use init::log::Log;
+use init::{Descriptors, appliance, handover, signals};
 use nix::sys::signal::Signal;
 use nix::sys::signalfd::SignalFd;
+use protocol::Channel;
 use protocol::channel::ReceiveBuffer;
 use protocol::inspect::Power;
-use setup::calls::Stage;
+use setup::Session;
+use setup::calls::{Answer, Call, Stage};
 use std::io;
-use std::net::IpAddr;
+
 use std::os::fd::AsFd;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
-use supervision::STOP_TIMEOUT;
+use supervision::{STOP_TIMEOUT, Spawner};
 
 /// The longest delay before a new address or step is noticed.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How the wait for an owner ends.
-pub enum Claim {
+pub(crate) enum Claim {
     /// The system is installed, and its data partition is mounted.
     Installed(Box<Machine>),
     /// The power button or Ctrl-Alt-Del was pressed.
@@ -32,9 +37,20 @@ pub enum Claim {
 }
 
 struct Loop<'a> {
-    setup: &'a mut Setup,
-    buttons: &'a mut Buttons,
-    watchdog: &'a mut Option<Watchdog>,
+    installer: &'a mut Installer,
+    session: &'a mut Session,
+    tpm: &'a Tpm,
+    descriptors: &'a Descriptors,
+    check_key: KeyCheck,
+    buttons: Buttons,
+    watchdog: Option<Watchdog>,
+    spawner: Spawner,
+    jobs: Runner,
+    server: EarlyDaemon,
+    /// The other end of the channel of `server`.
+    channel: Option<Channel>,
+    /// An accepted plan whose installation has not begun.
+    pending: Option<Installation>,
     network: EarlyDaemon,
     signals: SignalFd,
     screen: Option<Screen>,
@@ -45,82 +61,54 @@ struct Loop<'a> {
     stopping: Option<Power>,
 }
 
-impl Setup {
+impl Installer {
     /// Undoes a previous attempt, and serves the page until the system is installed.
-    pub fn wait_for_owner(
+    pub(crate) fn wait_for_owner(
         &mut self,
-        buttons: &mut Buttons,
-        watchdog: &mut Option<Watchdog>,
-    ) -> Result<Claim, String> {
+        session: &mut Session,
+        tpm: &Tpm,
+        descriptors: &Descriptors,
+        check_key: KeyCheck,
+    ) -> Result<Claim, Failure> {
         let waiting = Loop {
-            setup: self,
-            buttons,
-            watchdog,
+            installer: self,
+            session,
+            tpm,
+            descriptors,
+            check_key,
+            buttons: Buttons::open(),
+            watchdog: descriptors
+                .duplicate(handover::WATCHDOG)
+                .ok()
+                .map(Watchdog::from),
+            spawner: early_daemon::spawner()?,
+            jobs: early_daemon::jobs()?,
+            server: EarlyDaemon::new(setup::MANIFEST)?,
+            channel: None,
+            pending: None,
             network: EarlyDaemon::new(network::MANIFEST)?,
-            signals: signals().map_err(|error| error.to_string())?,
+            signals: signals()?,
             screen: Screen::open(),
-            log: Log::new(Some(Console::open())),
+            log: Log::new(true),
             buffer: ReceiveBuffer::new(),
             announced: String::new(),
             stopping: None,
         };
         waiting.run()
     }
-
-    fn url(&self) -> Option<String> {
-        self.addresses.first().map(|ip| match ip {
-            IpAddr::V4(ip) => format!("https://{ip}/"),
-            IpAddr::V6(ip) => format!("https://[{ip}]/"),
-        })
-    }
-
-    fn displayed_code(&self) -> String {
-        match self.is_code_from_file {
-            true => CODE_FILE.into(),
-            false => self.code.to_string(),
-        }
-    }
-
-    /// The paragraphs of the screen, and the link of its QR code.
-    fn page(&self) -> (Vec<String>, Option<String>) {
-        let title = concat!("Set up Trousseau ", env!("CARGO_PKG_VERSION"));
-        let (text, link) = match (&self.stage, self.url()) {
-            (Stage::Working { step }, _) => (format!("{step}..."), None),
-            (_, None) => {
-                let text = "Waiting for a network address. Connect a cable to a router with DHCP.";
-                (text.into(), None)
-            }
-            (_, Some(url)) => {
-                let (host, code) = (&self.host, self.displayed_code());
-                let text = format!(
-                    "Scan the QR code, or open\n\n  {url}\n  https://{host}.local/\n\n\
-                     Setup code: {}{code}\n\n\
-                     The browser warns about this machine's self-signed certificate. \
-                     Choose Advanced, and continue.\n\n\
-                     No disk is changed until you confirm.",
-                    if self.is_code_from_file { "see " } else { "" }
-                );
-                let fragment = (!self.is_code_from_file).then(|| format!("#{code}"));
-                (text, Some(url + &fragment.unwrap_or_default()))
-            }
-        };
-        let paragraphs = [title, ""].into_iter().chain(text.lines());
-        (paragraphs.map(str::to_owned).collect(), link)
-    }
 }
 
 impl Loop<'_> {
-    fn run(mut self) -> Result<Claim, String> {
+    fn run(mut self) -> Result<Claim, Failure> {
         self.undo()?;
         let claim = loop {
             self.start_network();
-            self.setup.start_server(&mut self.log);
+            self.start_server();
             self.turn();
             if let Some(power) = self.stopping {
-                self.setup.server.process.stop(STOP_TIMEOUT);
                 break Claim::Stopped(power);
             }
-            let Some(installation) = self.setup.pending.take() else {
+            let Some(installation) = self.pending.take() else {
                 continue;
             };
             match self.install(&installation) {
@@ -131,35 +119,33 @@ impl Loop<'_> {
                     if let Some(data) = &mut machine.encrypted {
                         data.new_recovery_key = None;
                     }
-                    self.setup.stage = working("Starting the node");
+                    self.session.work_on("Starting the node");
                     break Claim::Installed(machine.into());
                 }
                 Err(why) => {
                     self.log.error(format!("setup: {why}"));
-                    self.setup.abandon(Some(why));
+                    self.session.abandon(Some(why.to_string()));
                     self.undo()?;
                 }
             }
         };
         // The addresses stay, and the node's own network daemon takes them over.
         self.network.process.stop(STOP_TIMEOUT);
-        let is_stopping =
-            |daemon: &EarlyDaemon| daemon.process.is_stopped() && daemon.process.is_running();
-        while is_stopping(&self.network) || is_stopping(&self.setup.server) {
+        self.server.process.stop(STOP_TIMEOUT);
+        while self.network.process.is_running() || self.server.process.is_running() {
             self.turn();
         }
+        self.log.drain();
         Ok(match claim {
             Claim::Installed(_) => self.stopping.map_or(claim, Claim::Stopped),
             stopped => stopped,
         })
     }
 
-    fn undo(&mut self) -> Result<(), String> {
-        if let Some(disk) = self.setup.installed.take() {
-            undo(&self.setup.medium, &disk)?;
-        }
-        if let Some(stage) = self.setup.after_undo.take() {
-            self.setup.stage = stage;
+    fn undo(&mut self) -> Result<(), Failure> {
+        self.installer.undo()?;
+        if let Some(stage) = self.session.after_undo.take() {
+            self.session.stage = stage;
         }
         Ok(())
     }
@@ -167,22 +153,88 @@ impl Loop<'_> {
     /// A thread does the work, which can take minutes on a large disk. Meanwhile this one serves the
     /// page and the watchdog. It starts no process, because the worker starts jobs, and
     /// each start changes the umask for a moment.
-    fn install(&mut self, installation: &Installation) -> Result<Machine, String> {
-        let (medium, (steps, progress)) = (self.setup.medium.clone(), mpsc::channel());
+    fn install(&mut self, installation: &Installation) -> Result<Machine, Failure> {
+        let (medium, jobs) = (self.installer.medium.clone(), self.jobs.clone());
+        let (steps, progress) = mpsc::channel();
         let mut installed = None;
         let result = std::thread::scope(|scope| {
             let report = move |step| drop(steps.send(step));
-            let worker = scope.spawn(|| install(&medium, installation, &mut installed, report));
+            let worker =
+                scope.spawn(|| install(&jobs, &medium, installation, &mut installed, report));
             while !worker.is_finished() {
                 if let Some(step) = progress.try_iter().last() {
-                    self.setup.stage = working(step);
+                    self.session.work_on(step);
                 }
                 self.turn();
             }
             worker.join()
         });
-        self.setup.installed = installed;
+        self.session.is_on_boot_disk = installed.as_ref().is_some_and(|disk| medium.is(disk));
+        self.installer.installed = installed;
         result.unwrap_or_else(|_| Err("the installation has crashed".into()))
+    }
+
+    fn start_server(&mut self) {
+        if self.server.process.due(Instant::now())
+            && let Ok((ours, theirs)) = Channel::pair()
+        {
+            let grants = self
+                .descriptors
+                .of_setup()
+                .chain([("init".into(), theirs.as_fd())]);
+            self.server.start(
+                &self.spawner,
+                grants.collect(),
+                &self.session.settings(),
+                &mut self.log,
+            );
+            self.channel = Some(ours);
+        }
+    }
+
+    /// Supervises the server, follows changes of the addresses, and answers a call.
+    fn serve(&mut self) {
+        self.server.turn(&mut self.log, &mut self.buffer);
+        if self.session.set_addresses(init::addresses()) {
+            let settings = self.session.settings();
+            sockets::join_mdns_group(self.descriptors, &settings.addresses);
+            self.server.update(&settings);
+        }
+        let mut channel = self.channel.take();
+        setup::answer_call(&mut channel, |call| self.answer(call));
+        self.channel = channel;
+        if self.channel.is_none() && !self.server.process.is_stopped() {
+            self.server.process.restart(STOP_TIMEOUT);
+        }
+    }
+
+    fn answer(&mut self, call: Call) -> Answer {
+        let (
+            Installer {
+                medium, inventory, ..
+            },
+            peer,
+        ) = (&mut *self.installer, call.peer);
+        let mut find_disks = || inventory.disks(&self.jobs, medium);
+        let mut answer = self.session.answer(call, |session, plan, installs| {
+            let installation = Installation::of(&plan, self.check_key, self.tpm, find_disks())?;
+            if installs {
+                let disk = &installation.drive.name;
+                self.log.info(format!(
+                    "setup: {peer} has started the installation on {disk}"
+                ));
+                session.work_on(format!("Preparing {disk}"));
+                session.recovery_key = installation.recovery_key.as_ref().map(ToString::to_string);
+                (session.plan, self.pending) = (Some(plan), Some(installation));
+            }
+            Ok(())
+        });
+        if let Answer::State(state) = &mut answer
+            && let Stage::Waiting { disks, .. } = &mut state.stage
+        {
+            *disks = find_disks().into_iter().map(|(disk, _)| disk).collect();
+        }
+        answer
     }
 
     fn start_network(&mut self) {
@@ -190,15 +242,17 @@ impl Loop<'_> {
             return;
         }
         let settings = network::Settings {
-            node: self.setup.host.clone(),
+            node: self.session.host.clone(),
             addresses: Vec::new(),
             gateways: Vec::new(),
             interface: None,
         };
         match appliance::daemon_sockets("network") {
             Ok(sockets) => {
-                let grants = sockets.iter().map(|(name, one)| (*name, one.as_fd()));
-                let spawner = &self.setup.spawner;
+                let grants = sockets
+                    .iter()
+                    .map(|(name, one)| ((*name).into(), one.as_fd()));
+                let spawner = &self.spawner;
                 (self.network).start(spawner, grants.collect(), &settings, &mut self.log);
             }
             Err(errno) => {
@@ -213,7 +267,8 @@ impl Loop<'_> {
         let descriptors = std::iter::once(self.signals.as_fd())
             .chain(self.buttons.descriptors())
             .chain(self.network.process.descriptors())
-            .chain(self.setup.descriptors());
+            .chain(self.server.process.descriptors())
+            .chain(self.channel.iter().map(AsFd::as_fd));
         let _ = runtime::wait(descriptors, Instant::now() + POLL_INTERVAL);
         while let Ok(Some(signal)) = self.signals.read_signal() {
             // The kernel sends it for Ctrl-Alt-Del.
@@ -225,25 +280,21 @@ impl Loop<'_> {
             self.log.info("the power button was pressed");
             self.stopping.get_or_insert(Power::Off);
         }
-        if let Some(watchdog) = self.watchdog {
+        if let Some(watchdog) = &mut self.watchdog {
             watchdog.ping(Instant::now());
         }
         self.network.turn(&mut self.log, &mut self.buffer);
-        self.setup.serve(&mut self.log, &mut self.buffer);
+        self.serve();
         self.display();
     }
 
     fn display(&mut self) {
         if let Some(screen) = &mut self.screen {
-            let (paragraphs, link) = self.setup.page();
+            let (paragraphs, link) = page::content(self.session);
             screen.show(&paragraphs, link.as_deref());
         }
-        if let Some(url) = self
-            .setup
-            .url()
-            .filter(|_| self.setup.server.process.is_ready())
-        {
-            let (code, host) = (self.setup.displayed_code(), &self.setup.host);
+        if let Some(url) = page::url(self.session).filter(|_| self.server.process.is_ready()) {
+            let (code, host) = (page::displayed_code(self.session), &self.session.host);
             let line = format!("trousseau: setup url={url} code={code} host={host}.local");
             if line != self.announced {
                 self.log.announce(&line);
@@ -256,11 +307,12 @@ impl Loop<'_> {
 
 /// Sets `installed` as soon as there is an installation to undo.
 fn install(
+    jobs: &Runner,
     medium: &Medium,
     installation: &Installation,
     installed: &mut Option<BootDisk>,
     report: impl Fn(String),
-) -> Result<Machine, String> {
+) -> Result<Machine, Failure> {
     let Installation {
         drive,
         fingerprint,
@@ -270,17 +322,16 @@ fn install(
     } = installation;
     let (name, console) = (&drive.name, &mut Console::open());
     let progress = |percent| report(format!("Copying the system to {name}: {percent} %"));
-    let disk = medium.install(drive, fingerprint, node_toml, progress, console);
+    let disk = medium.install(jobs, drive, fingerprint, node_toml, progress, console);
     let disk = disk.map_err(|error| format!("cannot install on {name}: {error}"))?;
     report(format!("Creating the file system on {name}"));
     let key = recovery_key
         .clone()
         .ok_or_else(|| io::Error::other("the plan has none"));
-    let machine = boot::open_disk(&medium.jobs, console, installed.insert(disk), |_| key);
-    let machine = machine.map_err(|error| error.to_string())?;
+    let machine = stages::open_disk(jobs, console, installed.insert(disk), |_| key)?;
     for disk in data_disks {
         report(format!("Creating the file system on {}", disk.name));
-        crate::drives::add_drive(&medium.jobs, boot::DATA.as_ref(), &disk.name, &disk.id)?;
+        disks::add_drive(jobs, machine::mounts::DATA.as_ref(), &disk.name, &disk.id)?;
     }
     Ok(machine)
 }

@@ -26,7 +26,9 @@ pub(super) fn run(shared: &SharedOptions, cli_args: &[String]) -> Result<ExitCod
     });
     let input = input.transpose()?;
     let call = command.to_call(input.as_deref()).map_err(Error::Usage)?;
-    let approval = shared.data.join(init::approval_file(&call));
+    let approval = shared.data.join(node_data::approval_file(
+        &protocol::inspect::InspectCall::Config(call.clone()),
+    ));
     // If this fails, connecting to the node or the node itself reports why.
     let _ = fs::write(&approval, "");
     let response = control::call(&shared.data, &args, shared.json, input);

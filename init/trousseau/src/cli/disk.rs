@@ -30,7 +30,9 @@ pub(super) fn add(shared: &SharedOptions, directory: &str, force: bool) -> Resul
     let mut args = vec!["disk".into(), "add".into(), path.clone()];
     args.extend(force.then(|| "--force".into()));
     let call = DiskCall::Add { path, force };
-    let approval = shared.data.join(init::disks::approval_file(&call));
+    let approval = shared.data.join(node_data::approval_file(
+        &protocol::inspect::InspectCall::Disks(call.clone()),
+    ));
     // If this fails, connecting to the node or the node itself reports why.
     let _ = fs::write(&approval, "");
     let status = control::run(&shared.data, &args, shared.json);
@@ -49,7 +51,7 @@ pub(super) fn with_disk_id(
         return None;
     };
     let name: &String = command.get_one("disk")?;
-    let disks = init::disks::list(data).ok()?;
+    let disks = node_data::disks::list(data).ok()?;
     // An exact name needs no access to the disk, which may hang.
     if disks
         .iter()

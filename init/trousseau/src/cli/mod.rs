@@ -252,6 +252,6 @@ fn dispatch(
 
 /// Has the node run a command of `apps`, with the operator's files and terminal.
 fn manage_guests(data: &Path, command: app_commands::Command) -> Result<Output, Error> {
-    let signing_key = || init::signing_key(data);
+    let signing_key = || apps::service::signing_key(data);
     apps::submit(data, command, &crate::roles::manifests(), &signing_key)
 }

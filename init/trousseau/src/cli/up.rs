@@ -1,11 +1,11 @@
 //! `trousseau up`: parses its options into node settings.
 
 use super::SharedOptions;
-use crate::config_file::HostFile;
 use crate::listeners::CONSOLE_PORT;
 use crate::output::Error;
 use crate::{nodes, text_file, up};
 use command_syntax::number;
+use config::HostFile;
 use node_config::{
     AcmeDirectory, Authorities, Capacity, Console, Copies, Invitation, Name, NameServer,
     NodeConfig, ObjectOwnership, PeerAddress, Platform, Proxies,
@@ -196,7 +196,7 @@ impl Options {
         let mut node = NodeConfig::default();
         if self.accept_loss {
             // A new value for each start: a restart within this run does not accept another loss.
-            let value = format!("{}{}", init::ACCEPT_LOSS_PREFIX, runtime::unix_ms());
+            let value = format!("{}{}", node_data::ACCEPT_LOSS_PREFIX, runtime::unix_ms());
             node.accept_loss = Some(value.try_into()?);
         }
         if !self.s3_domain.is_empty() {

@@ -6,7 +6,7 @@
 
 use super::variables;
 use crate::listeners;
-use init::Facts;
+use config::Facts;
 use manifests::{Destination, Destinations, Manifest, OWN_S3, Outside};
 use node_config::{
     Copies, DnsProvider, Invitation, Name, NodeConfig, ObjectOwnership, Platform, Scheme, Url,
@@ -58,7 +58,7 @@ pub(super) fn bus(facts: &Facts<'_>) -> bus::Settings {
         true => (Ipv6Addr::UNSPECIFIED, address.port()).into(),
         false => address,
     };
-    let listeners = listeners::addresses(node).filter(|(name, _)| *name != "s3");
+    let listeners = config::listeners::addresses(node).filter(|(name, _)| *name != "s3");
     bus::Settings {
         // Clients of a locked node are refused, so that they try another one.
         s3: facts
@@ -106,7 +106,7 @@ fn supervisor_of(facts: &Facts<'_>, is_own: fn(&&Manifest) -> bool) -> orchestra
     }
 }
 
-/// See [`init::ServicesOf`].
+/// See [`config::Program::services_of`].
 pub(crate) fn services_of(facts: &Facts<'_>) -> BTreeMap<String, Vec<String>> {
     let startup_settings = |service: &Manifest| {
         let encoded = encoded_settings(service, facts);
@@ -128,7 +128,7 @@ fn encoded_settings(service: &Manifest, facts: &Facts<'_>) -> Option<String> {
 }
 
 pub(super) fn block_store(facts: &Facts<'_>) -> block_store::Settings {
-    let disk = |disk: &init::disks::Disk| block_store::DiskSettings {
+    let disk = |disk: &system_service::Disk| block_store::DiskSettings {
         id: disk.entry.id,
         is_draining: disk.entry.is_draining,
         memory_bytes: protocol::disks::memory_bytes_per_disk(facts.disks.len()),

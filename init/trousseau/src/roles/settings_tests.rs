@@ -2,10 +2,12 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use super::{ROLES, manifests, settings, settings_of, variables};
-use init::{Facts, Identity, UpgradeOutcome};
+use config::Facts;
 use manifests::Policy;
 use node_config::{NodeConfig, Platform};
+use node_data::Identity;
 use protocol::cluster::NodeKey;
+use system_service::UpgradeOutcome;
 
 const NODE: &str = r#"
 trusted_proxies = ["10.0.0.0/8", "::1"]

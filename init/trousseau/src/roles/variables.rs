@@ -5,7 +5,7 @@
 //! built-in service does not belong here, but in [`super::settings`].
 
 use super::settings::{self, lowercase};
-use init::Facts;
+use config::Facts;
 use manifests::{Manifest, Outside};
 use node_config::{AcmeDirectory, Authorities, Backup};
 use std::fmt::Display;

@@ -4,6 +4,7 @@
 use crate::host::PathError;
 use crate::static_program;
 use manifests::{BuiltIn, Manifest, ManifestError, Policy};
+use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -46,7 +47,7 @@ impl From<Error> for String {
 }
 
 /// A service that is not built in.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Service {
     /// The name in its manifest.
     pub name: String,

@@ -8,12 +8,14 @@ mod command_line;
 mod commands;
 mod confinement;
 pub mod extra_services;
+pub mod guest_reader;
 mod host;
 mod installer;
 mod job;
 pub mod old_stores;
 mod progress;
 mod remote;
+pub mod service;
 mod session;
 pub mod static_program;
 pub mod stored_services;
@@ -30,7 +32,7 @@ use manifests::BuiltIn;
 use std::path::Path;
 
 /// The job's manifest, as TOML.
-pub const MANIFEST: &str = include_str!("../manifest.toml");
+pub const MANIFEST: &str = include_str!("../installer.toml");
 
 /// The file in the data directory that an administrator has sent for `install` or `run`.
 pub const UPLOAD: &str = "server.upload";

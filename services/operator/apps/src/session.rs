@@ -69,8 +69,7 @@ pub(crate) fn send(
     message: &impl Serialize,
     descriptor: Option<OwnedFd>,
 ) -> io::Result<()> {
-    let file = TaskFile::new()?;
-    file.write(message).map_err(io::Error::other)?;
+    let file = TaskFile::new(message).map_err(io::Error::other)?;
     let descriptors = Vec::from_iter(descriptor.iter().map(AsFd::as_fd).chain([file.as_fd()]));
     Ok(channel.send(&[0], &descriptors, SendFlags::empty())?)
 }

@@ -15,14 +15,14 @@ use std::path::Path;
 
 /// The file has one key per line.
 const FILE: &str = "trusted.nodes";
-/// In the same format. It is a separate file because the installer writes it, and not init.
+/// In the same format. It is a separate file because the installer writes it, and not the service.
 const VOUCHED_FILE: &str = "vouched.nodes";
 
 /// A prefix for domain separation: the node's key also signs TLS handshakes, whose messages never
 /// begin with it.
 const CONTEXT: &str = "trousseau signed statement";
 
-/// See [`protocol::inspect::InspectCall::Trust`]. Only init calls this.
+/// See [`protocol::inspect::InspectCall::Trust`]. Only the service calls this.
 pub fn add(data: &Path, nodes: &[NodeKey], is_initial: bool) -> io::Result<()> {
     match is_initial && data.join(FILE).try_exists()? {
         true => Ok(()),

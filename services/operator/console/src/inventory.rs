@@ -102,7 +102,7 @@ fn placeholders(policy: &Policy, services: &[Service], processes: &[Process]) ->
     services
         .filter(|service| matches!(&*service.state, IDLE | "waiting" | "starting" | "ready"))
         .filter(|service| !processes.iter().any(|one| one.pid == service.pid))
-        .filter_map(|service| policy.get(&service.name))
+        .filter_map(|service| policy.of_process(&service.name))
         .filter(|manifest| manifest.stops_when_idle)
         .map(placeholder)
         .collect()

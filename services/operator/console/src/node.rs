@@ -125,7 +125,7 @@ pub(crate) fn is_healthy(state: &str) -> bool {
 /// Whether a client has just woken a built-in service. That is part of normal operation, unlike a
 /// start after a failure, which has a `last_reason`.
 pub(crate) fn is_waking(policy: &Policy, name: &str, state: &str, last_reason: &str) -> bool {
-    let manifest = policy.get(name);
+    let manifest = policy.of_process(name);
     manifest.is_some_and(|manifest| manifest.stops_when_idle && manifest.is_built_in())
         && matches!(state, "waiting" | "starting")
         && last_reason.is_empty()
@@ -313,7 +313,10 @@ pub(crate) async fn caps(console: &Console) -> Answer {
         "linux_capabilities",
     ];
     let mut lines = vec![String::new(), GRANTS_LEGEND.into()];
-    for manifest in processes.iter().filter_map(|one| policy.get(&one.name)) {
+    for manifest in processes
+        .iter()
+        .filter_map(|one| policy.of_process(&one.name))
+    {
         for grants in declared(manifest).chunks(DECLARED_PER_LINE) {
             lines.push(format!("  {:13} {}", manifest.name, grants.join(" ")));
         }
@@ -324,7 +327,7 @@ pub(crate) async fn caps(console: &Console) -> Answer {
         lines.extend(disks.map(|name| format!("  {:13} {name}", service.name)));
     }
     let idle = processes.iter().filter(|process| is_idle(process));
-    let idle = Vec::from_iter(idle.filter_map(|process| policy.get(&process.name)));
+    let idle = Vec::from_iter(idle.filter_map(|process| policy.of_process(&process.name)));
     if !idle.is_empty() {
         lines.extend([String::new(), IDLE_LEGEND.into()]);
     }

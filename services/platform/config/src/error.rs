@@ -2,8 +2,9 @@
 
 use protocol::config::Permission;
 use serde::{Deserialize, Serialize};
+use std::net::{IpAddr, SocketAddr};
 
-/// A refusal of the job.
+/// A refusal of the service, or of its job.
 #[derive(Debug, Clone, Serialize, Deserialize, thiserror::Error)]
 #[allow(missing_docs, reason = "the message describes each variant")]
 pub enum Error {
@@ -34,4 +35,41 @@ pub enum Error {
     NoValidFile,
     #[error("the file has no cluster.mesh to roll back to; set the current address first")]
     NoSavedMesh,
+    #[error(
+        "this node has no ssh, so only `trousseau config` on its host can use its configuration"
+    )]
+    NeedsOwner,
+    #[error(
+        "the nodes of `up --nodes` share their configuration; edit it, and restart that command"
+    )]
+    InLocalCluster,
+    #[error("another change is not confirmed yet; run `config confirm` or `config rollback` first")]
+    TrialPending,
+    #[error("the change is still being applied; try again in a few seconds")]
+    StillApplying,
+    #[error("the node is stopping or restarting; try again")]
+    Stopping,
+    #[error("the last change was rolled back already")]
+    RolledBack,
+    #[error("no change is waiting for a confirmation")]
+    NoTrial,
+    #[error("{}", system_service::UPGRADE_PENDING)]
+    UpgradePending,
+    #[error("{0} was edited after this change began")]
+    Edited(String),
+    #[error("cannot roll back: {0}")]
+    CannotRollBack(Box<Self>),
+    #[error("{0} is in use")]
+    InUse(SocketAddr),
+    #[error("{0} is not an address of this host")]
+    NotOwnAddress(IpAddr),
+    /// A file, the TPM, the job or init has failed.
+    #[error("{0}")]
+    System(String),
+}
+
+impl Error {
+    pub(crate) fn system(cause: impl std::fmt::Display) -> Self {
+        Self::System(protocol::text::os_error(&cause))
+    }
 }

@@ -1,7 +1,7 @@
 //! The configuration file of a node on a host.
 
-use crate::text_file;
-use protocol::text::os_error;
+use crate::Error;
+use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
@@ -11,14 +11,15 @@ use std::path::{Path, PathBuf};
 const DEFAULT: &str = "config.toml";
 
 /// The `--config` file, or [`DEFAULT`], which need not exist.
-#[derive(Clone)]
-pub(crate) struct HostFile {
+#[derive(Clone, Serialize, Deserialize)]
+pub struct HostFile {
     path: PathBuf,
     is_default: bool,
 }
 
 impl HostFile {
-    pub(crate) fn new(config: Option<&Path>, data: &Path) -> Self {
+    /// `config` is the option.
+    pub fn new(config: Option<&Path>, data: &Path) -> Self {
         let path = config.map_or_else(|| data.join(DEFAULT), Path::to_owned);
         Self {
             path: std::path::absolute(&path).unwrap_or(path),
@@ -27,7 +28,7 @@ impl HostFile {
     }
 
     /// The default file in `data`, if it exists.
-    pub(crate) fn existing_default(data: &Path) -> Option<PathBuf> {
+    pub fn existing_default(data: &Path) -> Option<PathBuf> {
         Some(data.join(DEFAULT)).filter(|path| path.exists())
     }
 
@@ -61,36 +62,33 @@ impl HostFile {
             .inspect_err(|_| _ = fs::remove_file(&new))
     }
 
-    fn write_error(&self, error: &io::Error) -> String {
-        format!(
-            "cannot replace {}: {}",
-            self.path.display(),
-            os_error(error)
-        )
+    fn write_error(&self, error: &io::Error) -> Error {
+        Error::system(format!("cannot replace {}: {error}", self.name()))
     }
-}
 
-impl init::ConfigFile for HostFile {
-    fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         self.path.display().to_string()
     }
 
-    fn read(&self) -> Result<String, String> {
+    pub(crate) fn read(&self) -> Result<String, Error> {
         match self.path.metadata() {
             Err(error) if self.is_default && error.kind() == io::ErrorKind::NotFound => {
                 Ok(String::new())
             }
-            // Reading a pipe would block init.
-            Ok(found) if !found.is_file() => Err(format!("{}: not a regular file", self.name())),
-            _ => text_file::read(&self.path),
+            // Reading a pipe would block.
+            Ok(found) if !found.is_file() => Err(Error::system(format!(
+                "{}: not a regular file",
+                self.name()
+            ))),
+            _ => text_file::read(&self.path).map_err(Error::System),
         }
     }
 
-    fn write(&self, text: &str) -> Result<(), String> {
+    pub(crate) fn write(&self, text: &str) -> Result<(), Error> {
         self.replace(text).map_err(|error| self.write_error(&error))
     }
 
-    fn check_writable(&self) -> Result<(), String> {
+    pub(crate) fn check_writable(&self) -> Result<(), Error> {
         let created = self
             .create_new()
             .and_then(|(_, new, _)| fs::remove_file(new));

@@ -1,19 +1,19 @@
 //! The host's files for name resolution: resolv.conf(5) and hosts(5). The resolver opens no file, so
-//! init reads them, and updates the settings of the bus and the resolver whenever the files change.
+//! `config` reads them, and updates the settings of the bus and the resolver whenever the files change.
 
-use crate::Init;
+use crate::{Failure, Node};
 use node_config::{LIST_MAX, NameServer, NodeConfig};
+use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::net::{IpAddr, Ipv4Addr};
-use std::os::unix::fs::MetadataExt;
+use system_service::files::{self, Version};
+
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 const RESOLV_CONF: &str = "resolv.conf";
 const HOSTS: &str = "hosts";
-/// The minimum interval between checks. The heartbeats of the daemons wake init often enough.
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
 /// The rest of a longer file is ignored.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 /// The maximum size of the names and addresses from `hosts`. They share a start message with all
@@ -23,14 +23,13 @@ const HOSTS_BYTES_MAX: usize = 8 << 10;
 const ENTRY_OVERHEAD_BYTES: usize = 12;
 
 /// The state of both files at the last check.
+#[derive(Serialize, Deserialize)]
 pub struct NameFiles {
     directory: PathBuf,
     /// True if the operator has configured no name servers.
     uses_resolv_conf: bool,
     hosts: Vec<(String, IpAddr)>,
-    /// The inode, the size and the change time of each file.
-    versions: [Option<(u64, u64, i64, i64)>; 2],
-    next_check: Instant,
+    versions: [Option<Version>; 2],
 }
 
 impl NameFiles {
@@ -41,7 +40,6 @@ impl NameFiles {
             uses_resolv_conf: node.nameservers.is_empty(),
             hosts: Vec::new(),
             versions: [None; 2],
-            next_check: Instant::now(),
         };
         files.versions = files.current_versions();
         files.load(node);
@@ -59,16 +57,21 @@ impl NameFiles {
 
     /// Returns whether the name servers or the hosts have changed.
     fn check(&mut self, node: &mut NodeConfig) -> bool {
-        self.next_check = Instant::now() + CHECK_INTERVAL;
         let versions = self.current_versions();
         std::mem::replace(&mut self.versions, versions) != versions && self.load(node)
     }
 
-    fn current_versions(&self) -> [Option<(u64, u64, i64, i64)>; 2] {
-        [RESOLV_CONF, HOSTS].map(|name| {
-            let file = self.directory.join(name).metadata().ok()?;
-            Some((file.ino(), file.size(), file.ctime(), file.ctime_nsec()))
-        })
+    fn paths(&self) -> [PathBuf; 2] {
+        [RESOLV_CONF, HOSTS].map(|name| self.directory.join(name))
+    }
+
+    /// Both files, as they were last read.
+    pub(crate) fn versions(&self) -> impl Iterator<Item = (PathBuf, Option<Version>)> {
+        self.paths().into_iter().zip(self.versions)
+    }
+
+    fn current_versions(&self) -> [Option<Version>; 2] {
+        self.paths().map(|path| files::version(&path).ok())
     }
 
     fn load(&mut self, node: &mut NodeConfig) -> bool {
@@ -89,21 +92,19 @@ impl NameFiles {
     }
 }
 
-impl Init {
+impl Node<'_> {
     /// Applies a change of the files. The orchestrator then restarts the resolver, if it runs.
-    pub(crate) fn reload_name_files(&mut self) {
-        let config = &mut self.config;
-        let files = config.name_files.as_mut();
-        let due = files.filter(|files| files.next_check <= Instant::now());
-        if self.ready
-            && self.stopping.is_none()
-            && due.is_some_and(|files| files.check(&mut config.node))
-        {
-            self.log.info("/etc/resolv.conf or /etc/hosts has changed");
-            if let Err(error) = self.daemons.reload(config, &self.identity) {
-                self.log.error(format!("cannot apply the change: {error}"));
-            }
+    pub(crate) fn reload_name_files(&mut self) -> Result<(), Failure> {
+        let files = self
+            .state
+            .name_files
+            .as_mut()
+            .filter(|_| self.init.board.has_started);
+        if files.is_some_and(|files| files.check(&mut self.state.node)) {
+            runtime::info!("/etc/resolv.conf or /etc/hosts has changed");
+            self.send_plan(Vec::new())?;
         }
+        Ok(())
     }
 }
 

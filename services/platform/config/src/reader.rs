@@ -1,18 +1,15 @@
-//! config: a job that parses `node.toml` and an operator's edit of it.
+//! The job `config-reader`: parses `node.toml` and an operator's edit of it.
 //!
-//! Given: only its task. It changes nothing: init writes the text that it returns, and applies the
+//! Given: only its task. It changes nothing: `config` writes the text that it returns, and applies the
 //! settings. Those can include ssh keys, so the job is trusted as much as an administrator.
-#![forbid(unsafe_code)]
+
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
-mod error;
-mod layers;
 mod plan;
 mod show;
 mod web_limits;
 
-pub use error::Error;
-pub use layers::Layers;
+use crate::{Error, Layers};
 
 use node_config::NodeConfig;
 use plan::Plan;
@@ -22,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The job's manifest, as TOML.
-pub const MANIFEST: &str = include_str!("../manifest.toml");
+pub const MANIFEST: &str = include_str!("../config-reader.toml");
 
 /// A request, and the state to which it applies.
 #[derive(Serialize, Deserialize)]

@@ -1,20 +1,36 @@
 //! The inputs from which the program derives the settings of each built-in service.
 
-use crate::{Identity, UpgradeOutcome};
-use manifests::Policy;
+use manifests::{BuiltIn, Policy};
 use node_config::{NodeConfig, Platform};
+use node_data::Identity;
 use protocol::cluster::NodeKey;
 use protocol::encryption::Challenge;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use system_service::{Disk, UpgradeOutcome};
 
-/// The encoded settings of the built-in process with this name; `None` if it has none.
-pub type SettingsOf = fn(&str, &Facts<'_>) -> Option<String>;
+/// What only the program as a whole knows about its services.
+#[derive(Clone, Copy)]
+pub struct Program<'a> {
+    /// The built-in manifests.
+    pub built_in: BuiltIn<'a>,
+    /// The encoded settings of the built-in process with this name; `None` if it has none.
+    pub settings_of: fn(&str, &Facts<'_>) -> Option<String>,
+    /// The services that run on a node, each with the settings that it reads only when it starts.
+    pub services_of: fn(&Facts<'_>) -> BTreeMap<String, Vec<String>>,
+}
 
-/// The services that run on a node, each with the settings that it reads only when it starts.
-pub type ServicesOf = fn(&Facts<'_>) -> BTreeMap<String, Vec<String>>;
+impl Program<'_> {
+    /// The policy with these guests: file name and text.
+    pub(crate) fn policy(
+        &self,
+        guests: &[(String, String)],
+    ) -> Result<Policy, system_service::Error> {
+        Policy::with_extra(self.built_in, guests).map_err(crate::fatal)
+    }
+}
 
-/// The configuration of a node, and what init detects at startup.
+/// The configuration of a node, and what was detected at startup.
 pub struct Facts<'a> {
     /// The configuration, with the defaults of the platform.
     pub node: &'a NodeConfig,
@@ -33,7 +49,7 @@ pub struct Facts<'a> {
     /// The total size of the data disk and the extra disks.
     pub disk_bytes: u64,
     /// The extra disks.
-    pub disks: &'a [crate::disks::Disk],
+    pub disks: &'a [Disk],
     /// The data disk's `MAJOR:MINOR` device number, for cgroups.
     pub disk: Option<&'a str>,
     /// The base of the services' uid range.

@@ -1,122 +1,132 @@
-//! The last part of setup, in the loop of the new node: reports its start and its admission to the
-//! owner, and then stops the server.
+//! The last part of setup: reports the new node's start and its admission to the owner, and then
+//! stops the server.
 
-use super::{CGROUP, Setup, UNREAD_RESULT_LIFETIME};
-use crate::identity::Keys;
-use crate::log::Log;
-use crate::{DataDir, Init, host};
-use protocol::channel::ReceiveBuffer;
-use protocol::inspect::ClusterSummary;
-use setup::calls::{Outcome, Stage};
-use std::os::fd::AsFd;
-use std::time::Instant;
-use supervision::STOP_TIMEOUT;
+use crate::{Failure, Node, State};
+use protocol::Channel;
+use setup::Session;
+use setup::calls::{Answer as SetupAnswer, Outcome, Stage};
+use std::fs::File;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::time::{Duration, Instant};
+use system_service::{Answer, Call};
 
-/// The number of log lines that are searched for the reason why the cluster is unreachable.
-const RECENT_LINES: u32 = 20;
+/// The result stays available for this long, in case the owner's phone has gone to sleep.
+const UNREAD_RESULT_LIFETIME: Duration = Duration::from_secs(3_600);
+/// It stays available for this long once a client has read it. The node may need the ports.
+const READ_RESULT_LIFETIME: Duration = Duration::from_secs(30);
 
-impl Init {
-    /// Serves the setup page, if this node was just installed.
-    pub(crate) fn serve_setup(&mut self, buffer: &mut ReceiveBuffer) {
-        let Some(appliance) = &mut self.appliance else {
-            return;
-        };
-        let Some(setup) = &mut appliance.setup else {
-            return;
-        };
-        setup.note_admission(&self.config.data);
-        if self.ready && self.stopping.is_none() && setup.is_starting() {
-            let (name, cluster) = (&self.identity.name, appliance.summary.cluster.as_ref());
-            match cluster {
-                _ if self.identity.founder => setup.finish(name, true, &self.daemons.ssh),
-                Some(ClusterSummary {
-                    is_member: true, ..
-                }) => {
-                    setup.finish(name, false, &self.daemons.ssh);
-                }
-                _ => {
-                    let problem = last_problem(&self.log);
-                    setup.stage = Stage::Joining { problem };
-                }
-            }
-        }
-        if setup.closing.is_some_and(|at| at <= Instant::now()) {
-            setup.server.process.stop(STOP_TIMEOUT);
-        }
-        setup.start_server(&mut self.log);
-        setup.serve(&mut self.log, buffer);
-        let server = &setup.server.process;
-        self.daemons.other_child = server.pid();
-        if server.is_stopped() && !server.is_running() {
-            appliance.setup = None;
-            host::remove_cgroups(CGROUP);
-        } else if setup.is_abandoned() {
-            self.restart_node();
-        }
+/// The `setup` process.
+#[derive(Default)]
+pub(crate) struct Server {
+    channel: Option<Channel>,
+    /// When it stops.
+    closing: Option<Instant>,
+}
+
+impl Server {
+    pub(crate) fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        self.channel.as_ref().map(AsFd::as_fd)
     }
 
-    /// Passes a fatal error on to the owner, who can then try again. Returns `false` if setup is
-    /// over.
-    pub(crate) fn report_to_setup(&mut self, error: &str) -> bool {
-        let setup = self.appliance.as_mut().and_then(|one| one.setup.as_mut());
-        let Some(setup) = setup else {
-            return false;
-        };
-        setup.note_admission(&self.config.data);
-        if setup.is_final.get() {
-            return false;
+    fn answer(&mut self, session: &mut Session) {
+        if let Stage::Done(_) = session.stage {
+            self.closing
+                .get_or_insert(Instant::now() + UNREAD_RESULT_LIFETIME);
         }
-        if setup.is_starting() {
-            setup.abandon(Some(error.into()));
-        }
-        true
+        setup::answer_call(&mut self.channel, |call| {
+            // Only the boot stage waits for a plan.
+            let answer = session.answer(call, |_, _, _| Ok(()));
+            if let (SetupAnswer::State(_), Stage::Done(_)) = (&answer, &session.stage) {
+                self.closing = self
+                    .closing
+                    .min(Some(Instant::now() + READ_RESULT_LIFETIME));
+            }
+            answer
+        });
     }
 }
 
-impl Setup {
-    /// Whether the new node has yet to become ready or to be admitted.
-    pub(crate) fn is_starting(&self) -> bool {
-        matches!(self.stage, Stage::Working { .. } | Stage::Joining { .. }) && !self.is_abandoned()
-    }
-
+impl State {
     /// Undoing the installation of a member would leave a dead node in the cluster's roster.
-    fn note_admission(&self, data: &DataDir) {
-        if self.is_starting() && !self.is_final.get() {
-            self.is_final.set(is_admitted(data) == Some(true));
+    pub fn note_admission(&mut self) {
+        if let Some(session) = self.setup.as_mut().filter(|one| one.is_starting())
+            && let Ok(file) = File::open(self.data.join("roster"))
+            && let Some(roster) = membership::stored_roster(file.into())
+        {
+            session.is_final |=
+                roster.member(&self.node_key).is_some() && roster.members().count() > 1;
         }
     }
+}
 
-    /// `ssh` is the text with which debug-ssh has reported that it is ready.
-    fn finish(&mut self, name: &str, is_founder: bool, ssh_ready: &str) {
-        self.is_final.set(true);
-        let address = self.addresses.first().map(ToString::to_string);
-        let ssh = format!("ssh root@{}", address.as_deref().unwrap_or("ADDRESS"));
-        let is_on_boot_disk = self
-            .installed
-            .as_ref()
-            .is_some_and(|disk| self.medium.is(disk));
-        let mut next_steps =
-            Vec::from_iter((!is_on_boot_disk).then(|| "Remove the USB stick.".into()));
-        next_steps.push(format!("Check the node: `{ssh} status`"));
-        next_steps.extend(match is_founder {
-            true => [
-                format!("Get the access key for S3, on port 3900: `{ssh} first-key`"),
-                format!("Invite another machine: `{ssh} invite`"),
-            ],
-            false => [
-                format!("Give it a share of the data: `{ssh} layout assign {name}`"),
-                format!("Apply the layout: `{ssh} layout apply`"),
-            ],
-        });
-        self.stage = Stage::Done(Outcome {
-            name: name.into(),
-            addresses: self.addresses.clone(),
-            host_key: host_key(ssh_ready).unwrap_or_default().into(),
-            recovery_key: self.recovery_key.clone(),
-            next_steps,
-        });
-        self.closing = Some(Instant::now() + UNREAD_RESULT_LIFETIME);
+impl Node<'_> {
+    /// Serves the setup page, if this node was just installed.
+    pub(crate) fn serve_setup(&mut self) -> Result<(), Failure> {
+        self.state.note_admission();
+        let Some(session) = &mut self.state.setup else {
+            return Ok(());
+        };
+        let (Answer::Setup { ssh, log }, mut channel) = self.init.exchange(&Call::Setup, &[])?
+        else {
+            return Ok(());
+        };
+        self.setup.channel = channel
+            .pop()
+            .map(Channel::from)
+            .or(self.setup.channel.take());
+        let has_moved = session.set_addresses(self.init.addresses());
+        let board = &self.init.board;
+        if board.is_ready && !board.is_stopping && session.is_starting() {
+            match board.node.is_founder || self.summary.cluster.iter().any(|one| one.is_member) {
+                true => finish(session, &board.node.name, board.node.is_founder, &ssh),
+                false => {
+                    session.stage = Stage::Joining {
+                        problem: last_problem(&log),
+                    }
+                }
+            }
+        }
+        self.setup.answer(session);
+        if session.is_abandoned() {
+            self.init.restart_node();
+        }
+        let is_over = self.setup.closing.is_some_and(|at| at <= Instant::now());
+        if is_over {
+            (self.state.setup, self.setup.channel) = (None, None);
+        }
+        if is_over || has_moved {
+            self.send_plan(Vec::new())?;
+        }
+        Ok(())
     }
+}
+
+/// `ssh_ready` is the text with which debug-ssh has reported that it is ready.
+fn finish(session: &mut Session, name: &str, is_founder: bool, ssh_ready: &str) {
+    session.is_final = true;
+    let address = session.addresses.first().map(ToString::to_string);
+    let ssh = format!("ssh root@{}", address.as_deref().unwrap_or("ADDRESS"));
+
+    let mut next_steps =
+        Vec::from_iter((!session.is_on_boot_disk).then(|| "Remove the USB stick.".into()));
+    next_steps.push(format!("Check the node: `{ssh} status`"));
+    next_steps.extend(match is_founder {
+        true => [
+            format!("Get the access key for S3, on port 3900: `{ssh} first-key`"),
+            format!("Invite another machine: `{ssh} invite`"),
+        ],
+        false => [
+            format!("Give it a share of the data: `{ssh} layout assign {name}`"),
+            format!("Apply the layout: `{ssh} layout apply`"),
+        ],
+    });
+    session.stage = Stage::Done(Outcome {
+        name: name.into(),
+        addresses: session.addresses.clone(),
+        host_key: host_key(ssh_ready).unwrap_or_default().into(),
+        recovery_key: session.recovery_key.clone(),
+        next_steps,
+    });
 }
 
 /// The fingerprint in `host key SHA256:…, 1 authorised key`.
@@ -124,16 +134,8 @@ fn host_key(ready: &str) -> Option<&str> {
     Some(ready.strip_prefix("host key ")?.split_once(", ")?.0)
 }
 
-/// Whether the stored roster has this node and another one.
-fn is_admitted(data: &DataDir) -> Option<bool> {
-    let roster = membership::stored_roster(DataDir::roster(data.as_fd()).ok()?)?;
-    let key = Keys::of(data.as_fd()).ok()?.node_key;
-    Some(roster.member(&key).is_some() && roster.members().count() > 1)
-}
-
-fn last_problem(log: &Log) -> Option<String> {
-    let lines = ["bus", "membership"].map(|daemon| log.last(Some(daemon), RECENT_LINES));
-    lines.concat().iter().rev().find_map(|line| {
+fn last_problem(log: &[String]) -> Option<String> {
+    log.iter().rev().find_map(|line| {
         let (_, text) = line.split_once(" warn: ").or(line.split_once(" error: "))?;
         Some(text.to_owned())
     })

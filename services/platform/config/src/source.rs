@@ -1,36 +1,35 @@
 //! Where the configuration of a node comes from: its file, and the options that override it.
 
-use super::trial::{self, Trial};
-use config::Layers;
+use crate::trial::{self, Trial};
+use crate::{Error, HostFile, Layers};
 use machine::NodeToml;
 use node_config::{NodeConfig, Platform};
-use protocol::text::os_error;
+use serde::{Deserialize, Serialize};
+
 use std::io;
 use std::path::Path;
 
-/// The file that `config` changes. An error is a message for the operator.
-pub trait ConfigFile {
-    /// Its name, for messages.
-    fn name(&self) -> String;
-    /// Its text; empty if it does not exist yet.
-    fn read(&self) -> Result<String, String>;
-    /// Replaces it, so that a power cut leaves the old or the new text.
-    fn write(&self, text: &str) -> Result<(), String>;
-    /// Checks that [`ConfigFile::write`] is possible, before a trial begins.
-    fn check_writable(&self) -> Result<(), String>;
+/// The file that `config` changes.
+#[derive(Serialize, Deserialize)]
+pub enum ConfigFile {
+    /// On a host.
+    Host(HostFile),
+    /// On an appliance.
+    Appliance(NodeToml),
 }
 
 /// The origin of the running configuration.
+#[derive(Serialize, Deserialize)]
 pub struct ConfigSource {
-    pub(super) file: Box<dyn ConfigFile>,
-    pub(super) layers: Layers,
+    pub(crate) file: ConfigFile,
+    pub(crate) layers: Layers,
     /// Set while the running text is not saved yet.
-    pub(super) trial: Option<Trial>,
+    pub(crate) trial: Option<Trial>,
 }
 
 impl ConfigSource {
     /// `text` is the content of `file`.
-    pub fn new(file: impl ConfigFile + 'static, text: String, platform: Platform) -> Self {
+    pub fn new(file: ConfigFile, text: String, platform: Platform) -> Self {
         Self {
             layers: Layers {
                 platform,
@@ -39,7 +38,7 @@ impl ConfigSource {
                 flags: NodeConfig::default(),
                 options: Vec::new(),
             },
-            file: Box::new(file),
+            file,
             trial: None,
         }
     }
@@ -60,7 +59,8 @@ impl ConfigSource {
         Some(node)
     }
 
-    pub(crate) fn is_on_trial(&self) -> bool {
+    /// Whether the running text is not saved yet.
+    pub fn is_on_trial(&self) -> bool {
         self.trial.is_some()
     }
 
@@ -71,27 +71,43 @@ impl ConfigSource {
     }
 }
 
-impl ConfigFile for NodeToml {
-    fn name(&self) -> String {
-        machine::layout::NODE_TOML.into()
-    }
-
-    fn read(&self) -> Result<String, String> {
-        match NodeToml::read(self) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
-            other => other.map_err(on_partition),
+impl ConfigFile {
+    /// Its name, for messages.
+    pub(crate) fn name(&self) -> String {
+        match self {
+            Self::Host(file) => file.name(),
+            Self::Appliance(_) => machine::layout::NODE_TOML.into(),
         }
     }
 
-    fn write(&self, text: &str) -> Result<(), String> {
-        NodeToml::write(self, text).map_err(on_partition)
+    /// Its text; empty if it does not exist yet.
+    pub(crate) fn read(&self) -> Result<String, Error> {
+        match self {
+            Self::Host(file) => file.read(),
+            Self::Appliance(file) => match file.read() {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+                other => other.map_err(on_partition),
+            },
+        }
     }
 
-    fn check_writable(&self) -> Result<(), String> {
-        NodeToml::check_writable(self).map_err(on_partition)
+    /// Replaces it, so that a power cut leaves the old or the new text.
+    pub(crate) fn write(&self, text: &str) -> Result<(), Error> {
+        match self {
+            Self::Host(file) => file.write(text),
+            Self::Appliance(file) => file.write(text).map_err(on_partition),
+        }
+    }
+
+    /// Checks that [`ConfigFile::write`] is possible, before a trial begins.
+    pub(crate) fn check_writable(&self) -> Result<(), Error> {
+        match self {
+            Self::Host(file) => file.check_writable(),
+            Self::Appliance(file) => file.check_writable().map_err(on_partition),
+        }
     }
 }
 
-fn on_partition(error: io::Error) -> String {
-    format!("node.toml on the EFI partition: {}", os_error(&error))
+fn on_partition(error: io::Error) -> Error {
+    Error::system(format!("node.toml on the EFI partition: {error}"))
 }

@@ -1,10 +1,10 @@
 //! The summary on an appliance's screen: name, addresses, cluster state and version. The
 //! `console` service sends the state of the cluster.
 
-use crate::{Identity, appliance_facts};
-use machine::Screen;
+use devices::Screen;
 use protocol::inspect::ClusterSummary;
 use std::time::{Duration, Instant};
+use system_service::Init;
 
 /// The interval between two updates of the screen.
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -14,7 +14,7 @@ const SHORT_INTERVAL: Duration = Duration::from_secs(2);
 const AGE_MAX: Duration = Duration::from_secs(90);
 
 /// The screen of a running node.
-pub struct Summary {
+pub(crate) struct Summary {
     screen: Option<Screen>,
     /// When the screen is next drawn.
     due: Instant,
@@ -25,13 +25,17 @@ pub struct Summary {
 
 impl Summary {
     /// The screen shows the log until the node is ready.
-    pub fn open() -> Self {
+    pub(crate) fn open(is_appliance: bool) -> Self {
         Self {
-            screen: Screen::open(),
+            screen: is_appliance.then(Screen::open).flatten(),
             received: Instant::now(),
             due: Instant::now(),
             cluster: None,
         }
+    }
+
+    pub(crate) fn has_screen(&self) -> bool {
+        self.screen.is_some()
     }
 
     /// Stores a new state. Returns the time until the next one is needed; `None`: never.
@@ -54,8 +58,10 @@ impl Summary {
     }
 
     /// Updates the screen if that is due.
-    pub(crate) fn update(&mut self, identity: &Identity) {
-        if Instant::now() < self.due {
+    pub(crate) fn update(&mut self, init: &Init) {
+        let board = &init.board;
+        let is_hidden = board.is_stopping || board.disks.iter().any(|disks| disks.needs_screen);
+        if is_hidden || !board.is_ready || Instant::now() < self.due {
             return;
         }
         self.due = Instant::now() + INTERVAL;
@@ -66,10 +72,10 @@ impl Summary {
         let mut page = vec![
             concat!("Trousseau ", env!("CARGO_PKG_VERSION")).to_owned(),
             String::new(),
-            format!("Name      {}", identity.name),
-            format!("Zone      {}", identity.zone),
+            format!("Name      {}", board.node.name),
+            format!("Zone      {}", board.node.zone),
         ];
-        let addresses = appliance_facts::addresses();
+        let addresses = init.addresses();
         page.extend(addresses.iter().map(|ip| format!("Address   {ip}")));
         page.extend(
             addresses

@@ -1,20 +1,23 @@
 //! The physical disks below the node's directories: polls their health and, on an appliance,
-//! formats and mounts them. [`crate::disks`] then finds them at their mount points.
+//! formats and mounts them. [`crate::extra`] then finds them at their mount points.
 //!
-//! This module reads only sysfs. Everything that waits for a drive is a job of the crate `disks`.
+//! This module reads only sysfs. Everything that waits for a drive is a job of the crate `disk-jobs`.
 
 mod mounter;
 mod watched;
 
-use crate::log::Log;
-use crate::{Config, Init};
+use crate::{Disks, Error};
+use disk_jobs::Runner;
 use disk_jobs::drives::data_disk::{self, DataDisk};
 use disk_jobs::drives::{self, Mounts};
-use disk_jobs::{Error, Runner};
 use mounter::{Change, Mounter, Running};
-use node_config::{NodeConfig, Platform};
+use node_data::disks as registry;
+use protocol::text::os_error;
+use serde::{Deserialize, Serialize};
+use system_service::Board;
+
 use protocol::disks::{DISKS_MAX, RegisteredDisk};
-use protocol::drives::{APPLIANCE_ONLY, DRIVES_MAX, DriveCall, Drives as Report};
+use protocol::drives::{DRIVES_MAX, DriveCall, Drives as Report};
 use std::path::Path;
 use std::time::{Duration, Instant};
 use watched::{Policy, Watched};
@@ -32,60 +35,59 @@ const RESTART_DELAY_MAX: Duration = Duration::from_secs(120);
 /// Erases the drive `name`, makes it an extra disk of the appliance whose data partition is mounted
 /// at `data`, and leaves it mounted. `fingerprint` is from [`drives::Drive::inspect`]. The node must
 /// not be running, and need not have started before. Takes minutes for a large hard disk.
-///
-/// # Errors
-/// A message for the operator.
-pub(crate) fn add_drive(
+pub fn add_drive(
     jobs: &Runner,
     data: &Path,
     name: &str,
     fingerprint: &str,
-) -> Result<RegisteredDisk, String> {
+) -> Result<RegisteredDisk, Error> {
     let drive = drives::find(name).ok_or_else(|| not_connected(name))?;
     let disk = DataDisk::generate();
-    let formatted = jobs.block_on(drive.make_extra_disk(jobs, fingerprint, disk, data));
-    formatted.map_err(|why| why.to_string())?;
-    crate::disks::register(data, &disk.mount_point(), false)
+    jobs.block_on(drive.make_extra_disk(jobs, fingerprint, disk, data))?;
+    Ok(registry::register(data, &disk.mount_point(), false)?)
 }
 
 /// The drives of a running node.
 pub(crate) struct Drives {
     pub(crate) jobs: Runner,
-    watched: Vec<Watched>,
+    pub(crate) readings: Readings,
     /// `None` on a host, which mounts its disks itself.
     mounter: Option<Mounter>,
+    next_mount: Instant,
+    /// Whether an extra disk was mounted at the last check, even one that is no longer wanted.
+    has_mounts: bool,
+}
+
+/// The last readings of the drives.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Readings {
+    watched: Vec<Watched>,
     /// The extra disks and the standby timer at the last poll. A change brings the next one
     /// forward.
     polled: (Vec<String>, Option<u64>),
-    next_poll: Instant,
-    next_mount: Instant,
+    /// In milliseconds since the boot.
+    next_poll_ms: u64,
 }
 
 impl Drives {
-    /// On an appliance, mounts the extra disks. `tick` is called while it waits for them.
-    pub(crate) fn open(
-        config: &Config,
-        jobs: Runner,
-        log: &mut Log,
-        mut tick: impl FnMut(),
-    ) -> Self {
-        let (data, started) = (config.data.path(), Instant::now());
-        let mut mounter =
-            (config.platform == Platform::Appliance).then(|| Mounter::new(&jobs, data));
-        if let Some(mounter) = &mut mounter {
-            // `Disks::open` reports a damaged list.
-            let listed = crate::disks::list(data).unwrap_or_default();
+    /// At the start of an appliance's node, mounts the extra disks.
+    pub(crate) fn open(data: &Path, board: &Board, jobs: Runner, readings: Readings) -> Self {
+        let started = Instant::now();
+        let mut mounter = board.is_appliance.then(|| Mounter::new(&jobs, data));
+        if let (Some(mounter), None) = (&mut mounter, &board.disks) {
+            // The caller reports a damaged list.
+            let listed = registry::list(data).unwrap_or_default();
             let wanted = Vec::from_iter(listed.iter().filter_map(data_disk_of));
             while !wanted.is_empty() && started.elapsed() < MOUNT_TIMEOUT {
                 while let Some((ended, result)) = mounter.next_ended() {
-                    log_change(log, &ended, &result);
+                    log_change(&ended, &result);
                 }
                 let are_connected = mounter.reconcile(&wanted);
                 let has_waited = are_connected || started.elapsed() > APPEAR_TIMEOUT;
                 if has_waited && mounter.running().is_empty() {
                     break;
                 }
-                tick();
+
                 jobs.wait(Instant::now() + Duration::from_millis(50));
             }
             // The loop repeats a failed attempt once, and keeps its error for `disk list`.
@@ -93,10 +95,9 @@ impl Drives {
         }
         Self {
             jobs,
-            watched: Vec::new(),
+            readings,
             mounter,
-            polled: Default::default(),
-            next_poll: started,
+            has_mounts: false,
             next_mount: started,
         }
     }
@@ -108,6 +109,21 @@ impl Drives {
         self.changes().iter().any(is_recent)
     }
 
+    /// Whether a job runs, or a disk may have to be unmounted.
+    pub(crate) fn has_work(&self) -> bool {
+        self.has_mounts
+            || !self.changes().is_empty()
+            || self.readings.watched.iter().any(Watched::has_jobs)
+    }
+
+    pub(crate) fn until_next_poll(&self) -> Duration {
+        Duration::from_millis(
+            self.readings
+                .next_poll_ms
+                .saturating_sub(runtime::since_boot_ms()),
+        )
+    }
+
     fn changes(&self) -> &[Running] {
         self.mounter.as_ref().map_or(&[], Mounter::running)
     }
@@ -117,7 +133,10 @@ impl Drives {
     }
 
     fn find(&mut self, name: &str) -> Option<&mut Watched> {
-        self.watched.iter_mut().find(|one| one.drive.name == name)
+        self.readings
+            .watched
+            .iter_mut()
+            .find(|one| one.drive.name == name)
     }
 
     /// Updates the list of drives. The first of `paths` is the data directory.
@@ -129,7 +148,7 @@ impl Drives {
             Some(_) => drives::list(),
             None => drives::named(&below.concat()),
         };
-        let mut known = std::mem::take(&mut self.watched);
+        let mut known = std::mem::take(&mut self.readings.watched);
         for drive in found.into_iter().take(DRIVES_MAX) {
             let identity = |drive: &drives::Drive| (drive.name.clone(), drive.sequence);
             let index = (known.iter()).position(|one| identity(&one.drive) == identity(&drive));
@@ -139,11 +158,11 @@ impl Drives {
             one.paths = held.map(|(path, _)| path.clone()).collect();
             one.is_main = below.first().is_some_and(holds);
             one.drive = drive;
-            self.watched.push(one);
+            self.readings.watched.push(one);
         }
     }
 
-    fn report(&self, data: &Path) -> Report {
+    pub(crate) fn report(&self, data: &Path) -> Report {
         let report = |one: &Watched| {
             let mut report = one.report();
             report.is_changing = self.is_changing(&report.name);
@@ -154,14 +173,14 @@ impl Drives {
         };
         Report {
             is_appliance: self.mounter.is_some(),
-            all: self.watched.iter().map(report).collect(),
+            all: self.readings.watched.iter().map(report).collect(),
         }
     }
 }
 
-impl Init {
-    /// Answers a call about drives. An error is a message for the operator.
-    pub(crate) fn answer_drives(&mut self, call: DriveCall) -> Result<Report, String> {
+impl Disks {
+    /// Answers a call about drives.
+    pub(crate) fn answer_drives(&mut self, call: DriveCall) -> Result<Report, Error> {
         match call {
             DriveCall::List => {}
             DriveCall::Refresh => {
@@ -174,41 +193,44 @@ impl Init {
                 is_for_backups,
             } => self.add_drive(&name, erase, is_for_backups)?,
         }
-        Ok(self.drives.report(self.config.data.path()))
+        Ok(self.drives.report(self.data.path()))
     }
 
     /// Collects the results of jobs, and starts those that are due. The loop runs often enough.
     pub(crate) fn watch_drives(&mut self) {
-        self.drives.watched.iter_mut().for_each(Watched::collect);
+        self.drives
+            .readings
+            .watched
+            .iter_mut()
+            .for_each(Watched::collect);
         while let Some((ended, result)) = self.drives.mounter.as_mut().and_then(Mounter::next_ended)
         {
             self.finish_change(&ended, result);
         }
-        for warning in self.drives.jobs.take_warnings() {
-            self.log.warn(warning);
-        }
-        if self.stopping.is_some() {
+        if self.init.board.is_stopping {
             return;
         }
         let now = Instant::now();
         if now >= self.drives.next_mount {
             self.mount_disks();
         }
-        if self.ready && (now >= self.drives.next_poll || self.has_changed_since_poll()) {
+        if self.init.board.has_started
+            && (self.drives.until_next_poll().is_zero() || self.has_changed_since_poll())
+        {
             self.poll_drives(false);
         }
     }
 
-    /// Runs at each turn of init's loop, so it builds no list. The data directory and the disk for
+    /// Runs at each turn, so it builds no list. The data directory and the disk for
     /// backups change only with a restart.
     fn has_changed_since_poll(&self) -> bool {
-        let (disks, standby_s) = &self.drives.polled;
+        let (disks, standby_s) = &self.drives.readings.polled;
         *standby_s != self.policy().standby_s || !self.present_disks().eq(disks)
     }
 
     /// The paths of the extra disks that are present.
     fn present_disks(&self) -> impl Iterator<Item = &String> {
-        let listed = self.disks.all.iter().map(|disk| &disk.entry);
+        let listed = self.all.iter().map(|disk| &disk.entry);
         listed
             .filter(|disk| disk.problem.is_none())
             .map(|disk| &disk.path)
@@ -216,21 +238,23 @@ impl Init {
 
     fn mount_disks(&mut self) {
         self.drives.next_mount = Instant::now() + MOUNT_INTERVAL;
-        let listed = self.disks.all.iter().map(|disk| &disk.entry);
+        let listed = self.all.iter().map(|disk| &disk.entry);
         let wanted = listed.filter_map(data_disk_of);
-        let wanted = Vec::from_iter(wanted.chain(backup_disk(&self.config.node)));
+        let wanted = Vec::from_iter(wanted.chain(backup_disk(&self.init.board)));
         if let Some(mounter) = &mut self.drives.mounter {
             mounter.reconcile(&wanted);
+            self.drives.has_mounts = !data_disk::mounted(&Mounts::read()).is_empty();
         }
     }
 
     fn poll_drives(&mut self, is_requested: bool) {
         let (paths, policy) = (self.directories(), self.policy());
         self.drives.scan(&paths);
-        self.drives.polled = (self.present_disks().cloned().collect(), policy.standby_s);
-        self.drives.next_poll = Instant::now() + HEALTH_INTERVAL;
+        self.drives.readings.polled = (self.present_disks().cloned().collect(), policy.standby_s);
+        self.drives.readings.next_poll_ms =
+            runtime::since_boot_ms() + HEALTH_INTERVAL.as_millis() as u64;
         let changing = Vec::from_iter(self.drives.changes().iter().map(|one| one.drive.clone()));
-        for one in &mut self.drives.watched {
+        for one in &mut self.drives.readings.watched {
             one.read_health(&self.drives.jobs, policy, is_requested);
             if one.drive.in_use || changing.contains(&one.drive.name) {
                 one.forget_contents();
@@ -242,20 +266,19 @@ impl Init {
 
     /// The data directory, then the disks that are present.
     fn directories(&self) -> Vec<String> {
-        let mut paths = vec![self.config.data.path().display().to_string()];
+        let mut paths = vec![self.data.path().display().to_string()];
         paths.extend(self.present_disks().cloned());
-        let backups = backup_disk(&self.config.node).filter(|_| self.appliance.is_some());
+        let backups = backup_disk(&self.init.board);
         paths.extend(backups.map(|disk| disk.mount_point().display().to_string()));
         paths
     }
 
     fn policy(&self) -> Policy {
-        let is_appliance = self.appliance.is_some();
+        let board = &self.init.board;
         Policy {
-            is_root: self.config.root,
-            is_appliance,
-            standby_s: is_appliance
-                .then(|| self.config.node.disk.spin_down.unwrap_or_default().seconds),
+            is_root: board.first_user != 0,
+            is_appliance: board.is_appliance,
+            standby_s: board.is_appliance.then_some(board.node.standby_s),
         }
     }
 
@@ -264,28 +287,22 @@ impl Init {
         name: &str,
         erase: Option<String>,
         is_for_backups: bool,
-    ) -> Result<(), String> {
-        self.appliance.as_ref().ok_or(APPLIANCE_ONLY)?;
-        // The list of disks and their keys are on the data partition.
-        if self.is_locked() {
-            return Err("the data partition is locked; unlock it first".into());
-        }
+    ) -> Result<(), Error> {
+        self.drives.mounter.as_ref().ok_or(Error::ApplianceOnly)?;
         self.drives.scan(&self.directories());
-        let (data, is_changing) = (self.config.data.path(), self.drives.is_changing(name));
+        let (data, is_changing) = (self.data.path(), self.drives.is_changing(name));
         let one = self.drives.find(name);
         let one = one.ok_or_else(|| not_connected(name))?;
         if one.drive.in_use || is_changing {
-            return Err(format!("{name} is in use"));
+            return Err(disk_jobs::Error::InUse(name.into()).into());
         }
         let former = former_disk(data, name);
-        let is_listed = |disk| (self.disks.all.iter()).any(|one| data_disk_of(&one.entry) == disk);
+        let is_listed = |disk| (self.all.iter()).any(|one| data_disk_of(&one.entry) == disk);
         if erase.is_some() && former.as_ref().is_some_and(|one| is_listed(Some(one.disk))) {
-            return Err(format!(
-                "{name} is a disk of this node; run `trousseau disk remove` for it first"
-            ));
+            return Err(Error::Listed(name.into()));
         }
-        if !is_for_backups && self.disks.all.len() >= DISKS_MAX {
-            return Err(format!("a node can have at most {DISKS_MAX} extra disks"));
+        if !is_for_backups && self.all.len() >= DISKS_MAX {
+            return Err(registry::Error::TooMany.into());
         }
         let drive = one.drive.clone();
         let (disk, change) = match (erase, former) {
@@ -297,49 +314,45 @@ impl Init {
                 let partition = mounter::device(&location);
                 (location.disk, Change::Mount { partition })
             }
-            (None, _) => return Err(format!("{name} must be erased")),
+            (None, _) => return Err(Error::NeedsErasing(name.into())),
         };
         one.error = None;
         one.forget_contents();
-        let mounter = self.drives.mounter.as_mut().ok_or(APPLIANCE_ONLY)?;
+        let mounter = self.drives.mounter.as_mut().ok_or(Error::ApplianceOnly)?;
         if mounter.is_running(disk) || data_disk::mounted(&Mounts::read()).contains(&disk) {
-            let path = disk.mount_point();
-            return Err(format!(
-                "another drive is at {}; disconnect it first",
-                path.display()
-            ));
+            return Err(Error::MountPointInUse(disk.mount_point()));
         }
         mounter.start(disk, name, change, true);
         Ok(())
     }
 
-    fn finish_change(&mut self, ended: &Running, mut result: Result<(), String>) {
-        let is_listed =
-            (self.disks.all.iter()).any(|one| data_disk_of(&one.entry) == Some(ended.disk));
+    fn finish_change(&mut self, ended: &Running, mut result: Result<(), Error>) {
+        let is_listed = (self.all.iter()).any(|one| data_disk_of(&one.entry) == Some(ended.disk));
         if ended.is_new && ended.disk != DataDisk::Backups && !is_listed {
-            let (data, path) = (self.config.data.path(), ended.disk.mount_point());
-            result = result.and_then(|()| crate::disks::register(data, &path, false).map(drop));
+            let (data, path) = (self.data.path(), ended.disk.mount_point());
+            result = result.and_then(|()| Ok(registry::register(data, &path, false).map(drop)?));
         }
         result = result.and(self.reload_disks());
-        log_change(&mut self.log, ended, &result);
+        self.drives.has_mounts = true;
+        log_change(ended, &result);
         self.poll_drives(false);
         if let (Some(one), Err(why)) = (self.drives.find(&ended.drive), result) {
-            one.error = Some(why);
+            one.error = Some(os_error(&why));
         }
     }
 }
 
-fn not_connected(name: &str) -> String {
-    Error::NotConnected(name.into()).to_string()
+fn not_connected(name: &str) -> Error {
+    disk_jobs::Error::NotConnected(name.into()).into()
 }
 
-fn log_change(log: &mut Log, ended: &Running, result: &Result<(), String>) {
+fn log_change(ended: &Running, result: &Result<(), Error>) {
     let path = ended.disk.mount_point();
     let is_mounted = data_disk::mounted(&Mounts::read()).contains(&ended.disk);
     match result {
-        Err(why) => log.error(format!("disk {}: {why}", path.display())),
-        Ok(()) if is_mounted => log.info(format!("mounted {} at {}", ended.drive, path.display())),
-        Ok(()) => log.info(format!("unmounted {}", path.display())),
+        Err(why) => runtime::error!("disk {}: {why}", path.display()),
+        Ok(()) if is_mounted => runtime::info!("mounted {} at {}", ended.drive, path.display()),
+        Ok(()) => runtime::info!("unmounted {}", path.display()),
     }
 }
 
@@ -348,9 +361,8 @@ fn data_disk_of(entry: &RegisteredDisk) -> Option<DataDisk> {
 }
 
 /// The disk for backups, if the target of `[backup]` is on it.
-fn backup_disk(node: &NodeConfig) -> Option<DataDisk> {
-    let directory = node.backup.as_ref()?.appliance_directory();
-    directory.map(|_| DataDisk::Backups)
+fn backup_disk(board: &Board) -> Option<DataDisk> {
+    board.node.has_backup_disk.then_some(DataDisk::Backups)
 }
 
 /// The partition of the drive `name` that this node has formatted for blocks.

@@ -1,98 +1,58 @@
-//! The node's extra disks: answers the `disk` commands, notices when a disk is mounted or
-//! unmounted, and restarts the block-store with the disks that are present.
-//!
-//! [`register`] and [`list`] also work before the node's first start.
+//! The node's extra disks: answers the `disk` commands, and notices when a disk is mounted or
+//! unmounted.
 
-mod registry;
-#[cfg(test)]
-mod tests;
-
-pub(crate) use registry::is_in_use;
-pub use registry::{list, register};
-
-use crate::data::{FIRST_USER, own_directory};
-use crate::{Config, Error, Init};
-use protocol::cluster::NodeKey;
+use crate::{Disks, Error};
+use node_data::disks::{self as registry, Problem};
 use protocol::disks::{DiskCall, RegisteredDisk};
 use protocol::inspect::InspectCall;
-use protocol::text::os_error;
-use rustix::io::Errno;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
+use system_service::Disk;
 
 /// The interval between checks of the mount points.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-const OWNER_ONLY: &str =
-    "only the node's owner can add a directory; run `trousseau disk add DIR` on its host";
-
-/// A registered disk, as init has last found it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Disk {
-    /// Its entry in the list.
-    pub entry: RegisteredDisk,
-    /// The device number of the block-store's directory; `None` if that does not exist.
-    pub device: Option<u64>,
-    /// Whether the last result of [`prepare`] stands until the device changes.
-    is_settled: bool,
-}
-
-/// Why a disk cannot be used.
-#[derive(Debug)]
-struct Problem {
-    message: String,
-    errno: Option<Errno>,
-}
-
-impl Problem {
-    fn new(message: impl Into<String>) -> Self {
-        let (message, errno) = (message.into(), None);
-        Self { message, errno }
-    }
-
-    fn of_call(context: &str, errno: Errno) -> Self {
-        let (message, errno) = (format!("{context}: {}", os_error(&errno)), Some(errno));
-        Self { message, errno }
-    }
-
-    /// After an I/O error, each attempt would block init's loop while the kernel retries.
-    fn ends_attempts(&self) -> bool {
-        self.errno == Some(Errno::IO)
-    }
-}
-
-/// The extra disks of a running node.
-pub(crate) struct Disks {
-    key: NodeKey,
-    pub(crate) all: Vec<Disk>,
-    next_check: Instant,
-}
-
 impl Disks {
-    pub(crate) fn open(config: &Config, key: NodeKey) -> Result<Self, Error> {
-        let mut disks = Self {
-            key,
-            all: Vec::new(),
-            next_check: Instant::now(),
-        };
-        disks.update(config, list(config.data.path()).map_err(Error::Failed)?);
-        Ok(disks)
+    /// Answers a `disk` command.
+    pub(crate) fn answer_disks(&mut self, call: DiskCall) -> Result<Vec<RegisteredDisk>, Error> {
+        let data = self.data.path();
+        match &call {
+            DiskCall::List => {}
+            DiskCall::Add { path, force } => {
+                if !self.data.take_approval(&InspectCall::Disks(call.clone())) {
+                    return Err(Error::OwnerOnly);
+                }
+                registry::register(data, Path::new(path), *force)?;
+            }
+            DiskCall::Drain { disk, is_draining } => {
+                registry::set_draining(data, *disk, *is_draining)?;
+            }
+            DiskCall::Remove { disk } => registry::remove(data, *disk)?,
+        }
+        self.reload_disks()?;
+        Ok(self.disk_entries())
     }
 
-    /// When [`Init::watch_disks`] must next run.
-    pub(crate) fn deadline(&self) -> Option<Instant> {
-        (!self.all.is_empty()).then_some(self.next_check)
+    /// Reads the list of disks again, and applies it.
+    pub(crate) fn reload_disks(&mut self) -> Result<(), Error> {
+        self.update(registry::list(self.data.path())?);
+        Ok(())
     }
 
-    /// The total size of the disks, including missing ones.
-    pub(crate) fn capacity_bytes(all: &[Disk]) -> u64 {
-        let sizes = all.iter().map(|disk| disk.entry.capacity_bytes);
-        sizes.fold(0, u64::saturating_add)
+    /// Notices disks that were mounted or unmounted.
+    pub(crate) fn watch_disks(&mut self) {
+        if self.next_check <= Instant::now() {
+            self.update(self.disk_entries());
+        }
+    }
+
+    fn disk_entries(&self) -> Vec<RegisteredDisk> {
+        Vec::from_iter(self.all.iter().map(|disk| disk.entry.clone()))
     }
 
     /// A message for each disk that cannot be used.
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    fn warnings(&self) -> Vec<String> {
         let warning = |Disk { entry, .. }: &Disk| {
             let problem = entry.problem.as_ref()?;
             Some(format!("disk {} is missing: {problem}", entry.path))
@@ -104,7 +64,8 @@ impl Disks {
     ///
     /// A disk in use must be able to spin down, so it is read only if its device number has
     /// changed. The block-store's mount keeps the inode for that stat(2) in memory.
-    fn update(&mut self, config: &Config, entries: Vec<RegisteredDisk>) {
+    fn update(&mut self, entries: Vec<RegisteredDisk>) {
+        let warned = self.warnings();
         let find = |mut entry: RegisteredDisk| {
             let found = std::fs::symlink_metadata(entry.directory());
             let device = found.ok().map(|found| found.dev());
@@ -114,7 +75,7 @@ impl Disks {
             let is_settled;
             (entry.problem, is_settled) = match self.all.iter().find(is_unchanged) {
                 Some(known) if known.is_settled => (known.entry.problem.clone(), true),
-                _ => match prepare(config, &entry, &self.key) {
+                _ => match self.prepare(&entry) {
                     Ok(()) => (None, true),
                     Err(problem) => (Some(problem.message.clone()), problem.ends_attempts()),
                 },
@@ -127,80 +88,19 @@ impl Disks {
         };
         self.all = entries.into_iter().map(find).collect();
         self.next_check = Instant::now() + CHECK_INTERVAL;
+        for warning in self.warnings().iter().filter(|one| !warned.contains(one)) {
+            runtime::warn!("{warning}");
+        }
     }
-}
 
-/// Verifies the disk's identity, and gives its directory to the block-store's user.
-fn prepare(config: &Config, entry: &RegisteredDisk, key: &NodeKey) -> Result<(), Problem> {
-    let mount_point = registry::verify(entry, key)?;
-    let policy = &config.guests.policy;
-    let store = policy.all().into_iter().find(|manifest| manifest.disks);
-    let user = store.filter(|_| config.root);
-    let user = user.map(|manifest| manifest.host_user(FIRST_USER));
-    own_directory(&mount_point, &entry.id.directory(), user)
+    /// Verifies the disk's identity, and gives its directory to the block-store's user.
+    fn prepare(&self, entry: &RegisteredDisk) -> Result<(), Problem> {
+        let mount_point = registry::verify(entry, &self.settings.node_key)?;
+        node_data::own_directory(
+            &mount_point,
+            &entry.id.directory(),
+            self.settings.store_user,
+        )
         .map_err(|errno| Problem::of_call(&entry.directory(), errno))
-}
-
-/// The name of the empty file with which the node's owner approves exactly this call.
-pub fn approval_file(call: &DiskCall) -> String {
-    crate::configuration::approval_of(&InspectCall::Disks(call.clone()))
-}
-
-impl Init {
-    /// Answers a `disk` command. An error is a message for the operator.
-    pub(crate) fn answer_disks(&mut self, call: DiskCall) -> Result<Vec<RegisteredDisk>, String> {
-        let data = self.config.data.path();
-        match &call {
-            DiskCall::List => {}
-            DiskCall::Add { path, force } => {
-                if std::fs::remove_file(data.join(approval_file(&call))).is_err() {
-                    return Err(OWNER_ONLY.into());
-                }
-                register(data, Path::new(path), *force)?;
-            }
-            DiskCall::Drain { disk, is_draining } => {
-                registry::set_draining(data, *disk, *is_draining)?;
-            }
-            DiskCall::Remove { disk } => registry::remove(data, *disk)?,
-        }
-        if call != DiskCall::List {
-            self.reload_disks()?;
-        }
-        Ok(self.disk_entries())
-    }
-
-    /// Reads the list of disks again, and applies it.
-    pub(crate) fn reload_disks(&mut self) -> Result<(), String> {
-        self.apply_disks(list(self.config.data.path())?)
-    }
-
-    /// Notices disks that were mounted or unmounted.
-    pub(crate) fn watch_disks(&mut self) {
-        if self.disks.deadline().is_some_and(|at| at <= Instant::now())
-            && let Err(why) = self.apply_disks(self.disk_entries())
-        {
-            self.log.error(why);
-        }
-    }
-
-    fn disk_entries(&self) -> Vec<RegisteredDisk> {
-        Vec::from_iter(self.disks.all.iter().map(|disk| disk.entry.clone()))
-    }
-
-    fn apply_disks(&mut self, entries: Vec<RegisteredDisk>) -> Result<(), String> {
-        let (before, warned) = (self.disks.all.clone(), self.disks.warnings());
-        self.disks.update(&self.config, entries);
-        if self.disks.all == before || self.stopping.is_some() {
-            return Ok(());
-        }
-        for warning in self.disks.warnings() {
-            if !warned.contains(&warning) {
-                self.log.warn(warning);
-            }
-        }
-        let applied = self
-            .daemons
-            .set_disks(&self.config, &self.identity, &self.disks.all);
-        applied.map_err(|error| format!("cannot apply the list of disks: {error}"))
     }
 }

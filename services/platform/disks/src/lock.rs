@@ -1,34 +1,40 @@
-//! Init's part of disk encryption. While the disk is locked, it waits for a helper's share or for
+//! Disk encryption. While the disk is locked, the service waits for a helper's share or for
 //! the recovery key. Afterwards it keeps the helpers in the disk's header equal to the roster, and
 //! the key sealed to the TPM while the node is alone.
 
-use crate::{DataDir, Init, appliance_facts};
+use crate::{Disks, Error, Failure};
+use devices::KeyPrompt;
 use disk_jobs::crypt::RecoveryKey;
 use disk_jobs::crypt::token::Helper;
-use disk_jobs::tpm::{self, Tpm};
-use machine::{EncryptedData, FileTimes, KeyPrompt};
-use node_config::NodeConfig;
+use disk_jobs::{Runner, tpm};
+use machine::{EncryptedData, FileTimes};
+use node_data::DataDir;
 use protocol::cluster::{NodeEntry, NodeKey, Roster};
-use protocol::encryption::{Challenge, DiskEncryption, Share, TpmUnlock};
-use protocol::inspect::{InspectAnswer, InspectCall};
+use protocol::encryption::{Challenge, DiskEncryption, TpmUnlock};
+use system_service::{Answer, Call, DisksNotice};
+
 use protocol::text::os_error;
 use std::io;
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
-/// How often init compares the header with the data directory.
+/// How often the header is compared with the data directory.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failed write.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
-/// The response to most commands while the disk is locked.
-pub(crate) const LOCKED: &str = "the disk is locked; see `status`";
-const NOT_ENCRYPTED: &str = "this node has no encrypted disk";
-const NOT_PROPOSED: &str = "this is not the last key that `recovery-key replace` has shown since the boot; nothing changed";
+/// A founder that has no roster this long after its start becomes ready anyway.
+const ROSTER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The encrypted data partition of a running node.
 pub(crate) struct DiskLock {
     pub(crate) data: EncryptedData,
     node_key: NodeKey,
+    jobs: Runner,
+    /// When the node was first seen as started, and whether the screen has said what follows.
+    started: Option<Instant>,
+    is_announced: bool,
+    /// `disk.tpm` at the last attempt to save.
+    wants_tpm: bool,
     /// Set while the disk is locked.
     prompt: Option<KeyPrompt>,
     next_save: Instant,
@@ -38,16 +44,20 @@ pub(crate) struct DiskLock {
     save_error: Option<String>,
     /// Whether the node is the only member; `None` until it has a roster.
     is_alone: Option<bool>,
-    /// Why the key is not sealed. It is not tried again, because the TPM blocks init's loop.
+    /// Why the key is not sealed. It is not tried again, because the TPM blocks the loop.
     seal_error: Option<tpm::Error>,
 }
 
 impl DiskLock {
-    pub(crate) fn new(data: EncryptedData, node_key: NodeKey) -> Self {
+    pub(crate) fn new(data: EncryptedData, node_key: NodeKey, jobs: Runner) -> Self {
         Self {
             prompt: data.is_locked().then(KeyPrompt::open),
             data,
             node_key,
+            jobs,
+            started: None,
+            is_announced: false,
+            wants_tpm: false,
             next_save: Instant::now(),
             saved: None,
             save_error: None,
@@ -57,14 +67,9 @@ impl DiskLock {
     }
 
     /// The requests to the helpers; `None` if the disk is not locked.
-    pub(crate) fn challenges(&self) -> Option<Vec<Challenge>> {
+    fn challenges(&self) -> Option<Vec<Challenge>> {
         let helpers = self.data.helpers.iter();
         (self.data.is_locked()).then(|| helpers.map(|helper| helper.challenge).collect())
-    }
-
-    /// Whether the screen has a prompt or a new recovery key, which the summary must not hide.
-    pub(crate) fn needs_screen(&self) -> bool {
-        self.data.is_locked() || self.data.new_recovery_key.is_some()
     }
 
     fn helper_names(&self) -> Vec<String> {
@@ -84,7 +89,7 @@ impl DiskLock {
             self.is_alone = Some(is_alone(&self.node_key, &roster));
         }
         self.update_seal(wants_tpm);
-        let result = self.data.save();
+        let result = self.data.save(&self.jobs);
         match result {
             Ok(()) => self.saved = inputs,
             Err(_) => self.data.helpers = stored,
@@ -99,7 +104,7 @@ impl DiskLock {
             self.seal_error = None;
         } else if self.is_alone == Some(true) && !self.data.is_sealed() && self.seal_error.is_none()
         {
-            self.seal_error = self.data.seal_key().err();
+            self.seal_error = self.data.seal_key(&self.jobs).err();
         }
     }
 
@@ -119,46 +124,51 @@ fn is_alone(own: &NodeKey, roster: &Roster) -> bool {
     roster.members().map(|member| &member.key).eq([own])
 }
 
-/// Checks that the TPM may unlock the disk. An error is a message for the operator.
-pub(crate) fn check_tpm(tpm: &Tpm, is_alone: bool) -> Result<(), String> {
-    if !is_alone {
-        return Err("the TPM unlocks only a node without other members, because it would still do so after `node revoke`".into());
-    }
-    tpm.check()
-        .map_err(|why| format!("cannot use the TPM: {why}"))
-}
-
-/// Whether a locked node answers this call. Everything else needs the real data directory.
-pub(crate) fn works_while_locked(call: &InspectCall) -> bool {
-    use InspectCall::{Logs, Node, Power, Processes, Restart, RestartNode, Services, Unlock};
-    matches!(
-        call,
-        Node | Processes { .. }
-            | Services
-            | Logs { .. }
-            | Restart { .. }
-            | RestartNode
-            | Power(_)
-            | Unlock(_)
-    )
-}
-
-impl Init {
-    pub(crate) fn is_locked(&self) -> bool {
-        self.disk_lock
-            .as_ref()
-            .is_some_and(|lock| lock.data.is_locked())
-    }
-
-    /// Whether the disk is locked, and should unlock without a person.
-    pub(crate) fn should_have_unlocked(&self) -> bool {
-        let data = self.disk_lock.as_ref().map(|lock| &lock.data);
+impl Disks {
+    pub(crate) fn notice(&self) -> DisksNotice {
+        let lock = self.disk_lock.as_ref();
+        let data = lock.map(|lock| &lock.data);
         let locked = data.filter(|data| data.is_locked());
-        locked.is_some_and(|data| !data.helpers.is_empty() || data.tpm_refusal.is_some())
+        DisksNotice {
+            all: self.all.clone(),
+            encryption: self.disk_encryption(),
+            challenges: lock.and_then(DiskLock::challenges),
+            should_unlock: locked
+                .is_some_and(|data| !data.helpers.is_empty() || data.tpm_refusal.is_some()),
+            needs_screen: locked.is_some()
+                || data.is_some_and(|data| data.new_recovery_key.is_some()),
+            awaits_roster: self.awaits_roster(),
+            tpm_obstacle: match lock {
+                Some(lock) => lock
+                    .data
+                    .tpm
+                    .check(lock.is_alone == Some(true))
+                    .err()
+                    .as_ref()
+                    .map(os_error),
+                None => Some(Error::NotEncrypted.to_string()),
+            },
+            tpm_error: lock.and_then(|lock| {
+                lock.seal_error
+                    .as_ref()
+                    .map(cannot_seal)
+                    .or_else(|| lock.save_error.clone())
+            }),
+        }
+    }
+
+    /// See [`DisksNotice::awaits_roster`].
+    fn awaits_roster(&self) -> bool {
+        let awaits = |lock: &DiskLock| {
+            !lock.data.is_locked()
+                && lock.is_alone.is_none()
+                && lock.started.is_none_or(|at| at.elapsed() < ROSTER_TIMEOUT)
+        };
+        self.init.board.node.is_founder && self.disk_lock.as_ref().is_some_and(awaits)
     }
 
     fn wants_tpm(&self) -> bool {
-        self.config.node.disk.tpm == Some(true)
+        self.init.board.node.wants_tpm
     }
 
     fn tpm_unlock(&self) -> TpmUnlock {
@@ -169,8 +179,7 @@ impl Init {
         if let Some(why) = refusal.or(lock.seal_error.as_ref()) {
             TpmUnlock::Failed(why.to_string())
         } else if lock.data.is_sealed() {
-            let has_secure_boot =
-                (self.appliance.as_ref()).is_some_and(|one| one.systems.has_secure_boot);
+            let has_secure_boot = self.init.board.systems.has_secure_boot;
             TpmUnlock::Sealed { has_secure_boot }
         } else if self.wants_tpm() && lock.is_alone == Some(false) {
             TpmUnlock::NotAlone
@@ -179,24 +188,7 @@ impl Init {
         }
     }
 
-    /// Refuses a change that switches the TPM on in vain.
-    pub(crate) fn check_tpm_setting(&self, new: &NodeConfig) -> Result<(), String> {
-        if self.appliance.is_none() || self.wants_tpm() || new.disk.tpm != Some(true) {
-            return Ok(());
-        }
-        let lock = self.disk_lock.as_ref().ok_or(NOT_ENCRYPTED)?;
-        check_tpm(&lock.data.tpm, lock.is_alone == Some(true))
-    }
-
-    /// Seals or removes the key at once. Returns a message if that has failed.
-    pub(crate) fn apply_tpm_setting(&mut self) -> Option<String> {
-        self.save_disk_lock();
-        let lock = self.disk_lock.as_ref()?;
-        let seal_error = lock.seal_error.as_ref().map(cannot_seal);
-        seal_error.or_else(|| lock.save_error.clone())
-    }
-
-    pub(crate) fn disk_encryption(&self) -> DiskEncryption {
+    fn disk_encryption(&self) -> DiskEncryption {
         match &self.disk_lock {
             Some(lock) => DiskEncryption::On {
                 is_locked: lock.data.is_locked(),
@@ -206,126 +198,130 @@ impl Init {
                     .collect(),
                 tpm: self.tpm_unlock(),
             },
-            None if self.config.node.disk.encrypt == Some(true) => DiskEncryption::Ignored,
+            None if self.init.board.node.wants_encryption => DiskEncryption::Ignored,
             None => DiskEncryption::Off,
         }
     }
 
     /// Tries the shares and any typed key, or updates the header if the disk is unlocked.
-    pub(crate) fn serve_disk_lock(&mut self, shares: &[Share]) {
+    pub(crate) fn serve_disk_lock(&mut self) -> Result<(), Failure> {
+        let (Some(lock), board) = (&mut self.disk_lock, &self.init.board) else {
+            return Ok(());
+        };
+        let is_starting = board.has_started && !lock.is_announced;
+        if is_starting {
+            lock.started.get_or_insert_with(Instant::now);
+        }
+        let is_due = lock.next_save <= Instant::now() || lock.wants_tpm != board.node.wants_tpm;
+        match lock.prompt.as_ref().map(KeyPrompt::line) {
+            None if is_due || is_starting || board.is_stopping => self.save_disk_lock(),
+            None => {}
+            Some(None) => self.try_shares()?,
+            Some(Some(line)) if line.trim().is_empty() => self.announce_locked(),
+            Some(Some(line)) => {
+                if let Err(why) = self.unlock(&line) {
+                    self.init
+                        .announce(&format!("trousseau: {}", os_error(&why)));
+                }
+            }
+        }
+        if is_starting && !self.awaits_roster() {
+            self.announce_start();
+        }
+        Ok(())
+    }
+
+    fn try_shares(&mut self) -> Result<(), Failure> {
+        let (Some(lock), Answer::Shares(shares)) =
+            (&mut self.disk_lock, self.init.call(Call::TakeShares)?)
+        else {
+            return Ok(());
+        };
+        let unlocks = |share| {
+            let result = lock.data.try_share(&lock.jobs, share);
+            result
+                .inspect_err(|why| runtime::error!("cannot try a share: {why}"))
+                .unwrap_or(false)
+        };
+        if !self.init.board.is_stopping && shares.iter().any(unlocks) {
+            self.init
+                .announce("trousseau: a member has unlocked the disk");
+            self.init.restart_node();
+        }
+        Ok(())
+    }
+
+    /// Updates the header now.
+    fn save_disk_lock(&mut self) {
+        let (wants_tpm, tpm_before) = (self.wants_tpm(), self.tpm_unlock());
         let Some(lock) = &mut self.disk_lock else {
             return;
         };
-        let Some(prompt) = &lock.prompt else {
-            if lock.next_save <= Instant::now() {
-                self.save_disk_lock();
-            }
-            return;
-        };
-        if let Some(line) = prompt.line() {
-            if line.trim().is_empty() {
-                self.announce_locked();
-            } else if let Err(why) = self.unlock(&line) {
-                self.log.announce(&format!("trousseau: {why}"));
-            }
-            return;
-        }
-        let unlocks = |share| {
-            let result = lock.data.try_share(share);
-            let result =
-                result.inspect_err(|why| self.log.error(format!("cannot try a share: {why}")));
-            result.unwrap_or(false)
-        };
-        if self.stopping.is_none() && shares.iter().any(unlocks) {
-            self.log
-                .announce("trousseau: a member has unlocked the disk");
-            self.restart_node();
-        }
-    }
-
-    /// Updates the header now, if the disk is unlocked.
-    pub(crate) fn save_disk_lock(&mut self) {
-        let (wants_tpm, tpm_before) = (self.wants_tpm(), self.tpm_unlock());
-        let Some(lock) = self
-            .disk_lock
-            .as_mut()
-            .filter(|lock| !lock.data.is_locked())
-        else {
-            return;
-        };
+        lock.wants_tpm = wants_tpm;
         let before = lock.helper_names();
-        if let Err(error) = lock.save(&self.config.data, wants_tpm) {
+        if let Err(error) = lock.save(&self.data, wants_tpm) {
             lock.next_save = Instant::now() + RETRY_DELAY;
             let message = format!("cannot update the disk's header: {error}");
             lock.save_error = Some(message.clone());
-            return self.log.error(message);
+            return runtime::error!("{message}");
         }
         lock.save_error = None;
         lock.next_save = Instant::now() + SAVE_INTERVAL;
         let names = lock.helper_names();
         if names != before {
-            self.log.info(format!(
-                "members that can unlock the disk: {}",
-                or_none(&names)
-            ));
+            runtime::info!("members that can unlock the disk: {}", or_none(&names));
         }
         match self.tpm_unlock() {
             same if same == tpm_before => {}
-            TpmUnlock::Sealed { .. } => self.log.info("the disk's key is sealed to the TPM"),
-            TpmUnlock::Failed(why) => self.log.error(cannot_seal(&why)),
-            TpmUnlock::Off | TpmUnlock::NotAlone => self.log.info("the TPM cannot unlock the disk"),
+            TpmUnlock::Sealed { .. } => runtime::info!("the disk's key is sealed to the TPM"),
+            TpmUnlock::Failed(why) => runtime::error!("{}", cannot_seal(&why)),
+            TpmUnlock::Off | TpmUnlock::NotAlone => {
+                runtime::info!("the TPM cannot unlock the disk")
+            }
         }
     }
 
-    fn unlock(&mut self, text: &str) -> Result<(), String> {
-        let lock = self.disk_lock.as_mut().ok_or(NOT_ENCRYPTED)?;
+    pub(crate) fn unlock(&mut self, text: &str) -> Result<(), Error> {
+        let lock = self.disk_lock.as_mut().ok_or(Error::NotEncrypted)?;
         if !lock.data.is_locked() {
-            return Err("the disk is not locked".into());
+            return Err(Error::NotLocked);
         }
-        let is_accepted = lock.data.try_recovery_key(&text.parse::<RecoveryKey>()?);
-        if !is_accepted.map_err(|error| os_error(&error))? {
-            return Err("wrong recovery key".into());
+        let key: RecoveryKey = text.parse().map_err(Error::InvalidKey)?;
+        if !lock
+            .data
+            .try_recovery_key(&lock.jobs, &key)
+            .map_err(Error::ReadHeader)?
+        {
+            return Err(Error::WrongKey);
         }
-        self.log
+        self.init
             .announce("trousseau: the recovery key has unlocked the disk");
-        self.restart_node();
+        self.init.restart_node();
         Ok(())
     }
 
-    pub(crate) fn answer_unlock(&mut self, key: &str) -> InspectAnswer {
-        self.unlock(key)
-            .map_or_else(InspectAnswer::Refused, |()| InspectAnswer::Done)
+    pub(crate) fn propose_recovery_key(&mut self) -> Result<String, Error> {
+        let lock = self.disk_lock.as_mut().ok_or(Error::NotEncrypted)?;
+        Ok(lock.data.propose_recovery_key().to_string())
     }
 
-    pub(crate) fn propose_recovery_key(&mut self) -> InspectAnswer {
-        let Some(lock) = &mut self.disk_lock else {
-            return InspectAnswer::Refused(NOT_ENCRYPTED.into());
-        };
-        InspectAnswer::RecoveryKey(lock.data.propose_recovery_key().to_string())
-    }
-
-    pub(crate) fn confirm_recovery_key(&mut self, text: &str) -> Result<(), String> {
-        let lock = self.disk_lock.as_mut().ok_or(NOT_ENCRYPTED)?;
-        match lock
+    pub(crate) fn confirm_recovery_key(&mut self, text: &str) -> Result<(), Error> {
+        let lock = self.disk_lock.as_mut().ok_or(Error::NotEncrypted)?;
+        let key: RecoveryKey = text.parse().map_err(Error::InvalidKey)?;
+        let is_proposed = lock
             .data
-            .confirm_recovery_key(&text.parse::<RecoveryKey>()?)
-        {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(NOT_PROPOSED.into()),
-            Err(error) => Err(format!(
-                "cannot write the disk's header; keep both keys, and repeat this command: {}",
-                os_error(&error)
-            )),
-        }
+            .confirm_recovery_key(&lock.jobs, &key)
+            .map_err(Error::WriteHeader)?;
+        is_proposed.then_some(()).ok_or(Error::NotProposed)
     }
 
     /// Says on the screen and the serial line what the locked node waits for.
-    pub(crate) fn announce_locked(&mut self) {
-        if self.stopping.is_some() {
+    fn announce_locked(&self) {
+        if self.init.board.is_stopping {
             return;
         }
         let helpers = self.disk_lock.as_ref().map(DiskLock::helper_names);
-        let (helpers, name) = (helpers.unwrap_or_default(), &self.identity.name);
+        let (helpers, name) = (helpers.unwrap_or_default(), &self.init.board.node.name);
         let waiting = match helpers.as_slice() {
             [] => "No other node can unlock it.".into(),
             all => format!(
@@ -341,22 +337,27 @@ impl Init {
         if let TpmUnlock::Failed(why) = self.tpm_unlock() {
             lines.insert(0, format!("The TPM has not unlocked the disk: {why}. If you did not cause this, someone may have tampered with the machine."));
         }
-        if !self.config.node.ssh.admin.is_empty() {
-            let addresses = appliance_facts::addresses();
+        if self.init.board.node.has_admin_key {
+            let addresses = self.init.addresses();
             let host = addresses.first().map_or("HOST".into(), ToString::to_string);
             lines.push(format!("Or send it by ssh: ssh root@{host} unlock < FILE"));
         }
         lines.push(format!("locked name={name} helpers={}", helpers.join(",")));
         for line in lines {
-            self.log.announce(&format!("trousseau: {line}"));
+            self.init.announce(&format!("trousseau: {line}"));
         }
     }
 
-    /// Repeats a new recovery key, which has scrolled off the screen. It never enters the log.
-    pub(crate) fn announce_recovery_key(&mut self) {
-        let lock = self.disk_lock.as_ref();
-        if let Some(key) = lock.and_then(|lock| lock.data.new_recovery_key.as_ref()) {
-            self.log.announce(&key.announcement());
+    fn announce_start(&mut self) {
+        let Some(lock) = &mut self.disk_lock else {
+            return;
+        };
+        lock.is_announced = true;
+        if lock.data.is_locked() {
+            self.announce_locked();
+        } else if let Some(key) = &lock.data.new_recovery_key {
+            // It has scrolled off the screen. It never enters the log.
+            self.init.announce(&key.announcement());
         }
     }
 }

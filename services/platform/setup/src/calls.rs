@@ -1,4 +1,4 @@
-//! The messages of setup. Clients send them as JSON to `POST /call`. The setup process and init
+//! The messages of setup. Clients send them as JSON to `POST /call`. The setup process and its session
 //! exchange them in postcard, one call at a time.
 
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,7 @@
 //! The setup code, and the proofs with which a client and the appliance show that they know it.
 
 use crate::calls::Credential;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
@@ -11,7 +12,7 @@ const CHARS_MIN: usize = 12;
 const CHARS_MAX: usize = 64;
 
 /// A setup code in canonical form: upper case, without separators.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Code(String);
 
 impl Code {

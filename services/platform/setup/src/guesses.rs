@@ -11,11 +11,11 @@ const ADDRESSES_MAX: usize = 1_024;
 
 /// The recent wrong guesses, oldest first.
 #[derive(Default)]
-pub(super) struct Guesses(VecDeque<(IpAddr, Instant)>);
+pub(crate) struct Guesses(VecDeque<(IpAddr, Instant)>);
 
 impl Guesses {
     /// Calls `is_right` unless `peer` has to wait. The error is for the client.
-    pub(super) fn check(
+    pub(crate) fn check(
         &mut self,
         peer: IpAddr,
         now: Instant,

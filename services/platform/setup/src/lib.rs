@@ -1,7 +1,7 @@
 //! setup: serves the setup page of an unconfigured appliance, and announces it by mDNS.
 //!
 //! Given: `https`, `http` (listeners), `mdns` (a UDP socket), `init` (a channel). It parses each
-//! request into a [`calls::Call`] and passes it on to init. It does not know the setup code, and
+//! request into a [`calls::Call`] and passes it on to a [`Session`]. It does not know the setup code, and
 //! cannot reach a disk. [`client`] is the other end, for `trousseau setup`.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -10,13 +10,16 @@ pub mod calls;
 mod certificate;
 pub mod client;
 mod code;
+mod guesses;
 pub mod mdns;
 mod server;
+mod session;
 #[cfg(test)]
 mod tests;
 
 pub use certificate::Certificate;
 pub use code::Code;
+pub use session::{Session, answer_call};
 
 use runtime::{AsyncChannel, Given};
 use serde::{Deserialize, Serialize};
@@ -47,14 +50,14 @@ pub enum Error {
     Certificate(#[from] rustls::Error),
 }
 
-/// The settings of the service. Init sends them again when the addresses change.
+/// The settings of the service. They are sent again when the addresses change.
 #[derive(Serialize, Deserialize)]
 pub struct Settings {
     /// The temporary host name, without `.local`.
     pub host: String,
     /// The addresses to announce.
     pub addresses: Vec<Ipv4Addr>,
-    /// Init keeps it, so that a browser's exception outlasts a restart of this process.
+    /// The session keeps it, so that a browser's exception outlasts a restart of this process.
     pub certificate: Certificate,
 }
 
@@ -68,8 +71,8 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let tls = settings.certificate.server_config()?;
     LocalSet::new().block_on(&runtime::event_loop()?, async {
         let server = Server::new(tls, AsyncChannel::new(init)?);
-        spawn_local(server.clone().serve_https(TcpListener::from_std(https)?));
-        spawn_local(server.serve_http(TcpListener::from_std(http)?));
+        let https = spawn_local(server.clone().serve_https(TcpListener::from_std(https)?));
+        spawn_local(server.clone().serve_http(TcpListener::from_std(http)?));
         let addresses = Rc::new(RefCell::new(settings.addresses));
         let socket = UdpSocket::from_std(socket)?;
         spawn_local(mdns::serve(socket, settings.host, addresses.clone()));
@@ -80,6 +83,10 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
             addresses.replace(settings.addresses);
             Ok(())
         };
-        Ok(runtime::supervise_with_updates(&supervisor, || true, update).await?)
+        runtime::supervise_with_updates(&supervisor, || true, update).await?;
+        // New clients wait in the listen queue for the next process.
+        https.abort();
+        server.drain().await;
+        Ok(())
     })
 }

@@ -33,6 +33,7 @@ const CONNECTIONS_PER_ADDRESS_MAX: usize = 16;
 /// A connection carries one request, and is closed after this time (slowloris protection).
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -87,6 +88,16 @@ impl Server {
         let respond = |request| async move { redirect(&request) };
         self.accept(listener, |_, tcp, _| serve_request(tcp, respond))
             .await;
+    }
+
+    /// Waits briefly for the open connections. A browser can keep one without a request.
+    pub(crate) async fn drain(&self) {
+        let closed = async {
+            while !self.peers.borrow().is_empty() {
+                sleep(ACCEPT_RETRY_DELAY).await;
+            }
+        };
+        let _ = timeout(DRAIN_TIMEOUT, closed).await;
     }
 
     /// Runs `serve` for each connection that is within the limits.

@@ -26,6 +26,10 @@ pub(crate) enum Received {
 }
 
 impl PeerUpload {
+    pub(crate) fn is_in_progress(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Whether a part of `system` has arrived.
     pub(crate) fn is_receiving(&self, system: &SignedSystem) -> bool {
         self.0

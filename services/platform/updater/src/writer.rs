@@ -1,9 +1,9 @@
-//! updater: a job that verifies a new system, and writes it to the EFI partition.
+//! The job `system-writer`: verifies a new system, and writes it to the EFI partition.
 //!
 //! Given: `system`, and the partition as its root. If the appliance trusts a key, it parses only
 //! the trailer of a system until it has verified the signature. If it is killed, the last confirmed
 //! system still boots, and the task can be repeated.
-#![forbid(unsafe_code)]
+
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 use protocol::systems::{SignedSystem, SigningKey};
@@ -19,7 +19,7 @@ use system_files::slots::{self, Location};
 use system_files::system_file::{self, SYSTEM_BYTES_MAX};
 
 /// The job's manifest, as TOML.
-pub const MANIFEST: &str = include_str!("../manifest.toml");
+pub const MANIFEST: &str = include_str!("../system-writer.toml");
 /// The name of the grant with the new system.
 pub const SYSTEM: &str = "system";
 

@@ -1,21 +1,20 @@
-//! The processes of `apps`. One can take hours and outlives the `console` service, so its events
-//! go to a file, which init passes on without decoding it.
+//! The processes of `installer`. One can take hours and outlives the `console` service, so its events
+//! go to a file, which the service passes on without decoding it.
 
-use crate::identity::Keys;
-use crate::log::Log;
-use crate::{Config, files};
-use apps::{RegistryAccess, Task};
+use super::Settings;
+use crate::Task;
 use jobs::{Grants, Job};
-use node_config::Platform;
+use node_data::Keys;
+use system_service::{Init, files};
+
 use protocol::apps::{EVENTS_BYTES_MAX, Kind, Report, Request};
-use protocol::config::Permission;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use supervision::Spawner;
 
 /// Most of the owner's concurrent commands only wait for the lock of the catalogue.
 const JOBS_MAX: usize = 32;
@@ -27,10 +26,10 @@ impl AppsJobs {
     pub(crate) fn start(
         &mut self,
         request: Request,
-        config: &Config,
-        spawner: &Spawner,
+        settings: &Settings,
+        init: &Init,
     ) -> io::Result<()> {
-        let (kind, data, node) = (request.kind(), config.data.path(), &config.node);
+        let (kind, data, node) = (request.kind(), &*settings.data, &init.board.node);
         if self.0.contains_key(&kind) {
             return match kind {
                 Kind::List | Kind::Owner(_) => Ok(()),
@@ -49,21 +48,13 @@ impl AppsJobs {
             .transpose()?;
         events.iter().try_for_each(|file| file.set_len(0))?;
         let identity = files::sealed("identity", &signing_key(data)?)?;
-        let is_appliance = config.platform == Platform::Appliance;
-        let nameservers = node.nameservers.iter().map(|one| one.0.ip());
-        let setting = |name: &str| Some((name.to_owned(), std::env::var(name).ok()?));
         let task = Task {
             request,
             data: data.into(),
-            may_run_services: is_appliance
-                || config.ssh().is_some()
-                || Permission::Host.is_in(&node.console.allow),
-            nameservers: is_appliance.then(|| nameservers.collect()),
-            registry_settings: RegistryAccess::VARIABLES
-                .into_iter()
-                .filter_map(setting)
-                .collect(),
-            authorities: node.authorities.iter().map(|all| all.as_str()).collect(),
+            may_run_services: node.may_run_services,
+            nameservers: node.nameservers.clone(),
+            registry_settings: settings.registries.clone(),
+            authorities: node.authorities.clone(),
         };
         let mut descriptors = vec![("identity", identity.as_fd())];
         descriptors.extend(events.iter().map(|file| ("events", file.as_fd())));
@@ -71,7 +62,7 @@ impl AppsJobs {
             descriptors,
             ..Grants::default()
         };
-        let job = Job::start(spawner, &task, grants).map_err(io::Error::other)?;
+        let job = Job::start(&init.jobs, &task, grants).map_err(io::Error::other)?;
         self.0.insert(kind, job);
         Ok(())
     }
@@ -92,26 +83,23 @@ impl AppsJobs {
         self.0.values().flat_map(Job::descriptors)
     }
 
-    /// Collects the logs, and reaps the processes that have exited.
-    pub(crate) fn turn(&mut self, log: &mut Log) {
+    /// Forgets the processes that have exited. Returns whether any is left.
+    pub(crate) fn turn(&mut self) -> bool {
         self.0.retain(|_, job| {
-            let result = job.turn(|name, line| log.line(name, line));
+            let result = job.turn();
             if let Some(Err(error)) = &result {
-                log.error(error.to_string());
+                runtime::error!("{error}");
             }
             result.is_none()
         });
-    }
-
-    pub(crate) fn kill_all(&mut self) {
-        self.0.clear();
+        !self.0.is_empty()
     }
 }
 
 /// The Ed25519 secret with which the node in `data` signs applications.
 pub fn signing_key(data: &Path) -> io::Result<[u8; 32]> {
     let keys = Keys::of(File::open(data)?.as_fd()).map_err(io::Error::other)?;
-    Ok(keys.signing_key().to_bytes())
+    Ok(keys.identity)
 }
 
 fn events_file(kind: Kind, data: &Path) -> Option<PathBuf> {

@@ -4,21 +4,24 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 use system_files::system_file::SYSTEM_BYTES_MAX;
 
-/// The file in the data directory that receives the chunks.
-const PARTIAL: &str = "system.new";
+/// An upload without a new chunk for this long is discarded.
+const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 
 pub(crate) struct Upload {
     path: PathBuf,
     /// The file, and its hash so far.
     receiving: Option<(File, blake3::Hasher)>,
+    last_chunk: Instant,
 }
 
 impl Upload {
     pub(crate) fn new(data: &Path) -> Self {
         Self {
-            path: data.join(PARTIAL),
+            path: data.join(node_data::PARTIAL_UPLOAD),
+            last_chunk: Instant::now(),
             receiving: None,
         }
     }
@@ -48,6 +51,7 @@ impl Upload {
         }
         file.write_all(bytes)?;
         hasher.update(bytes);
+        self.last_chunk = Instant::now();
         self.receiving = Some((file, hasher));
         Ok(())
     }
@@ -64,10 +68,14 @@ impl Upload {
         }
     }
 
-    /// Removes the file of an upload that has ended.
-    pub(crate) fn clean_up(&self) {
+    /// Removes the file of an upload that has ended. Returns whether one is in progress.
+    pub(crate) fn turn(&mut self) -> bool {
+        // `updater` removes a system itself.
+        self.receiving
+            .take_if(|_| self.last_chunk.elapsed() > PAUSE_MAX || !self.path.exists());
         if self.receiving.is_none() {
             let _ = fs::remove_file(&self.path);
         }
+        self.receiving.is_some()
     }
 }

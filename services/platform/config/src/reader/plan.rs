@@ -1,6 +1,7 @@
 //! Validates a change of the configuration, and finds out what it needs. Changes nothing.
 
-use crate::{Error, Layers, Sender, Task, web_limits};
+use super::{Sender, Task, web_limits};
+use crate::{Error, Layers};
 use node_config::{Change, ConfigError, Document, Effect, NodeConfig, Platform};
 use protocol::config::{ConfigReport, Edit};
 use std::time::Duration;
@@ -103,7 +104,7 @@ impl Plan {
         self,
         task: &Task,
         confirm_within: Option<Duration>,
-    ) -> Result<crate::Change, Error> {
+    ) -> Result<super::Change, Error> {
         // The owner has a shell on the host, and so cannot be locked out.
         let needs_confirmation = self.can_lock_out && task.sender != Sender::Owner;
         let confirm_within = confirm_within
@@ -123,7 +124,7 @@ impl Plan {
             Some(_) if !is_edited => Err(Error::AlreadySaved),
             Some(_) if is_repair => Err(Error::NoValidFile),
             Some(_) if is_host && sets_first_mesh => Err(Error::NoSavedMesh),
-            _ => Ok(crate::Change {
+            _ => Ok(super::Change {
                 needs_trial: is_edited
                     && !is_repair
                     && (self.restarts_node || confirm_within.is_some()),
@@ -231,7 +232,7 @@ mod tests {
     fn plan(text: &str, edit: Edit, is_owner: bool) -> Result<(bool, bool), String> {
         let flags = NodeConfig::parse("zone = 'a'").unwrap();
         let task = Task {
-            request: crate::Request::Edit(edit.clone(), None),
+            request: crate::reader::Request::Edit(edit.clone(), None),
             sender: if is_owner { Sender::Owner } else { Sender::Ssh },
             saved: text.into(),
             layers: Layers {

@@ -1,6 +1,7 @@
 //! `config show`.
 
-use crate::{Error, Sender, Task};
+use super::{Sender, Task};
+use crate::Error;
 use node_config::Document;
 use protocol::config::{ConfigReport, Permission};
 

@@ -1,7 +1,8 @@
 //! The changes that the web console may make. An access key must not be enough to add an ssh key, or
 //! a server that the node connects to.
 
-use crate::{Error, Task};
+use super::Task;
+use crate::Error;
 use node_config::{Change, Document, Platform, WebAccess};
 use protocol::config::{Edit, Permission};
 use protocol::drives::BACKUP_MOUNT_POINT;

@@ -90,14 +90,14 @@ impl Mounter {
     }
 
     /// Removes a job that has ended, and returns it with its result.
-    pub(super) fn next_ended(&mut self) -> Option<(Running, Result<(), String>)> {
+    pub(super) fn next_ended(&mut self) -> Option<(Running, Result<(), crate::Error>)> {
         let mut jobs = self.running.iter_mut().enumerate();
         let (index, result) = jobs.find_map(|(index, one)| Some((index, one.job.result()?)))?;
         let ended = self.running.swap_remove(index);
         let attempt = (ended.disk, ended.drive.clone());
         self.failed.retain(|failed| *failed != attempt);
         self.failed.extend(result.is_err().then_some(attempt));
-        Some((ended, result.map_err(|why| why.to_string())))
+        Some((ended, result.map_err(Into::into)))
     }
 
     pub(super) fn forget_failures(&mut self) {

@@ -3,7 +3,8 @@
 use disk_jobs::drives::{Access, Drive, Inspection, Reading};
 use disk_jobs::{Cause, Error, Operation, Runner};
 use protocol::drives::{self, DriveContents, Health};
-use std::time::{Duration, Instant};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// The interval for an idle hard disk, and for a drive that has refused the last request.
 const IDLE_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
@@ -19,6 +20,7 @@ pub(super) struct Policy {
     pub(super) standby_s: Option<u64>,
 }
 
+#[derive(Serialize, Deserialize)]
 pub(super) struct Watched {
     pub(super) drive: Drive,
     /// The node's directories on it.
@@ -31,10 +33,12 @@ pub(super) struct Watched {
     no_health: Option<String>,
     is_asleep: bool,
     /// The last request for its health: when, and the drive's activity and timer then.
-    asked: Option<Instant>,
+    asked_ms: Option<u64>,
     activity: u64,
     standby_s: Option<u64>,
+    #[serde(skip)]
     health_job: Option<Operation<Result<Reading, Error>>>,
+    #[serde(skip)]
     contents_job: Option<Operation<Result<Inspection, Cause>>>,
 }
 
@@ -50,7 +54,7 @@ impl Watched {
             health: None,
             no_health: None,
             is_asleep: false,
-            asked: None,
+            asked_ms: None,
             standby_s: None,
             health_job: None,
             contents_job: None,
@@ -72,7 +76,7 @@ impl Watched {
         if self.health_job.is_some() || !is_due {
             return;
         }
-        (self.asked, self.activity) = (Some(Instant::now()), activity);
+        (self.asked_ms, self.activity) = (Some(runtime::since_boot_ms()), activity);
         self.standby_s = standby_s;
         let access = Access {
             was_active,
@@ -85,7 +89,8 @@ impl Watched {
 
     /// Reading SMART restarts the standby timer, so an idle hard disk is left alone.
     fn is_due(&self, was_active: bool) -> bool {
-        if self.asked.is_none_or(|at| at.elapsed() >= IDLE_INTERVAL) {
+        let age = |at| Duration::from_millis(runtime::since_boot_ms().saturating_sub(at));
+        if self.asked_ms.is_none_or(|at| age(at) >= IDLE_INTERVAL) {
             return true;
         }
         match &self.health {
@@ -105,6 +110,10 @@ impl Watched {
     /// Discards the contents, which are about to change.
     pub(super) fn forget_contents(&mut self) {
         (self.contents, self.contents_job) = (None, None);
+    }
+
+    pub(super) fn has_jobs(&self) -> bool {
+        self.health_job.is_some() || self.contents_job.is_some()
     }
 
     /// Takes the results of the jobs that have ended.

@@ -64,7 +64,7 @@ impl Console {
     }
 
     /// Blocks until the whole queue is written, or until `timeout` has passed.
-    pub(crate) fn drain(&mut self, timeout: Duration) {
+    pub fn drain(&mut self, timeout: Duration) {
         let deadline = Instant::now() + timeout;
         self.flush();
         while self.outputs.iter().any(|one| !one.pending.is_empty()) && Instant::now() < deadline {

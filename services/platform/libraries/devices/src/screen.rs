@@ -62,7 +62,7 @@ impl Screen {
 }
 
 /// Brings the log back to the screen.
-pub(crate) fn show_log() {
+pub fn show_log() {
     if let Some(terminal) = open_terminal(LOG_TERMINAL) {
         let _ = rustix::io::write(terminal, switch_to(LOG_TERMINAL).as_bytes());
     }

@@ -17,14 +17,12 @@ const PING_INTERVAL: Duration = Duration::from_secs(10);
 pub struct Watchdog {
     device: OwnedFd,
     next: Instant,
-    /// Its name and timeout, for the screen and the serial line.
-    pub about: String,
 }
 
 impl Watchdog {
     /// Opens the first watchdog, which arms it. Hardware is preferred to the kernel's software
-    /// watchdog, which stops when the kernel hangs.
-    pub fn open() -> Option<Self> {
+    /// watchdog, which stops when the kernel hangs. Also returns its name and its timeout.
+    pub fn open() -> Option<(OwnedFd, String)> {
         let entries = std::fs::read_dir("/sys/class/watchdog").ok()?.flatten();
         let mut all: Vec<(bool, String, String)> = entries
             .filter_map(|entry| {
@@ -44,11 +42,7 @@ impl Watchdog {
                 Ok(seconds) => format!("{identity}, {seconds} s"),
                 Err(_) => identity,
             };
-            Some(Self {
-                device,
-                next: Instant::now(),
-                about,
-            })
+            Some((device, about))
         })
     }
 
@@ -63,5 +57,12 @@ impl Watchdog {
             self.next = now + PING_INTERVAL;
             let _ = rustix::io::write(&self.device, b"\0");
         }
+    }
+}
+
+impl From<OwnedFd> for Watchdog {
+    fn from(device: OwnedFd) -> Self {
+        let next = Instant::now();
+        Self { device, next }
     }
 }

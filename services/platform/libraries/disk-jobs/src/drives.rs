@@ -23,6 +23,7 @@ pub use health::Reading;
 pub use mounts::Mounts;
 pub use reader::Inspection;
 
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -36,7 +37,7 @@ const TEXT_CHARS_MAX: usize = 64;
 const LINE_CHARS_MAX: usize = 500;
 
 /// A whole disk. Its texts are printable, and may be empty.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drive {
     /// The name in /dev, such as `sda`. It can change at every boot.
     pub name: String,
@@ -66,6 +67,7 @@ pub struct Drive {
 /// How a disk is connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names of the buses")]
+#[derive(Serialize, Deserialize)]
 pub enum Bus {
     Sata,
     Nvme,

@@ -34,3 +34,5 @@ pub const DATA_BYTES_MIN: u64 = 160 << 20;
 /// If the first bytes of a data partition are all zero, it is unused, and the first boot creates
 /// its file system. A partition with another system's data is never modified.
 pub const BLANK_BYTES: usize = 1 << 20;
+/// The owner's file that enables setup although another disk has an installation.
+pub const REINSTALL_FILE: &str = "reinstall.txt";

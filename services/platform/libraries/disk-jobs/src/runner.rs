@@ -1,27 +1,23 @@
-//! Runs a sequence of jobs as a future, which init polls from its loop, and the boot waits for.
+//! Runs a sequence of jobs as a future, which `disks` polls from its loop, and the boot waits for.
 
 use crate::Cause;
-use jobs::{Grants, Job, Task};
+use jobs::{Grants, Job, Launcher, Task};
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
+use std::fmt;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
-use std::{fmt, io};
-use supervision::Spawner;
-
-const WARNINGS_MAX: usize = 32;
 
 /// Starts jobs. Its descriptor is readable when one of their futures must be polled.
 #[derive(Clone)]
 pub struct Runner {
-    spawner: Arc<Spawner>,
+    launcher: Arc<Launcher>,
     epoll: Arc<OwnedFd>,
-    warnings: Arc<Mutex<Vec<String>>>,
 }
 
-/// A future of a [`Runner`] that a loop polls. Dropping it kills its job, and never blocks.
+/// A future of a [`Runner`] that a loop polls. Dropping it kills its job.
 pub struct Operation<T> {
     future: Pin<Box<dyn Future<Output = T>>>,
     /// The result of an operation that has ended before its first job.
@@ -32,13 +28,9 @@ pub struct Operation<T> {
 
 impl Runner {
     /// A runner without jobs.
-    pub fn new(spawner: Arc<Spawner>) -> rustix::io::Result<Self> {
+    pub fn new(launcher: Arc<Launcher>) -> rustix::io::Result<Self> {
         let epoll = epoll::create(CreateFlags::CLOEXEC)?.into();
-        Ok(Self {
-            spawner,
-            epoll,
-            warnings: Arc::default(),
-        })
+        Ok(Self { launcher, epoll })
     }
 
     /// Starts the first job of `work`.
@@ -68,44 +60,25 @@ impl Runner {
         let _ = runtime::wait([self.as_fd()], deadline);
     }
 
-    /// The log lines of the jobs since the last call. A job logs only problems.
-    pub fn take_warnings(&self) -> Vec<String> {
-        let all = self.warnings.lock();
-        all.map(|mut all| std::mem::take(&mut *all))
-            .unwrap_or_default()
-    }
-
     /// Runs a job that gets no descriptor.
     pub(crate) async fn run<T: Task>(&self, task: &T) -> Result<T::Output, Cause> {
         self.run_with(task, Grants::default()).await
     }
 
-    /// Runs a job. The last line of its log explains a crash.
+    /// Runs a job.
     pub(crate) async fn run_with<T: Task>(
         &self,
         task: &T,
         grants: Grants<'_>,
     ) -> Result<T::Output, Cause> {
-        let mut job = Job::start(&self.spawner, task, grants)?;
-        job.drop_without_waiting();
+        let mut job = Job::start(&self.launcher, task, grants)?;
+
         // Closing a descriptor removes it from the set.
         for descriptor in job.descriptors() {
             epoll::add(self, descriptor, EventData::new_u64(0), EventFlags::IN)?;
         }
-        let mut last_line = String::new();
-        let result = std::future::poll_fn(|_| {
-            let result = job.turn(|name, line| {
-                last_line = format!(" ({line})");
-                if let Ok(mut all) = self.warnings.lock()
-                    && all.len() < WARNINGS_MAX
-                {
-                    all.push(format!("{name}: {line}"));
-                }
-            });
-            result.map_or(Poll::Pending, Poll::Ready)
-        });
-        let result = result.await;
-        Ok(result.map_err(|error| io::Error::other(format!("{error}{last_line}")))?)
+        let result = std::future::poll_fn(|_| job.turn().map_or(Poll::Pending, Poll::Ready));
+        Ok(result.await?)
     }
 }
 

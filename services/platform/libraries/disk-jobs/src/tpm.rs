@@ -52,6 +52,18 @@ pub enum Error {
     Device(Cause),
 }
 
+/// Why a node cannot have `disk.tpm`.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the message describes each variant")]
+pub enum Unusable {
+    #[error(
+        "the TPM unlocks only a node without other members, because it would still do so after `node revoke`"
+    )]
+    NotAlone,
+    #[error("cannot use the TPM: {0}")]
+    Device(#[from] Error),
+}
+
 /// Secure Boot is on, and the register was not extended.
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -76,7 +88,7 @@ pub struct SealedKey {
 }
 
 /// The TPM after the boot, when it can still seal a key for the next one.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Tpm {
     /// The register's value before it was extended.
     measurement: Result<Digest, Error>,
@@ -118,12 +130,12 @@ impl Tpm {
         }
     }
 
-    /// Checks that the machine has a TPM that measures the boot.
-    ///
-    /// # Errors
-    /// The reason why it has not.
-    pub fn check(&self) -> Result<(), Error> {
-        self.measurement.clone().map(drop)
+    /// Checks that the TPM may unlock the disk of a node.
+    pub fn check(&self, is_alone: bool) -> Result<(), Unusable> {
+        if !is_alone {
+            return Err(Unusable::NotAlone);
+        }
+        Ok(self.measurement.clone().map(drop)?)
     }
 
     /// Seals `key` for each boot that is measured like this one. A chip can take a few seconds.

@@ -1,37 +1,19 @@
-//! Starts a job, and collects its log and its result.
+//! Starts a job, and collects its result.
 
-use crate::task_file::TaskFile;
-use crate::{Error, Task};
+use crate::standalone::receive;
+use crate::{Error, Outcome, Process, Request, Task, TaskFile};
 use manifests::{Manifest, TASK_FILE};
+use protocol::Channel;
 use protocol::channel::ReceiveBuffer;
-use rustix::process::{Pid, WaitOptions, waitpid};
-use std::cell::RefCell;
+use rustix::net::SendFlags;
+use std::io;
 use std::marker::PhantomData;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
-use supervision::{Event, Reason, Spawner, StartError, StartOptions, SupervisedProcess};
+use supervision::{Reason, Spawner, is_readable};
 
-/// How long a killed job may take to exit. One that hangs in the kernel is reaped later.
+/// How long a killed job may take to exit. Init reaps one that hangs in the kernel for longer.
 const KILL_TIMEOUT: Duration = Duration::from_secs(1);
-
-thread_local! {
-    static RUNNING: RefCell<Vec<u32>> = const { RefCell::new(Vec::new()) };
-    /// The dropped jobs that have not exited yet.
-    static KILLED: RefCell<Vec<u32>> = const { RefCell::new(Vec::new()) };
-}
-
-/// The process ids of this thread's jobs. PID 1 must neither reap them as orphans nor wait for
-/// them. This reaps the dropped ones that have exited.
-pub fn running() -> Vec<u32> {
-    let is_alive = |pid: &u32| {
-        let pid = Pid::from_raw(pid.cast_signed());
-        pid.is_some() && matches!(waitpid(pid, WaitOptions::NOHANG), Ok(None))
-    };
-    KILLED.with_borrow_mut(|all| all.retain(is_alive));
-    [&RUNNING, &KILLED]
-        .map(|list| list.with_borrow(Vec::clone))
-        .concat()
-}
 
 /// What a job gets besides its task. Its manifest must declare each.
 #[derive(Default)]
@@ -42,143 +24,129 @@ pub struct Grants<'a> {
     pub descriptors: Vec<(&'a str, BorrowedFd<'a>)>,
 }
 
+/// Who spawns a job.
+pub enum Launcher {
+    /// Init does, and collects its log. So a system service needs no right to create a process.
+    Init(Channel),
+    /// The boot stage does.
+    Boot(Spawner),
+    /// This process does, without the resources of a node: see [`crate::standalone::run`].
+    Standalone(Option<u32>),
+}
+
+enum Handle {
+    Child(Box<Process>),
+    /// Init sends the [`Outcome`] here.
+    Remote(Channel),
+}
+
 /// A running job. It is killed when this value is dropped, or when its thread exits.
 pub struct Job<T> {
-    process: SupervisedProcess,
-    pid: Option<u32>,
+    name: String,
+    handle: Handle,
     file: TaskFile,
-    kill_timeout: Duration,
     task: PhantomData<*const T>,
 }
 
+impl Launcher {
+    fn launch(&self, manifest: &Manifest, grants: Grants<'_>) -> Result<Handle, Error> {
+        let child = match self {
+            Self::Init(init) => return Ok(Handle::Remote(request(init, manifest, grants)?)),
+            Self::Boot(spawner) => Process::start(manifest, grants, |process, options| {
+                process.start(spawner, options)
+            }),
+            Self::Standalone(first_id) => Process::start(manifest, grants, |process, options| {
+                process.start_standalone(options, *first_id)
+            }),
+        };
+        Ok(Handle::Child(child?.into()))
+    }
+}
+
+fn request(init: &Channel, manifest: &Manifest, grants: Grants<'_>) -> io::Result<Channel> {
+    let (ours, theirs) = Channel::pair()?;
+    let named = grants.descriptors.iter();
+    let request = Request {
+        job: manifest.name.clone(),
+        grants: named.clone().map(|(name, _)| (*name).into()).collect(),
+    };
+    let mut descriptors = vec![theirs.as_fd()];
+    descriptors.extend(named.map(|(_, one)| *one).chain(grants.directory));
+    let bytes = postcard::to_stdvec(&request).map_err(io::Error::other)?;
+    init.send(&bytes, &descriptors, SendFlags::empty())?;
+    Ok(ours)
+}
+
 impl<T: Task> Job<T> {
-    /// Starts the process. It makes progress only if [`Job::turn`] is called whenever one of
-    /// [`Job::descriptors`] is readable, because its start-up calls need a response.
-    pub fn start(spawner: &Spawner, task: &T, grants: Grants<'_>) -> Result<Self, Error> {
-        Self::start_with(task, grants, |process, options| {
-            process.start(spawner, options)
+    /// Starts the process. [`Job::turn`] must be called whenever one of [`Job::descriptors`] is
+    /// readable.
+    pub fn start(launcher: &Launcher, task: &T, grants: Grants<'_>) -> Result<Self, Error> {
+        let manifest = Manifest::parse("built-in", T::MANIFEST)?;
+        let file = TaskFile::new(task)?;
+        let mut grants: Grants<'_> = grants;
+        grants.descriptors.push((TASK_FILE, file.as_fd()));
+        Ok(Self {
+            handle: launcher.launch(&manifest, grants)?,
+            name: manifest.name,
+            file,
+            task: PhantomData,
         })
     }
 
-    pub(crate) fn start_with(
-        task: &T,
-        grants: Grants<'_>,
-        start: impl FnOnce(&mut SupervisedProcess, StartOptions<'_>) -> Result<(), StartError>,
-    ) -> Result<Self, Error> {
-        let manifest = Manifest::parse("built-in", T::MANIFEST)?;
-        let undeclared = |what: &str| Error::Undeclared(manifest.name.clone(), what.into());
-        let job = manifest.job.as_ref().ok_or_else(|| undeclared("a job"))?;
-        if grants.directory.is_some() && job.directory.is_none() {
-            return Err(undeclared("a directory"));
-        }
-        let file = TaskFile::new()?;
-        file.write(task)?;
-        let mut descriptors = vec![(TASK_FILE.to_owned(), file.as_fd())];
-        for (name, descriptor) in grants.descriptors {
-            if !manifest.grants.iter().any(|grant| grant.name == name) {
-                return Err(undeclared(name));
-            }
-            descriptors.push((name.into(), descriptor));
-        }
-        let options = StartOptions {
-            manifest: &manifest,
-            isolation: job.isolation,
-            program: None,
-            root: grants.directory,
-            tree: None,
-            folder: None,
-            volume: None,
-            grants: descriptors,
-            settings: Vec::new(),
-        };
-        let mut process = SupervisedProcess::new(&manifest.name);
-        let started = start(&mut process, options);
-        RUNNING.with_borrow_mut(|all| all.extend(process.pid()));
-        let job = Self {
-            pid: process.pid(),
-            process,
-            file,
-            kill_timeout: KILL_TIMEOUT,
-            task: PhantomData,
-        };
-        started.map_err(|error| Error::Start(manifest.name, error))?;
-        Ok(job)
-    }
-
-    /// Dropping this value will not wait for the process, which may hang in the kernel.
-    pub fn drop_without_waiting(&mut self) {
-        self.kill_timeout = Duration::ZERO;
-    }
-
     /// The descriptors that become readable when [`Job::turn`] has something to do.
-    pub fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.process.descriptors()
+    pub fn descriptors(&self) -> Vec<BorrowedFd<'_>> {
+        match &self.handle {
+            Handle::Child(child) => child.descriptors().collect(),
+            Handle::Remote(channel) => vec![channel.as_fd()],
+        }
     }
 
-    /// Passes the job's name and each new line of its log to `log`. Returns the result once, when
-    /// the process has exited. Never blocks.
-    pub fn turn(&mut self, mut log: impl FnMut(&str, &str)) -> Option<Result<T::Output, Error>> {
-        for event in self.process.turn(Instant::now(), &mut ReceiveBuffer::new()) {
-            let name = self.process.name();
-            match event {
-                Event::Line(line) => log(name, &line),
-                Event::Ended(reason) => {
-                    let result = match reason {
-                        Reason::Exit(0) => self.file.read(),
-                        reason => Err(Error::Ended(name.into(), reason)),
-                    };
-                    self.forget_pid();
-                    return Some(result);
-                }
-                Event::Ready(_) | Event::Renew(_) | Event::Share(_) => {}
-            }
-        }
-        None
+    /// Returns the result once, when the process has exited. Never blocks. The log of a child goes
+    /// to standard error.
+    pub fn turn(&mut self) -> Option<Result<T::Output, Error>> {
+        Some(match self.handle.turn()? {
+            None => self.file.read(),
+            Some(reason) => Err(Error::Ended(self.name.clone(), reason)),
+        })
     }
 
     /// Blocks until the job has its result, and kills it after `timeout`.
-    pub fn wait(self, timeout: Duration, log: impl FnMut(&str, &str)) -> Result<T::Output, Error> {
-        self.wait_with_ticks(timeout, || {}, log)
-    }
-
-    /// Like [`Job::wait`], and calls `tick` at least once a second.
-    pub fn wait_with_ticks(
-        mut self,
-        timeout: Duration,
-        mut tick: impl FnMut(),
-        mut log: impl FnMut(&str, &str),
-    ) -> Result<T::Output, Error> {
+    pub fn wait(mut self, timeout: Duration) -> Result<T::Output, Error> {
         let deadline = Instant::now() + timeout;
-        loop {
-            tick();
-            let next_tick = deadline.min(Instant::now() + Duration::from_secs(1));
-            runtime::wait(self.descriptors(), next_tick).map_err(std::io::Error::from)?;
-            if let Some(result) = self.turn(&mut log) {
+        while Instant::now() < deadline {
+            runtime::wait(self.descriptors(), deadline).map_err(io::Error::from)?;
+            if let Some(result) = self.turn() {
                 return result;
             }
-            if Instant::now() >= deadline {
-                return Err(Error::Ended(self.process.name().into(), Reason::Hang));
+        }
+        Err(Error::Ended(self.name, Reason::Hang.to_string()))
+    }
+}
+
+impl Handle {
+    fn turn(&mut self) -> Option<Outcome> {
+        match self {
+            Self::Child(child) => child.turn(&mut ReceiveBuffer::new(), |name, line| {
+                eprintln!("{name}: {line}")
+            }),
+            Self::Remote(channel) => {
+                is_readable(Channel::as_fd(channel)).then(|| match receive(channel) {
+                    Ok((outcome, _)) => outcome,
+                    Err(error) => Some(error.to_string()),
+                })
             }
         }
     }
 }
 
-impl<T> Job<T> {
-    fn forget_pid(&mut self) {
-        let own = self.pid.take();
-        RUNNING.with_borrow_mut(|all| all.retain(|pid| Some(*pid) != own));
-    }
-}
-
-impl<T> Drop for Job<T> {
+impl Drop for Handle {
     fn drop(&mut self) {
-        self.process.kill(Reason::Stopped);
-        let deadline = Instant::now() + self.kill_timeout;
-        while self.process.is_running() && Instant::now() < deadline {
-            let _ = runtime::wait(self.process.descriptors(), deadline);
-            self.process.turn(Instant::now(), &mut ReceiveBuffer::new());
+        let Self::Child(child) = self else { return };
+        child.kill();
+        let deadline = Instant::now() + KILL_TIMEOUT;
+        while child.pid().is_some() && Instant::now() < deadline {
+            let _ = runtime::wait(child.descriptors(), deadline);
+            child.turn(&mut ReceiveBuffer::new(), |_, _| {});
         }
-        KILLED.with_borrow_mut(|all| all.extend(self.process.pid()));
-        self.forget_pid();
     }
 }

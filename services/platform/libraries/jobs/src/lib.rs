@@ -8,17 +8,18 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod job;
+mod process;
 pub mod standalone;
 mod task_file;
 
-pub use job::{Grants, Job, running};
+pub use job::{Grants, Job, Launcher};
+pub use process::{Outcome, Process, Request};
 pub use task_file::TaskFile;
 
 use manifests::TASK_FILE;
 use runtime::Given;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use supervision::Reason;
 
 /// The input of a job. Like its output, it is encoded with postcard.
 pub trait Task: Serialize + DeserializeOwned {
@@ -42,7 +43,7 @@ pub enum Error {
     Start(String, supervision::StartError),
     /// The process has crashed, or was killed.
     #[error("{0} ended: {1}")]
-    Ended(String, Reason),
+    Ended(String, String),
     /// The task or the result is malformed or too large.
     #[error("the task or the result of a job is invalid")]
     Malformed,

@@ -1,7 +1,7 @@
 //! Jobs that any process can start, including the command line. Such a job asks its starter for each
 //! file or connection that it needs, and the starter decides.
 
-use crate::{Error, Grants, Job, Task};
+use crate::{Error, Grants, Job, Launcher, Task};
 use protocol::Channel;
 use protocol::channel::ReceiveBuffer;
 use runtime::Given;
@@ -27,7 +27,7 @@ pub trait Calling: Task {
 /// The reply to a call. The job gets only the message of an error.
 pub type Reply = io::Result<Option<OwnedFd>>;
 
-/// Runs a job to its end, and passes its calls to `respond` and its log to standard error.
+/// Runs a job until it exits, and passes its calls to `respond` and its log to standard error.
 ///
 /// The job's user becomes the owner of its directory. With `first_id`, the job is root of that
 /// range of ids, and has the capabilities of its profile there.
@@ -41,13 +41,11 @@ pub fn run<T: Calling>(
     let (calls, job_end) = Channel::pair().map_err(io::Error::from)?;
     let mut grants: Grants<'_> = grants;
     grants.descriptors.push((STARTER, job_end.as_fd()));
-    let mut job = Job::start_with(task, grants, |process, options| {
-        process.start_standalone(options, first_id)
-    })?;
+    let mut job = Job::start(&Launcher::Standalone(first_id), task, grants)?;
     loop {
-        let descriptors = job.descriptors().chain([calls.as_fd()]);
+        let descriptors = job.descriptors().into_iter().chain([calls.as_fd()]);
         runtime::wait(descriptors, Instant::now() + CHECK_INTERVAL).map_err(io::Error::from)?;
-        if let Some(result) = job.turn(|name, line| eprintln!("{name}: {line}")) {
+        if let Some(result) = job.turn() {
             return result;
         }
         if supervision::is_readable(calls.as_fd()) {
@@ -96,7 +94,7 @@ fn send(
     Ok(channel.send(&bytes, descriptor.as_slice(), SendFlags::DONTWAIT)?)
 }
 
-fn receive<M: DeserializeOwned>(channel: &Channel) -> io::Result<(M, Option<OwnedFd>)> {
+pub(crate) fn receive<M: DeserializeOwned>(channel: &Channel) -> io::Result<(M, Option<OwnedFd>)> {
     let packet = channel.receive(&mut ReceiveBuffer::new(), RecvFlags::empty());
     let mut packet = packet
         .map_err(io::Error::other)?

@@ -11,16 +11,18 @@ use std::os::unix::fs::FileExt;
 /// The largest task or result.
 const VALUE_BYTES_MAX: u64 = 8 << 20;
 
-/// A value that can be larger than a message.
+/// A memory file with one value.
 pub struct TaskFile(File);
 
 impl TaskFile {
-    /// An empty file.
-    pub fn new() -> std::io::Result<Self> {
-        Ok(memfd_create(manifests::TASK_FILE, MemfdFlags::CLOEXEC)?.into())
+    /// A new file with this value.
+    pub fn new(value: &impl Serialize) -> Result<Self, Error> {
+        let file = memfd_create(manifests::TASK_FILE, MemfdFlags::CLOEXEC);
+        let file = Self::from(file.map_err(std::io::Error::from)?);
+        file.write(value).map(|()| file)
     }
 
-    /// Replaces the value.
+    /// Replaces the value, in one system call.
     pub fn write(&self, value: &impl Serialize) -> Result<(), Error> {
         let bytes = postcard::to_stdvec(value).map_err(|_| Error::Malformed)?;
         let length = (bytes.len() as u64).to_le_bytes();
@@ -46,6 +48,12 @@ impl From<OwnedFd> for TaskFile {
     }
 }
 
+impl From<TaskFile> for OwnedFd {
+    fn from(file: TaskFile) -> Self {
+        file.0.into()
+    }
+}
+
 impl AsFd for TaskFile {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
@@ -58,15 +66,14 @@ mod tests {
 
     #[test]
     fn short_result_replaces_a_long_task() {
-        let file = TaskFile::new().unwrap();
-        file.write(&"a long task").unwrap();
+        let file = TaskFile::new(&"a long task").unwrap();
         file.write(&"done").unwrap();
         assert_eq!(file.read::<String>().unwrap(), "done");
     }
 
     #[test]
     fn forged_length_allocates_nothing() {
-        let file = TaskFile::new().unwrap();
+        let file = TaskFile::new(&()).unwrap();
         file.0.write_all_at(&[0xff; 8], 0).unwrap();
         assert!(matches!(file.read::<u8>(), Err(Error::Malformed)));
     }

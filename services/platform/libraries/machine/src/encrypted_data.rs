@@ -3,9 +3,9 @@
 //! While it is locked, the node runs on a tmpfs with copies of a few files, which are stored in the
 //! clear in a token of the LUKS2 header. Nothing from that tmpfs reaches the unlocked node.
 
-use crate::boot::{DATA, RESTRICTED};
 use crate::error::Error;
 use crate::layout::DATA_NAME;
+use crate::mounts::{DATA, RESTRICTED};
 use crate::node_toml::{NodeToml, Place};
 use disk_jobs::Runner;
 use disk_jobs::crypt::token::{CLEAR_FILES, FILE_BYTES_MAX, Helper, NONCE, Token};
@@ -14,6 +14,7 @@ use disk_jobs::ext4;
 use disk_jobs::tpm::{self, SealedKey, Tpm};
 use protocol::encryption::{Challenge, Share};
 use rustix::mount::{UnmountFlags, mount, unmount};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -29,11 +30,12 @@ const TIMESTAMP_RESOLUTION: Duration = Duration::from_secs(1);
 const PAD_CONTEXT: &str = "trousseau 2026 volume key pad";
 
 /// A data partition with a LUKS2 header.
+#[derive(Serialize, Deserialize)]
 pub struct EncryptedData {
     device: PathBuf,
     /// The device of the EFI partition.
     efi: String,
-    jobs: Runner,
+
     volume: Volume,
     /// The token's content; `None` after a failed write.
     stored: Option<Token>,
@@ -78,7 +80,7 @@ impl FileTimes {
 impl EncryptedData {
     /// Encrypts a blank partition, and mounts its new file system, which contains `node_toml`. The
     /// header comes last: until then, the partition counts as blank.
-    pub(crate) fn create(
+    pub fn create(
         jobs: &Runner,
         device: &Path,
         efi: &str,
@@ -87,33 +89,35 @@ impl EncryptedData {
     ) -> Result<Self, Error> {
         ext4::mark_unfinished(&open_for_writing(device)?).map_err(cannot_create)?;
         let key = VolumeKey::generate();
-        let volume = Volume::new(jobs, device);
-        let mut data = Self::new(jobs, device, efi, volume, Token::default());
+        let volume = Volume::new(device);
+        let mut data = Self::new(device, efi, volume, Token::default());
         let decrypted = data.map(&key)?;
         ext4::format(&open_for_writing(&decrypted)?).map_err(cannot_create)?;
         data.mount_decrypted(&decrypted)?;
         NodeToml::write_encrypted(node_toml).map_err(cannot_create)?;
-        let created = (data.volume).create(DATA_NAME, &key, recovery_key.passphrase());
+        let created = (data.volume).create(jobs, DATA_NAME, &key, recovery_key.passphrase());
         jobs.block_on(created).map_err(cannot_create)?;
         (data.key, data.new_recovery_key) = (Some(key), Some(recovery_key.clone()));
         Ok(data)
     }
 
     /// Reads the header of an existing partition, which is locked.
-    pub(crate) fn open(jobs: &Runner, device: &Path, efi: &str) -> Result<Self, Error> {
-        let mut volume = Volume::new(jobs, device);
-        let (label, token) = jobs.block_on(volume.read()).map_err(disk_error(device))?;
+    pub fn open(jobs: &Runner, device: &Path, efi: &str) -> Result<Self, Error> {
+        let mut volume = Volume::new(device);
+        let (label, token) = jobs
+            .block_on(volume.read(jobs))
+            .map_err(disk_error(device))?;
         if label != DATA_NAME {
             return Err(Error::Foreign(device.display().to_string()));
         }
-        Ok(Self::new(jobs, device, efi, volume, token))
+        Ok(Self::new(device, efi, volume, token))
     }
 
-    fn new(jobs: &Runner, device: &Path, efi: &str, volume: Volume, token: Token) -> Self {
+    fn new(device: &Path, efi: &str, volume: Volume, token: Token) -> Self {
         Self {
             device: device.into(),
             efi: efi.into(),
-            jobs: jobs.clone(),
+
             volume,
             helpers: token.helpers.clone(),
             tpm: Tpm::default(),
@@ -192,31 +196,35 @@ impl EncryptedData {
     }
 
     /// Whether a helper's share gives the key. If so, [`EncryptedData::mount`] uses it.
-    pub fn try_share(&mut self, share: &Share) -> io::Result<bool> {
+    pub fn try_share(&mut self, jobs: &Runner, share: &Share) -> io::Result<bool> {
         let unwrap = |helper: &Helper| {
             let wrapped = VolumeKey::from(<[u8; KEY_BYTES]>::try_from(&*helper.wrapped_key).ok()?);
             Some(VolumeKey::from(wrapped.xor(&pad(share))))
         };
         let keys = self.helpers.iter().filter_map(unwrap).collect();
-        let key = self.jobs.block_on(self.volume.find_key(keys))?;
+        let key = jobs.block_on(self.volume.find_key(jobs, keys))?;
         Ok(self.accept(key))
     }
 
     /// The same for a recovery key.
-    pub fn try_recovery_key(&mut self, recovery_key: &RecoveryKey) -> io::Result<bool> {
-        let key = self.volume.unlock(recovery_key.passphrase());
-        let key = self.jobs.block_on(key)?;
+    pub fn try_recovery_key(
+        &mut self,
+        jobs: &Runner,
+        recovery_key: &RecoveryKey,
+    ) -> io::Result<bool> {
+        let key = self.volume.unlock(jobs, recovery_key.passphrase());
+        let key = jobs.block_on(key)?;
         Ok(self.accept(key))
     }
 
     /// The same for the TPM, if the header has a sealed key. This works only before
     /// [`Tpm::finish_boot`].
-    pub fn try_tpm(&mut self) -> bool {
+    pub fn try_tpm(&mut self, jobs: &Runner) -> bool {
         let Some(sealed) = &self.sealed_key else {
             return false;
         };
-        let key = sealed.unseal(&self.jobs).and_then(|key| {
-            let found = self.jobs.block_on(self.volume.find_key(vec![key]))?;
+        let key = sealed.unseal(jobs).and_then(|key| {
+            let found = jobs.block_on(self.volume.find_key(jobs, vec![key]))?;
             found.ok_or(tpm::Error::Invalid)
         });
         match key {
@@ -233,9 +241,9 @@ impl EncryptedData {
 
     /// Seals the key to the TPM, for the next [`EncryptedData::save`]. After an error, an earlier
     /// sealed key stays, because its TPM may work again.
-    pub fn seal_key(&mut self) -> Result<(), tpm::Error> {
+    pub fn seal_key(&mut self, jobs: &Runner) -> Result<(), tpm::Error> {
         let key = self.key.as_ref().ok_or(tpm::Error::Invalid)?;
-        self.sealed_key = Some(self.tpm.seal(&self.jobs, key)?);
+        self.sealed_key = Some(self.tpm.seal(jobs, key)?);
         self.is_seal_current = true;
         Ok(())
     }
@@ -256,13 +264,13 @@ impl EncryptedData {
     }
 
     /// Whether `new` is the key that was proposed last. If so, it replaces the old one.
-    pub fn confirm_recovery_key(&mut self, new: &RecoveryKey) -> io::Result<bool> {
+    pub fn confirm_recovery_key(&mut self, jobs: &Runner, new: &RecoveryKey) -> io::Result<bool> {
         let key = self.key.as_ref().ok_or(io::ErrorKind::PermissionDenied)?;
         if self.proposed_key.as_ref().map(RecoveryKey::passphrase) != Some(new.passphrase()) {
             return Ok(false);
         }
-        let replaced = self.volume.replace_passphrase(key, new.passphrase());
-        self.jobs.block_on(replaced)?;
+        let replaced = self.volume.replace_passphrase(jobs, key, new.passphrase());
+        jobs.block_on(replaced)?;
         self.new_recovery_key = None;
         Ok(true)
     }
@@ -278,7 +286,7 @@ impl EncryptedData {
 
     /// Writes the helpers, the sealed key and the files for the next locked boot to the header, if
     /// they have changed. This overwrites the wrapped keys of former helpers.
-    pub fn save(&mut self) -> io::Result<()> {
+    pub fn save(&mut self, jobs: &Runner) -> io::Result<()> {
         let mut token = Token {
             helpers: self.helpers.clone(),
             files: BTreeMap::new(),
@@ -291,7 +299,7 @@ impl EncryptedData {
         }
         if self.stored.as_ref() != Some(&token) {
             self.stored = None;
-            self.jobs.block_on(self.volume.store(token.clone()))?;
+            jobs.block_on(self.volume.store(jobs, token.clone()))?;
             self.stored = Some(token);
         }
         Ok(())

@@ -1,8 +1,7 @@
 //! Errors that stop a machine from booting. Each is shown on the screen and the serial line, with a
 //! remedy.
 
-use crate::install::REINSTALL_FILE;
-use crate::layout::{DATA_BYTES_MIN, DATA_NAME, EFI_NAME};
+use crate::layout::{DATA_BYTES_MIN, DATA_NAME, EFI_NAME, REINSTALL_FILE};
 use protocol::text::os_error;
 use rustix::io::Errno;
 

@@ -11,7 +11,7 @@ pub const LICENCES: &str = "licences";
 
 /// Copies the firmware from the initramfs into `root`, and frees the memory of the licences. The
 /// originals stay, because a driver may ask for them before the root changes.
-pub(crate) fn copy_into(root: &Path) -> io::Result<()> {
+pub fn copy_into(root: &Path) -> io::Result<()> {
     let initramfs = Path::new("/");
     let _ = fs::remove_dir_all(initramfs.join(LICENCES));
     let Ok(files) = fs::read_dir(initramfs.join(REALTEK)) else {

@@ -1,11 +1,11 @@
 //! `node.toml` on the EFI partition, or inside an encrypted data partition.
 
-use crate::boot::DATA;
 use crate::layout::NODE_TOML;
-use crate::systems::with_mounted;
+use crate::mounts::{DATA, with_mounted};
 use node_config::{FILE_BYTES_MAX, NodeConfig, Platform, locked_part};
 use protocol::text::{count, os_error};
 use rustix::mount::MountFlags;
+use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
@@ -20,7 +20,7 @@ const FILLER: &str = "zeros.tmp";
 const SECTOR_BYTES: usize = 512;
 
 /// Which file applies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Place {
     /// The file on the EFI partition.
     Efi,
@@ -31,7 +31,7 @@ pub(crate) enum Place {
 }
 
 /// The configuration file of an appliance.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NodeToml {
     /// The device of the EFI partition.
     pub(crate) device: String,
@@ -39,6 +39,14 @@ pub struct NodeToml {
 }
 
 impl NodeToml {
+    /// The file on the EFI partition `device`.
+    pub fn on_efi(device: &str) -> Self {
+        Self {
+            device: device.into(),
+            place: Place::Efi,
+        }
+    }
+
     /// Returns the text, and the configuration with the defaults of an appliance. Of an invalid
     /// file, the valid parts are used. Each error becomes a note.
     pub fn load(&self, notes: &mut Vec<String>) -> (String, NodeConfig) {
@@ -94,7 +102,7 @@ impl NodeToml {
 
     pub(crate) fn write_encrypted(text: &str) -> io::Result<()> {
         let data = File::open(DATA)?;
-        Ok(crate::files::replace(
+        Ok(file_trees::atomic::replace(
             data.as_fd(),
             NODE_TOML,
             text.as_bytes(),

@@ -1,6 +1,6 @@
 //! The firmware's variables: the state of Secure Boot, and its keys.
 
-use crate::systems::with_file_system;
+use crate::mounts::with_file_system;
 use rustix::mount::MountFlags;
 use std::path::Path;
 use std::{fs, io};
@@ -25,7 +25,7 @@ pub fn is_enabled() -> bool {
 }
 
 /// Mounts the firmware's variables while `work` runs.
-pub(crate) fn with_variables<T>(
+pub fn with_variables<T>(
     flags: MountFlags,
     work: impl FnOnce(&Path) -> io::Result<T>,
 ) -> io::Result<T> {
@@ -33,7 +33,7 @@ pub(crate) fn with_variables<T>(
 }
 
 /// The value of a variable; empty if it does not exist.
-pub(crate) fn variable(root: &Path, name: &str) -> io::Result<Vec<u8>> {
+pub fn variable(root: &Path, name: &str) -> io::Result<Vec<u8>> {
     match fs::read(root.join(name)) {
         Ok(bytes) => Ok(bytes.get(ATTRIBUTES_BYTES..).unwrap_or_default().into()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),

@@ -1,10 +1,11 @@
-//! The state of the systems on the EFI partition ([`system_files::slots`]), and its mounts.
+//! The state of the systems on the EFI partition ([`system_files::slots`]).
 
-use crate::boot::RESTRICTED;
+use crate::mounts::{with_file_system, with_mounted};
 use crate::secure_boot;
 use protocol::systems::{PIECE_BYTES_MAX, Piece, SignedSystem, SigningKey};
-use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
-use std::ffi::{CStr, CString};
+use rustix::mount::MountFlags;
+use serde::{Deserialize, Serialize};
+use std::ffi::CString;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -14,10 +15,18 @@ use system_files::slots::{
 };
 use system_files::system_file::describe_file;
 
-const DIRECTORY: &str = "/efi";
+/// The keys whose systems a machine installs: the `configured` ones, and its [`Systems::signer`].
+pub fn trusted_keys(
+    configured: impl IntoIterator<Item = SigningKey>,
+    signer: Option<SigningKey>,
+) -> Vec<SigningKey> {
+    let mut keys = Vec::from_iter(configured);
+    keys.extend(signer.filter(|own| !keys.contains(own)));
+    keys
+}
 
 /// The systems of this machine.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Systems {
     /// The device of the EFI partition.
     device: String,
@@ -37,7 +46,7 @@ pub struct Systems {
 
 impl Systems {
     /// Reads the boot entries on `device` to determine whether an upgrade is in progress.
-    pub(crate) fn find(device: String, running: Option<Location>) -> Self {
+    pub fn find(device: String, running: Option<Location>) -> Self {
         let read = |root: &Path| {
             let upgrade = match running {
                 Some(Location::Slot(slot)) => state(root, slot),
@@ -60,16 +69,9 @@ impl Systems {
         }
     }
 
-    /// The keys whose systems this machine installs: the `configured` ones, and the key that has
-    /// signed the running system.
-    pub fn trusted_keys(
-        &self,
-        configured: impl IntoIterator<Item = SigningKey>,
-    ) -> Vec<SigningKey> {
-        let mut keys = Vec::from_iter(configured);
-        let own = self.signed_running.as_ref().map(|system| system.signer);
-        keys.extend(own.filter(|own| !keys.contains(own)));
-        keys
+    /// The key that has signed the running system.
+    pub fn signer(&self) -> Option<SigningKey> {
+        self.signed_running.as_ref().map(|system| system.signer)
     }
 
     /// The system that was installed and has not been started, if it is signed.
@@ -198,32 +200,6 @@ impl Systems {
             },
         )
     }
-}
-
-/// Mounts the EFI partition `device` (a name in /dev) only while `work` runs, so that no process
-/// can access the system images while the node runs.
-pub(crate) fn with_mounted<T>(
-    device: &str,
-    flags: MountFlags,
-    work: impl FnOnce(&Path) -> io::Result<T>,
-) -> io::Result<T> {
-    with_file_system(&Path::new("/dev").join(device), c"vfat", flags, c"", work)
-}
-
-/// Mounts a file system of this `kind` while `work` runs.
-pub(crate) fn with_file_system<T>(
-    source: &Path,
-    kind: &CStr,
-    flags: MountFlags,
-    options: &CStr,
-    work: impl FnOnce(&Path) -> io::Result<T>,
-) -> io::Result<T> {
-    mount(source, DIRECTORY, kind, RESTRICTED | flags, options)?;
-    let result = work(Path::new(DIRECTORY));
-    let unmounted = unmount(DIRECTORY, UnmountFlags::empty());
-    let result = result?;
-    unmounted?;
-    Ok(result)
 }
 
 #[cfg(test)]

@@ -9,16 +9,18 @@ use crate::{Error, files};
 use manifests::{Manifest, Policy};
 use node_config::{Capacity, Name, NodeConfig};
 use protocol::cluster::NodeKey;
+use protocol::inspect::InspectCall;
 use rustix::fs::{
     AtFlags, FlockOperation, Gid, Mode, OFlags, Uid, chownat, fchmod, flock, mkdirat, open, openat,
     statat,
 };
 use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-pub(crate) use supervision::FIRST_USER;
+use supervision::FIRST_USER;
 
 pub(crate) const DIRECTORY: OFlags = OFlags::RDONLY
     .union(OFlags::DIRECTORY)
@@ -35,17 +37,14 @@ const DISKS_MARK: &str = "capacity=this node has extra disks, which need release
 /// The roster file, written by membership.
 const ROSTER: &str = "roster";
 
-/// The opened data directory, locked for as long as any process of the node lives.
+/// The opened data directory.
 pub struct DataDir {
     path: PathBuf,
     directory: OwnedFd,
-    /// The open file description that holds the lock. The kernel releases the lock when the last
-    /// process closes it.
-    _lock: OwnedFd,
 }
 
 /// The identity of this node: generated at its first start and stored in the data directory.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The node's name.
     pub name: String,
@@ -90,23 +89,33 @@ fn acquire(lock: &OwnedFd) -> Result<(), OpenError> {
 }
 
 impl DataDir {
-    /// Opens and locks `path`, and creates it if it is absent.
-    pub fn open(path: &Path) -> Result<Self, OpenError> {
+    /// Opens `path`, and creates it if it is absent. Also returns its lock, which the kernel
+    /// releases when the last process closes that descriptor.
+    pub fn lock(path: &Path) -> Result<(Self, OwnedFd), OpenError> {
         std::fs::create_dir_all(path).map_err(files::errno)?;
         let path = path.canonicalize().map_err(files::errno)?;
-        let directory = open(&path, DIRECTORY, Mode::empty())?;
+        let data = Self::open(&path)?;
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC;
-        let lock = openat(&directory, "lock", flags, Mode::RUSR | Mode::WUSR)?;
+        let lock = openat(&data, "lock", flags, Mode::RUSR | Mode::WUSR)?;
         acquire(&lock)?;
+        Ok((data, lock))
+    }
+
+    /// Opens the directory of a node that holds its lock. `path` is absolute.
+    pub fn open(path: &Path) -> Result<Self, Errno> {
         Ok(Self {
-            path,
-            directory,
-            _lock: lock,
+            directory: open(path, DIRECTORY, Mode::empty())?,
+            path: path.into(),
         })
     }
 
+    /// Whether the node's owner has approved `call`. An approval is valid once.
+    pub fn take_approval(&self, call: &InspectCall) -> bool {
+        std::fs::remove_file(self.path.join(crate::approval_file(call))).is_ok()
+    }
+
     /// Its absolute path.
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
@@ -118,35 +127,24 @@ impl DataDir {
 
     /// Refuses a data directory whose blocks or metadata are missing or belong to another node.
     /// Returns warnings for the log.
-    pub(crate) fn check_ownership(
-        &self,
-        key: &NodeKey,
-        node: &NodeConfig,
-    ) -> Result<Vec<String>, Error> {
+    pub fn check_ownership(&self, key: &NodeKey, node: &NodeConfig) -> Result<Vec<String>, Error> {
         let confirmation = node.accept_loss.as_ref().map(Name::as_str);
         ownership::check(self.directory.as_fd(), &self.path, key, confirmation)
     }
 
-    /// Creates the missing subdirectories, assigns each to its service's user, and loads or
-    /// generates the identity. If `node` is only on trial, its zone and capacity are not stored.
-    pub(crate) fn prepare(
-        &mut self,
-        policy: &Policy,
-        node: &NodeConfig,
-        root: bool,
-        is_trial: bool,
-    ) -> Result<Identity, Error> {
+    /// Loads or generates the identity. If `node` is only on trial, its zone and capacity are not stored.
+    pub fn prepare(&mut self, node: &NodeConfig, is_trial: bool) -> Result<Identity, Error> {
         self.reopen_in_namespace().map_err(context("."))?;
         // Service users can traverse the directory, and each owns one subdirectory. Only the node's
         // owner can list and write it.
         fchmod(&self.directory, Mode::from_raw_mode(0o711)).map_err(context("."))?;
         self.make("empty", 0o555, None).map_err(context("empty"))?;
-        self.prepare_services(policy, root)?;
+
         self.identity(node, is_trial).map_err(context(IDENTITY))
     }
 
     /// Creates each service's directory and record files, and sets their owners.
-    pub(crate) fn prepare_services(&self, policy: &Policy, root: bool) -> Result<(), Error> {
+    pub fn prepare_services(&self, policy: &Policy, root: bool) -> Result<(), Error> {
         for manifest in policy.all() {
             if let Some(part) = &manifest.root {
                 let user = root.then(|| manifest.host_user(FIRST_USER));
@@ -165,13 +163,13 @@ impl DataDir {
                         .disk_mb
                         .filter(|_| !manifest.has_containers())
                         .map_or(0, |mb| u64::from(mb.get()) * 2_048);
-                    let _ = machine::set_quota(&self.directory, user, kib);
+                    let _ = crate::sys::set_quota(&self.directory, user, kib);
                 }
             }
         }
         for (_, name) in policy.services().into_iter().flat_map(Manifest::records) {
             // A node with a full disk must start. The orchestrator reports a missing record.
-            if let Ok(file) = Self::open_or_create(self.directory.as_fd(), &name) {
+            if let Ok(file) = files::open_or_create(self.directory.as_fd(), &name) {
                 let _ = rustix::fs::fchown(file, Some(rustix::process::geteuid()), None);
             }
         }
@@ -179,27 +177,12 @@ impl DataDir {
     }
 
     /// Opens the roster file. Membership writes it in place.
-    pub(crate) fn roster(directory: BorrowedFd<'_>) -> Result<OwnedFd, Errno> {
-        Self::open_or_create(directory, ROSTER)
-    }
-
-    /// Opens a file for reading and writing, and creates it if it is absent.
-    fn open_or_create(directory: BorrowedFd<'_>, name: &str) -> Result<OwnedFd, Errno> {
-        let flags = OFlags::RDWR | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-        match openat(directory, name, flags, Mode::empty()) {
-            Err(Errno::NOENT) => {}
-            other => return other,
-        }
-        let mode = Mode::RUSR | Mode::WUSR;
-        let file = openat(directory, name, flags | OFlags::CREATE, mode)?;
-        // This makes the new file's directory entry durable. Without it, a power cut could lose the
-        // file with everything that is written into it.
-        rustix::fs::fsync(directory)?;
-        Ok(file)
+    pub fn roster(directory: BorrowedFd<'_>) -> Result<OwnedFd, Errno> {
+        files::open_or_create(directory, ROSTER)
     }
 
     /// The size of the file system of `blocks/` in bytes.
-    pub(crate) fn disk_bytes(&self) -> u64 {
+    pub fn disk_bytes(&self) -> u64 {
         let blocks = openat(&self.directory, "blocks", DIRECTORY, Mode::empty());
         let disk = rustix::fs::fstatvfs(blocks.as_ref().unwrap_or(&self.directory));
         disk.map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize))
@@ -216,13 +199,6 @@ impl DataDir {
         }
         self.directory = reopened;
         Ok(())
-    }
-
-    /// Opens a subdirectory.
-    pub(crate) fn subdirectory(&self, name: &str) -> Result<OwnedFd, Error> {
-        let flags = DIRECTORY | OFlags::NOFOLLOW;
-        openat(&self.directory, name, flags, Mode::empty())
-            .map_err(|errno| Error::Data(name.into(), errno))
     }
 
     fn create(&self, name: &str, mode: u32) -> Result<(), Errno> {
@@ -304,7 +280,7 @@ impl DataDir {
     }
 
     /// Writes the identity. After a power cut, the file has either the old or the new content.
-    pub(crate) fn write_identity(&self, identity: &Identity) -> Result<(), Errno> {
+    pub fn write_identity(&self, identity: &Identity) -> Result<(), Errno> {
         let Identity { name, zone, .. } = identity;
         let founder = if identity.founder { "yes" } else { "no" };
         let mut text = format!("name={name}\nzone={zone}\nfounder={founder}\n");
@@ -338,7 +314,7 @@ pub(crate) fn mark_disks(data: BorrowedFd<'_>, has_disks: bool) -> Result<(), Er
 }
 
 /// Gives the directory `name` to `user`; `None`: to the user of this process.
-pub(crate) fn own_directory(parent: &OwnedFd, name: &str, user: Option<u32>) -> Result<(), Errno> {
+pub fn own_directory(parent: &OwnedFd, name: &str, user: Option<u32>) -> Result<(), Errno> {
     let owner = user.unwrap_or_else(|| rustix::process::geteuid().as_raw());
     if statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?.st_uid != owner {
         // Recursive, because an earlier run as another user may have left files.

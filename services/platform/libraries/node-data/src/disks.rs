@@ -1,13 +1,13 @@
-//! The list of extra disks in the data directory, and the identity file on each disk. Errors are
-//! messages for the operator.
+//! The list of extra disks in the data directory, and the identity file on each disk.
 //!
 //! A disk gets its identity and its directory first, and enters the list last. So an interrupted
 //! [`register`] leaves a disk that the next attempt accepts.
 
-use super::Problem;
-use crate::data::{DIRECTORY, mark_disks};
-use crate::files;
-use crate::identity::Keys;
+#[cfg(test)]
+mod tests;
+
+use crate::directory::{DIRECTORY, mark_disks};
+use crate::{Keys, files};
 use disk_jobs::drives::data_disk::DataDisk;
 use protocol::cluster::NodeKey;
 use protocol::disks::{DISKS_MAX, DiskId, RegisteredDisk};
@@ -16,7 +16,7 @@ use rustix::fs::{AtFlags, Mode, fstatvfs, fsync, mkdirat, open, statat};
 use rustix::io::Errno;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The file in the data directory, with a line `ID CAPACITY STATE PATH` for each disk.
 const LIST: &str = "disk-list";
@@ -29,12 +29,76 @@ const DRAINING: &str = "draining";
 /// The longest path in bytes, so that the list fits in a message.
 const PATH_BYTES_MAX: usize = 512;
 
+/// Why the list cannot be read or changed.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the message describes each variant")]
+pub enum Error {
+    #[error("{}: {}", .0.display(), os_error(.1))]
+    File(PathBuf, Errno),
+    #[error(transparent)]
+    Keys(#[from] crate::Error),
+    #[error(
+        "{0} is damaged; delete it, start the node, and add each disk again with `trousseau disk add DIR`"
+    )]
+    DamagedList(PathBuf),
+    #[error("the path must be plain text of at most {PATH_BYTES_MAX} bytes")]
+    InvalidPath,
+    #[error("{0} is a disk of another node. To reuse it, empty it first")]
+    OfOtherNode(String),
+    #[error("this disk was already added, as {0}")]
+    AlreadyAdded(String),
+    #[error("no disk has the id {0}")]
+    Unknown(DiskId),
+    #[error(
+        "{0} is the mount point of a missing disk. Mount that disk, or run `trousseau disk remove {0}` first"
+    )]
+    OfMissingDisk(PathBuf),
+    #[error("{0} and {1} are nested; each disk needs a separate directory")]
+    Nested(PathBuf, PathBuf),
+    #[error("a node can have at most {DISKS_MAX} extra disks")]
+    TooMany,
+    #[error(
+        "{0} is on the same file system as {1}. Mount the disk first; if it is mounted, restart the node. --force adds the directory anyway"
+    )]
+    SameFileSystem(PathBuf, PathBuf),
+    #[error(
+        "{0} is not empty: it contains {1:?}. Create an empty directory on the disk, and add that"
+    )]
+    NotEmpty(PathBuf, std::ffi::OsString),
+}
+
+/// Why a disk cannot be used.
+#[derive(Debug)]
+pub struct Problem {
+    /// For the operator.
+    pub message: String,
+    errno: Option<Errno>,
+}
+
+impl Problem {
+    fn new(message: impl Into<String>) -> Self {
+        let (message, errno) = (message.into(), None);
+        Self { message, errno }
+    }
+
+    /// A failed system call.
+    pub fn of_call(context: &str, errno: Errno) -> Self {
+        let (message, errno) = (format!("{context}: {}", os_error(&errno)), Some(errno));
+        Self { message, errno }
+    }
+
+    /// After an I/O error, each attempt would block the caller while the kernel retries.
+    pub fn ends_attempts(&self) -> bool {
+        self.errno == Some(Errno::IO)
+    }
+}
+
 /// The disks of the node in `data`, in the order in which they were added. Does not look at the
 /// disks, so `problem` is `None`.
 ///
 /// # Errors
 /// The list is unreadable or damaged.
-pub fn list(data: &Path) -> Result<Vec<RegisteredDisk>, String> {
+pub fn list(data: &Path) -> Result<Vec<RegisteredDisk>, Error> {
     let file = data.join(LIST);
     let text = match files::read(open_directory(data)?.as_fd(), LIST) {
         Err(Errno::NOENT) => return Ok(Vec::new()),
@@ -42,12 +106,7 @@ pub fn list(data: &Path) -> Result<Vec<RegisteredDisk>, String> {
     };
     let text = String::from_utf8_lossy(&text);
     let disks: Option<_> = text.lines().map(parse_line).collect();
-    disks.ok_or_else(|| {
-        format!(
-            "{} is damaged; delete it, start the node, and add each disk again with `trousseau disk add DIR`",
-            file.display()
-        )
-    })
+    disks.ok_or(Error::DamagedList(file))
 }
 
 /// Whether the node in `data` has extra disks.
@@ -56,7 +115,7 @@ pub(crate) fn is_in_use(data: BorrowedFd<'_>) -> bool {
 }
 
 /// Makes `directory` a disk of the node in the existing directory `data`. The node must not be
-/// running, unless its init is the caller; it need not have started before.
+/// running, unless its service `disks` is the caller; it need not have started before.
 ///
 /// `directory` is empty, or a disk of this node that was removed or has a new mount point. Unless
 /// `force` is set, it must not share its file system with `/`, the data directory or another disk.
@@ -64,7 +123,7 @@ pub(crate) fn is_in_use(data: BorrowedFd<'_>) -> bool {
 ///
 /// # Errors
 /// The reason for refusing the directory, or an I/O error.
-pub fn register(data: &Path, directory: &Path, force: bool) -> Result<RegisteredDisk, String> {
+pub fn register(data: &Path, directory: &Path, force: bool) -> Result<RegisteredDisk, Error> {
     let canonical = |path: &Path| path.canonicalize().map_err(files::errno);
     let data = &canonical(data).map_err(context(data))?;
     let directory = &canonical(directory).map_err(context(directory))?;
@@ -72,17 +131,14 @@ pub fn register(data: &Path, directory: &Path, force: bool) -> Result<Registered
     let path = directory
         .to_str()
         .filter(is_plain)
-        .ok_or_else(|| format!("the path must be plain text of at most {PATH_BYTES_MAX} bytes"))?;
+        .ok_or(Error::InvalidPath)?;
     let mount_point = open_directory(directory)?;
-    let keys = Keys::of(open_directory(data)?.as_fd());
-    let key = keys.map_err(|error| error.to_string())?.node_key;
+    let key = Keys::of(open_directory(data)?.as_fd())?.node_key;
     let mut disks = list(data)?;
     let known = match read_identity(&mount_point) {
         Ok(Some((node, id))) if node == key.to_string() => Some(id),
         Ok(Some(_)) => {
-            return Err(format!(
-                "{path} is a disk of another node. To reuse it, empty it first"
-            ));
+            return Err(Error::OfOtherNode(path.into()));
         }
         Ok(None) => None,
         Err(errno) => return Err(context(&directory.join(IDENTITY))(errno)),
@@ -90,7 +146,7 @@ pub fn register(data: &Path, directory: &Path, force: bool) -> Result<Registered
     if let Some(listed) = disks.iter().find(|disk| Some(disk.id) == known)
         && verify(listed, &key).is_ok()
     {
-        return Err(format!("this disk was already added, as {}", listed.path));
+        return Err(Error::AlreadyAdded(listed.path.clone()));
     }
     disks.retain(|disk| Some(disk.id) != known);
     check_path(data, directory, &disks)?;
@@ -115,22 +171,22 @@ pub fn register(data: &Path, directory: &Path, force: bool) -> Result<Registered
 }
 
 /// Starts or cancels the drain of a disk.
-pub(super) fn set_draining(data: &Path, id: DiskId, is_draining: bool) -> Result<(), String> {
+pub fn set_draining(data: &Path, id: DiskId, is_draining: bool) -> Result<(), Error> {
     let mut disks = list(data)?;
     let disk = disks.iter_mut().find(|disk| disk.id == id);
-    disk.ok_or(format!("no disk has the id {id}"))?.is_draining = is_draining;
+    disk.ok_or(Error::Unknown(id))?.is_draining = is_draining;
     save(data, &disks)
 }
 
 /// Removes a disk from the list.
-pub(super) fn remove(data: &Path, id: DiskId) -> Result<(), String> {
+pub fn remove(data: &Path, id: DiskId) -> Result<(), Error> {
     let mut disks = list(data)?;
     disks.retain(|disk| disk.id != id);
     save(data, &disks)
 }
 
 /// Opens the mount point, if this disk is mounted there.
-pub(super) fn verify(disk: &RegisteredDisk, key: &NodeKey) -> Result<OwnedFd, Problem> {
+pub fn verify(disk: &RegisteredDisk, key: &NodeKey) -> Result<OwnedFd, Problem> {
     let mount_point = open(disk.path.as_str(), DIRECTORY, Mode::empty());
     let mount_point = mount_point.map_err(|errno| Problem::of_call(&disk.path, errno))?;
     match read_identity(&mount_point) {
@@ -148,26 +204,20 @@ pub(super) fn verify(disk: &RegisteredDisk, key: &NodeKey) -> Result<OwnedFd, Pr
 }
 
 /// Refuses a path that overlaps with the node's other directories.
-fn check_path(data: &Path, directory: &Path, others: &[RegisteredDisk]) -> Result<(), String> {
-    let path = directory.display();
+fn check_path(data: &Path, directory: &Path, others: &[RegisteredDisk]) -> Result<(), Error> {
     if others.iter().any(|disk| Path::new(&disk.path) == directory) {
-        return Err(format!(
-            "{path} is the mount point of a missing disk. Mount that disk, or run `trousseau disk remove {path}` first"
-        ));
+        return Err(Error::OfMissingDisk(directory.into()));
     }
     let mut used = others
         .iter()
         .map(|disk| Path::new(&disk.path))
         .chain([data]);
     if let Some(other) = used.find(|one| one.starts_with(directory) || directory.starts_with(one)) {
-        return Err(format!(
-            "{path} and {} are nested; each disk needs a separate directory",
-            other.display()
-        ));
+        return Err(Error::Nested(directory.into(), other.into()));
     }
     match others.len() < DISKS_MAX {
         true => Ok(()),
-        false => Err(format!("a node can have at most {DISKS_MAX} extra disks")),
+        false => Err(Error::TooMany),
     }
 }
 
@@ -176,7 +226,7 @@ fn check_file_system(
     data: &Path,
     directory: &Path,
     others: &[RegisteredDisk],
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let device = |path: &Path| Some(path.metadata().ok()?.dev());
     let own = ["/".into(), data.into(), data.join("blocks")];
     let mut used = own
@@ -184,23 +234,16 @@ fn check_file_system(
         .chain(others.iter().map(|disk| disk.path.clone().into()));
     match used.find(|other| device(other) == device(directory)) {
         None => Ok(()),
-        Some(other) => Err(format!(
-            "{} is on the same file system as {}. Mount the disk first; if it is mounted, restart the node. --force adds the directory anyway",
-            directory.display(),
-            other.display()
-        )),
+        Some(other) => Err(Error::SameFileSystem(directory.into(), other)),
     }
 }
 
-fn check_empty(directory: &Path) -> Result<(), String> {
+fn check_empty(directory: &Path) -> Result<(), Error> {
     let describe = |error| context(directory)(files::errno(error));
     for entry in directory.read_dir().map_err(describe)? {
         let name = entry.map_err(describe)?.file_name();
         if !IGNORED_NAMES.iter().any(|ignored| name == *ignored) {
-            return Err(format!(
-                "{} is not empty: it contains {name:?}. Create an empty directory on the disk, and add that",
-                directory.display()
-            ));
+            return Err(Error::NotEmpty(directory.into(), name));
         }
     }
     Ok(())
@@ -245,7 +288,7 @@ fn read_identity(mount_point: &OwnedFd) -> Result<Option<(String, DiskId)>, Errn
     Ok(Some((node.into(), id)))
 }
 
-pub(super) fn parse_line(line: &str) -> Option<RegisteredDisk> {
+fn parse_line(line: &str) -> Option<RegisteredDisk> {
     let mut fields = line.splitn(4, ' ');
     Some(RegisteredDisk {
         id: DiskId::parse(fields.next()?)?,
@@ -261,7 +304,7 @@ pub(super) fn parse_line(line: &str) -> Option<RegisteredDisk> {
 }
 
 /// Replaces the list. Earlier releases are locked out for as long as it has an entry.
-fn save(data: &Path, disks: &[RegisteredDisk]) -> Result<(), String> {
+fn save(data: &Path, disks: &[RegisteredDisk]) -> Result<(), Error> {
     let line = |disk: &RegisteredDisk| {
         let state = if disk.is_draining { DRAINING } else { ACTIVE };
         format!(
@@ -277,10 +320,10 @@ fn save(data: &Path, disks: &[RegisteredDisk]) -> Result<(), String> {
         .map_err(context(data))
 }
 
-fn open_directory(path: &Path) -> Result<OwnedFd, String> {
+fn open_directory(path: &Path) -> Result<OwnedFd, Error> {
     open(path, DIRECTORY, Mode::empty()).map_err(context(path))
 }
 
-fn context(path: &Path) -> impl Fn(Errno) -> String {
-    move |errno| format!("{}: {}", path.display(), os_error(&errno))
+fn context(path: &Path) -> impl Fn(Errno) -> Error {
+    move |errno| Error::File(path.into(), errno)
 }

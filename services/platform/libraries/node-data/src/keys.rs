@@ -1,4 +1,4 @@
-//! The keys of the node, derived from a seed that init generates at the first start and keeps.
+//! The keys of the node, derived from a seed that is generated at its first start.
 //!
 //! The seed itself never leaves this module; only derived keys do. The bus is the only daemon that
 //! gets the Ed25519 seed, with which it authenticates the node to other buses. Only membership gets
@@ -9,7 +9,7 @@ use crate::files;
 use ed25519_dalek::SigningKey;
 use protocol::cluster::NodeKey;
 use rustix::io::Errno;
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::BorrowedFd;
 
 /// The file in the data directory that holds the hex-encoded seed.
 const SEED_FILE: &str = "seed";
@@ -20,17 +20,19 @@ const IDENTITY_CONTEXT: &str = "trousseau 2026 node identity ed25519";
 const GOSSIP_CONTEXT: &str = "trousseau 2026 gossip x25519";
 
 /// The keys that are derived from the seed.
-pub(crate) struct Keys {
+pub struct Keys {
     /// The public key that identifies the node.
-    pub(crate) node_key: NodeKey,
-    identity: [u8; 32],
-    gossip: [u8; 32],
+    pub node_key: NodeKey,
+    /// The Ed25519 secret, which also signs applications.
+    pub identity: [u8; 32],
+    /// The X25519 secret.
+    pub gossip: [u8; 32],
 }
 
 impl Keys {
     /// Derives the keys from the seed in the data directory, and generates the seed at the first
     /// start.
-    pub(crate) fn of(data: BorrowedFd<'_>) -> Result<Self, Error> {
+    pub fn of(data: BorrowedFd<'_>) -> Result<Self, Error> {
         let context = |errno| Error::Data(SEED_FILE.into(), errno);
         let text = match files::read(data, SEED_FILE) {
             Err(Errno::NOENT) => return generate(data).map_err(context),
@@ -54,22 +56,6 @@ impl Keys {
             identity,
             gossip: blake3::derive_key(GOSSIP_CONTEXT, seed),
         }
-    }
-
-    /// The signing key that `apps` uses.
-    pub(crate) fn signing_key(&self) -> SigningKey {
-        SigningKey::from_bytes(&self.identity)
-    }
-
-    /// The secrets that a daemon gets at its start, by name, each in a sealed memory file of 32
-    /// bytes.
-    pub(crate) fn files_of(&self, daemon: &str) -> Result<Vec<(&'static str, OwnedFd)>, Errno> {
-        let (grant, secret) = match daemon {
-            "bus" => ("identity", &self.identity),
-            "membership" => ("gossip-key", &self.gossip),
-            _ => return Ok(Vec::new()),
-        };
-        Ok(vec![(grant, files::sealed(grant, secret)?)])
     }
 }
 
@@ -100,13 +86,6 @@ mod tests {
     use std::os::fd::AsFd;
     use std::os::unix::fs::PermissionsExt;
 
-    fn content(file: &OwnedFd) -> Vec<u8> {
-        let mut bytes = vec![0; 64];
-        let count = rustix::io::pread(file, &mut bytes, 0).unwrap();
-        bytes.truncate(count);
-        bytes
-    }
-
     #[test]
     fn the_seed_is_private_and_always_gives_the_same_keys() {
         let directory = tempfile::tempdir().unwrap();
@@ -116,21 +95,7 @@ mod tests {
         assert_eq!(mode.permissions().mode() & 0o777, 0o600);
         let again = Keys::of(data.as_fd()).unwrap();
         assert_eq!(again.node_key, keys.node_key);
-        for daemon in ["bus", "membership"] {
-            let [(name, file)] = &keys.files_of(daemon).unwrap()[..] else {
-                panic!("one secret for {daemon}");
-            };
-            let [(_, same)] = &again.files_of(daemon).unwrap()[..] else {
-                panic!("one secret for {daemon}");
-            };
-            assert_eq!(
-                (content(file).len(), content(file)),
-                (32, content(same)),
-                "{name}"
-            );
-            assert_eq!(rustix::io::write(file, b"x"), Err(Errno::PERM));
-        }
-        assert!(keys.files_of("orchestrator").unwrap().is_empty());
+        assert_eq!((again.identity, again.gossip), (keys.identity, keys.gossip));
         let other = tempfile::tempdir().unwrap();
         let other = crate::DataDir::open(other.path()).unwrap();
         assert_ne!(Keys::of(other.as_fd()).unwrap().node_key, keys.node_key);

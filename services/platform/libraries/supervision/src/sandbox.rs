@@ -50,15 +50,8 @@ impl Sandbox {
             return Err(missing.clone());
         }
         let options = StartOptions {
-            manifest: &manifest,
-            isolation: Isolation::Full,
-            program: None,
-            root: None,
             tree,
-            folder: None,
-            volume: None,
-            grants: Vec::new(),
-            settings: Vec::new(),
+            ..StartOptions::new(&manifest, Isolation::Full)
         };
         Ok(Self {
             memory_kills: cgroup.memory_kills(),

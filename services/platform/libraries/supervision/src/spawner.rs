@@ -205,6 +205,21 @@ fn open_files(limits: &manifests::Limits) -> u64 {
 }
 
 impl<'a> StartOptions<'a> {
+    /// The built-in program in an empty root, without grants or settings.
+    pub fn new(manifest: &'a Manifest, isolation: Isolation) -> Self {
+        Self {
+            manifest,
+            isolation,
+            program: None,
+            root: None,
+            tree: None,
+            folder: None,
+            volume: None,
+            grants: Vec::new(),
+            settings: Vec::new(),
+        }
+    }
+
     /// The grants that are extra disks.
     fn disks(&self) -> Vec<BorrowedFd<'a>> {
         let grants = self.grants.iter().filter(|_| self.manifest.disks);

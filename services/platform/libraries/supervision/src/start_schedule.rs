@@ -110,7 +110,7 @@ impl StartSchedule {
 
     /// Starts an idle process, which does not count as a restart.
     pub(crate) fn wake(&mut self, now: Instant) {
-        (self.next, self.is_waking) = (Some(now), true);
+        (self.next, self.is_waking, self.failures) = (Some(now), true, 0);
     }
 
     /// Cancels the restart after an exit, because the process is idle or a restart would not help.

@@ -105,7 +105,7 @@ impl Entry {
 }
 
 /// The state of a new system.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Upgrade {
     /// It has not been booted yet.
     Pending,

@@ -1,35 +1,9 @@
-//! The calls that no library wraps: the loopback interface, the watchdog, quotas.
-#![allow(unsafe_code, reason = "ioctl(2), quotactl_fd(2)")]
+//! The calls that no library wraps: the watchdog, and the kernel's console.
+#![allow(unsafe_code, reason = "ioctl(2)")]
 
 use rustix::io::Errno;
 use rustix::ioctl::{Setter, Updater, ioctl, opcode};
-use std::os::fd::{AsFd, AsRawFd};
-
-/// `struct ifreq` (netdevice(7)): the name, the member `ifr_flags` of its union, and the rest of
-/// the union.
-#[repr(C)]
-struct InterfaceFlags {
-    name: [u8; 16],
-    flags: i16,
-    rest: [u8; 22],
-}
-
-/// `SIOCSIFFLAGS` with the flag "up" for the loopback interface. `socket` is any socket of the
-/// network namespace; needs CAP_NET_ADMIN.
-pub(crate) fn enable_loopback(socket: impl AsFd) -> Result<(), Errno> {
-    const SIOCSIFFLAGS: rustix::ioctl::Opcode = 0x8914;
-    const UP: i16 = 1;
-    let mut request = InterfaceFlags {
-        name: *b"lo\0\0\0\0\0\0\0\0\0\0\0\0\0\0",
-        flags: UP,
-        rest: [0; 22],
-    };
-    // SAFETY: this ioctl reads a `struct ifreq` at the pointer, and `request` has its layout and
-    // size (40 bytes).
-    let request = unsafe { Updater::<SIOCSIFFLAGS, InterfaceFlags>::new(&mut request) };
-    // SAFETY: any descriptor is valid; one that is not a socket returns ENOTTY.
-    unsafe { ioctl(socket, request) }
-}
+use std::os::fd::AsFd;
 
 /// `WDIOC_SETTIMEOUT` of <linux/watchdog.h>: the seconds after which the watchdog resets the
 /// machine unless it is pinged. Returns the timeout that the device has set.
@@ -52,34 +26,4 @@ pub(crate) fn redirect_kernel_messages(console: impl AsFd, terminal: u8) -> Resu
     let request = unsafe { Setter::<TIOCLINUX, [u8; 2]>::new([SETKMSGREDIRECT, terminal]) };
     // SAFETY: any descriptor is valid; one that is not a virtual terminal returns an error.
     unsafe { ioctl(console, request) }
-}
-
-/// Sets a user's disk quota on the file system of `file`, with one inode per 4 KiB. 0 removes the
-/// limit. Needs CAP_SYS_ADMIN, and a file system with quotas.
-pub fn set_quota(file: impl AsFd, user: u32, kib: u64) -> std::io::Result<()> {
-    let quota = libc::dqblk {
-        dqb_bhardlimit: kib,
-        dqb_bsoftlimit: 0,
-        dqb_curspace: 0,
-        dqb_ihardlimit: kib / 4,
-        dqb_isoftlimit: 0,
-        dqb_curinodes: 0,
-        dqb_btime: 0,
-        dqb_itime: 0,
-        dqb_valid: libc::QIF_LIMITS,
-    };
-    let command = libc::QCMD(libc::Q_SETQUOTA, libc::USRQUOTA);
-    // SAFETY: this command reads one `dqblk` at the pointer, which outlives the call.
-    match unsafe {
-        libc::syscall(
-            libc::SYS_quotactl_fd,
-            file.as_fd().as_raw_fd(),
-            command,
-            user,
-            &raw const quota,
-        )
-    } {
-        0 => Ok(()),
-        _ => Err(std::io::Error::last_os_error()),
-    }
 }

@@ -1,5 +1,6 @@
 //! The passphrase that a person types to unlock a volume.
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 use zeroize::Zeroizing;
@@ -37,6 +38,18 @@ impl RecoveryKey {
     /// The LUKS2 passphrase.
     pub fn passphrase(&self) -> &[u8] {
         self.0.as_bytes()
+    }
+}
+
+impl Serialize for RecoveryKey {
+    fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
+        output.serialize_str(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for RecoveryKey {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        String::deserialize(input).map(|text| Self(text.into()))
     }
 }
 

@@ -55,7 +55,7 @@ impl DataDisk {
         if passphrase.is_empty() {
             return Ok(None);
         }
-        let key = Volume::new(jobs, partition).unlock(&passphrase).await?;
+        let key = Volume::new(partition).unlock(jobs, &passphrase).await?;
         let key = key.ok_or_else(|| io::Error::other("this node's key does not unlock it"));
         key.map(Some)
     }

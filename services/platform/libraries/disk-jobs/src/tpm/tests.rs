@@ -147,7 +147,12 @@ fn failed_extension_stops_a_secure_boot() {
     let message = Tpm::after_boot(failed.clone(), || true).unwrap_err();
     let message = message.to_string();
     assert!(message.starts_with("cannot extend PCR 7: the TPM reports the error 0x101."));
-    assert!(Tpm::after_boot(failed, || false).unwrap().check().is_err());
+    assert!(
+        Tpm::after_boot(failed, || false)
+            .unwrap()
+            .check(true)
+            .is_err()
+    );
     for harmless in [
         Ok(SECURE_BOOT_ON),
         Err(Error::Missing),

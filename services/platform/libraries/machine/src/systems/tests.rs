@@ -48,7 +48,7 @@ fn with_a_trusted_key_only_its_systems_are_installed() {
         (&first, Some(key(2)), &second, accepted),
     ] {
         let systems = running(own);
-        let trusted = systems.trusted_keys(configured);
+        let trusted = trusted_keys(configured, systems.signer());
         let verified = system_file::verify(new, &trusted);
         let error = verified.map_or_else(|why| why.to_string(), |()| accepted.into());
         assert!(error.contains(result), "{result}: {error}");

@@ -1,11 +1,8 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
-use super::registry::{parse_line, remove, set_draining, verify};
 use super::*;
-use crate::identity::Keys;
+
 use std::fs;
-use std::os::fd::AsFd;
-use std::path::PathBuf;
 
 struct Host(tempfile::TempDir);
 
@@ -22,10 +19,11 @@ impl Host {
 
     fn add(&self, name: &str) -> Result<RegisteredDisk, String> {
         register(&self.directory("data"), &self.directory(name), true)
+            .map_err(|why| why.to_string())
     }
 
     fn assert_refused(&self, name: &str, fragment: &str) {
-        let why = self.add(name).unwrap_err();
+        let why = self.add(name).unwrap_err().to_string();
         assert!(why.contains(fragment), "{why}");
     }
 
