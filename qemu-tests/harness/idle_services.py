@@ -4,7 +4,8 @@ import socket
 
 from home import START_TIMEOUT
 
-STOP_WHEN_IDLE = {"accounts", "backup", "backup-writer", "pages", "_monitor", "_self-service"}
+SYSTEM_SERVICES = {"_config", "_disks", "_updater", "_apps"}
+STOP_WHEN_IDLE = {"accounts", "backup", "backup-writer", "pages", "_monitor", "_self-service", *SYSTEM_SERVICES}
 
 
 def permanent_pids(services):

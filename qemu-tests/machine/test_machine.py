@@ -226,6 +226,8 @@ def test_abuse_is_blocked_and_the_operator_never_is(machine):
 def test_only_init_is_unconfined_and_no_file_can_be_executed(machine):
     console_text = machine.console()
     privileges = re.findall(r"trousseau: capabilities (.*); \d+ processes have none and are filtered", console_text)[-1]
+    # The system services and their jobs exit at about this time.
+    privileges = re.sub(r" (_config|_disks|_updater|_apps|drive-commands)=[0-9a-f]+,filtered", "", privileges)
     # These configure interfaces, set the clock, block addresses, and start services: each has a
     # filter in addition to its capabilities.
     assert (

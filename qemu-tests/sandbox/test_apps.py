@@ -1,5 +1,5 @@
-"""The job `apps`: its sandbox, its results, and its profile. The node, a registry, a proxy and a
-name server run in a network namespace of their own."""
+"""The job `installer`: its sandbox, its results, and its profile. The node, a registry, a proxy
+and a name server run in a network namespace of their own."""
 
 import json
 import os
@@ -64,7 +64,7 @@ def running_job(node):
     """The job's row in `caps`, and its directory in /proc."""
     rows = node.run_json("caps")
     assert [(row["name"], row["unexplained"]) for row in rows if row["alarm"]] == []
-    [row] = [row for row in rows if row["name"] == "apps"]
+    [row] = [row for row in rows if row["name"] == "installer"]
     assert (row["seccomp"], row["no_new_privs"]) == (2, True) and "identity:file" in row["declared"]
     return row, Path(f"/proc/{row['pid']}")
 
@@ -101,7 +101,7 @@ def test_pull_uses_the_settings_of_the_node_and_raises_no_alarm(node, tmp_path):
         job = wait_until(lambda: not (job := node.run_json("server", "result"))["running"] and job, 120, "it ends")
     assert (registry.address, None) in node.proxy.requests
     assert job["result"]["name"] == "pulled" and "stays on this node only" in job["warnings"][0]
-    assert "apps" not in [row["name"] for row in node.run_json("caps")]
+    assert "installer" not in [row["name"] for row in node.run_json("caps")]
 
 
 def exercise_apps(node, directory):
@@ -144,10 +144,10 @@ def test_profile_lacks_no_call_and_has_no_unused_rule(node, tmp_path):
     for file in tmp_path.glob("calls.*"):
         before, _, after = file.read_text().partition("\nexecveat(")
         # The other files are from its threads, and from its jobs.
-        calls |= set((after if 'PR_SET_NAME, "apps"' in after else before).splitlines())
+        calls |= set((after if 'PR_SET_NAME, "installer"' in after else before).splitlines())
     refused = [call for call in calls if "= -1 ENOSYS" in call and not re.match(OPTIONAL_CALLS, call)]
     unused = []
-    for rule in json.loads((REPOSITORY / "sandbox-profiles/apps.json").read_text())["allow"]:
+    for rule in json.loads((REPOSITORY / "sandbox-profiles/installer.json").read_text())["allow"]:
         constant = "".join(one["comment"] for one in rule.get("args", [])[-1:] if one["op"] == "eq")
         is_used = any(call.startswith(f"{rule['syscall']}(") and constant in call for call in calls)
         if not is_used and not rule.get("elsewhere"):

@@ -36,7 +36,7 @@ def test_no_change_of_a_node_starts_an_unconfined_process(tmp_path):
 
             def has_seen_config():
                 home.run_json("config", "show")
-                return ("config", True) in seen
+                return ("config-reader", True) in seen
 
             wait_until(has_seen_config, 120, "a sample has the short-lived job", interval_max=0.02)
             old = home.pid("init")
@@ -46,6 +46,6 @@ def test_no_change_of_a_node_starts_an_unconfined_process(tmp_path):
             home.wait_until_serving()
         assert [role for role, is_filtered in seen if not is_filtered] == []
         roles = {role for role, _ in seen}
-        assert {"apps", "config", "guest", "orchestrator"} <= roles
+        assert {"_apps", "_config", "_disks", "installer", "guest", "orchestrator"} <= roles
         for role in roles - {"guest"}:
             assert home.trousseau("caps", "--can", role, "network").returncode == 0, f"{role} has no manifest"

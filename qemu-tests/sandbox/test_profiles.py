@@ -139,9 +139,10 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, 
         reports += exercise_volume(learner, tmp_path) + exercise_scheduled_backups(learner, tmp_path)
         reports += exercise_setup(learner, tmp_path / "setup") + exercise_logins(learner, tmp_path)
         reports += exercise_self_service(learner, PRIORITY)
+        reports += exercise_system_services(learner, tmp_path / "system")
         reports += exercise_drives(learner, tmp_path / "drives")
         others = ["function", "script", "guest", "server", "container", "app-spawner"]  # For third-party programs.
-        others.append("apps")  # Its filter has no listener, so test_apps.py checks it with strace.
+        others.append("installer")  # Its filter has no listener, so test_apps.py checks it with strace.
         command = [learner / "examples/learn", *others, f"orchestrator={home.directory / 'calls'}"]
         done = subprocess.run(command, input=reports, capture_output=True, text=True, timeout=60)
     print(done.stdout)
@@ -328,9 +329,22 @@ def exercise_machine_daemons(learner, directory):
         for _ in range(2):  # The second one replaces the first.
             installed = systems.install(machine, small_system)
             assert installed.returncode == 0, installed
+        machine.command("config", "set", "s3.other_regions=moon")
         machine.press_power_button()
         machine.wait_until_off()
         return machine.console()
+
+
+def exercise_system_services(learner, directory):
+    """Replaces a host's configuration, and adds a custom service. Returns the reports."""
+    directory.mkdir()
+    with Home.start(built=learner / "trousseau", inside=PRIORITY) as home:
+        for setting in "s3.other_regions=moon", "console.allow+=applications":
+            home.run_json("config", "set", setting)
+        home.run_json("run", counter_in(directory)[0])
+        home.run_json("server", "apps")
+        assert home.stop(60) == 0
+        return home.log()
 
 
 def exercise_setup(learner, directory):

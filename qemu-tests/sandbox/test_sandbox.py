@@ -14,7 +14,7 @@ from console import console_options, fetch, result
 from drives import HEALTH_JOBS
 from guests import install
 from home import REPOSITORY, USERS, Home, is_alive, wait_until
-from idle_services import connect_to_backup
+from idle_services import SYSTEM_SERVICES, connect_to_backup
 from ports import free_port
 from public_homes import RFC_2136, public_homes
 from replicated import shell_image
@@ -101,7 +101,7 @@ def namespace_of(pid, kind):
 
 
 def test_each_manifest_has_a_process_and_vice_versa(home):
-    assert set(home.services()) == RUNNING
+    assert set(home.services()) == RUNNING | SYSTEM_SERVICES
 
 
 @pytest.mark.parametrize("name", FILTERED)
@@ -227,7 +227,7 @@ def test_only_the_frontend_and_its_supervisors_hold_the_s3_listener(home):
         if int(fields[1].split(":")[1], 16) == home.port and fields[3] == "0A":
             inodes.add(f"socket:[{fields[9]}]")
     assert inodes
-    holders = {name for name in home.services() if inodes & open_files_of(pid_of(home, name))}
+    holders = {name for name in RUNNING if inodes & open_files_of(pid_of(home, name))}
     assert holders == {"init", "bus", "s3-frontend"}
 
 
@@ -267,7 +267,7 @@ def test_caps_show_declared_and_actual_descriptors(home):
         return caps if all(len(more[name]) <= (name == "console") for name in SERVICES) else None
 
     caps = wait_until(matches, 30, "the node reports the same descriptors as the kernel")
-    assert set(caps) - HEALTH_JOBS == RUNNING
+    assert set(caps) - HEALTH_JOBS == RUNNING | SYSTEM_SERVICES
     for name in FILTERED:
         granted = {f"{grant['name']}:{grant['kind']}" for grant in MANIFESTS[name].get("grant", [])}
         dials = {f"{dial['kind']}:outside" for dial in MANIFESTS[name].get("dials", [])}

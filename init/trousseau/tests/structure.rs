@@ -65,26 +65,52 @@ fn parts_are_listed_from_the_platform_up() {
     assert!(parts.is_sorted());
 }
 
-/// The crates that run in PID 1 must use `supervision` or `jobs`, which need a manifest. This also
-/// covers the code that runs only on an appliance.
-#[test]
-fn init_starts_no_process_without_a_manifest() {
+/// The Rust files below a folder of the repository, without their tests.
+fn sources(folder: &str) -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let folders = [
-        "init/src",
-        "services/platform/libraries/machine/src",
-        "services/platform/libraries/disk-jobs/src",
-    ];
-    let mut pending = Vec::from(folders.map(|folder| root.join(folder)));
+    let (mut pending, mut all) = (vec![root.join(folder)], Vec::new());
     while let Some(path) = pending.pop() {
         if path.is_dir() {
             pending.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
         } else if !path.ends_with("tests.rs") {
             let text = std::fs::read_to_string(&path).unwrap();
-            let product = text.split("mod tests {").next().unwrap();
-            for call in ["Command::new(", "fork(", "sandbox_profiles::spawn("] {
-                assert!(!product.contains(call), "{path:?} has {call}");
-            }
+            all.push(text.split("mod tests {").next().unwrap().into());
         }
     }
+    all
+}
+
+/// The crates that run in PID 1 must use `supervision` or `jobs`, which need a manifest. This also
+/// covers the code that runs only on an appliance.
+#[test]
+fn pid_1_starts_no_process_without_a_manifest() {
+    let libraries = ["machine", "disk-jobs", "devices", "node-data"]
+        .map(|name| format!("services/platform/libraries/{name}"));
+    for folder in libraries
+        .iter()
+        .map(String::as_str)
+        .chain(["init", "init/boot"])
+    {
+        let text = sources(&format!("{folder}/src")).concat();
+        for call in ["Command::new(", "fork(", "sandbox_profiles::spawn("] {
+            assert!(!text.contains(call), "{folder} has {call}");
+        }
+    }
+}
+
+#[test]
+fn init_is_small_and_knows_no_service() {
+    let lines = sources("init/src").concat().lines().count();
+    assert!(lines <= 4_000, "{lines}");
+    let members = members();
+    let (mut pending, mut reached) = (vec!["init"], std::collections::BTreeSet::new());
+    while let Some(name) = pending.pop() {
+        if let Some((.., dependencies)) = members.iter().find(|(_, one, _)| one == name)
+            && reached.insert(name)
+        {
+            pending.extend(dependencies.iter().map(String::as_str));
+        }
+    }
+    let expected = "devices file-trees init jobs manifests protocol runtime sandbox-profiles supervision system-service tls-records";
+    assert_eq!(Vec::from_iter(reached).join(" "), expected);
 }

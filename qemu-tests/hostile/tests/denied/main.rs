@@ -28,6 +28,18 @@ const RIGHTS: &[(&str, &str)] = &[
     ("bus", "socket-datagram"),
     // Inside its root, which is the new tree of an image.
     ("unpacker", "chmod"),
+    // They give each service its directory.
+    ("config", "chown"),
+    ("disks", "chown"),
+    // The task of a job, and the channel for its outcome.
+    ("config", "socketpair"),
+    ("config", "memory-file"),
+    ("disks", "socketpair"),
+    ("disks", "memory-file"),
+    ("updater", "socketpair"),
+    ("updater", "memory-file"),
+    ("apps", "socketpair"),
+    ("apps", "memory-file"),
 ];
 
 /// The profiles of services, whose trapped calls go to a supervisor. The remaining profile is the
