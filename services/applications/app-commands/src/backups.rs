@@ -45,7 +45,7 @@ pub struct AppRestoreOptions {
 /// The options of `backup --server`.
 #[derive(clap::Args, Serialize, Deserialize)]
 pub struct BackupOptions {
-    /// The server.
+    /// The application.
     #[arg(long, value_name = "NAME")]
     pub server: String,
     /// Keep N of the backups that this node has made.
@@ -59,7 +59,7 @@ pub struct BackupOptions {
 /// The options of `restore --at`.
 #[derive(clap::Args, Serialize, Deserialize)]
 pub struct RestoreOptions {
-    /// The server.
+    /// The application.
     pub name: String,
     /// now, 2027-01-15 or 2027-01-15T03:00, in UTC. `latest` keeps the data of a replicated volume
     /// as it is. `previous` returns to the version and the data from before the last update.

@@ -8,20 +8,20 @@ use serde::{Deserialize, Serialize};
 #[derive(clap::Args, Serialize, Deserialize)]
 pub struct InstallOptions {
     /// A Compose file or an image in a registry, and files with images, packages or archives. The
-    /// files of one server are unpacked in this order.
+    /// files of one application are unpacked in this order.
     #[arg(required = true, value_name = "SOURCE")]
     pub sources: Vec<String>,
     /// Whether the uploaded file precedes `sources`.
     #[arg(skip)]
     pub takes_upload: bool,
-    /// The server's name. An installed server is updated, and omitted options keep their values.
-    /// The default comes from the Compose file, --site or the image's name.
+    /// The application's name. An installed application is updated, and omitted options keep their
+    /// values. The default comes from the Compose file, --site or the image's name.
     #[arg(long)]
     pub name: Option<String>,
     /// Let it read and write this bucket, with a dedicated key in its environment.
     #[arg(long = "bucket", value_name = "BUCKET")]
     pub buckets: Vec<String>,
-    /// Install these files as the function runtime for this language, instead of as a server:
+    /// Install these files as the function runtime for this language, instead of as an application:
     /// python or javascript.
     #[arg(long, value_name = "LANGUAGE")]
     pub runtime: Option<Language>,
@@ -42,13 +42,13 @@ pub struct InstallOptions {
 /// The options of `update`.
 #[derive(clap::Args, Serialize, Deserialize)]
 pub struct UpdateOptions {
-    /// The server.
+    /// The application.
     pub name: String,
     /// How long to wait until the new version is ready, as for `app install`.
     #[arg(long, value_name = "SECONDS", value_parser = number(1..=u32::MAX))]
     pub wait: Option<u32>,
-    /// How long an updated server must run without a crash before it is accepted. Its clients wait
-    /// meanwhile. The default is 15.
+    /// How long an updated application must run without a crash before it is accepted. Its clients
+    /// wait meanwhile. The default is 15.
     #[arg(long, value_name = "SECONDS", value_parser = number(0..=u32::MAX))]
     pub watch: Option<u32>,
     /// Let the registry refer to this server, although its address is more private.
@@ -62,7 +62,7 @@ pub struct UpdateOptions {
 /// The options of `withdraw`.
 #[derive(clap::Args, Serialize, Deserialize)]
 pub struct WithdrawOptions {
-    /// The server.
+    /// The application.
     pub name: String,
     /// The right to revoke.
     #[command(flatten)]
@@ -79,8 +79,8 @@ pub struct Right {
     /// Stop serving it as a web site.
     #[arg(long)]
     pub site: bool,
-    /// Revoke its access to that server.
-    #[arg(long = "use", value_name = "SERVER")]
+    /// Revoke its access to that application.
+    #[arg(long = "use", value_name = "APPLICATION")]
     pub server: Option<String>,
     /// Revoke its access to this bucket.
     #[arg(long)]

@@ -32,12 +32,13 @@ pub enum Command {
     /// See [`ServiceCommand`].
     #[command(flatten)]
     Service(ServiceCommand),
-    /// Copy a server with its data into the store, or take a snapshot of its replicated volume.
+    /// Copy an application with its data into the store, or take a snapshot of its replicated
+    /// volume.
     ///
     /// `app rollback` returns to it.
     #[command(add = admin("app backup wiki"))]
     Backup(BackupOptions),
-    /// Run a server on this node as it was at an earlier time.
+    /// Run an application on this node as it was at an earlier time.
     ///
     /// It uses the copies and snapshots inside the cluster, such as those of `app backup`. `app restore`
     /// reads a backup of the store instead.
@@ -51,16 +52,18 @@ pub enum Command {
 /// The commands for installed applications.
 #[derive(Subcommand, Serialize, Deserialize)]
 pub enum ApplicationCommand {
-    /// Run or update an unmodified server from a Compose file, an image, Debian packages or tar archives.
+    /// Run or update an unmodified application from a Compose file, an image, Debian packages or
+    /// tar archives.
     ///
-    /// Over ssh, the source is an image in a registry; without one, it is the file of `app upload`.
+    /// Over ssh, name an image before the options, or else the file of `app upload` is installed.
     /// See docs/operations/containers.md and docs/operations/servers.md.
     #[command(add = admin("app install compose.yaml --site cloud\napp install wiki.tar --name wiki --site wiki --use db"))]
     Install(Box<InstallOptions>),
-    /// Install a server again from its sources, and roll back if the new version fails.
+    /// Install an application again from its sources, and roll back if the new version fails.
     #[command(add = admin("app update wiki"))]
     Update(UpdateOptions),
-    /// List the installed servers of this node: state, node, addresses, health, memory and version.
+    /// List the installed applications of this node: state, node, addresses, health, memory and
+    /// version.
     #[command(add = admin_unaudited("app list"))]
     Apps,
     /// Restore an application from a backup.
@@ -71,13 +74,13 @@ pub enum ApplicationCommand {
     /// Over ssh, it has no input, runs for at most 10 minutes, and the exit status is 0 or 1.
     #[command(add = admin("app exec cloud --service db -- psql"))]
     Exec(ExecOptions),
-    /// Revoke one right of a server.
+    /// Revoke one right of an application.
     #[command(add = admin("app withdraw wiki --internet"))]
     Withdraw(WithdrawOptions),
-    /// Stop a server, and remove its files and rights. Its data is kept.
+    /// Stop an application, and remove its files and rights. Its data is kept.
     #[command(add = admin("app uninstall wiki"))]
     Uninstall {
-        /// The server.
+        /// The application.
         name: String,
     },
     /// Convert, copy and delete the replicated volumes of applications.

@@ -7,14 +7,14 @@ use std::path::PathBuf;
 /// The subcommands of `volume`.
 #[derive(clap::Subcommand, Serialize, Deserialize)]
 pub enum VolumeCommand {
-    /// Move the data of a server from this node's disk to a replicated volume.
+    /// Move the data of an application from this node's disk to a replicated volume.
     ///
-    /// The server is stopped during the copy. If it then fails to start, nothing changes.
+    /// The application is stopped during the copy. If it then fails to start, nothing changes.
     #[command(add = admin("app volume replicate wiki"))]
     Replicate {
-        /// The server.
+        /// The application.
         name: String,
-        /// The size of the volume. The default is the server's limit on disk space.
+        /// The size of the volume. The default is the application's limit on disk space.
         #[arg(long, value_name = "MIB", value_parser = number(1..=u32::MAX))]
         disk: Option<u32>,
         /// Skip the confirmation prompt.

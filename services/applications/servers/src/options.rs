@@ -22,7 +22,7 @@ const NOT_ROOT: &str = "this node does not run as root, so the image runs as a s
 #[derive(Args, Debug, Default, Serialize, Deserialize)]
 #[group(id = "server_options")]
 pub struct Options {
-    /// Expose the server's main port, or its port INNER, at this address. Add /udp for UDP, or
+    /// Expose the application's main port, or its port INNER, at this address. Add /udp for UDP, or
     /// /tls for TLS with the node's certificates. Addresses given in an update replace the existing
     /// ones.
     #[arg(long, value_name = "ADDRESS:PORT[:INNER]")]
@@ -30,8 +30,8 @@ pub struct Options {
     /// Expose its port at the web site address of a bucket with this name, including https.
     #[arg(long, value_name = "NAME")]
     pub site: Option<String>,
-    /// Let it connect to that server by name, for example db:5432.
-    #[arg(long = "use", value_name = "SERVER")]
+    /// Let it connect to that application by name, for example db:5432.
+    #[arg(long = "use", value_name = "APPLICATION")]
     uses: Vec<String>,
     /// The values of `--bucket`, which `install` and `restore` each declare.
     #[arg(skip)]

@@ -67,7 +67,7 @@ pub(crate) enum Command {
     /// Restart a service, this node, or all nodes.
     #[command(add = admin("restart s3-frontend\nrestart --rolling"))]
     Restart(RestartTarget),
-    /// Apply the stored configuration of your servers and services to the running node.
+    /// Apply the stored configuration of your applications and services to the running node.
     ///
     /// `app install` and the other commands that change them do this themselves, and add the
     /// change to the audit log. Run it to roll back an update that was interrupted, or to retry a
@@ -92,7 +92,7 @@ pub(crate) enum Command {
         #[command(subcommand)]
         step: Option<install::Step>,
     },
-    /// Manage installed servers and services over ssh, or in the web console.
+    /// Manage installed applications and services over ssh, or in the web console.
     #[command(subcommand)]
     Server(install::ServerCommand),
     /// Over ssh, on an appliance: unlock the disk with the recovery key from standard input.
