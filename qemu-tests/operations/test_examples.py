@@ -152,7 +152,7 @@ PAGES = {
         before={"aws s3 sync": PICTURES, "site deploy": "mkdir public && echo one >public/index.html"},
         replace={"cargo run --release": "trousseau", "nginx:latest": "site.tar"} | BOTH_KEYS,
         copy=keys_from("cargo run"),
-        skip={"qemu-tests/all": "runs this test", "trousseau publish": PUBLIC_CA},
+        skip={"qemu-tests/all": "runs this test", "trousseau site publish": PUBLIC_CA},
         files=provide_site,
     ),
     "docs/install.md": Page(
@@ -161,12 +161,12 @@ PAGES = {
         skip={
             "cargo build": "has built the program under test",
             "cargo install": "repeats the build; test_packages.py runs it with CARGO_INSTALL=1",
-            "trousseau setup": APPLIANCE,
+            "trousseau node setup": APPLIANCE,
             "mcopy": APPLIANCE,
             "apt install": APT,
             "trousseau-VERSION": "test_packages.py builds and installs the archive",
             "systemctl": SYSTEMD,
-            "trousseau image": "builds a kernel; see test_image.py",
+            "trousseau node image": "builds a kernel; see test_image.py",
             "dd if=": "overwrites a disk",
             "qemu-system": APPLIANCE,
         },
@@ -182,7 +182,7 @@ PAGES = {
     ),
     "docs/operations/backup.md": Page(
         before={
-            "backup /mnt/usb": f"""
+            "backup create /mnt/usb": f"""
                 {INSTALLED_NODE}
                 {EXPORT_KEY}
                 {PICTURES} && mkdir -p /mnt/usb /root /home && echo secret | tee /root/passphrase /home/notes
@@ -255,7 +255,7 @@ PAGES = {
     ),
     "docs/operations/failover.md": Page(
         before={
-            "trousseau install": "trousseau up --name attic",
+            "trousseau app install": "trousseau up --name attic",
             "volume replicate": """
                 trousseau install site.tar --name wiki
                 trousseau install site.tar --name cloud --replicated
@@ -301,7 +301,7 @@ PAGES = {
         copy=keys_from("key create"),
     ),
     "docs/operations/https.md": Page(
-        retry=("certificate authority",), skip={"trousseau publish": PUBLIC_CA}, files=write_certificate
+        retry=("certificate authority",), skip={"trousseau site publish": PUBLIC_CA}, files=write_certificate
     ),
     "docs/operations/import.md": Page(
         before={
@@ -340,7 +340,7 @@ PAGES = {
         files=provide_servers,
     ),
     "docs/operations/services.md": Page(
-        before={"trousseau new": f"{SOURCE}\ntrousseau up"},
+        before={"trousseau service create": f"{SOURCE}\ntrousseau up"},
         skip={
             "cargo build": "takes a minute; test_own_services.py builds and runs this project",
             "run hello/": "needs that build",
@@ -349,7 +349,7 @@ PAGES = {
         },
     ),
     "docs/operations/disk-encryption.md": Page(skip={"ssh root@": APPLIANCE}),
-    "docs/operations/secure-boot.md": Page(skip={"trousseau image": "builds a kernel; see test_image.py"}),
+    "docs/operations/secure-boot.md": Page(skip={"trousseau node image": "builds a kernel; see test_image.py"}),
     "docs/operations/ssh.md": Page(
         before={"trousseau up": AUTHORIZE_SSH_KEY, "interactive session": "echo help >.tmp/input"},
     ),
@@ -492,7 +492,7 @@ def test_skipped_commands_are_not_usage_errors():
         session.run(parse(f"{AUTHORIZE_SSH_KEY}\necho Port 2222 >>.ssh/config\ntrousseau up --ssh 127.0.0.1:2222"))
         session.run(parse("export AWS_ACCESS_KEY_ID=admin"))  # as from-minio.md does
         for text in own:
-            no_build = " --kernel missing" if "trousseau image" in text else ""
+            no_build = " --kernel missing" if re.match("trousseau (node )?image", text) else ""
             # With `command`, the terminal keeps this node running, and another `up` is refused.
             result = session.type(Command(FIRST_HOST, f"command {text}{no_build}"))
             assert result.status in (0, REFUSED), f"{text}\n{result.errors}"
