@@ -156,6 +156,14 @@ def test_console_changes_only_the_permitted_settings(home, run, refusal):
     assert any("s3.hosts" in entry["command"] and "from 127.0.0.1" in entry["by"] for entry in run("logs", "--audit"))
 
 
+def test_errors_reach_the_browser_with_their_codes(home):
+    def coded(*words):
+        return command(home, home.ready, *words)["coded"]
+
+    assert coded("config", "confirm") == {"code": "config-no-trial"}
+    assert coded("user", "info", "nobody") == {"code": "no-such-user", "parameters": {"name": "nobody"}}
+
+
 def test_root_key_cannot_install_code_by_default(run, refusal):
     assert (run("whoami")["allow"], run("server", "apps")["result"]) == ([], [])
     for words in "server install box:1", "server exec box -- ls", "server restore box --at now", "install piece 0":

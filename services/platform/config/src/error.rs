@@ -1,6 +1,8 @@
 //! Why a `config` command is refused.
 
 use protocol::config::Permission;
+use protocol::message;
+use protocol::message::Message;
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 
@@ -69,6 +71,22 @@ pub enum Error {
 }
 
 impl Error {
+    /// The text, with its code if it has one.
+    pub(crate) fn message(&self) -> Message {
+        match self {
+            Self::Locked { subject, needs } => needs.refusal(subject),
+            Self::OwnerOnly(key) => message!("config-owner-only" => self, key),
+            Self::NotInWebConsole(key) => message!("config-not-in-console" => self, key),
+            Self::Overridden(key) => message!("config-overridden" => self, key),
+            Self::InLocalCluster => message!("config-shared" => self),
+            Self::TrialPending => message!("config-trial-pending" => self),
+            Self::StillApplying => message!("config-applying" => self),
+            Self::Stopping => message!("node-stopping" => self),
+            Self::NoTrial => message!("config-no-trial" => self),
+            _ => protocol::text::os_error(self).into(),
+        }
+    }
+
     pub(crate) fn system(cause: impl std::fmt::Display) -> Self {
         Self::System(protocol::text::os_error(&cause))
     }

@@ -116,14 +116,14 @@ impl<C: Catalogue> Service for Config<'_, C> {
 
     fn answer(&mut self, call: InspectCall) -> InspectAnswer {
         let node = &mut self.node;
+        let failed = |error: Error| InspectAnswer::Failed(error.message());
         match call {
-            InspectCall::Config(call) => {
-                or_refused(node.configure(call).map(InspectAnswer::Config))
-            }
-            InspectCall::WebConfig(call) => or_refused(
-                node.run_config(call, reader::Sender::Web)
-                    .map(InspectAnswer::Config),
-            ),
+            InspectCall::Config(call) => node
+                .configure(call)
+                .map_or_else(failed, InspectAnswer::Config),
+            InspectCall::WebConfig(call) => node
+                .run_config(call, reader::Sender::Web)
+                .map_or_else(failed, InspectAnswer::Config),
             InspectCall::ReloadGuests => {
                 or_refused(self.reload_guests().map(|()| InspectAnswer::Done))
             }

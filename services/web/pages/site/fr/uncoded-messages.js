@@ -30,24 +30,12 @@ export const LITERAL = {
   "The bucket may hold at most {} bytes, older versions included": "Le bucket peut contenir au plus {} octets, anciennes versions comprises",
   "metadata is unavailable: {}": "les métadonnées sont indisponibles : {*}",
   "no space left for metadata": "il n’y a plus de place pour les métadonnées",
-  // Errors of parsers, disks, the configuration and installations.
+  // Errors of parsers, listeners, disks and installations.
   "it does not respond": "il ne répond pas",
   "{} is not a host name": "{} n’est pas un nom d’hôte",
   "{} is in use": "{} est déjà utilisé",
   "{} is not a valid name: use 1 to {} lower-case letters, digits, '.', '_', '-' and '@', and begin with a letter or a digit":
     "{} n’est pas un nom valide : utilisez de 1 à {} lettres minuscules, chiffres, '.', '_', '-' et '@', et commencez par une lettre ou un chiffre",
-  "{} can be changed only on the node's host or over ssh": "{} ne peut être modifié que sur l’hôte du nœud ou par ssh",
-  "{} gives the node access to its host, so it cannot be changed over ssh or in the web console; run the command on the host":
-    "{} donne au nœud un accès à son hôte, et n’est donc modifiable ni par ssh ni dans la console web ; lancez la commande sur l’hôte",
-  "an option of `trousseau up` overrides {}; change that option, or start the node without it":
-    "une option de `trousseau up` remplace {} ; modifiez cette option, ou démarrez le nœud sans elle",
-  "another change is not confirmed yet; run `config confirm` or `config rollback` first":
-    "une autre modification n’est pas encore confirmée ; lancez d’abord `config confirm` ou `config rollback`",
-  "no change is waiting for a confirmation": "aucune modification n’attend de confirmation",
-  "the change is still being applied; try again in a few seconds": "la modification est en cours d’application ; réessayez dans quelques secondes",
-  "the node is stopping or restarting; try again": "le nœud s’arrête ou redémarre ; réessayez",
-  "the nodes of `up --nodes` share their configuration; edit it, and restart that command":
-    "les nœuds de `up --nodes` partagent leur configuration ; modifiez-la, puis relancez cette commande",
   "the file is empty or was corrupted in transit; try again": "le fichier est vide ou a été altéré pendant le transfert ; réessayez",
   "another command is still running; see `server result`": "une autre commande est encore en cours ; consultez `server result`",
   "the command failed or was interrupted:": "la commande a échoué ou a été interrompue :",
@@ -56,9 +44,6 @@ export const LITERAL = {
 
 /** Sentences that the node assembles from several pieces. */
 export const COMPOSED = {
-  "{} is locked in the web console": "{} est verrouillé dans la console web",
-  "To unlock it, run this on the node's host or over ssh: `trousseau config set console.allow+={}`":
-    "Pour le déverrouiller, lancez sur l’hôte du nœud ou par ssh : `trousseau config set console.allow+={}`",
   "{} at {}: Connection refused": "{} à {} : connexion refusée",
   "has 1 unreadable sector": "a 1 secteur illisible",
   "has {} unreadable sectors": "a {} secteurs illisibles",
