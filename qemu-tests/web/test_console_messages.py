@@ -22,7 +22,7 @@ ONLY_IN_TERMINALS = {
 IDENTIFIERS = {
     "at risk", "catching up", "not known yet", "out of reach", "no answer", "kernel TLS", ", gateway", "{}, gateway",
     "backup of server {} on {}", "disk {}", "failover {}", "scheduled backup on {}", "unreadable blocks", "{} of {}",
-    "clock accept --downtime", "layout apply", "layout assign {}", "layout remove {}", "node revoke {}",
+    "node clock accept --downtime", "layout apply", "layout assign {}", "layout remove {}", "node revoke {}",
     "reallocated sectors", "unreadable sectors", "node {}", "this node",
 }
 PIECES_OF_COMPOSED = {"has {}", "reallocated sector", "unreadable sector"}
