@@ -115,22 +115,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn guest_never_takes_an_address_of_the_node() {
-        let text = "cluster.mesh = '192.0.2.1:3901'\nhttps.listen = '[::]:443'\nhttps.http3 = true";
-        let node = NodeConfig::parse(text).unwrap();
-        for taken in [
-            "127.0.0.1:443",
-            "127.0.0.1:443/udp",
-            "0.0.0.0:3901",
-            "0.0.0.0:3901/udp",
-        ] {
-            let why = open_for_guest(taken.parse().unwrap(), &node).unwrap_err();
-            assert!(why.contains("by the node itself"), "{why}");
-        }
-        assert!(open_for_guest("127.0.0.1:0".parse().unwrap(), &node).is_ok());
-    }
-
-    #[test]
     fn reused_sockets_are_matched_by_protocol_too() {
         let udp = OwnedFd::from(std::net::UdpSocket::bind("127.0.0.1:0").unwrap());
         let address = address_of(&udp).unwrap();

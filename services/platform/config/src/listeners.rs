@@ -69,3 +69,24 @@ fn tcp_addresses(node: &NodeConfig) -> impl Iterator<Item = SocketAddr> {
     let clients = node.listeners().into_iter().filter_map(|(_, _, at)| at);
     clients.chain(node.cluster.mesh())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn guest_never_takes_an_address_of_the_node() {
+        let text = "cluster.mesh = '192.0.2.1:3901'\nhttps.listen = '[::]:443'\nhttps.http3 = true";
+        let node = NodeConfig::parse(text).unwrap();
+        for taken in [
+            "127.0.0.1:443",
+            "127.0.0.1:443/udp",
+            "0.0.0.0:3901",
+            "0.0.0.0:3901/udp",
+        ] {
+            let why = obstacle(taken.parse().unwrap(), &node).unwrap();
+            assert!(why.contains("by the node itself"), "{why}");
+        }
+        assert!(obstacle("127.0.0.1:0".parse().unwrap(), &node).is_none());
+    }
+}
