@@ -33,7 +33,8 @@ def jobs(node):
 def read_until(command, text):
     seen = ""
     while text not in seen:
-        assert (character := command.stderr.read(1)), seen
+        character = command.stderr.read(1)
+        assert character, seen
         seen += character
 
 

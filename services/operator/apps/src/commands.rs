@@ -15,7 +15,7 @@ use servers::Retention;
 use std::num::NonZeroUsize;
 use std::path::Path;
 
-/// Runs a command to its end.
+/// Runs a command to completion.
 pub(crate) fn execute(context: Context<'_>, command: Command) -> Result<Output, Error> {
     match command {
         Command::Application(command) => application(context, command),

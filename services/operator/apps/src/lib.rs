@@ -48,7 +48,7 @@ struct Context<'a> {
     signing_key: &'a dyn Fn() -> std::io::Result<[u8; 32]>,
     /// How to reach registries.
     registries: &'a RegistryAccess,
-    /// Where the paths in the command lead.
+    /// Resolves the paths in the command.
     host: &'a dyn host::Host,
     /// Whether the caller has no shell on the host, and so must not grant any part of it.
     is_remote: bool,

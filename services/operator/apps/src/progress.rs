@@ -101,7 +101,7 @@ pub(crate) fn end_download() {
     DOWNLOAD.set(None);
 }
 
-/// Makes the command run to its end, in spite of Ctrl-C or a closed terminal.
+/// Makes the command run to completion, in spite of Ctrl-C or a closed terminal.
 pub(crate) fn block_signals() {
     let _ = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]).thread_block();
     if let Some(Sink::Owner(owner)) = SINK.get() {
