@@ -237,3 +237,18 @@ def check_that_release_0_1_gets_nothing_new(cluster):
     with refused("ServiceUnavailable", 503):
         client.put_object(Bucket="home", Key="classed", Body=b"y", ServerSideEncryption="aws:kms")
     assert old.get("classed") == b"x"
+
+
+@pytest.mark.parametrize("old_program", [RELEASE_0_3], indirect=True)
+def test_monitor_reads_through_a_leader_of_0_3(old_program, tmp_path):
+    def subjects(home):
+        return {one["subject"] for one in home.run_json("findings")["findings"]}
+
+    with MixedCluster.of(2, builds=[old_program, program()]) as cluster:
+        old, new = cluster
+        install(old, "box", image(tmp_path / "box.tar", HTTPD), "--local")
+        alert = f"backup of server box on {old.name}"
+        wait_until(lambda: alert in subjects(old) & subjects(new), 60, "both nodes raise the alert")
+        old.run_json("backup", "--server", "box")
+        wait_until(lambda: alert not in subjects(new), 60, "the new node reads the time of the backup")
+        assert any(shard["leader"] == old.name for shard in new.run_json("status")["cluster"]["shards"])

@@ -95,6 +95,7 @@ def test_status_explains_why_port_forwarding_fails(internet, kind, problem, reme
     with Router(internet, **kind) as router, node_behind(router) as home:
         assert all(problem in port["problem"] for port in router_of(home)), home.log()
         assert_finding(home, problem, remedy)
+        assert problem in str(home.run_json("findings")), "it raises an alert"
         refused = home.trousseau("publish", "photos")
         assert refused.returncode == 1 and problem in refused.stderr and "only for a host name" in refused.stderr
         assert home.run_json("bucket", "list") == []
