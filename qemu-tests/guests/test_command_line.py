@@ -27,7 +27,7 @@ def node():
 def jobs(node):
     rows = node.run_json("caps")
     assert [row["name"] for row in rows if row["alarm"]] == []
-    return [row for row in rows if row["name"] == "apps"]
+    return [row for row in rows if row["name"] == "installer"]
 
 
 def read_until(command, text):
