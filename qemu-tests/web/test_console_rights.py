@@ -13,7 +13,8 @@ from home import REPOSITORY, Home
 
 REFERENCE = (REPOSITORY / "docs/reference/command-line.md").read_text()  # generated from the definitions
 HIDDEN = ["findings", "signed", "help"]
-COMMANDS = [name.split() for name in re.findall(r"^### `(.+)`", REFERENCE, re.MULTILINE) + HIDDEN]
+ALIASES = re.findall(r"`([^`]+)` \|$", REFERENCE.partition("## Aliases")[2], re.MULTILINE)
+COMMANDS = [name.split() for name in re.findall(r"^### `(.+)`", REFERENCE, re.MULTILINE) + ALIASES + HIDDEN]
 
 
 @pytest.fixture(scope="module")
