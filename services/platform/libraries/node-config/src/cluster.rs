@@ -39,7 +39,7 @@ written_as!(String, Invitation);
 /// address, and a port other than 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
-pub struct PeerAddress(pub SocketAddr);
+pub struct PeerAddress(#[serde(with = "crate::encoding::with_zone")] pub SocketAddr);
 written_as!(String, PeerAddress);
 
 /// A size in bytes, written as `500GB`.

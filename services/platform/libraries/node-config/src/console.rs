@@ -21,7 +21,7 @@ pub struct Console {
 /// An address, or `none`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
-pub struct ConsoleAddress(pub Option<SocketAddr>);
+pub struct ConsoleAddress(#[serde(with = "crate::encoding::with_zone")] pub Option<SocketAddr>);
 written_as!(String, ConsoleAddress);
 
 impl TryFrom<String> for ConsoleAddress {

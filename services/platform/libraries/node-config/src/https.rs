@@ -23,8 +23,10 @@ const HTTP_PORT: u16 = 80;
 #[serde(deny_unknown_fields, default)]
 pub struct Https {
     /// The address of the listener; `None`: no https.
+    #[serde(default, with = "crate::encoding::with_zone")]
     pub listen: Option<SocketAddr>,
     /// The address for plain HTTP clients, which are redirected to https; `None`: no such listener.
+    #[serde(default, with = "crate::encoding::with_zone")]
     pub http: Option<SocketAddr>,
     /// Also serves web sites over HTTP/3, on the UDP port of `listen`. Off by default.
     pub http3: Option<bool>,

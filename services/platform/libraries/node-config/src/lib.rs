@@ -161,6 +161,7 @@ pub struct Disk {
 #[serde(deny_unknown_fields, default)]
 pub struct S3 {
     /// The listen address.
+    #[serde(default, with = "crate::encoding::with_zone")]
     pub listen: Option<SocketAddr>,
     /// The URL under which a proxy publishes S3.
     pub url: Option<PublicUrl>,
@@ -183,6 +184,7 @@ pub struct S3 {
 #[serde(deny_unknown_fields, default)]
 pub struct Web {
     /// The address of the listener; `None`: no web sites.
+    #[serde(default, with = "crate::encoding::with_zone")]
     pub listen: Option<SocketAddr>,
     /// The URLs under which a proxy publishes the web sites.
     pub url: Option<SiteUrl>,
@@ -195,6 +197,7 @@ pub struct Web {
 #[serde(deny_unknown_fields, default)]
 pub struct Ssh {
     /// The listen address; `None`: no ssh.
+    #[serde(default, with = "crate::encoding::with_zone")]
     pub listen: Option<SocketAddr>,
     /// The public keys of administrators.
     pub admin: Vec<PublicKey>,

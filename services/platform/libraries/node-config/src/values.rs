@@ -58,7 +58,7 @@ pub enum ObjectOwnership {
 /// The address of a server, whose default port is `PORT`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
-pub struct Server<const PORT: u16>(pub SocketAddr);
+pub struct Server<const PORT: u16>(#[serde(with = "crate::encoding::with_zone")] pub SocketAddr);
 written_as!(String, Server<PORT>);
 
 /// A time server (SNTP).
