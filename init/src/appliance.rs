@@ -35,7 +35,9 @@ impl Init<'_> {
         let Some(appliance) = &mut self.appliance else {
             return;
         };
-        appliance.ping_watchdog(Instant::now(), self.daemons.all_ready());
+        let is_mounting = self.board.disks.is_none() && self.started.elapsed() < UNHEALTHY_TIMEOUT;
+        let is_healthy = self.daemons.all_ready() && self.system_services.is_config_healthy();
+        appliance.ping_watchdog(Instant::now(), is_healthy || is_mounting);
         if appliance.buttons.pressed() {
             self.log.info("the power button was pressed");
             self.stop(Next::Power(Power::Off));

@@ -80,6 +80,8 @@ pub(crate) struct Daemons<'a> {
 pub(crate) struct Events {
     /// A daemon's fatal error, which stops the node.
     pub(crate) failed: Option<String>,
+    /// The last exit of a system service that has crashed several times.
+    pub(crate) crash_loop: Option<String>,
     /// `config` has crashed, or was restarted.
     pub(crate) has_config_exited: bool,
     /// The orchestrator reports that all services are about to restart; see

@@ -56,10 +56,8 @@ pub const PROGRAM: &str = "trousseau";
 
 /// The time for a system service to answer the call that has stopped the node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time for the system services to stop. Before a restart, `disks` finishes its changes,
-/// because a killed job can leave a mapping that holds its drive until the next boot.
-const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
+/// The longest delay of a stop, while a system is written or a drive is changed.
+const STOP_DELAY_MAX: Duration = Duration::from_secs(900);
 
 /// The fatal errors of init.
 #[derive(Debug, thiserror::Error)]
@@ -247,7 +245,11 @@ impl<'a> Init<'a> {
     }
 
     fn react(&mut self, events: Events) -> Result<(), Error> {
-        match events.failed {
+        // Without a first plan, nobody could log in to see the crashes.
+        match events
+            .failed
+            .or(events.crash_loop.filter(|_| self.daemons.all.is_empty()))
+        {
             // On a host, the kernel ends all processes when init exits.
             Some(why) if self.appliance.is_none() => return Err(Error::Failed(why)),
             Some(why) => self.stop(Next::Failed(why)),
@@ -278,22 +280,21 @@ impl<'a> Init<'a> {
         if self.board.is_ready || self.stopping.is_some() {
             return;
         }
-        if !self.board.has_started && self.daemons.all_ready() {
-            self.board.has_started = true;
-            self.system_services.notify(SystemService::Config);
-            self.system_services.notify(SystemService::Disks);
-            if self.appliance.is_some() {
-                self.system_services.notify(SystemService::Updater);
-            }
+        let (board, services) = (&mut self.board, &mut self.system_services);
+        if !board.has_started && self.daemons.all_ready() {
+            board.has_started = true;
+            services.notify(SystemService::Config);
+            services.notify(SystemService::Disks);
         }
-        let awaits_roster = self
-            .board
-            .disks
-            .as_ref()
-            .is_some_and(|disks| disks.awaits_roster);
-        self.board.is_ready =
-            self.board.has_started && !awaits_roster && self.system_services.behind().is_empty();
-        if self.board.is_ready && !self.board.is_locked() {
+        let awaits_roster = board.disks.iter().any(|disks| disks.awaits_roster);
+        if !board.has_started || awaits_roster || !services.behind().is_empty() {
+            return;
+        }
+        if !std::mem::replace(&mut board.is_proven, true) && board.is_appliance {
+            return services.notify(SystemService::Updater);
+        }
+        board.is_ready = true;
+        if !board.is_locked() {
             self.announce_ready();
         }
     }
@@ -332,14 +333,18 @@ impl<'a> Init<'a> {
     /// next, once they have exited.
     fn advance_stop(&mut self) -> Option<Next> {
         let (next, since) = self.stopping.as_ref()?;
-        let is_answering = self.system_services.has_clients() && since.elapsed() < ANSWER_TIMEOUT;
-        let timeout = match next {
-            Next::RestartNode => RESTART_TIMEOUT,
-            _ => STOP_TIMEOUT,
+        let has_clients = |kind| self.system_services.has_clients(kind);
+        let changes_drive = matches!(next, Next::RestartNode)
+            && self.board.disks.iter().any(|disks| disks.delays_restart);
+        let is_delayed = match changes_drive || has_clients(SystemService::Updater) {
+            true => since.elapsed() < STOP_DELAY_MAX,
+            false => {
+                since.elapsed() < ANSWER_TIMEOUT && SystemService::ALL.into_iter().any(has_clients)
+            }
         };
-        if is_answering
+        if is_delayed
             || !self.daemons.stop()
-            || !self.system_services.stop(timeout)
+            || !self.system_services.stop()
             || !self.jobs.have_exited()
         {
             return None;

@@ -18,7 +18,12 @@ use system_service::{SystemService, WakeUp, files};
 /// How often the conditions of each [`WakeUp`] are checked.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The time to stop. A service that has not exited after twice this time hangs in the kernel.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+const CRASHES_MAX: u32 = 4;
+
 pub(crate) struct SystemServices {
+    stopping: Option<Instant>,
     all: [Supervised; 4],
     next_check: Instant,
 }
@@ -37,6 +42,7 @@ pub(crate) struct Supervised {
     /// Its connections. A process that exits as idle has not accepted them, so the next gets them.
     clients: Vec<(Accept, OwnedFd)>,
     progress: Progress,
+    /// From the end of its last turn, with the time of that.
     wake_up: (WakeUp, Instant),
 }
 
@@ -53,6 +59,7 @@ impl SystemServices {
         let [config, disks, updater, apps] =
             SystemService::ALL.map(|kind| Supervised::new(kind, descriptors));
         Ok(Self {
+            stopping: None,
             all: [config?, disks?, updater?, apps?],
             next_check: Instant::now(),
         })
@@ -79,8 +86,20 @@ impl SystemServices {
         behind.map(|one| one.kind).collect()
     }
 
-    pub(crate) fn has_clients(&self) -> bool {
-        self.all.iter().any(|one| !one.clients.is_empty())
+    pub(crate) fn has_clients(&self, kind: SystemService) -> bool {
+        self.all
+            .iter()
+            .any(|one| one.kind == kind && !one.clients.is_empty())
+    }
+
+    /// Whether `config` can roll back a change: it neither hangs nor keeps crashing. It may wait for
+    /// the EFI partition while `updater` writes a system.
+    pub(crate) fn is_config_healthy(&self) -> bool {
+        let [config, ..] = &self.all;
+        let (_, last_turn) = config.wake_up;
+        config.process.is_idle()
+            || last_turn.elapsed() < CHECK_INTERVAL
+            || self.has_clients(SystemService::Updater)
     }
 
     pub(crate) fn processes(&self) -> impl Iterator<Item = &SupervisedProcess> {
@@ -99,7 +118,9 @@ impl SystemServices {
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
+        // A running one that is overdue may hang in the kernel. The loop turns often enough for it.
         self.processes()
+            .filter(|one| !one.is_running())
             .filter_map(SupervisedProcess::deadline)
             .min()
     }
@@ -146,10 +167,12 @@ impl SystemServices {
     }
 
     /// Returns `true` once all have stopped.
-    pub(crate) fn stop(&mut self, timeout: Duration) -> bool {
-        let others = self.processes_mut().filter(|one| !one.is_stopped());
-        others.for_each(|one| one.stop(timeout));
-        !self.processes().any(SupervisedProcess::is_running)
+    pub(crate) fn stop(&mut self) -> bool {
+        if self.stopping.is_none() {
+            self.processes_mut().for_each(|one| one.stop(STOP_TIMEOUT));
+        }
+        self.stopping.get_or_insert_with(Instant::now).elapsed() > 2 * STOP_TIMEOUT
+            || !self.processes().any(SupervisedProcess::is_running)
     }
 }
 
@@ -256,7 +279,13 @@ impl Supervised {
         match reason {
             Reason::Idle | Reason::Stopped => return,
             Reason::Failed(why) => events.failed = Some(why),
-            reason => log.error(format!("{} ended: {reason}", self.kind.name())),
+            reason => {
+                let line = format!("{} ended: {reason}", self.kind.name());
+                log.error(&line);
+                if self.process.restarts() >= CRASHES_MAX {
+                    events.crash_loop = Some(line);
+                }
+            }
         }
         events.has_config_exited |= self.kind == SystemService::Config;
         // The bus has a duplicate of each, so closing would leave the client waiting.

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from home import NOBODY, USERS, DidNotStart, Home, hostile_manifest, is_alive, program, wait_until
-from idle_services import connect_to_backup, permanent_pids
+from idle_services import SYSTEM_SERVICES, connect_to_backup, permanent_pids
 from samples import MIB, bytes_of
 
 BODIES = {
@@ -277,6 +277,8 @@ def test_missing_limits_of_the_host_are_reported(own_home):
         for name, service in own_home.services().items():
             if name == "init":
                 continue  # It creates the cgroups of the others.
+            if name in SYSTEM_SERVICES:
+                continue  # See sandbox/test_system_services.py.
             groups = Path(f"/proc/{service['pid']}/cgroup").read_text()
             limited = name in groups or "trousseau" in groups
             assert limited or missing, f"{name} has no cgroup of its own, and no missing limit is reported: {groups}"
@@ -306,6 +308,8 @@ def test_services_show_state_and_pid(own_home):
     with connect_to_backup(own_home):
         wait_until(lambda: own_home.services()["backup"]["state"] == "ready", 30, "its client starts backup")
         for name, service in own_home.services().items():
+            if name in SYSTEM_SERVICES:
+                continue  # See sandbox/test_system_services.py.
             assert service["state"] == "ready", service
             assert is_alive(service["pid"])
             assert Path(f"/proc/{service['pid']}/comm").read_text().strip() == name[:15]

@@ -25,7 +25,7 @@ def test_idle_node_has_no_process_for_them_and_status_starts_none():
         wait_until_idle(home)
         assert home.run_json("status")["ready"]
         assert [home.services()[name]["pid"] for name in SYSTEM_SERVICES] == [None] * 4
-        assert SYSTEM_SERVICES <= {row["name"] for row in home.run_json("caps") if row["idle"]}
+        assert {row["name"] for row in home.run_json("caps") if row["idle"]} >= SYSTEM_SERVICES
         home.run_json("config", "set", "s3.other_regions=moon")
         wait_until_idle(home)
         # The next process knows what runs.
@@ -53,6 +53,8 @@ def test_hung_disks_service_blocks_only_its_own_commands():
         pid = home.pid("_disks")
         status = Path(f"/proc/{pid}/status").read_text()
         assert "Seccomp:\t2" in status and f"CapBnd:\t{CAP_CHOWN | CAP_DAC_OVERRIDE:016x}" in status
+        assert "Name:\t_disks" in status and home.services()["_disks"]["state"] == "ready"
+        assert "job._disks" in Path(f"/proc/{pid}/cgroup").read_text() or home.run_json("status")["limits_missing"]
         os.kill(pid, signal.SIGSTOP)
         command = [home.program, "--data", home.data, "disk", "drain", disk.path]
         with subprocess.Popen(command, stdout=subprocess.DEVNULL) as waiting:

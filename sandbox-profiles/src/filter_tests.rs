@@ -288,6 +288,9 @@ fn no_service_may_make_supervisor_calls() {
         for rule in profile.allow.iter().chain(profile.start) {
             let exceptions = match profile.name {
                 "bus" => "bind connect listen socket socketpair",
+                // For the outcome of a job, and for the EFI partition.
+                "apps" | "disks" => "socketpair",
+                "config" | "updater" => "socketpair mount umount2",
                 "drive-mount" => "mount umount2",
                 // These three use them only inside their own namespaces.
                 "functions" => "bind connect listen socket socketpair",

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 /// The sources of a node's guests.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct GuestReader {
+    #[serde(with = "system_service::any_path")]
     data: PathBuf,
     secret_files: Vec<PathBuf>,
     fixed: Vec<Service>,

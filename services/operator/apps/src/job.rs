@@ -25,6 +25,7 @@ pub struct Task {
     /// What to do.
     pub request: Request,
     /// The canonical path of the node's data directory.
+    #[serde(with = "system_service::any_path")]
     pub data: PathBuf,
     /// Whether node.toml permits `server run`.
     pub may_run_services: bool,

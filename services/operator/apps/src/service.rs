@@ -28,6 +28,7 @@ const NEEDS_SSH: &str = "this node has no ssh; run the command without the word 
 /// What the service gets from the boot stage.
 #[derive(Serialize, Deserialize)]
 pub struct Settings {
+    #[serde(with = "system_service::any_path")]
     data: PathBuf,
     /// The [`RegistryAccess::VARIABLES`] with which the node was started.
     registries: BTreeMap<String, String>,
@@ -99,7 +100,8 @@ impl Service for Apps {
 
     fn turn(&mut self) -> Result<Next, Error> {
         Ok(match [self.jobs.turn(), self.upload.turn()] {
-            [false, false] => Next::Idle(Default::default()),
+            // On a locked node, `console` repeats a call every few seconds.
+            [false, false] if !self.init.board.is_locked() => Next::Idle(Default::default()),
             _ => Next::Busy,
         })
     }

@@ -148,6 +148,7 @@ fn may_have_peer(
                     .iter()
                     .any(|job| job.started_by.iter().any(|one| one == peer))
                 || job_may_call(policy, peer, manifest)
+|| matches!((name, peer), ("setup", "_config") | ("_config", "setup"))
 // Init passes on its connections.
 || (manifest.is_system_service() && may_call(policy, peer, "init"))
 || (policy.of_process(peer).is_some_and(Manifest::is_system_service) && may_call(policy, name, "init"))

@@ -14,7 +14,7 @@ use node_config::{NodeConfig, Platform};
 use protocol::config::{ConfigCall, ConfigReport, Edit};
 use protocol::inspect::InspectCall;
 use std::time::Duration;
-use system_service::SystemService;
+use system_service::{Call, SystemService};
 
 /// The pause before a rollback is retried while the file is invalid.
 const ROLLBACK_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -250,7 +250,8 @@ impl Node<'_> {
 
     /// Waits until `disks` has sealed or removed the key. Returns a message if that has failed.
     fn apply_tpm_setting(&mut self) -> Option<String> {
-        match self.init.wait_for(SystemService::Disks) {
+        let published = self.init.call(Call::PublishNode(self.state.notice()));
+        match published.and_then(|_| self.init.wait_for(SystemService::Disks)) {
             Ok(true) => self.init.board.disks.as_ref()?.tpm_error.clone(),
             _ => Some("The disk's header is not updated yet; see `trousseau status`.".into()),
         }
@@ -336,10 +337,7 @@ impl Node<'_> {
         if let Some(source) = &mut self.state.source {
             (source.layers.text, source.trial) = (plan.text, trial);
         }
-        if let Err(error) = self.send_plan(restarts.restarted) {
-            runtime::error!("cannot apply the change: {error}");
-            self.init.restart_node();
-        }
+        self.state.applied.restarts = Some(restarts.restarted);
     }
 }
 

@@ -13,6 +13,7 @@ const DEFAULT: &str = "config.toml";
 /// The `--config` file, or [`DEFAULT`], which need not exist.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct HostFile {
+    #[serde(with = "system_service::any_path")]
     path: PathBuf,
     is_default: bool,
 }

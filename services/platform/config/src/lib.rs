@@ -94,9 +94,9 @@ impl<C: Catalogue> Service for Config<'_, C> {
             self.node.log_warnings();
         }
         let node = &mut self.node;
-        node.follow_disks()?;
-        node.reload_name_files()?;
         node.advance_trial();
+        node.update_plan()?;
+        node.reload_name_files()?;
         node.serve_setup()?;
         node.summary.update(&node.init);
         let is_busy =

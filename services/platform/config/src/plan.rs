@@ -44,8 +44,14 @@ impl Node<'_> {
         Ok(())
     }
 
-    /// Applies a change of the extra disks. The orchestrator restarts the block-store.
-    pub(crate) fn follow_disks(&mut self) -> Result<(), Failure> {
+    /// Applies a change of the settings or of the extra disks. The orchestrator restarts its services.
+    pub(crate) fn update_plan(&mut self) -> Result<(), Failure> {
+        if let Some(restarts) = self.state.applied.restarts.take()
+            && let Err(error) = self.send_plan(restarts)
+        {
+            runtime::error!("cannot apply the change: {error}");
+            self.init.restart_node();
+        }
         match self.init.board.has_plan && self.state.applied.disks.as_deref() == Some(self.disks())
         {
             true => Ok(()),

@@ -15,6 +15,7 @@ use system_service::{Disk, NodeNotice, UpgradeOutcome};
 #[derive(Serialize, Deserialize)]
 pub struct State {
     /// The absolute path of the data directory.
+    #[serde(with = "system_service::any_path")]
     pub data: PathBuf,
     /// Where the node runs.
     pub platform: Platform,
@@ -54,6 +55,8 @@ pub struct Applied {
     pub(crate) manifests: Vec<(String, String)>,
     /// The extra disks of the last plan; `None` before the first.
     pub(crate) disks: Option<Vec<Disk>>,
+    /// Set while the settings are newer than the last plan: the processes that must restart.
+    pub(crate) restarts: Option<Vec<String>>,
     /// Once it runs, `app-spawner` outlasts the last server.
     pub(crate) has_app_spawner: bool,
     /// Whether it has reacted to the start of all services.

@@ -102,8 +102,7 @@ impl Drives {
         }
     }
 
-    /// Whether a restart must wait. A killed job can leave a mapping that holds its drive until the
-    /// next boot.
+    /// See [`system_service::DisksNotice::delays_restart`].
     pub(crate) fn delays_restart(&self) -> bool {
         let is_recent = |one: &Running| one.job.started.elapsed() < RESTART_DELAY_MAX;
         self.changes().iter().any(is_recent)

@@ -40,6 +40,7 @@ pub type State = (Option<EncryptedData>, Settings, Readings);
 #[derive(Serialize, Deserialize)]
 pub struct Settings {
     /// The absolute path of the data directory.
+    #[serde(with = "system_service::any_path")]
     pub data: PathBuf,
     /// The node's public key.
     pub node_key: NodeKey,
@@ -124,21 +125,21 @@ impl Service for Disks {
         self.serve_disk_lock()?;
         self.publish()?;
         let has_disks = !self.all.is_empty() || self.init.board.node.has_backup_disk;
-        Ok(if self.drives.delays_restart() {
-            Next::DelayStop
-        } else if has_disks || self.disk_lock.is_some() || self.drives.has_work() {
-            Next::Busy
-        } else {
-            let after = self
-                .init
-                .board
-                .has_started
-                .then(|| self.drives.until_next_poll());
-            Next::Idle(WakeUp {
-                after,
-                files: Vec::new(),
-            })
-        })
+        Ok(
+            if has_disks || self.disk_lock.is_some() || self.drives.has_work() {
+                Next::Busy
+            } else {
+                let after = self
+                    .init
+                    .board
+                    .has_started
+                    .then(|| self.drives.until_next_poll());
+                Next::Idle(WakeUp {
+                    after,
+                    files: Vec::new(),
+                })
+            },
+        )
     }
 
     fn answer(&mut self, call: InspectCall) -> InspectAnswer {

@@ -137,6 +137,7 @@ impl Disks {
                 .is_some_and(|data| !data.helpers.is_empty() || data.tpm_refusal.is_some()),
             needs_screen: locked.is_some()
                 || data.is_some_and(|data| data.new_recovery_key.is_some()),
+            delays_restart: self.drives.delays_restart(),
             awaits_roster: self.awaits_roster(),
             tpm_obstacle: match lock {
                 Some(lock) => lock

@@ -31,6 +31,7 @@ const NEVER_READY: &str = "the new system did not become ready after several boo
 #[derive(Serialize, Deserialize)]
 pub struct State {
     /// The absolute path of the data directory.
+    #[serde(with = "system_service::any_path")]
     pub data: PathBuf,
     /// `None` on a host.
     pub systems: Option<Systems>,
@@ -64,7 +65,8 @@ struct Updater {
 /// Runs the service.
 pub fn run(given: Given) -> Result<(), Failure> {
     let peer_upload = PeerUpload::default();
-    system_service::serve(given, |state, init| {
+    system_service::serve(given, |mut state: State, init| {
+        state.systems.iter_mut().for_each(Systems::check_pending);
         Ok(Updater {
             state,
             init,
@@ -108,7 +110,7 @@ impl Service for Updater {
 
     fn turn(&mut self) -> Result<Next, Failure> {
         let board = &self.init.board;
-        if board.has_started
+        if board.is_proven
             && !board.is_locked()
             && !std::mem::replace(&mut self.state.has_started, true)
         {

@@ -22,23 +22,32 @@ impl TaskFile {
         file.write(value).map(|()| file)
     }
 
-    /// Replaces the value, in one system call.
+    /// Replaces the value, in one system call. The old one can have secrets, so none of it stays.
     pub fn write(&self, value: &impl Serialize) -> Result<(), Error> {
         let bytes = postcard::to_stdvec(value).map_err(|_| Error::Malformed)?;
         let length = (bytes.len() as u64).to_le_bytes();
-        Ok(self.0.write_all_at(&[&length[..], &bytes].concat(), 0)?)
+        let mut content = [&length[..], &bytes].concat();
+        content.resize(
+            content.len().max(length.len() + self.length().unwrap_or(0)),
+            0,
+        );
+        Ok(self.0.write_all_at(&content, 0)?)
     }
 
     /// Decodes the value.
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        let mut bytes = vec![0; self.length()?];
+        self.0.read_exact_at(&mut bytes, size_of::<u64>() as u64)?;
+        postcard::from_bytes(&bytes).map_err(|_| Error::Malformed)
+    }
+
+    fn length(&self) -> Result<usize, Error> {
         let mut header = [0; 8];
         self.0.read_exact_at(&mut header, 0)?;
-        let length @ ..=VALUE_BYTES_MAX = u64::from_le_bytes(header) else {
-            return Err(Error::Malformed);
-        };
-        let mut bytes = vec![0; length as usize];
-        self.0.read_exact_at(&mut bytes, header.len() as u64)?;
-        postcard::from_bytes(&bytes).map_err(|_| Error::Malformed)
+        match u64::from_le_bytes(header) {
+            length @ ..=VALUE_BYTES_MAX => Ok(length as usize),
+            _ => Err(Error::Malformed),
+        }
     }
 }
 
@@ -68,6 +77,7 @@ mod tests {
     fn short_result_replaces_a_long_task() {
         let file = TaskFile::new(&"a long task").unwrap();
         file.write(&"done").unwrap();
+        assert!(!std::io::read_to_string(&file.0).unwrap().contains("task"));
         assert_eq!(file.read::<String>().unwrap(), "done");
     }
 

@@ -80,6 +80,21 @@ impl Systems {
         (self.upgrade == Some(Upgrade::Pending)).then_some(system)
     }
 
+    /// Reads the newest entry again, which an interrupted installation may have removed.
+    pub fn check_pending(&mut self) {
+        if self.upgrade == Some(Upgrade::Pending) {
+            let _ = with_mounted(&self.device.clone(), MountFlags::RDONLY, |root| {
+                self.read_newest(root);
+                Ok(())
+            });
+        }
+    }
+
+    fn read_newest(&mut self, root: &Path) {
+        self.upgrade = self.upgrade.filter(|_| has_new_system(root));
+        self.signed_newest = signed_newest(root);
+    }
+
     /// Whether the next boot starts `system`.
     pub fn boots_next(&self, system: &SignedSystem) -> bool {
         match self.upgrade {
@@ -192,8 +207,7 @@ impl Systems {
             |root| {
                 let directory = File::open(root)?;
                 let result = work(&directory);
-                self.upgrade = self.upgrade.filter(|_| has_new_system(root));
-                self.signed_newest = signed_newest(root);
+                self.read_newest(root);
                 // The unmount writes nothing while another namespace still has the file system.
                 rustix::fs::syncfs(&directory)?;
                 Ok(result)

@@ -111,6 +111,8 @@ impl StartSchedule {
     /// Starts an idle process, which does not count as a restart.
     pub(crate) fn wake(&mut self, now: Instant) {
         (self.next, self.is_waking, self.failures) = (Some(now), true, 0);
+        // Its earlier processes have not failed, so they do not count towards the limit either.
+        self.recent.clear();
     }
 
     /// Cancels the restart after an exit, because the process is idle or a restart would not help.

@@ -20,7 +20,9 @@ pub struct Board {
     pub has_plan: bool,
     /// All daemons and services have been ready.
     pub has_started: bool,
-    /// The system services have handled that, too, and init has announced it.
+    /// `config` and `disks` have handled that, so a new system has proved to work.
+    pub is_proven: bool,
+    /// `updater` has confirmed it, and init has announced that the node is ready.
     pub is_ready: bool,
     /// Every daemon is ready now, and none is about to restart.
     pub is_settled: bool,
@@ -100,6 +102,8 @@ pub struct DisksNotice {
     /// A founder is not ready until its disk's header has the roster. Only then is the key sealed
     /// to the TPM, so that the node unlocks itself after a power cut.
     pub awaits_roster: bool,
+    /// A job changes a drive. If it were killed, a mapping could hold the drive until the next boot.
+    pub delays_restart: bool,
     /// Why `disk.tpm` cannot be switched on.
     pub tpm_obstacle: Option<String>,
     /// Why the last change of `disk.tpm` is not on the disk.

@@ -5,6 +5,7 @@
 //! keeps its state in a memory file that init holds for it.
 #![forbid(unsafe_code)]
 
+pub mod any_path;
 mod board;
 mod calls;
 pub mod files;

@@ -49,8 +49,6 @@ pub enum Next {
     Idle(WakeUp),
     /// It keeps running.
     Busy,
-    /// It keeps running, even if it was asked to stop.
-    DelayStop,
 }
 
 /// A system service.
@@ -185,8 +183,7 @@ fn run(
             must_stop |= order == SupervisorMessage::Stop;
         }
         door.turn(&mut buffer, |_, call, _| {
-            let answer =
-                answer(service, call).and_then(|answer| turn(service, file).map(|_| answer));
+            let answer = answer(service, file, call);
             idle_at = Instant::now() + IDLE_TIMEOUT;
             or_refused(answer)
         })?;
@@ -194,7 +191,7 @@ fn run(
         supervisor.alive()?;
         let has_clients = door.descriptors().count() > 1;
         let until = match next {
-            Next::Idle(_) | Next::Busy if must_stop => return Ok(()),
+            _ if must_stop => return Ok(()),
             Next::Idle(_) if !has_clients && now >= idle_at => return Ok(()),
             Next::Idle(_) if !has_clients => idle_at,
             _ => now + TURN_INTERVAL,
@@ -204,12 +201,19 @@ fn run(
     }
 }
 
-fn answer(service: &mut dyn Service, call: InspectCall) -> Result<InspectAnswer, Error> {
+fn answer(
+    service: &mut dyn Service,
+    file: &TaskFile,
+    call: InspectCall,
+) -> Result<InspectAnswer, Error> {
     service.init().read_board(Call::Board)?;
-    match service.init().board.is_locked() && !matches!(call, InspectCall::Unlock(_)) {
-        true => Err(Error::Refused(LOCKED.into())),
-        false => Ok(service.answer(call)),
+    if service.init().board.is_locked() && !matches!(call, InspectCall::Unlock(_)) {
+        return Err(Error::Refused(LOCKED.into()));
     }
+    let answer = service.answer(call);
+    // If the turn crashes, the next process repeats it.
+    service.save(file)?;
+    turn(service, file).map(|_| answer)
 }
 
 fn turn(service: &mut dyn Service, file: &TaskFile) -> Result<Next, Error> {
@@ -218,7 +222,7 @@ fn turn(service: &mut dyn Service, file: &TaskFile) -> Result<Next, Error> {
     service.save(file)?;
     let wake_up = match &mut next {
         Next::Idle(wake_up) => std::mem::take(wake_up),
-        Next::Busy | Next::DelayStop => WakeUp::default(),
+        Next::Busy => WakeUp::default(),
     };
     service.init().call(Call::EndTurn(wake_up))?;
     Ok(next)
