@@ -11,7 +11,7 @@ from subprocess import PIPE
 
 import pytest
 
-from guests import HTTPD, get, image, install
+from guests import HTTPD, counter_in, get, image, install
 from home import Home, wait_until
 from ports import free_port
 
@@ -96,3 +96,14 @@ def test_request_without_a_socket_grants_nothing(node):
     node.run_json("server", "attach", 1)
     wait_until(lambda: "no command line is waiting" in node.log(), 30, node.log)
     assert "has no ssh" in node.trousseau("server", "uninstall", "tried").stderr
+
+
+def test_root_sends_nothing_to_the_job_of_another_user():
+    with Home.start(user="nobody") as home:
+        manifest, _ = counter_in(home.directory)
+        own = home.trousseau("run", manifest)
+        assert own.returncode == 0 and "sandbox" not in own.stderr, own.stderr
+        manifest.chmod(0o600)
+        words = [home.program, "--data", home.data, "run", manifest]
+        result = subprocess.run(words, capture_output=True, text=True, timeout=120, check=False)
+        assert result.returncode == 0 and "outside the node's sandbox" in result.stderr, result.stderr

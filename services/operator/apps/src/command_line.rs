@@ -9,16 +9,16 @@ use backup_repository::{Arguments, read_passphrase};
 use manifests::BuiltIn;
 use node_client::control::{self, UNKNOWN_COMMAND};
 use node_client::output::{Error, Output};
-use node_client::running_node::{READY_TIMEOUT, refusal};
+use node_client::running_node::{READY_TIMEOUT, ServiceList, refusal};
 use protocol::Channel;
 use rustix::fs::{Mode, OFlags};
 use rustix::net::{SocketFlags, accept_with, bind, listen};
-use rustix::process::umask;
+use rustix::process::{geteuid, umask};
 use serde_json::json;
 use servers::Catalog;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::{MetadataExt, lchown};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -43,8 +43,8 @@ impl From<SessionError> for Error {
 
 /// Has the node in `data` run a command of its owner.
 ///
-/// This process runs it only if it changes nothing, which is always true without a node, or if the
-/// node still runs a release before 0.4. Only that case uses `signing_key`.
+/// This process runs it only if it changes nothing, or with a warning if the node belongs to another
+/// user or runs a release before 0.4. Only those two cases use `signing_key`.
 pub fn submit(
     data: &Path,
     mut command: Command,
@@ -58,7 +58,6 @@ pub fn submit(
     let host = &OwnFiles { data, backup };
     let registries = RegistryAccess::from_variables(|name| std::env::var(name).ok(), "");
     if !is_read_only(&command)
-        && control::is_reachable(data)
         && let Some(job) = start_job(data)?
     {
         let result = serve(&job, host, &command, registries);
@@ -101,16 +100,29 @@ fn backup_target(command: &Command) -> Result<Option<Arguments>, Error> {
     }))
 }
 
-/// `None` if the node's release has no such job.
+/// `None`, after a warning, if this process must run the command.
 fn start_job(data: &Path) -> Result<Option<Channel>, SessionError> {
+    let without_job = |why: &str| {
+        progress::warn(&format!(
+            "this command runs outside the node's sandbox, because {why}"
+        ));
+        Ok(None)
+    };
+    ServiceList::fetch(data).map_err(SessionError::Refused)?;
+    // Another user must not get the caller's logins or descriptors.
+    if data.metadata().map_err(SessionError::Listen)?.uid() != geteuid().as_raw() {
+        return without_job("the data directory belongs to another user");
+    }
     let number = runtime::random_u64();
     let path = socket_path(data, number);
     let start = || {
-        let listener = listen_at(&path, data).map_err(SessionError::Listen)?;
+        let listener = listen_at(&path).map_err(SessionError::Listen)?;
         let words = ["server", "attach", &number.to_string()];
         match control::call(data, &words, true, None).map_err(SessionError::Refused)? {
             (0, _) => {}
-            (UNKNOWN_COMMAND, _) => return Ok(None),
+            (UNKNOWN_COMMAND, _) => {
+                return without_job("the node responds like a release before 0.4");
+            }
             (_, text) => return Err(SessionError::Refused(refusal(&text).into())),
         }
         let job = runtime::wait([listener.as_fd()], Instant::now() + READY_TIMEOUT)
@@ -122,15 +134,12 @@ fn start_job(data: &Path) -> Result<Option<Channel>, SessionError> {
     job
 }
 
-/// A socket to which only the owner of `data` can connect.
-fn listen_at(path: &Path, data: &Path) -> io::Result<OwnedFd> {
+/// A socket to which only this user can connect.
+fn listen_at(path: &Path) -> io::Result<OwnedFd> {
     let mask = umask(0o177.into());
     let listener = control::socket_at(path, |socket, address| bind(socket, address));
     umask(mask);
     let listener = listener?;
-    if rustix::process::geteuid().is_root() {
-        lchown(path, Some(data.metadata()?.uid()), None)?;
-    }
     rustix::io::ioctl_fionbio(&listener, true)?;
     listen(&listener, 1)?;
     Ok(listener)
@@ -143,9 +152,11 @@ fn serve(
     command: &Command,
     registries: RegistryAccess,
 ) -> Result<Result<Output, Error>, SessionError> {
+    use ApplicationCommand::{Install, Update};
+    let may_pull = matches!(command, Command::Application(Install(_) | Update(_)));
     let order = Order {
         command: json!(command).to_string(),
-        registries,
+        registries: may_pull.then_some(registries),
     };
     send(job, &order, None)?;
     loop {
@@ -175,33 +186,31 @@ fn serve(
 
 /// Whether the job asks for something that the command names.
 fn is_named(data: &Path, command: &Command, request: &Request) -> bool {
-    use ApplicationCommand::{Install, Update, Volume};
-    let path = match request {
-        Request::CheckFolder(_) | Request::Stage(_) => return true,
-        Request::File(path)
-        | Request::Directory(path)
-        | Request::NewDirectory(path)
-        | Request::ProjectFile { compose: path, .. } => path,
-    };
-    let is_in = |sources: &[String]| sources.iter().any(|one| path == Path::new(one));
-    // A pipe cannot be read a second time.
-    let has_program = |manifest: &PathBuf| {
-        !manifest.is_file()
-            || extra_services::read_file(manifest)
-                .is_ok_and(|one| one.program.as_ref() == Some(path))
-    };
-    match command {
-        Command::Application(Install(options)) => is_in(&options.sources),
-        Command::Application(Update(options)) => {
+    use ApplicationCommand::{App, Install, Update, Volume};
+    use Command::{Application, Service};
+    use Request::{CheckFolder, Directory, File, NewDirectory, ProjectFile, Stage};
+    use VolumeCommand::{Export, Import};
+    let is_in = |sources: &[String], path: &Path| sources.iter().any(|one| path == Path::new(one));
+    match (command, request) {
+        (_, CheckFolder(_)) | (Application(App(_)), Stage(_)) => true,
+        (Application(Install(options)), File(path) | ProjectFile { compose: path, .. }) => {
+            is_in(&options.sources, path)
+        }
+        (Application(Update(options)), File(path) | ProjectFile { compose: path, .. }) => {
             let (installed, _) = Catalog(data).readable();
             installed
                 .iter()
-                .any(|one| one.name == options.name && is_in(&one.sources))
+                .any(|one| one.name == options.name && is_in(&one.sources, path))
         }
-        Command::Application(Volume(
-            VolumeCommand::Import { directory, .. } | VolumeCommand::Export { directory, .. },
-        )) => directory == path,
-        Command::Service(ServiceCommand::Run { manifests }) => {
+        (Application(Volume(Import { directory, .. })), Directory(path))
+        | (Application(Volume(Export { directory, .. })), NewDirectory(path)) => directory == path,
+        (Service(ServiceCommand::Run { manifests }), File(path)) => {
+            // A pipe cannot be read a second time.
+            let has_program = |manifest: &PathBuf| {
+                !manifest.is_file()
+                    || extra_services::read_file(manifest)
+                        .is_ok_and(|one| one.program.as_ref() == Some(path))
+            };
             manifests.contains(path) || manifests.iter().any(has_program)
         }
         _ => false,
@@ -236,6 +245,7 @@ mod tests {
             ("update a.tar", false),
             ("uninstall a.tar", false),
             ("volume import wiki b", false),
+            ("volume import wiki a.tar", false),
         ] {
             let command = Command::parse_remote(words.split(' ').map(Into::into).collect());
             let request = Request::File("a.tar".into());

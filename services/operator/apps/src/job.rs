@@ -103,7 +103,7 @@ fn perform(task: &Task, context: Context<'_>) -> Result<Output, Error> {
                 .exit_on_hang_up()
                 .map_err(|error| error.to_string())?;
             let context = Context {
-                registries: &order.registries,
+                registries: order.registries.as_ref().unwrap_or(context.registries),
                 host: session,
                 is_remote: false,
                 ..context

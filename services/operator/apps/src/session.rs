@@ -26,7 +26,8 @@ use std::sync::{Mutex, PoisonError};
 pub(crate) struct Order {
     /// An [`app_commands::Command`] in JSON.
     pub(crate) command: String,
-    pub(crate) registries: RegistryAccess,
+    /// Only for a command that can pull an image.
+    pub(crate) registries: Option<RegistryAccess>,
 }
 
 /// A message of the job. It waits for the [`Reply`] to each.

@@ -33,11 +33,6 @@ pub const UNKNOWN_COMMAND: u8 = 2;
 /// take less.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Whether a node runs in `data`, and this user may control it.
-pub fn is_reachable(data: &Path) -> bool {
-    open(&data.join(SOCKET)).is_ok()
-}
-
 /// Connects to the `backup` service of the node running in `data`.
 pub fn connect_for_backup(data: &Path) -> Result<Channel, String> {
     connect_to(&data.join("run/backup.sock"), data)
