@@ -107,3 +107,10 @@ def test_root_sends_nothing_to_the_job_of_another_user():
         words = [home.program, "--data", home.data, "run", manifest]
         result = subprocess.run(words, capture_output=True, text=True, timeout=120, check=False)
         assert result.returncode == 0 and "outside the node's sandbox" in result.stderr, result.stderr
+
+
+def test_program_is_stored_without_setuid_and_setgid(node, tmp_path):
+    manifest, _ = counter_in(tmp_path)
+    (tmp_path / "counter").chmod(0o6755)
+    node.run_json("run", manifest)
+    assert (node.data / "services.d/counter").stat().st_mode & 0o7777 == 0o755

@@ -126,7 +126,11 @@ impl StoredServices {
             // Write the program first: a manifest without its program would be a service that
             // cannot start.
             replace(&self.program(&service.name), |new| {
-                fs::copy(program, new).map(drop)
+                let (mut from, mut to) = (File::open(program)?, File::create(new)?);
+                // The job's profile refuses the setuid and setgid bits.
+                let mode = from.metadata()?.permissions().mode() & 0o777;
+                to.set_permissions(Permissions::from_mode(mode))?;
+                std::io::copy(&mut from, &mut to).map(drop)
             })?;
             replace(&self.manifest(&service.name), |new| {
                 fs::write(new, &service.manifest)
