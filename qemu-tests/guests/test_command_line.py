@@ -57,10 +57,12 @@ def test_ctrl_c_ends_the_confined_job(node, tmp_path):
     assert "cancelled" not in node.services() and not list(node.data.glob("server.caller-*"))
 
 
-def test_ctrl_c_does_not_interrupt_a_trial(node, tmp_path):
+def test_signals_do_not_interrupt_a_trial(node, tmp_path):
     with at_the_prompt(node, "tried", image(tmp_path / "box.tar", HTTPD), "--watch", "3") as command:
+        [job] = jobs(node)
         print("y", file=command.stdin, flush=True)
         read_until(command, "without a crash")
+        os.kill(job["pid"], signal.SIGTERM)
         command.send_signal(signal.SIGINT)
         assert "tried is running" in command.communicate(timeout=120)[0]
 
@@ -114,3 +116,13 @@ def test_program_is_stored_without_setuid_and_setgid(node, tmp_path):
     (tmp_path / "counter").chmod(0o6755)
     node.run_json("run", manifest)
     assert (node.data / "services.d/counter").stat().st_mode & 0o7777 == 0o755
+
+
+def test_trial_ends_with_its_killed_command_line(node, tmp_path):
+    address, file = f"127.0.0.1:{free_port()}", tmp_path / "box.tar"
+    install(node, "kept", image(file, HTTPD, {"srv/note": b"old"}), "--listen", address)
+    image(file, "rm /srv/note; echo migrating; sleep 600")
+    with subprocess.Popen([node.program, "--data", node.data, "update", "kept", "--yes", "--wait", "600"]) as command:
+        wait_until(lambda: "migrating" in node.log(), 60, node.log)
+        command.kill()
+    assert get(address, "note") == "old"

@@ -72,6 +72,11 @@ impl<'a> Catalog<'a> {
         (all, errors)
     }
 
+    /// Whether a proposed version has been neither committed nor withdrawn.
+    pub fn has_proposal(self) -> bool {
+        fs::metadata(self.0.join(CHANGE)).is_ok_and(|file| file.len() > 0)
+    }
+
     /// The directory with the data of this version.
     pub fn data(self, server: &Server) -> PathBuf {
         self.0.join(data_of(server))

@@ -103,10 +103,14 @@ pub(crate) fn end_download() {
 
 /// Makes the command run to completion, in spite of Ctrl-C or a closed terminal.
 pub(crate) fn block_signals() {
-    let _ = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]).thread_block();
+    block_signals_in_thread();
     if let Some(Sink::Owner(owner)) = SINK.get() {
         owner.report(&Call::BlockSignals);
     }
+}
+
+pub(crate) fn block_signals_in_thread() {
+    let _ = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]).thread_block();
 }
 
 /// Asks on the terminal. Without input, as over ssh, the answer is no.

@@ -99,7 +99,8 @@ impl Service for Apps {
     }
 
     fn turn(&mut self) -> Result<Next, Error> {
-        Ok(match [self.jobs.turn(), self.upload.turn()] {
+        let has_jobs = self.jobs.turn(&self.settings, &self.init);
+        Ok(match [has_jobs, self.upload.turn()] {
             // On a locked node, `console` repeats a call every few seconds.
             [false, false] if !self.init.board.is_locked() => Next::Idle(Default::default()),
             _ => Next::Busy,
@@ -107,7 +108,7 @@ impl Service for Apps {
     }
 
     fn answer(&mut self, call: InspectCall) -> InspectAnswer {
-        self.jobs.turn();
+        self.jobs.turn(&self.settings, &self.init);
         or_refused(self.perform(call))
     }
 

@@ -107,6 +107,8 @@ impl Session {
     /// Ends this process as soon as the command line has exited.
     pub(crate) fn exit_on_hang_up(&'static self) -> io::Result<()> {
         let watch = || {
+            // Otherwise this thread would receive the signals that a trial blocks.
+            crate::progress::block_signals_in_thread();
             while poll(&mut [PollFd::new(&self.channel, PollFlags::HUP)], None).is_err() {}
             std::process::exit(0)
         };

@@ -5,6 +5,7 @@ use super::Settings;
 use crate::Task;
 use jobs::{Grants, Job};
 use node_data::Keys;
+use servers::Catalog;
 use system_service::{Init, files};
 
 use protocol::apps::{EVENTS_BYTES_MAX, Kind, Report, Request};
@@ -84,14 +85,25 @@ impl AppsJobs {
     }
 
     /// Forgets the processes that have exited. Returns whether any is left.
-    pub(crate) fn turn(&mut self) -> bool {
-        self.0.retain(|_, job| {
+    pub(crate) fn turn(&mut self, settings: &Settings, init: &Init) -> bool {
+        let mut has_command_ended = false;
+        self.0.retain(|kind, job| {
             let result = job.turn();
             if let Some(Err(error)) = &result {
                 runtime::error!("{error}");
             }
+            has_command_ended |= result.is_some() && matches!(kind, Kind::Owner(_));
             result.is_none()
         });
+        // A job outlives its killed command line for a moment, in which `reload` still sees its
+        // trial. A sync waits for the catalogue's lock, and reloads the committed versions.
+        if has_command_ended
+            && Catalog(&settings.data).has_proposal()
+            && !self.0.contains_key(&Kind::Sync)
+            && let Err(error) = self.start(Request::Sync, settings, init)
+        {
+            runtime::error!("cannot end an interrupted trial: {error}");
+        }
         !self.0.is_empty()
     }
 }
