@@ -126,3 +126,11 @@ def test_trial_ends_with_its_killed_command_line(node, tmp_path):
         wait_until(lambda: "migrating" in node.log(), 60, node.log)
         command.kill()
     assert get(address, "note") == "old"
+
+
+def test_backup_works_after_the_first_root_key_is_deleted(tmp_path):
+    with Home.start() as home:
+        home.run_json("key", "create", "next", "--root")
+        home.run_json("key", "delete", home.run_json("first-key")["access_key"])
+        install(home, "box", image(tmp_path / "box.tar", HTTPD))
+        home.run_json("backup", "--server", "box")
