@@ -57,12 +57,19 @@ pub fn submit(
     let backup = backup_target(&command)?;
     let host = &OwnFiles { data, backup };
     let registries = RegistryAccess::from_variables(|name| std::env::var(name).ok(), "");
-    if !is_read_only(&command)
-        && let Some(job) = start_job(data)?
-    {
-        let result = serve(&job, host, &command, registries);
-        progress::end_download();
-        return result?;
+    if !is_read_only(&command) {
+        if let Err(why) = ServiceList::fetch(data) {
+            // An author can check a manifest without a node.
+            if let Command::Service(ServiceCommand::Run { manifests }) = &command {
+                crate::commands::services::read(host, manifests)?;
+            }
+            return Err(why.into());
+        }
+        if let Some(job) = start_job(data)? {
+            let result = serve(&job, host, &command, registries);
+            progress::end_download();
+            return result?;
+        }
     }
     let context = Context {
         data,
@@ -108,7 +115,6 @@ fn start_job(data: &Path) -> Result<Option<Channel>, SessionError> {
         ));
         Ok(None)
     };
-    ServiceList::fetch(data).map_err(SessionError::Refused)?;
     // Another user must not get the caller's logins or descriptors.
     if data.metadata().map_err(SessionError::Listen)?.uid() != geteuid().as_raw() {
         return without_job("the data directory belongs to another user");

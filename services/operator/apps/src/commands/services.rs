@@ -1,6 +1,6 @@
 //! `trousseau run` and `stop`: the operator's custom services, on a running node.
 
-use crate::host::Request;
+use crate::host::{Host, Request};
 use crate::stored_services::StoredServices;
 use crate::{Context, extra_services};
 use manifests::{Endpoint, Manifest, Policy};
@@ -9,16 +9,25 @@ use node_client::running_node::{READY_TIMEOUT, ServiceList, reload, wait_ready};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-pub(super) fn run(context: Context<'_>, manifests: &[PathBuf]) -> Result<Output, String> {
-    let Context { data, built_in, .. } = context;
+/// Reads and checks each manifest and its program. This needs no node.
+pub(crate) fn read(
+    host: &dyn Host,
+    manifests: &[PathBuf],
+) -> Result<Vec<extra_services::Service>, String> {
     let mut new = Vec::new();
     for path in manifests {
-        let text = node_client::text_file::read(&context.host.local(Request::File, path)?)?;
+        let text = node_client::text_file::read(&host.local(Request::File, path)?)?;
         let mut service = extra_services::parse(path, text)?;
-        service.program = Some(context.host.local(Request::File, service.path()?)?);
+        service.program = Some(host.local(Request::File, service.path()?)?);
         service.open()?;
         new.push(service);
     }
+    Ok(new)
+}
+
+pub(super) fn run(context: Context<'_>, manifests: &[PathBuf]) -> Result<Output, String> {
+    let Context { data, built_in, .. } = context;
+    let new = read(context.host, manifests)?;
     let running = ServiceList::fetch(data)?;
     let stored = StoredServices::of(data);
     let (mut others, _) = stored.read();
