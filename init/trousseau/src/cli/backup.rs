@@ -8,6 +8,7 @@ use app_commands::BackupOptions;
 use backup_repository::{Arguments, Report, read_passphrase};
 use clap::{Args, Subcommand};
 use command_syntax::{admin_unaudited, local};
+use protocol::roles::Role;
 use servers::{Catalog, Server, State};
 use std::num::NonZeroUsize;
 use std::path::Path;
@@ -185,6 +186,26 @@ fn warn_of_local_servers(data: &Path) {
             ));
         }
     }
+}
+
+/// In release 0.3, `backup create` backed up to the directory `create`. It still does if that
+/// directory exists and no target follows.
+pub(super) fn with_old_target(
+    definitions: &clap::Command,
+    args: Vec<String>,
+    is_directory: fn(&Path) -> bool,
+) -> Vec<String> {
+    if let [command, word, rest @ ..] = args.as_slice()
+        && command == "backup"
+        && ["create", "restore", "result"].contains(&word.as_str())
+        && is_directory(Path::new(word))
+    {
+        let old = [&[command.clone(), format!("./{word}")], rest].concat();
+        if command_syntax::parse(definitions, &old, Role::Admin).is_ok() {
+            return old;
+        }
+    }
+    args
 }
 
 /// On a node with `[backup]`, a word such as `nwo` is a mistyped command rather than a new

@@ -136,6 +136,7 @@ pub(crate) fn run(arguments: Vec<String>) -> ExitCode {
         let (shared, cli_args) = SharedOptions::extract(arguments)?;
         let definitions = definitions().args(SharedOptions::definitions());
         let cli_args = command_first(&definitions, cli_args);
+        let cli_args = backup::with_old_target(&definitions, cli_args, Path::is_dir);
         match parse(definitions, &cli_args) {
             Ok(parsed) => dispatch(parsed, &shared, &Place::Host.resolve(&cli_args)),
             Err(status) => Ok(status),

@@ -251,3 +251,23 @@ fn manual_page_has_every_command_and_option() {
         runnable_commands("", &listing(&definitions())).len()
     );
 }
+
+#[test]
+fn directory_named_like_a_new_command_stays_a_backup_target() {
+    let root = definitions();
+    let rewrite =
+        |line: &str, exists| super::backup::with_old_target(&root, words(line), exists).join(" ");
+    for rest in ["create", "restore --bucket b", "result --keep 2"] {
+        let line = format!("backup {rest}");
+        assert_eq!(rewrite(&line, |_| true), format!("backup ./{rest}"));
+        assert_eq!(rewrite(&line, |_| false), line);
+    }
+    for line in [
+        "backup create --keep 2 t",
+        "backup restore t",
+        "backup create --help",
+        "backup list",
+    ] {
+        assert_eq!(rewrite(line, |_| true), line);
+    }
+}
