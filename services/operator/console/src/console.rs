@@ -9,7 +9,7 @@ use crate::report::{Answer, CommandError, of_rejection};
 use crate::rollout::Rollout;
 use crate::withdrawal::RolledOut;
 use clap::{ArgMatches, FromArgMatches};
-use command_syntax::{Access, Parsed, Place, Spellings, precedes_secrets};
+use command_syntax::{Access, Parsed, Place, Spellings, word_before_secrets};
 use manifests::{APP_SPAWNER, BuiltIn, Destinations, Policy};
 use protocol::Conversation;
 use protocol::inspect::{
@@ -199,9 +199,8 @@ impl Console {
     /// Records in the audit log that an authenticated caller may not run a command.
     pub fn audit_denial(&self, caller: &str, words: &[String]) {
         let words = Place::Node.resolve(words);
-        let shown = words.iter().position(|word| precedes_secrets(word));
-        let words = words.iter().take(shown.map_or(WORDS_MAX, |at| at + 1));
-        let words = Vec::from_iter(words.take(WORDS_MAX).map(String::as_str));
+        let mut words = Vec::from_iter(words.iter().take(WORDS_MAX).map(String::as_str));
+        words.truncate(word_before_secrets(&words).map_or(WORDS_MAX, |at| at + 1));
         self.audit.deny(caller, &words, runtime::since_boot_ms());
     }
 

@@ -3,7 +3,7 @@
 
 use crate::command_line::CommandLine;
 use crate::console::Console;
-use command_syntax::precedes_secrets;
+use command_syntax::word_before_secrets;
 use protocol::inspect::{OperatorCommand, Outcome};
 use protocol::roles::Role;
 use protocol::trace::Side;
@@ -93,7 +93,8 @@ impl Drop for Response {
 /// Like [`quoted`], but without arguments that can be secret, because any key can read the log.
 pub(crate) fn quoted_command(line: &str) -> String {
     let mut words = line.split_whitespace();
-    match words.find(|word| precedes_secrets(word)) {
+    let position = word_before_secrets(&Vec::from_iter(words.clone()));
+    match position.and_then(|at| words.nth(at)) {
         Some(first) => {
             // `unlock` has no subcommand, so its next word would be the key.
             let second = words

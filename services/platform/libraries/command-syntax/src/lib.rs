@@ -25,7 +25,7 @@ mod tests;
 pub use help::{examples, is_runnable, runnable_commands, synopsis};
 pub use listing::{Spellings, listing};
 pub use parse::{Parsed, Rejection, parse};
-pub use spellings::{Place, Spelling, precedes_secrets, sections};
+pub use spellings::{Place, Spelling, sections, word_before_secrets};
 
 use clap::builder::CommandExt;
 use clap::{Command, Subcommand};

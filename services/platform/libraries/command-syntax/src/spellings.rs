@@ -96,8 +96,15 @@ pub fn sections() -> impl Iterator<Item = (&'static str, Vec<(&'static str, &'st
     })
 }
 
-/// Whether the arguments after `word` must stay out of logs. This also covers a mistyped command,
-/// such as `app instal`, which resolves to nothing.
-pub fn precedes_secrets(word: &str) -> bool {
-    word == "app" || SECRET_ARGUMENTS.contains(&word)
+/// The position of the word after which the arguments must stay out of logs. This also covers a
+/// mistyped command, such as `trousseau app instal`, which resolves to nothing.
+pub fn word_before_secrets(words: &[&str]) -> Option<usize> {
+    let (mut is_argument, mut may_be_value) = (false, false);
+    words.iter().position(|&word| {
+        let is_app_command = word == "app" && !is_argument;
+        let is_option = word.starts_with('-');
+        is_argument |= !(is_option || may_be_value || ["sudo", "trousseau"].contains(&word));
+        may_be_value = is_option && word != "--json";
+        is_app_command || SECRET_ARGUMENTS.contains(&word)
+    })
 }

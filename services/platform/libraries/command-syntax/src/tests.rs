@@ -108,3 +108,18 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn app_precedes_secrets_only_as_the_command() {
+    for (line, expected) in [
+        ("app instal --env A=b", Some(0)),
+        ("--json app install", Some(1)),
+        ("trousseau --data d app install", Some(3)),
+        ("node config set a=b", Some(1)),
+        ("bucket delete app", None),
+        ("--json logs app", None),
+    ] {
+        let words = Vec::from_iter(line.split(' '));
+        assert_eq!(crate::word_before_secrets(&words), expected, "{line}");
+    }
+}
