@@ -12,6 +12,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 /// `status` warns this long before a certificate expires if it has not been replaced.
 pub(crate) const EXPIRY_WARNING_MS: u64 = 10 * DAY_MS;
 pub(crate) const FINDINGS_MAX: usize = 20;
+pub(crate) const SUBJECT_PREFIX: &str = "certificate ";
 
 /// A summary of all certificates.
 #[derive(Default)]
@@ -135,7 +136,7 @@ pub(crate) fn finding((entry, stored): &Certificate, now_ms: u64) -> Option<Find
             None => kind,
         },
         level: Level::Note,
-        subject: format!("certificate {host}"),
+        subject: format!("{SUBJECT_PREFIX}{host}"),
         message,
         remedy,
     })

@@ -26,7 +26,7 @@ const INLINE_SURVEY_MAX: usize = 1_000;
 /// The same for alerts and metrics.
 const PERIODIC_SURVEY_MAX: usize = 20;
 /// The delay before the first survey, and after a failed one.
-const SURVEY_DELAY: Duration = Duration::from_secs(5);
+pub(crate) const SURVEY_DELAY: Duration = Duration::from_secs(5);
 const UPDATE_INTERVAL: Duration = Duration::from_secs(600);
 /// One update runs between two full surveys for this many certificates: 1.5 s for each.
 const CERTIFICATES_PER_UPDATE: usize = 400;
@@ -40,6 +40,8 @@ static LAST: RefCell<Survey> = RefCell::default();
 
 #[derive(Default)]
 struct Survey {
+    /// False until all certificates have been read once.
+    is_complete: bool,
     count: usize,
     /// The earliest expiry among the certificates that are not watched.
     earliest_expiry_ms: Option<u64>,
@@ -74,7 +76,8 @@ impl Survey {
     }
 }
 
-/// The state of the certificates, or the last known one if metadata does not respond.
+/// The state of the certificates, or the last known one if metadata does not respond. It is
+/// empty until a survey is complete.
 pub(crate) async fn summary(console: &Console, freshness: Freshness) -> Summary {
     if is_small(freshness) {
         let _ = timeout(QUERY_TIMEOUT, survey(console)).await;
@@ -85,7 +88,10 @@ pub(crate) async fn summary(console: &Console, freshness: Freshness) -> Summary 
     }
     LAST.with_borrow(|last| {
         let watched = last.watched.values();
-        Summary::new(last.count, last.earliest_expiry_ms, watched, unix_ms())
+        match last.is_complete {
+            true => Summary::new(last.count, last.earliest_expiry_ms, watched, unix_ms()),
+            false => Summary::default(),
+        }
     })
 }
 
@@ -105,6 +111,10 @@ pub(crate) async fn repeat(console: Rc<Console>, has_https: bool) {
         }
         sleep(UPDATE_INTERVAL).await;
     }
+}
+
+pub(crate) fn is_complete() -> bool {
+    LAST.with_borrow(|last| last.is_complete)
 }
 
 fn is_small(freshness: Freshness) -> bool {
@@ -128,6 +138,7 @@ pub(crate) async fn survey(console: &Console) -> Result<usize, CommandError> {
     })
     .await?;
     let count = survey.count;
+    survey.is_complete = true;
     LAST.set(survey);
     Ok(count)
 }

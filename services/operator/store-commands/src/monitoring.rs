@@ -1,10 +1,13 @@
 //! What runs in `monitor`: the assessment of `status`, as findings and as metrics.
 
 use crate::applications::sync_problem;
+use crate::certificate_status::SUBJECT_PREFIX;
+use crate::safety::Level;
+use crate::status::level_name;
 use crate::{PublicAddress, alerts, certificate_survey, prometheus, publish, scheduled_backups};
 use console::Console;
 use console::report::CommandError;
-use protocol::monitor::Findings;
+use protocol::monitor::{Finding, Findings};
 use std::pin::Pin;
 use std::rc::Rc;
 
@@ -17,7 +20,15 @@ pub type PendingReport<'a, T> = Pin<Box<dyn Future<Output = Result<T, CommandErr
 pub fn start(console: &Rc<Console>, address: PublicAddress) {
     let has_https = address.https_port.is_some();
     configure(address);
-    tokio::task::spawn_local(certificate_survey::repeat(console.clone(), has_https));
+    let console = console.clone();
+    tokio::task::spawn_local(async move {
+        // Unlike a report, this waits for a survey of any length.
+        while !certificate_survey::is_complete() {
+            load_state(&console).await;
+            tokio::time::sleep(certificate_survey::SURVEY_DELAY).await;
+        }
+        certificate_survey::repeat(console, has_https).await;
+    });
 }
 
 /// Applies a change of the configuration.
@@ -29,8 +40,16 @@ pub fn configure(address: PublicAddress) {
 #[inline(never)]
 pub fn findings(console: &Console) -> PendingReport<'_, Findings> {
     Box::pin(async {
-        load_console_state(console).await;
-        alerts::findings(console).await
+        let _ = tokio::time::timeout(crate::QUERY_TIMEOUT, load_state(console)).await;
+        let unchecked = (!certificate_survey::is_complete()).then(|| Finding {
+            level: level_name(Level::Note).into(),
+            what: "The certificates have not been checked yet.".into(),
+            todo: "If this lasts, see `trousseau logs metadata`.".into(),
+            subject: format!("{}{SUBJECT_PREFIX}", events::UNCHECKED),
+        });
+        let mut report = alerts::findings(console).await?;
+        report.findings.extend(unchecked);
+        Ok(report)
     })
 }
 
@@ -38,7 +57,7 @@ pub fn findings(console: &Console) -> PendingReport<'_, Findings> {
 #[inline(never)]
 pub fn metrics(console: &Console, has_quorum: bool) -> PendingReport<'_, Vec<String>> {
     let report: PendingReport<'_, _> = Box::pin(async {
-        load_console_state(console).await;
+        let _ = tokio::time::timeout(crate::QUERY_TIMEOUT, load_state(console)).await;
         prometheus::metrics(console).await
     });
     match has_quorum {
@@ -47,14 +66,24 @@ pub fn metrics(console: &Console, has_quorum: bool) -> PendingReport<'_, Vec<Str
     }
 }
 
-/// Reads from the vault what `status` finds in the memory of `console`. While the vault is
-/// unavailable, the last values stay, so that no alert is resolved by mistake.
-async fn load_console_state(console: &Console) {
-    let load = async {
+/// Reads from the vault what `status` finds in the memory of `console`. Without a quorum, the last
+/// values stay, and a new process reads the node's last copy, so no alert is resolved by mistake.
+async fn load_state(console: &Console) {
+    let is_first = !certificate_survey::is_complete();
+    let first_survey = async {
+        if is_first {
+            let _ = certificate_survey::survey(console).await;
+        }
+    };
+    let load = Box::pin(async {
         tokio::join!(
             scheduled_backups::load(console),
-            sync_problem::load(console)
-        )
-    };
-    let _ = tokio::time::timeout(crate::QUERY_TIMEOUT, load).await;
+            sync_problem::load(console),
+            first_survey
+        );
+    });
+    match is_first {
+        true => Console::with_last_copy(load).await,
+        false => load.await,
+    }
 }

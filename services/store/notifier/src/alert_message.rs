@@ -1,5 +1,6 @@
 //! The content of an alert: the differences between the reported findings and the current ones.
 
+use events::UNCHECKED;
 use protocol::monitor::{Finding, Findings};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -25,6 +26,38 @@ pub(crate) fn into_reported(findings: Findings) -> Reported {
         (item.subject, ReportedFinding { level, what })
     });
     reported.collect()
+}
+
+/// Replaces the report of a failing `monitor`. All subjects are unchecked.
+pub(crate) fn no_report(node: &str, why: &str) -> Findings {
+    Findings {
+        node: node.into(),
+        summary: String::new(),
+        findings: vec![Finding {
+            level: "degraded".into(),
+            what: format!("New problems raise no alerts, because monitor fails: {why}."),
+            todo: "Check `trousseau status` and `trousseau logs _monitor` on the nodes that send alerts.".into(),
+            subject: UNCHECKED.into(),
+        }],
+    }
+}
+
+/// Adds the reported findings that could not be checked, so that they do not count as resolved.
+pub(crate) fn keep_unchecked(reported: &Reported, now: &mut Findings) {
+    for (subject, before) in reported {
+        let subjects = || now.findings.iter().map(|item| &item.subject);
+        let is_unchecked = subjects()
+            .filter_map(|other| other.strip_prefix(UNCHECKED))
+            .any(|prefix| subject.starts_with(prefix));
+        if is_unchecked && subjects().all(|other| other != subject) {
+            now.findings.push(Finding {
+                level: before.level.clone(),
+                what: before.what.clone(),
+                todo: String::new(),
+                subject: subject.clone(),
+            });
+        }
+    }
 }
 
 /// One alert, for webhooks and for mail.
@@ -137,6 +170,23 @@ mod tests {
 
     fn reported(all: &[(&str, &str)]) -> Reported {
         into_reported(findings(all))
+    }
+
+    #[test]
+    fn unchecked_findings_stay_open() {
+        let before = reported(&[("certificate a", "note"), ("disk", "note")]);
+        let partial = findings(&[("unchecked certificate ", "note")]);
+        for (mut now, counts) in [
+            (no_report("n1", "lost"), "(2 still open)"),
+            (partial, "(1 resolved, 1 still open)"),
+        ] {
+            let mut next = now.clone();
+            keep_unchecked(&before, &mut now);
+            assert!(message(&before, &now).unwrap().subject.ends_with(counts));
+            let sent = into_reported(now);
+            keep_unchecked(&sent, &mut next);
+            assert!(message(&sent, &next).is_none());
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! repeats none and can report when they are resolved. If metadata cannot assign the duty, each
 //! notifier sends its own alerts.
 
-use crate::alert_message::{Message, Reported, into_reported, message};
+use crate::alert_message::{Message, Reported, into_reported, keep_unchecked, message, no_report};
 use crate::client::ReceiverClient;
 use crate::delivery::{LoggedFailure, Timing};
 use crate::discord;
@@ -19,7 +19,7 @@ use runtime::{Bus, Link};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The prefix of the duty's name, which is followed by the webhook's name.
 const DUTY: &str = "alerts ";
@@ -35,6 +35,7 @@ pub(crate) struct AlertTiming {
     /// A message waits no longer than this, even if the findings keep changing.
     pub(crate) delay_max: Duration,
     /// If metadata has not assigned the duty for this long, the notifier sends its own alerts.
+    /// If `monitor` has not reported for this long, that is a finding.
     pub(crate) duty_timeout: Duration,
 }
 
@@ -67,6 +68,10 @@ pub(crate) struct Alerts {
     /// When requests for the duty started failing.
     failing_since: Option<Instant>,
     failure: LoggedFailure,
+    /// The name of this node, from the last report.
+    node: String,
+    /// When requests for a report started failing.
+    no_report_since: Option<Instant>,
 }
 
 impl Alerts {
@@ -91,6 +96,8 @@ impl Alerts {
             due_since: None,
             failing_since: None,
             failure: LoggedFailure::default(),
+            node: "a node".into(),
+            no_report_since: None,
         }
     }
 
@@ -104,13 +111,13 @@ impl Alerts {
 
     async fn poll(&mut self) {
         if !self.renew_duty().await {
+            self.no_report_since = None;
             return;
         }
-        // Without a reply, the state is unknown, so no finding counts as resolved.
-        let reply = self.monitor.repeat(&ReportCall::Findings).await;
-        let Ok((ReportAnswer::Findings(findings), _)) = reply else {
+        let Some(mut findings) = self.findings().await else {
             return;
         };
+        keep_unchecked(&self.reported, &mut findings);
         let now = Instant::now();
         let current = findings.findings.iter();
         let current = current.map(|one| (one.subject.clone(), one.level.clone()));
@@ -133,6 +140,30 @@ impl Alerts {
         {
             self.send(message, findings).await;
         }
+    }
+
+    /// The findings of `monitor`, or its own failure once that has lasted.
+    async fn findings(&mut self) -> Option<Findings> {
+        let (name, asked_at) = (self.receiver.name(), Instant::now());
+        let reply = self.monitor.repeat(&ReportCall::Findings);
+        let why = match timeout(self.timing.duty_timeout, reply).await {
+            Ok(Ok((ReportAnswer::Findings(findings), _))) => {
+                if self.no_report_since.take().is_some() {
+                    runtime::info!("webhook {name}: monitor reports again");
+                }
+                self.node.clone_from(&findings.node);
+                return Some(findings);
+            }
+            Ok(Ok((ReportAnswer::Failed(why), _))) => why.to_string(),
+            Ok(Ok(_)) => "unexpected response".into(),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "it does not respond".into(),
+        };
+        if self.no_report_since.is_none() {
+            runtime::warn!("webhook {name}: no report from monitor: {why}");
+        }
+        let since = self.no_report_since.get_or_insert(asked_at);
+        (since.elapsed() >= self.timing.duty_timeout).then(|| no_report(&self.node, &why))
     }
 
     /// Whether this process should send alerts. When it takes over, it inherits the findings that

@@ -106,3 +106,35 @@ fn update_follows_failures_without_reading_the_rest() {
         check(90, None, 0, 1).await;
     });
 }
+
+#[test]
+fn interrupted_survey_reports_no_statistics() {
+    run(async {
+        let mock = node_with_many_certificates();
+        let console = console(&mock);
+        let some_pages = async {
+            while mock.call_count.get() < 5 {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::select! {
+            _ = survey(&console) => {}
+            () = some_pages => {}
+        }
+        assert_eq!(
+            summary(&console, Freshness::Periodic)
+                .await
+                .fields()
+                .count(),
+            0
+        );
+        survey(&console).await.unwrap();
+        assert!(
+            summary(&console, Freshness::Periodic)
+                .await
+                .fields()
+                .count()
+                > 0
+        );
+    });
+}
