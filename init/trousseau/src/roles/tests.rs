@@ -150,6 +150,8 @@ fn each_client_gets_only_its_own_store_scopes() {
         ("console", "_config", true),
         ("_monitor", "_config", false),
         ("_disks", "tpm", true),
+        ("_config", "directory:metadata", true),
+        ("config-reader", "directory:metadata", false),
         ("_apps", "tpm", false),
         ("_disks", "network", false),
         ("unpacker", "host-directory:/", false),

@@ -345,7 +345,7 @@ impl Policy {
     /// The process that an operator means by `name`. The underscore of a built-in service is
     /// optional, unless another process has the name without it.
     pub fn full_name(&self, name: &str) -> String {
-        let built_in = || self.get(&format!("{RESERVED_PREFIX}{name}"));
+        let built_in = || self.of_process(&format!("{RESERVED_PREFIX}{name}"));
         let manifest = self.of_process(name).or_else(built_in);
         manifest.map_or(name, |one| &one.name).into()
     }

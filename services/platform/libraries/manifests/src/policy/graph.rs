@@ -34,8 +34,8 @@ impl Policy {
     /// - `network`: any socket (the bus). `spawn`: any process (the orchestrator).
     /// - [`STRANGER`]: a node outside of the cluster.
     ///
-    /// A starter chooses a job's task, and not its calls. So as in a contained conversation, they
-    /// count only if the job `is_origin` of the path.
+    /// A starter chooses a job's task, and not its calls or files. So as in a contained
+    /// conversation, they count only if the job `is_origin` of the path.
     fn steps(&self, from: &str, is_origin: bool) -> Vec<(String, String)> {
         if from == STRANGER {
             return self.public_steps();
@@ -48,6 +48,16 @@ impl Policy {
             false => Vec::new(),
         };
         steps.extend(self.job_steps(manifest, from));
+        if is_origin
+            && manifest
+                .job
+                .iter()
+                .any(|job| job.isolation == Isolation::ProfileOnly)
+        {
+            let how = format!("{from} has the host's files, which include this directory");
+            let directories = self.manifests.values().flat_map(directories);
+            steps.extend(directories.map(|name| (name, how.clone())));
+        }
         for dial in &manifest.dials {
             let kind = dial.kind.as_str();
             let to = match dial.kind {
@@ -224,6 +234,17 @@ impl Policy {
         path.reverse();
         Reach::Path(path)
     }
+}
+
+/// The names of a service's directories in the graph.
+fn directories(manifest: &Manifest) -> impl Iterator<Item = String> {
+    let on_host = manifest
+        .host_root
+        .as_deref()
+        .into_iter()
+        .chain(manifest.disks.then_some("disks"));
+    let root = manifest.root.iter().map(|root| format!("directory:{root}"));
+    root.chain(on_host.map(|name| format!("host-directory:{name}")))
 }
 
 /// Whether the process holds or may create a UDP socket of the host's network. No filter can limit
