@@ -42,7 +42,8 @@ impl Init<'_> {
             self.log.info("the power button was pressed");
             self.stop(Next::Power(Power::Off));
         }
-        // A new system may be the reason why the disk stays locked. Waiting for a person has no limit.
+        // A new system may be the reason why the disk stays locked. Waiting for a person has no
+        // limit.
         let board = &self.board;
         let is_starting = !board.is_ready
             || board

@@ -347,7 +347,9 @@ impl<'a> Daemons<'a> {
                     Event::Renew(_) | Event::Share(_) => {}
                     Event::Ended(reason) => {
                         match reason {
-                            Reason::Stopped => log.info(format!("{name} ended: {reason}")),
+                            Reason::Stopped | Reason::Restarted => {
+                                log.info(format!("{name} ended: {reason}"))
+                            }
                             _ => log.error(format!("{name} ended: {reason}")),
                         }
                         self.channels.forget(&name);

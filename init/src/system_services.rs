@@ -92,8 +92,8 @@ impl SystemServices {
             .any(|one| one.kind == kind && !one.clients.is_empty())
     }
 
-    /// Whether `config` can roll back a change: it neither hangs nor keeps crashing. It may wait for
-    /// the EFI partition while `updater` writes a system.
+    /// Whether `config` can roll back a change: it neither hangs nor keeps crashing. It may wait
+    /// for the EFI partition while `updater` writes a system.
     pub(crate) fn is_config_healthy(&self) -> bool {
         let [config, ..] = &self.all;
         let (_, last_turn) = config.wake_up;
@@ -279,6 +279,7 @@ impl Supervised {
         match reason {
             Reason::Idle | Reason::Stopped => return,
             Reason::Failed(why) => events.failed = Some(why),
+            Reason::Restarted => log.info(format!("{} ended: {reason}", self.kind.name())),
             reason => {
                 let line = format!("{} ended: {reason}", self.kind.name());
                 log.error(&line);

@@ -75,14 +75,14 @@ def test_web_console_has_the_same_limits(home):
 
 
 def test_secret_arguments_reach_no_log(home):
-    stranger = home.run_json("key", "create", "stranger")
+    outsider = home.run_json("key", "create", "outsider")
     for line in (
         "app install --name a --dry-run --env A=sesame", "app instal --env A=sesame", "app exec a -- login sesame",
         "app install --env 'A=sesame", "disk unlock sesame", "disk recovery-key confirm sesame",
     ):
         for key in "admin", "inspect":
             home.ssh(line, key=key)
-        for key in home.ready, stranger:
+        for key in home.ready, outsider:
             command(home, key, *line.split())
     home.trousseau("app", "rollback", "a", "--at", "now", "--env", "A=sesame")
     wait_until(lambda: '"recovery-key confirm"' in home.log(), 10, "the last command is logged")

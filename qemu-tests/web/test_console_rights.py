@@ -55,7 +55,7 @@ def test_incomplete_commands_and_help_do_not_crash_the_service(home):
 
 
 def test_invalid_and_unprivileged_keys_can_run_no_command(home):
-    wrong = [{"secret_key": "wrong"}, {"access_key": "unknown"}, home.run_json("key", "create", "stranger")]
+    wrong = [{"secret_key": "wrong"}, {"access_key": "unknown"}, home.run_json("key", "create", "outsider")]
     assert len(COMMANDS) > 50
     for key in (home.ready | fields for fields in wrong):
         assert scrape(home, key)[0] == 401
@@ -98,11 +98,11 @@ def test_owner_manages_only_their_own_bucket(home, tmp_path):
     assert "denied" in command(home, owner, "bucket", "public", "own", "on"), "a policy replaces its rights"
 
 
-def test_explain_hides_strangers_from_a_key_without_a_role(home):
+def test_explain_hides_outsiders_from_a_key_without_a_role(home):
     owner = home.run_json("key", "create", "nosy", "--create-buckets")
-    stranger = home.run_json("key", "create", "bystander")
+    outsider = home.run_json("key", "create", "bystander")
     statement = {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::nosy/*"}
-    statement["Principal"] = {"AWS": stranger["access_key"]}
+    statement["Principal"] = {"AWS": outsider["access_key"]}
     home.client(owner).create_bucket(Bucket="nosy")
     home.client(owner).put_bucket_policy(Bucket="nosy", Policy=json.dumps({"Statement": statement}))
     assert "bystander" in [row["who"] for row in home.run_json("explain", "nosy/a")]

@@ -41,7 +41,7 @@ def test_service_has_no_path_to_a_supervisor_or_a_secret(home):
 def test_idle_exit_keeps_used_signatures_and_the_audit_log(home):
     result(home, home.ready, "bucket", "list")
     assert "denied" in command(home, home.ready | {"secret_key": "wrong"}, "whoami")
-    assert state(home) == "idle", "operators and strangers do not start it"
+    assert state(home) == "idle", "operators and outsiders do not start it"
     ana = new_user(home, "ana")
     signed = sign(home, ana, "bucket", "create", "once")
     assert "done" in send(home, *signed) and state(home) == "ready"

@@ -1,11 +1,12 @@
-//! How the `console` service has init run `apps`. Init decodes neither commands nor events.
+//! How the `console` service has `apps` run an installer. `apps` decodes neither commands nor
+//! events.
 
 use serde::{Deserialize, Serialize};
 
 /// The maximum length of [`Report::events`].
 pub const EVENTS_BYTES_MAX: usize = crate::wire::MESSAGE_BYTES_MAX - 1_024;
 
-/// The work of one `apps` process.
+/// The work of one installer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
     /// An administrator's command: the `Command` of the crate `app-commands`, in JSON.

@@ -1,4 +1,5 @@
-//! The `config` commands, as the `console` service passes them to `init`, which owns `node.toml`.
+//! The `config` commands, as the `console` service passes them to the service that owns
+//! `node.toml`.
 
 use crate::message;
 use crate::message::Message;

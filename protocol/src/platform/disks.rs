@@ -1,4 +1,4 @@
-//! The extra disks of a node: directories on other file systems, for large blocks. `init` owns
+//! The extra disks of a node: directories on other file systems, for large blocks. `disks` owns
 //! their list, and the `console` service passes the `disk` commands on to it.
 
 use serde::{Deserialize, Serialize};

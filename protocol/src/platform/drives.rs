@@ -1,5 +1,5 @@
-//! The physical disks of a node: their health and, on an appliance, their contents. Only `init` has
-//! access to them.
+//! The physical disks of a node: their health and, on an appliance, their contents. Only the jobs
+//! of `disks` have access to them.
 
 use serde::{Deserialize, Serialize};
 
@@ -64,7 +64,7 @@ pub struct Drive {
     pub is_asleep: bool,
     /// Why there is no current reading.
     pub no_health: Option<String>,
-    /// Whether init is waiting for a reading.
+    /// Whether `disks` is waiting for a reading.
     pub is_being_read: bool,
     /// Whether it is being formatted, mounted or unmounted.
     pub is_changing: bool,

@@ -1,4 +1,4 @@
-//! The encryption of an appliance's data partition: its state, and what init and membership
+//! The encryption of an appliance's data partition: its state, and what `disks` and membership
 //! exchange to unlock it.
 
 use crate::cluster::NodeKey;

@@ -241,8 +241,8 @@ pub enum InspectCall {
     StartApps(crate::apps::Request),
     /// To `apps`: the state of that process → [`InspectAnswer::Apps`].
     AppsReport(crate::apps::Kind),
-    /// To `config`: reads the installed servers and the operator's services again, and sends the new
-    /// policy to the daemons → [`InspectAnswer::Done`]. Repeating it is harmless.
+    /// To `config`: reads the installed servers and the operator's services again, and sends the
+    /// new policy to the daemons → [`InspectAnswer::Done`]. Repeating it is harmless.
     ReloadGuests,
     /// To `apps`: accepts applications that these nodes have signed → [`InspectAnswer::Done`].
     /// Harmless to repeat.

@@ -1,4 +1,5 @@
-//! The sockets of the `setup` process. PID 1 keeps them, so clients wait while the process restarts.
+//! The sockets of the `setup` process. PID 1 keeps them, so clients wait while the process
+//! restarts.
 
 use init::Descriptors;
 use init::appliance::FLAGS;

@@ -24,8 +24,8 @@ pub(super) struct Options {
     target: Option<String>,
     #[command(flatten)]
     create: CreateOptions,
-    /// Instead of a TARGET: copy this installed server with its data into the store, or take a snapshot
-    /// of its replicated volume.
+    /// Instead of a TARGET: copy this installed server with its data into the store, or take a
+    /// snapshot of its replicated volume.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["target", "buckets", "new", "passphrase_file"])]
     server: Option<String>,
     /// With --server and --keep: also count and remove the backups of former members.

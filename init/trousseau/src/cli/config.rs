@@ -1,5 +1,5 @@
 //! `trousseau config` on the node's host: reads the files that the command names, and proves to
-//! init that the command comes from the owner of the data directory.
+//! the node that the command comes from the owner of the data directory.
 
 use super::{SharedOptions, definitions, parse};
 use crate::output::{Error, show};

@@ -1,5 +1,5 @@
-//! The `disk` commands on the node's host. They resolve directories, and `disk add` proves to init
-//! that it comes from the owner of the data directory.
+//! The `disk` commands on the node's host. They resolve directories, and `disk add` proves to
+//! `disks` that it comes from the owner of the data directory.
 
 use super::SharedOptions;
 use crate::control;

@@ -43,9 +43,9 @@ enum Command {
     /// Run a node in the foreground. This is the default command.
     ///
     /// SIGTERM or Ctrl-C stops it. Options override the settings in the --config file. The secret
-    /// key is printed at the first start; `key first` shows it later. With --json, it prints one line
-    /// when the node is ready: `ready`, `s3`, `access_key`, `secret_key`, `region`, and `ssh`, `web`,
-    /// `https` and `console` if they are enabled.
+    /// key is printed at the first start; `key first` shows it later. With --json, it prints one
+    /// line when the node is ready: `ready`, `s3`, `access_key`, `secret_key`, `region`, and `ssh`,
+    /// `web`, `https` and `console` if they are enabled.
     ///
     /// In the address of a listener, :PORT means all addresses of the host, and localhost is
     /// 127.0.0.1.

@@ -122,8 +122,8 @@ pub(super) struct Options {
     /// Where the node receives gossip from other nodes (UDP). The default is --mesh.
     #[arg(long, help_heading = "Cluster", value_name = ADDRESS, value_parser = setting::<PeerAddress>)]
     gossip: Option<PeerAddress>,
-    /// Join the cluster whose `node invite` printed TOKEN; used only at the first start. @FILE reads it
-    /// from a file.
+    /// Join the cluster whose `node invite` printed TOKEN; used only at the first start. @FILE
+    /// reads it from a file.
     #[arg(long, help_heading = "Cluster", value_name = "TOKEN")]
     #[arg(value_parser = |text: &str| Invitation::try_from(secret(text)?))]
     join: Option<Invitation>,

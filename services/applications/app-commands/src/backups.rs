@@ -11,7 +11,8 @@ pub enum AppCommand {
     ///
     /// It need not be installed. Its current data is kept, and if it fails to start, nothing
     /// changes. If it starts and then crashes, the data stays restored, and the command fails. See
-    /// docs/operations/backup.md#one-application. For the copies of `app backup`, use `app rollback`.
+    /// docs/operations/backup.md#one-application. For the copies of `app backup`, use `app
+    /// rollback`.
     #[command(add = admin("app restore wiki --from /mnt/usb/trousseau\napp restore wiki --backup 2027-01-15"))]
     Restore(AppRestoreOptions),
 }

@@ -1,5 +1,5 @@
-//! The progress and the result of a command. `apps` appends each event to a file as one line of
-//! JSON, and the `console` service gets the end of that file from init.
+//! The progress and the result of a command. `installer` appends each event to a file as one line
+//! of JSON, and the `console` service gets the end of that file from `apps`.
 
 use protocol::apps::Report;
 use protocol::inspect::TEXT_BYTES_MAX;

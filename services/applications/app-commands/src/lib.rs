@@ -40,8 +40,8 @@ pub enum Command {
     Backup(BackupOptions),
     /// Run an application on this node as it was at an earlier time.
     ///
-    /// It uses the copies and snapshots inside the cluster, such as those of `app backup`. `app restore`
-    /// reads a backup of the store instead.
+    /// It uses the copies and snapshots inside the cluster, such as those of `app backup`. `app
+    /// restore` reads a backup of the store instead.
     #[command(add = admin("app rollback wiki --at now"))]
     Restore(Box<RestoreOptions>),
     /// Fails with this usage error, so that `server result` does not show an earlier success.

@@ -193,7 +193,7 @@ impl Change<'_> {
         self.remove_scratch(from)?;
         let (source, copy) = (self.data(from), self.data(to));
         let copied = file_trees::copy(&source, &copy, to.owners()).and_then(|()| {
-            // Otherwise init would change the owners, and be unresponsive meanwhile.
+            // Otherwise `config` would change the owners, and be unresponsive meanwhile.
             let owner = source.metadata()?.uid();
             match copy.metadata()?.uid() == owner {
                 true => Ok(()),

@@ -43,8 +43,8 @@ impl From<SessionError> for Error {
 
 /// Has the node in `data` run a command of its owner.
 ///
-/// This process runs it only if it changes nothing, or with a warning if the node belongs to another
-/// user or runs a release before 0.4. Only those two cases use `signing_key`.
+/// This process runs it only if it changes nothing, or with a warning if the node belongs to
+/// another user or runs a release before 0.4. Only those two cases use `signing_key`.
 pub fn submit(
     data: &Path,
     mut command: Command,

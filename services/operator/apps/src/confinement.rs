@@ -159,7 +159,7 @@ fn small_files(nameservers: Option<&[IpAddr]>) -> Vec<(&'static str, Vec<u8>)> {
 
 fn hide(path: &Path, cover: &str) -> io::Result<()> {
     match attach(&copy_mounts(cover.as_ref())?, path) {
-        // Init has renamed a temporary file meanwhile.
+        // A system service has renamed a temporary file meanwhile.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
     }

@@ -1,4 +1,5 @@
-//! Collects the guests of a node for `config`: at startup, and after each command that changes them.
+//! Collects the guests of a node for `config`: at startup, and after each command that changes
+//! them.
 
 use crate::extra_services::{self, Service};
 use crate::stored_services::StoredServices;
@@ -24,7 +25,8 @@ pub struct GuestReader {
 
 impl GuestReader {
     /// `fixed` are the services from `--service` or from the appliance's image, whose programs init
-    /// has already. `secret_files` lists the node's files outside `data` that servers must not read.
+    /// has already. `secret_files` lists the node's files outside `data` that servers must not
+    /// read.
     pub fn new(data: &Path, fixed: Vec<Service>, secret_files: Vec<PathBuf>) -> Self {
         Self {
             data: data.into(),

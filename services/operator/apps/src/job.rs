@@ -1,4 +1,4 @@
-//! The process `apps`, which init starts for one request.
+//! The job `installer`, which `apps` runs for one request.
 //!
 //! Given: `events`, `identity`. Calls: the control socket, the backup socket and the S3 endpoint of
 //! its node. Starts: the jobs that download and unpack.
@@ -19,7 +19,7 @@ use std::net::IpAddr;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-/// A request of the `console` service, with the settings that only init can vouch for.
+/// A request of the `console` service, with the settings that only `apps` can vouch for.
 #[derive(Serialize, Deserialize)]
 pub struct Task {
     /// What to do.
@@ -73,7 +73,7 @@ pub fn run(mut given: Given, built_in: BuiltIn<'_>) -> Result<(), jobs::Error> {
 fn perform(task: &Task, context: Context<'_>) -> Result<Output, Error> {
     let confine = |is_privileged| {
         confinement::enter(&task.data, task.nameservers.as_deref(), is_privileged)
-            .map_err(|error| format!("`apps` cannot enter its sandbox: {error}"))
+            .map_err(|error| format!("the installer cannot enter its sandbox: {error}"))
     };
     let confine_for = |json: &str| {
         let command = serde_json::from_str(json).map_err(|error| error.to_string())?;

@@ -1,8 +1,8 @@
 //! The connection between the owner's command line and the job that runs its command.
 //!
 //! The command line listens in the data directory, where only the owner can create a socket. The
-//! `console` service passes on only the socket's number, so it can neither forge nor read a command.
-//! The two ends can be of different releases, so add new variants at the end.
+//! `console` service passes on only the socket's number, so it can neither forge nor read a
+//! command. The two ends can be of different releases, so add new variants at the end.
 
 use crate::RegistryAccess;
 use crate::host::{Host, HostPath, Request};

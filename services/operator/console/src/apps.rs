@@ -1,4 +1,4 @@
-//! Has init start `apps`, and follows its progress.
+//! Has `apps` run an installer, and follows its progress.
 
 use crate::console::Console;
 use crate::report::CommandError;
@@ -42,7 +42,7 @@ pub async fn sync(console: &Console) -> Result<Option<String>, CommandError> {
             State::Succeeded(_) => None,
             State::Failed(why) => Some(why.replace('\n', " ")),
             State::Running | State::Interrupted => {
-                Some("`apps` has ended without a result; see `trousseau logs init`.".into())
+                Some("`apps` has ended without a result; see `trousseau logs installer`.".into())
             }
         },
     )

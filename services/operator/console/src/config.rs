@@ -1,4 +1,4 @@
-//! `config`: shows and changes `node.toml`. Init validates and applies each change; this module
+//! `config`: shows and changes `node.toml`. The service `config` applies each change; this module
 //! has the syntax and the output.
 
 use crate::console::{Console, Entrance};
@@ -102,7 +102,7 @@ impl Command {
         }
     }
 
-    /// The call to init. `input` is the content of [`Command::file`].
+    /// The call to that service. `input` is the content of [`Command::file`].
     ///
     /// # Errors
     /// A usage error.

@@ -339,7 +339,7 @@ impl Console {
         link.ok_or_else(|| CommandError::Failed("this service may not make this call".into()))
     }
 
-    /// Calls init. Never retried.
+    /// Calls init, or one of its system services. Never retried.
     pub async fn call_init(&self, call: InspectCall) -> Result<InspectAnswer, CommandError> {
         self.call_once(Supervisor::Init, call).await
     }

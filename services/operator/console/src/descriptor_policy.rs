@@ -148,14 +148,21 @@ fn may_have_peer(
                     .iter()
                     .any(|job| job.started_by.iter().any(|one| one == peer))
                 || job_may_call(policy, peer, manifest)
-|| matches!((name, peer), ("setup", "_config") | ("_config", "setup"))
-// Init passes on its connections.
-|| (manifest.is_system_service() && may_call(policy, peer, "init"))
-|| (policy.of_process(peer).is_some_and(Manifest::is_system_service) && may_call(policy, name, "init"))
+                || calls_system_service(policy, name, peer)
+                || calls_system_service(policy, peer, name)
                 || may_call(policy, name, peer)
                 || may_call(policy, peer, name)
         }),
     }
+}
+
+/// Whether init may have passed a connection of `client` on to `service`.
+fn calls_system_service(policy: &Policy, client: &str, service: &str) -> bool {
+    let is_system_service = policy
+        .of_process(service)
+        .is_some_and(Manifest::is_system_service);
+    is_system_service && may_call(policy, client, "init")
+        || (client, service) == ("setup", "_config")
 }
 
 /// Whether a job may connect to a socket of `service` in the data directory.

@@ -1,5 +1,5 @@
 //! `install` and `server`: install guests, or a new system on an appliance. debug-ssh and browsers
-//! send files in base64 chunks, because commands are their only way to reach init.
+//! send files in base64 chunks, because commands are their only way to reach `apps`.
 
 use crate::console::{Console, Supervisor};
 use crate::report::{Answer, CommandError, Report, done};

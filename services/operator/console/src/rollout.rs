@@ -279,7 +279,7 @@ async fn send(link: &Link<Systems>, node: &str, piece: Piece) -> Result<Progress
     }
 }
 
-/// The receiving side. Init decides, because it knows the trusted keys and writes the system.
+/// The receiving side. `updater` decides, because it knows the trusted keys and writes the system.
 impl Serve<Systems> for Console {
     /// The name of the sender.
     type Session = String;

@@ -1,4 +1,4 @@
-//! Sends the state of the cluster to init, for an appliance's screen. Init calls no service.
+//! Sends the state of the cluster to `config`, for an appliance's screen.
 
 use crate::console::Console;
 use protocol::inspect::{ClusterSummary, InspectAnswer, InspectCall, OperatorCommand};

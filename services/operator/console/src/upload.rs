@@ -1,5 +1,5 @@
-//! Passes the pieces of a file on to init. Init verifies the file by its BLAKE3 hash, which browsers
-//! cannot compute, so this module verifies a SHA-256 in its place.
+//! Passes the pieces of a file on to `apps`. It verifies the file by its BLAKE3 hash, which
+//! browsers cannot compute, so this module verifies a SHA-256 in its place.
 
 use crate::console::{Console, Supervisor};
 use crate::report::CommandError;
@@ -35,7 +35,7 @@ impl FileHash {
         parsed.or(Err("expected 32 bytes in base64, or sha256:HEX"))
     }
 
-    /// The hash with which init completes the upload.
+    /// The hash with which the node completes the upload.
     pub(crate) fn for_init(self, console: &Console) -> Result<[u8; 32], CommandError> {
         match (self, console.upload.take().map(|hashes| *hashes)) {
             (Self::Blake3(hash), _) => Ok(hash),

@@ -38,7 +38,7 @@ thread_local! {
     static PROBLEM: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Asks init to install the cluster's applications on this node whenever they change.
+/// Asks `apps` to install the cluster's applications on this node whenever they change.
 pub(crate) async fn follow(console: Rc<Console>) {
     while record_initial_trust(&console).await.is_none() {
         sleep(SYNC_INTERVAL).await;
@@ -56,7 +56,7 @@ pub(crate) async fn follow(console: Rc<Console>) {
     }
 }
 
-/// Tells init to trust the cluster's current members. Returns `None` until this node knows them.
+/// Tells `apps` to trust the cluster's current members. Returns `None` until this node knows them.
 async fn record_initial_trust(console: &Console) -> Option<()> {
     let nodes = Vec::from_iter(
         status::members(console)

@@ -1,5 +1,5 @@
-//! `disk`: lists, adds, drains and removes this node's extra disks. Init owns their list, and the
-//! block-store moves the blocks.
+//! `disk`: lists, adds, drains and removes this node's extra disks. `disks` owns their list, and
+//! the block-store moves the blocks.
 
 pub(crate) mod state;
 

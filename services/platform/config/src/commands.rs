@@ -4,7 +4,8 @@
 //! the new text, and the file keeps the old one until the trial succeeds. A rollback therefore
 //! writes nothing, and every crash or power cut is one.
 //!
-//! The job `config-reader` parses the file and the edit, and returns the new settings as typed values.
+//! The job `config-reader` parses the file and the edit, and returns the new settings as typed
+//! values.
 
 use crate::reader::{Change, Request, Sender, Task};
 use crate::trial::{self, Trial};

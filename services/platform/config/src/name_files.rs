@@ -1,5 +1,6 @@
 //! The host's files for name resolution: resolv.conf(5) and hosts(5). The resolver opens no file, so
-//! `config` reads them, and updates the settings of the bus and the resolver whenever the files change.
+//! `config` reads them, and updates the settings of the bus and the resolver whenever the files
+//! change.
 
 use crate::{Failure, Node};
 use node_config::{LIST_MAX, NameServer, NodeConfig};

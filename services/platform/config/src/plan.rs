@@ -44,7 +44,8 @@ impl Node<'_> {
         Ok(())
     }
 
-    /// Applies a change of the settings or of the extra disks. The orchestrator restarts its services.
+    /// Applies a change of the settings or of the extra disks. The orchestrator restarts its
+    /// services.
     pub(crate) fn update_plan(&mut self) -> Result<(), Failure> {
         if let Some(restarts) = self.state.applied.restarts.take()
             && let Err(error) = self.send_plan(restarts)

@@ -1,7 +1,7 @@
 //! The job `config-reader`: parses `node.toml` and an operator's edit of it.
 //!
-//! Given: only its task. It changes nothing: `config` writes the text that it returns, and applies the
-//! settings. Those can include ssh keys, so the job is trusted as much as an administrator.
+//! Given: only its task. It changes nothing: `config` writes the text that it returns, and applies
+//! the settings. Those can include ssh keys, so the job is trusted as much as an administrator.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

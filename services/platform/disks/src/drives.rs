@@ -1,7 +1,8 @@
 //! The physical disks below the node's directories: polls their health and, on an appliance,
 //! formats and mounts them. [`crate::extra`] then finds them at their mount points.
 //!
-//! This module reads only sysfs. Everything that waits for a drive is a job of the crate `disk-jobs`.
+//! This module reads only sysfs. Everything that waits for a drive is a job of the crate
+//! `disk-jobs`.
 
 mod mounter;
 mod watched;
@@ -33,8 +34,8 @@ const MOUNT_TIMEOUT: Duration = Duration::from_secs(90);
 const RESTART_DELAY_MAX: Duration = Duration::from_secs(120);
 
 /// Erases the drive `name`, makes it an extra disk of the appliance whose data partition is mounted
-/// at `data`, and leaves it mounted. `fingerprint` is from [`drives::Drive::inspect`]. The node must
-/// not be running, and need not have started before. Takes minutes for a large hard disk.
+/// at `data`, and leaves it mounted. `fingerprint` is from [`drives::Drive::inspect`]. The node
+/// must not be running, and need not have started before. Takes minutes for a large hard disk.
 pub fn add_drive(
     jobs: &Runner,
     data: &Path,

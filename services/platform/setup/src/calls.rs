@@ -1,5 +1,5 @@
-//! The messages of setup. Clients send them as JSON to `POST /call`. The setup process and its session
-//! exchange them in postcard, one call at a time.
+//! The messages of setup. Clients send them as JSON to `POST /call`. The setup process and its
+//! session exchange them in postcard, one call at a time.
 
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;

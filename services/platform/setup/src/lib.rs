@@ -1,8 +1,8 @@
 //! setup: serves the setup page of an unconfigured appliance, and announces it by mDNS.
 //!
 //! Given: `https`, `http` (listeners), `mdns` (a UDP socket), `init` (a channel). It parses each
-//! request into a [`calls::Call`] and passes it on to a [`Session`]. It does not know the setup code, and
-//! cannot reach a disk. [`client`] is the other end, for `trousseau setup`.
+//! request into a [`calls::Call`] and passes it on to a [`Session`]. It does not know the setup
+//! code, and cannot reach a disk. [`client`] is the other end, for `trousseau setup`.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 

@@ -32,7 +32,8 @@ pub struct Session {
     pub after_undo: Option<Stage>,
     /// The plan that is being carried out.
     pub plan: Option<Plan>,
-    /// The recovery key of the accepted plan. Each response has it, because a restart would lose it.
+    /// The recovery key of the accepted plan. Each response has it, because a restart would lose
+    /// it.
     pub recovery_key: Option<String>,
     /// Whether the node is installed on the disk from which the machine has booted.
     pub is_on_boot_disk: bool,

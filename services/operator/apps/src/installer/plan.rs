@@ -135,7 +135,7 @@ fn default_name(
     }
 }
 
-/// Whether the node runs as root, judging by the owner of `empty`, which init sets at each start.
+/// Whether the node runs as root, judging by the owner of `empty`, which is set at each start.
 /// True for a node that has never run, since it can still be started as root.
 pub(super) fn node_runs_as_root(data: &Path) -> bool {
     // A `server` command runs in the node's user namespace. On an unprivileged node, the only uid

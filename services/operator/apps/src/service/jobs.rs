@@ -1,5 +1,5 @@
-//! The processes of `installer`. One can take hours and outlives the `console` service, so its events
-//! go to a file, which the service passes on without decoding it.
+//! The processes of `installer`. One can take hours and outlives the `console` service, so its
+//! events go to a file, which the service passes on without decoding it.
 
 use super::Settings;
 use crate::Task;

@@ -115,7 +115,7 @@ pub(super) async fn findings(console: &Console, own: &Drives) -> Vec<Finding> {
 pub(crate) async fn publish(console: Rc<Console>) {
     let mut published = None;
     loop {
-        // First, so that init has read the drives after a start.
+        // First, so that `disks` has read the drives after a start.
         tokio::time::sleep(PUBLISH_INTERVAL).await;
         let Some(mut problems) = super::last(&console).await.as_ref().map(of_drives) else {
             continue;

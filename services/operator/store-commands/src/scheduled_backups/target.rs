@@ -31,7 +31,8 @@ pub(crate) enum Command {
     /// List the newest backups in the target of `[backup]`, oldest first.
     #[command(add = admin_unaudited("backup list"))]
     List,
-    /// Restore the missing objects of one bucket from the target of `[backup]`. Nothing is replaced.
+    /// Restore the missing objects of one bucket from the target of `[backup]`. Nothing is
+    /// replaced.
     ///
     /// A deleted bucket comes back with its owner, shares, domains and settings. The command waits
     /// 20 seconds. A longer restore continues in the background. See

@@ -1,5 +1,6 @@
 //! The commands that need more than the role `admin` in the web console. Root keys have that role,
-//! and many programs hold one, so it must not be enough to take over the host. Init checks `config`.
+//! and many programs hold one, so it must not be enough to take over the host.
+//! The service `config` checks its own commands.
 
 use super::SETTINGS;
 use command_syntax::Parsed;

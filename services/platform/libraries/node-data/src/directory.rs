@@ -132,7 +132,8 @@ impl DataDir {
         ownership::check(self.directory.as_fd(), &self.path, key, confirmation)
     }
 
-    /// Loads or generates the identity. If `node` is only on trial, its zone and capacity are not stored.
+    /// Loads or generates the identity. If `node` is only on trial, its zone and capacity are not
+    /// stored.
     pub fn prepare(&mut self, node: &NodeConfig, is_trial: bool) -> Result<Identity, Error> {
         self.reopen_in_namespace().map_err(context("."))?;
         // Service users can traverse the directory, and each owns one subdirectory. Only the node's

@@ -11,8 +11,8 @@
 //! An installation keeps the last system that became ready, and replaces the other one. The new
 //! entry has the highest version and a counter (`b+2.conf`), so systemd-boot starts it next, and
 //! decrements the counter in the file name before each boot (UAPI Group, "Boot Loader
-//! Specification", boot counting). When the node is ready, init removes the counter. If the node
-//! never becomes ready, the other system boots after the last attempt.
+//! Specification", boot counting). When the node is ready, `updater` removes the counter. If the
+//! node never becomes ready, the other system boots after the last attempt.
 
 use crate::signature::check_signer;
 use crate::system_file::{self, SYSTEM_BYTES_MAX, describe_file, program_of};

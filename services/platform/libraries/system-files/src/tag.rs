@@ -1,4 +1,4 @@
-//! System tags: an ID stored next to each system image, which tells init which image booted.
+//! System tags: an ID stored next to each system image, which tells which image booted.
 //!
 //! systemd's stub adds the files `SYSTEM.extra.d/*.cred` of the partition from which it was loaded
 //! to the initramfs (systemd-stub(7)). The boot loader's EFI variables are not used: they

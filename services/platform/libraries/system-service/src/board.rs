@@ -102,7 +102,8 @@ pub struct DisksNotice {
     /// A founder is not ready until its disk's header has the roster. Only then is the key sealed
     /// to the TPM, so that the node unlocks itself after a power cut.
     pub awaits_roster: bool,
-    /// A job changes a drive. If it were killed, a mapping could hold the drive until the next boot.
+    /// A job changes a drive. If it were killed, a mapping could hold the drive until the next
+    /// boot.
     pub delays_restart: bool,
     /// Why `disk.tpm` cannot be switched on.
     pub tpm_obstacle: Option<String>,
