@@ -83,7 +83,11 @@ impl<'a> Assessor<'a> {
                 name
             );
             if advice.stores_blocks(&node.key) {
-                remedy += message!("then", "; then {step}", step = advice.removal(&node.key));
+                remedy += message!(
+                    "then-step",
+                    "; then {step}",
+                    step = advice.removal(&node.key)
+                );
             }
             remedy += ".";
         }

@@ -343,7 +343,7 @@ export default {
   "state-unknown": "L’état du cluster est inconnu : {reason*}.",
   "state-unknown-advice": "Consultez `trousseau services` sur ce nœud.",
   "test-alert": "Ceci est une alerte de test.",
-  "then": " ; puis {step}",
+  "then-step": " ; puis {step}",
   "time-left": ", encore environ {left}",
   "too-many-attempts": "trop de tentatives ; réessayez dans {seconds} s",
   "too-many-commands": "cette clé a envoyé trop de commandes : attendez deux minutes",

@@ -58,7 +58,12 @@ fn list_keeps_paths_and_states() {
 fn mistaken_directories_are_refused() {
     let host = Host::new();
     let unmounted = register(&host.directory("data"), &host.directory("a"), false);
-    assert!(unmounted.unwrap_err().contains("same file system"));
+    assert!(
+        unmounted
+            .unwrap_err()
+            .to_string()
+            .contains("same file system")
+    );
     assert_eq!(host.directory("a").read_dir().unwrap().count(), 0);
     host.add("a").unwrap();
     host.assert_refused("a", "already added");
