@@ -53,7 +53,8 @@ WITHOUT_FAST_STRINGS = "-erms,-fsrm"
 by byte."""
 
 DISKS = {
-    "virtio": ["-device", "virtio-blk-pci,drive=disk,write-cache=on"],
+    # QEMU merges requests up to the host's limit of buffers. The write log adds its own, and then fails.
+    "virtio": ["-device", "virtio-blk-pci,drive=disk,write-cache=on,request-merging=off"],
     "nvme": ["-device", "nvme,drive=disk,serial=trousseau"],
     "sata": ["-device", "ide-hd,drive=disk"],
     "usb": ["-device", "qemu-xhci", "-device", "usb-storage,drive=disk,bootindex=0"],
