@@ -1,7 +1,7 @@
 """Every process below init has a manifest and a filter, also while an appliance is changed."""
 
 import json
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
 
 import pytest
@@ -33,7 +33,8 @@ def test_no_change_of_an_appliance_starts_an_unconfined_process(tmp_path):
     devices, seen = extra_disk(new_drive(tmp_path / "nvme", 256 << 20), "nvme"), set()
     with Machine.start(disk, devices=devices) as machine, ThreadPoolExecutor() as threads:
         changes = threads.submit(change_everything, machine, tmp_path)
-        while not changes.done():
+        # Without a pause, `caps` leaves no time for the uploads on the one emulated processor.
+        while wait([changes], timeout=1).not_done:
             rows = json.loads(machine.command("caps", "--json"))
             seen |= {(row["name"], row["seccomp"]) for row in rows if not row["idle"]}
         changes.result()
