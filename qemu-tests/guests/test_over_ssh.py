@@ -1,5 +1,6 @@
 """The `server` commands on a host, for an administrator who has no shell there."""
 
+import filecmp
 import json
 import re
 from pathlib import Path
@@ -119,3 +120,11 @@ def test_administrator_cannot_access_host_files(node, tmp_path):
 def test_node_without_ssh_refuses_server_commands():
     with Home.start() as home:
         assert "has no ssh" in home.trousseau("server", "uninstall", "wiki").stderr
+
+
+def test_upload_may_be_larger_than_a_system(node, tmp_path, rng):
+    (file := tmp_path / "large.tar").write_bytes(rng.randbytes(45 << 20))
+    with file.open("rb") as content:
+        uploaded = node.ssh("app upload", stdin=content)
+    assert uploaded.returncode == 0, uploaded.stderr
+    assert filecmp.cmp(file, node.data / "server.upload", shallow=False)

@@ -86,7 +86,8 @@ def server_command(ssh, command, file=None, fails=False):
     function that runs a command as an administrator."""
     if file:
         with file.open("rb") as content:
-            assert ssh("server upload", stdin=content).returncode == 0
+            uploaded = ssh("server upload", stdin=content)
+        assert uploaded.returncode == 0, uploaded.stderr
     started = ssh("server", command)
     assert started.returncode == 0, started
 
@@ -95,5 +96,5 @@ def server_command(ssh, command, file=None, fails=False):
         return None if "is still running" in result.stdout else result
 
     result = wait_until(poll, 400, command, interval_max=2)
-    assert bool(result.returncode) == fails, result
+    assert bool(result.returncode) == fails, result.stdout + result.stderr
     return result.stdout + result.stderr
