@@ -53,7 +53,7 @@ WITHOUT_FAST_STRINGS = "-erms,-fsrm"
 by byte."""
 
 DISKS = {
-    # QEMU merges requests up to the host's limit of buffers. The write log adds its own, and then fails.
+    # QEMU merges requests up to the host's limit of buffers, which the write log then exceeds.
     "virtio": ["-device", "virtio-blk-pci,drive=disk,write-cache=on,request-merging=off"],
     "nvme": ["-device", "nvme,drive=disk,serial=trousseau"],
     "sata": ["-device", "ide-hd,drive=disk"],
