@@ -3,12 +3,12 @@
 
 use crate::host::{Host, OwnFiles, Request};
 use crate::session::{Call, Order, Reply, receive, send, socket_path};
-use crate::{Context, RegistryAccess, execute, extra_services, progress};
+use crate::{Context, Error, RegistryAccess, Result, execute, extra_services, progress};
 use app_commands::{AppCommand, ApplicationCommand, Command, ServiceCommand, VolumeCommand};
 use backup_repository::{Arguments, read_passphrase};
 use manifests::BuiltIn;
 use node_client::control::{self, UNKNOWN_COMMAND};
-use node_client::output::{Error, Output};
+use node_client::output::{self, Output};
 use node_client::running_node::{READY_TIMEOUT, ServiceList, refusal};
 use protocol::Channel;
 use rustix::fs::{Mode, OFlags};
@@ -22,25 +22,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-/// Why a command has no result.
-#[derive(Debug, thiserror::Error)]
-enum SessionError {
-    #[error("cannot create a socket in the data directory: {0}")]
-    Listen(io::Error),
-    #[error("{0}")]
-    Refused(String),
-    #[error("the node has not started the command; see `trousseau logs`")]
-    NotStarted,
-    #[error("the command was interrupted on the node ({0}); see `trousseau logs`")]
-    Interrupted(#[from] io::Error),
-}
-
-impl From<SessionError> for Error {
-    fn from(error: SessionError) -> Self {
-        Self::Failed(error.to_string())
-    }
-}
-
 /// Has the node in `data` run a command of its owner.
 ///
 /// This process runs it only if it changes nothing, or with a warning if the node belongs to
@@ -50,7 +31,7 @@ pub fn submit(
     mut command: Command,
     built_in: BuiltIn<'_>,
     signing_key: &dyn Fn() -> io::Result<[u8; 32]>,
-) -> Result<Output, Error> {
+) -> Result<Output, output::Error> {
     if let Some(options) = command.server_options() {
         options.resolve_folder().map_err(Error::Usage)?;
     }
@@ -68,7 +49,7 @@ pub fn submit(
         if let Some(job) = start_job(data)? {
             let result = serve(&job, host, &command, registries);
             progress::end_download();
-            return result?;
+            return result.map_err(Error::Interrupted)?;
         }
     }
     let context = Context {
@@ -79,7 +60,7 @@ pub fn submit(
         host,
         is_remote: false,
     };
-    execute(context, command)
+    Ok(execute(context, command)?)
 }
 
 fn is_read_only(command: &Command) -> bool {
@@ -90,7 +71,7 @@ fn is_read_only(command: &Command) -> bool {
 }
 
 /// The target of `app restore --from`. Its passphrase and its keys stay in this process.
-fn backup_target(command: &Command) -> Result<Option<Arguments>, Error> {
+fn backup_target(command: &Command) -> Result<Option<Arguments>> {
     let Command::Application(ApplicationCommand::App(command)) = command else {
         return Ok(None);
     };
@@ -108,7 +89,7 @@ fn backup_target(command: &Command) -> Result<Option<Arguments>, Error> {
 }
 
 /// `None`, after a warning, if this process must run the command.
-fn start_job(data: &Path) -> Result<Option<Channel>, SessionError> {
+fn start_job(data: &Path) -> Result<Option<Channel>> {
     let without_job = |why: &str| {
         progress::warn(&format!(
             "this command runs outside the node's sandbox, because {why}"
@@ -116,24 +97,24 @@ fn start_job(data: &Path) -> Result<Option<Channel>, SessionError> {
         Ok(None)
     };
     // Another user must not get the caller's logins or descriptors.
-    if data.metadata().map_err(SessionError::Listen)?.uid() != geteuid().as_raw() {
+    if data.metadata().map_err(Error::Socket)?.uid() != geteuid().as_raw() {
         return without_job("the data directory belongs to another user");
     }
     let number = runtime::random_u64();
     let path = socket_path(data, number);
     let start = || {
-        let listener = listen_at(&path).map_err(SessionError::Listen)?;
+        let listener = listen_at(&path).map_err(Error::Socket)?;
         let words = ["server", "attach", &number.to_string()];
-        match control::call(data, &words, true, None).map_err(SessionError::Refused)? {
+        match control::call(data, &words, true, None)? {
             (0, _) => {}
             (UNKNOWN_COMMAND, _) => {
                 return without_job("the node responds like a release before 0.4");
             }
-            (_, text) => return Err(SessionError::Refused(refusal(&text).into())),
+            (_, text) => return Err(Error::Library(refusal(&text).into())),
         }
         let job = runtime::wait([listener.as_fd()], Instant::now() + READY_TIMEOUT)
             .and_then(|_| accept_with(&listener, SocketFlags::CLOEXEC));
-        Ok(Some(job.or(Err(SessionError::NotStarted))?.into()))
+        Ok(Some(job.or(Err(Error::NotStarted))?.into()))
     };
     let job = start();
     let _ = std::fs::remove_file(path);
@@ -157,7 +138,7 @@ fn serve(
     host: &OwnFiles<'_>,
     command: &Command,
     registries: RegistryAccess,
-) -> Result<Result<Output, Error>, SessionError> {
+) -> io::Result<Result<Output, output::Error>> {
     use ApplicationCommand::{Install, Update};
     let may_pull = matches!(command, Command::Application(Install(_) | Update(_)));
     let order = Order {

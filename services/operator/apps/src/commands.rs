@@ -5,58 +5,55 @@ mod install;
 pub(crate) mod list;
 pub(crate) mod services;
 
-use crate::Context;
 use crate::host::Request;
 use crate::installer::Installer;
+use crate::{Context, Error, Result};
 use app_commands::{AppCommand, ApplicationCommand, Command, ServiceCommand, VolumeCommand};
-use node_client::output::{Error, Output};
+use node_client::output::Output;
 use protocol::backup_writer::StageApplication;
 use servers::Retention;
 use std::num::NonZeroUsize;
-use std::path::Path;
 
 /// Runs a command to completion.
-pub(crate) fn execute(context: Context<'_>, command: Command) -> Result<Output, Error> {
+pub(crate) fn execute(context: Context<'_>, command: Command) -> Result<Output> {
     match command {
         Command::Application(command) => application(context, command),
-        Command::Service(ServiceCommand::Run { manifests }) => {
-            Ok(services::run(context, &manifests)?)
-        }
-        Command::Service(ServiceCommand::Stop { names }) => Ok(services::stop(context, &names)?),
+        Command::Service(ServiceCommand::Run { manifests }) => services::run(context, &manifests),
+        Command::Service(ServiceCommand::Stop { names }) => services::stop(context, &names),
         Command::Backup(options) => {
             let retention = Retention {
                 keep: options.keep.unwrap_or(NonZeroUsize::MAX),
                 former_nodes: options.former_nodes,
             };
-            Ok(Installer::open(context)?.back_up(&options.server, retention)?)
+            Installer::open(context)?.back_up(&options.server, retention)
         }
         Command::Restore(options) => {
             let mut server = options.server;
             (server.buckets, server.storage) = (options.buckets, options.storage);
-            Ok(Installer::open(context)?.restore(&options.name, &options.at, server)?)
+            Installer::open(context)?.restore(&options.name, &options.at, server)
         }
         Command::Invalid(why) => Err(Error::Usage(why)),
     }
 }
 
-fn application(context: Context<'_>, command: ApplicationCommand) -> Result<Output, Error> {
+fn application(context: Context<'_>, command: ApplicationCommand) -> Result<Output> {
     match command {
         ApplicationCommand::Install(options) => install::install(context, *options),
         ApplicationCommand::Update(options) => install::update(context, options),
         ApplicationCommand::Withdraw(options) => install::withdraw(context, &options),
-        ApplicationCommand::Uninstall { name } => Ok(Installer::open(context)?.uninstall(&name)?),
-        ApplicationCommand::Apps => Ok(list::list(context.data)?),
+        ApplicationCommand::Uninstall { name } => Installer::open(context)?.uninstall(&name),
+        ApplicationCommand::Apps => list::list(context.data),
         ApplicationCommand::App(command) => app(context, *command),
         ApplicationCommand::Volume(command) => volume(context, command),
         ApplicationCommand::Exec(options) => match exec::exec(context.data, options)? {
             // Its output may not end with a line break.
             0 => Ok(("\n".into(), ().into())),
-            status => Err(format!("the command exited with status {status}").into()),
+            status => Err(Error::ExitStatus(status)),
         },
     }
 }
 
-fn app(context: Context<'_>, command: AppCommand) -> Result<Output, Error> {
+fn app(context: Context<'_>, command: AppCommand) -> Result<Output> {
     let AppCommand::Restore(mut options) = command;
     let wanted = StageApplication {
         name: options.name,
@@ -65,18 +62,12 @@ fn app(context: Context<'_>, command: AppCommand) -> Result<Output, Error> {
         accepts_damage: options.accept_damage,
     };
     options.server.storage = options.storage;
-    Ok(Installer::restore_application(
-        context,
-        wanted,
-        options.from.is_some(),
-        options.server,
-    )?)
+    Installer::restore_application(context, wanted, options.from.is_some(), options.server)
 }
 
-fn volume(context: Context<'_>, command: VolumeCommand) -> Result<Output, Error> {
+fn volume(context: Context<'_>, command: VolumeCommand) -> Result<Output> {
     let installer = Installer::open(context)?;
-    let local = |kind, path: &Path| context.host.local(kind, path).map_err(String::from);
-    Ok(match command {
+    match command {
         VolumeCommand::Replicate { name, disk, yes } => {
             let mut options = servers::Options::default();
             (options.disk, options.yes) = (disk, yes);
@@ -89,7 +80,7 @@ fn volume(context: Context<'_>, command: VolumeCommand) -> Result<Output, Error>
             part,
             yes,
         } => {
-            let from = local(Request::Directory, &directory)?;
+            let from = context.host.local(Request::Directory, &directory)?;
             installer.import(&name, &from, &part.path.unwrap_or_default(), yes)
         }
         VolumeCommand::Export {
@@ -97,9 +88,9 @@ fn volume(context: Context<'_>, command: VolumeCommand) -> Result<Output, Error>
             directory,
             part,
         } => {
-            let to = local(Request::NewDirectory, &directory)?;
+            let to = context.host.local(Request::NewDirectory, &directory)?;
             installer.export(&name, &part.path.unwrap_or_default(), &to)
         }
         VolumeCommand::Delete { name, yes } => installer.delete_volume(&name, yes),
-    }?)
+    }
 }

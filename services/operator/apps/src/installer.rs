@@ -18,7 +18,7 @@ pub(crate) use sources::{Sources, is_image_name};
 use crate::host::Request;
 use crate::progress::{ask_yes_no, notice};
 use crate::stored_services::StoredServices;
-use crate::{Context, extra_services};
+use crate::{Context, Error, Result, extra_services};
 use node_client::output::Output;
 use node_client::running_node::{self, READY_TIMEOUT, ServiceList, query, reload};
 use pull::Downloads;
@@ -54,7 +54,7 @@ pub(crate) struct Installer<'a> {
 
 impl<'a> Installer<'a> {
     /// Blocks while another command is modifying the servers. Fails if no node is running.
-    pub(crate) fn open(context: Context<'a>) -> Result<Self, String> {
+    pub(crate) fn open(context: Context<'a>) -> Result<Self> {
         let mut installer = Self::open_local(context)?;
         // A failed sync is harmless: local servers do not depend on the cluster, and an outdated
         // definition cannot be published.
@@ -63,7 +63,7 @@ impl<'a> Installer<'a> {
     }
 
     /// Like [`Installer::open`], without fetching the cluster's definitions.
-    fn open_local(context: Context<'a>) -> Result<Self, String> {
+    fn open_local(context: Context<'a>) -> Result<Self> {
         let data = context.data;
         ServiceList::fetch(data)?;
         let (change, servers) = (Catalog(data).change()?, Catalog(data).all()?);
@@ -83,11 +83,7 @@ impl<'a> Installer<'a> {
     }
 
     /// Installs or updates a server.
-    pub(crate) fn install(
-        &self,
-        plan: Plan,
-        registry_storage: &[String],
-    ) -> Result<Output, String> {
+    pub(crate) fn install(&self, plan: Plan, registry_storage: &[String]) -> Result<Output> {
         let Plan {
             mut installation,
             sources,
@@ -100,7 +96,7 @@ impl<'a> Installer<'a> {
         // Rebuild the blueprint, because the site's URL is known only now.
         let blueprint = plan::blueprint(self.context, &sources, &mut installation.server)?;
         if installation.server.permissions() != confirmed {
-            return Err("the Compose file now asks for other rights; repeat the command".into());
+            return Err(Error::RightsChanged);
         }
         let mut downloads = Downloads::new(self.context, registry_storage, self.change.downloads());
         let pulled = sources
@@ -151,7 +147,7 @@ impl<'a> Installer<'a> {
     }
 
     /// Shows the rights, asks the operator, and enables web sites if the server needs them.
-    fn confirm(&self, options: &Installation) -> Result<(), String> {
+    fn confirm(&self, options: &Installation) -> Result<()> {
         let server = &options.server;
         self.check_buckets(options)?;
         self.check_rights(server)?;
@@ -161,13 +157,16 @@ impl<'a> Installer<'a> {
             server.rights()
         ));
         if !options.is_confirmed && !ask_yes_no("Install it?") {
-            return Err("installation cancelled; --yes skips the confirmation".into());
+            return Err(Error::Declined);
         }
         match server.site {
-            Some(_) if self.context.is_remote && ServiceList::fetch(self.data)?.get("web").is_none() => Err(
-                "web sites are not enabled on this appliance; add [web] or [https] to its node.toml".into(),
-            ),
-            Some(_) => running_node::enable_web(self.data, notice),
+            Some(_)
+                if self.context.is_remote
+                    && ServiceList::fetch(self.data)?.get("web").is_none() =>
+            {
+                Err(Error::WebDisabled)
+            }
+            Some(_) => Ok(running_node::enable_web(self.data, notice)?),
             None => Ok(()),
         }
     }
@@ -178,41 +177,37 @@ impl<'a> Installer<'a> {
 
     /// Stops a server, and copies its data for the next version. The server stays stopped until the
     /// returned file is closed.
-    fn snapshot(&self, server: &Server) -> Result<Option<File>, String> {
+    fn snapshot(&self, server: &Server) -> Result<Option<File>> {
         let pause = (server.state == State::Serves)
             .then(|| self.change.pause(server))
             .transpose()?;
         running_node::stop_process(self.data, &server.name)?;
         if let Err(why) = self.change.copy_data(server, &server.next()) {
             // Discard the copy before the server restarts, because it may fill the disk.
-            return self.change.discard(&server.next()).and(Err(why));
+            self.change.discard(&server.next())?;
+            return Err(why.into());
         }
         Ok(pause)
     }
 
     /// Checks that the resources granted to the server exist and are not in use.
-    fn check_rights(&self, server: &Server) -> Result<(), String> {
+    fn check_rights(&self, server: &Server) -> Result<()> {
         let (previous, data) = (self.previous(&server.name), self.change.data(server));
         if let Some(folder) = &server.folder {
             // Checked here because a backup can also specify a folder, and an ssh administrator can
             // write backups.
             if self.context.is_remote && previous.is_none_or(|one| one.folder != server.folder) {
-                return Err(format!(
-                    "--folder {folder:?}: only a command on the host can grant this"
-                ));
+                return Err(Error::FolderNeedsShell(folder.clone()));
             }
             let checked = self
                 .context
                 .host
                 .request(Request::CheckFolder(folder.clone()));
-            checked.map_err(|why| format!("--folder {why}. Choose another directory"))?;
+            checked.map_err(Error::Folder)?;
         }
         self.check_site(server)?;
         if server.tls_site().is_some() && ServiceList::fetch(self.data)?.get("https").is_none() {
-            return Err(
-                "--listen with /tls needs the node's certificates; start the node with --https"
-                    .into(),
-            );
+            return Err(Error::HttpsDisabled);
         }
         let previous_ports = previous.iter().flat_map(|previous| &previous.listen);
         let port = |one: &Listen| (one.endpoint.address.port(), one.endpoint.is_udp);
@@ -222,44 +217,38 @@ impl<'a> Installer<'a> {
             .iter()
             .filter(|one| !previous_ports.contains(&port(one)))
         {
-            bus::open_endpoint(listen.endpoint).map_err(|why| format!("--listen: {why}"))?;
+            bus::open_endpoint(listen.endpoint).map_err(Error::Listen)?;
         }
         match previous.is_none()
             && server.volume.is_none()
             && data.exists()
             && !self.change.was_never_committed(server)
         {
-            true => Err(format!(
-                "{} does not belong to an installed server; move or remove it first",
-                data.display()
-            )),
+            true => Err(Error::ForeignData(data)),
             false => Ok(()),
         }
     }
 
     /// Checks that the server's manifest is consistent with all others.
-    fn check_policy(&self, server: &Server) -> Result<(), String> {
-        server.check_idle()?;
+    fn check_policy(&self, server: &Server) -> Result<()> {
+        server.check_idle().map_err(Error::Idle)?;
         let mut all = self.servers.clone();
         all.retain(|other| other.name != server.name);
         all.push(server.clone());
         let mut services = extra_services::from_servers(&all, &Secrets::of(self.data, &[]))?;
         services.extend(StoredServices::of(self.data).read_custom_services().0);
         extra_services::check_sizes(&services)?;
-        extra_services::policy_with(self.context.built_in, &services)
-            .map(drop)
-            .map_err(|error| error.to_string())
+        extra_services::policy_with(self.context.built_in, &services)?;
+        Ok(())
     }
 
     /// Revokes a right. `right` is the `install` option that granted it, followed by its value if
     /// the option is repeatable.
-    pub(crate) fn withdraw(&self, name: &str, right: &[&str]) -> Result<Output, String> {
+    pub(crate) fn withdraw(&self, name: &str, right: &[&str]) -> Result<Output> {
         let mut server = self.find(name)?.revised();
         if !server.withdraw(right) {
             let (right, rights) = (right.join(" "), server.rights());
-            return Err(format!(
-                "`{right}` is not one of its rights. {name} is allowed to:\n{rights}"
-            ));
+            return Err(Error::NoSuchRight(right, name.into(), rights));
         }
         if let ["--bucket", _] = right {
             self.revoke_unlisted_buckets(&server)?;
@@ -271,21 +260,19 @@ impl<'a> Installer<'a> {
         Ok((text, json!({"name": name, "withdrawn": right})))
     }
 
-    pub(crate) fn uninstall(&self, name: &str) -> Result<Output, String> {
+    pub(crate) fn uninstall(&self, name: &str) -> Result<Output> {
         let server = self.find(name)?.revised();
         if let Some(Server { name: client, .. }) =
             self.servers.iter().find(|other| other.uses.contains(name))
         {
-            return Err(format!(
-                "{client} uses {name}; run `trousseau withdraw {client} --use {name}` first"
-            ));
+            return Err(Error::InUse(client.clone(), name.into()));
         }
         self.publish(&server, false)?;
         self.commit(&server.clone().uninstalled())?;
         reload(self.data)?;
-        self.change
-            .remove_tree(&server)
-            .and(self.delete_key(&server))?;
+        let deleted = self.delete_key(&server);
+        self.change.remove_tree(&server)?;
+        deleted?;
         if server.runtime.is_some() {
             return Ok((
                 format!("Removed the runtime. Functions in {name} no longer run on this node.\n"),
@@ -312,16 +299,14 @@ impl<'a> Installer<'a> {
         ))
     }
 
-    pub(crate) fn find(&self, name: &str) -> Result<Server, String> {
+    pub(crate) fn find(&self, name: &str) -> Result<Server> {
         let found = self.previous(name).filter(|one| one.state == State::Serves);
-        found.cloned().ok_or(format!(
-            "no server {name:?} is installed; see `trousseau services`"
-        ))
+        found.cloned().ok_or(Error::NotInstalled(name.into()))
     }
 
     /// Commits a version. The audit log records its rights rather than the command line, which can
     /// contain passwords.
-    fn commit(&self, server: &Server) -> Result<(), String> {
+    fn commit(&self, server: &Server) -> Result<()> {
         let rights = json!({
             "listen": match server.listen.as_slice() {
                 [] | [_] => json!(server.listen.first()),
@@ -334,16 +319,16 @@ impl<'a> Installer<'a> {
         let state = format!("{} {:?}", server.version, server.state);
         let note = ["note", "server", &server.name, &state, &rights.to_string()];
         query(self.data, &note)?;
-        self.change.commit(server)
+        Ok(self.change.commit(server)?)
     }
 
     /// Applies the committed rights to a running server.
-    fn apply(&self, server: &Server) -> Result<(), String> {
+    fn apply(&self, server: &Server) -> Result<()> {
         let is_announced = self.change.announce(server).is_ok();
         reload(self.data)?;
         match is_announced {
             true => Ok(()),
-            false => running_node::stop_process(self.data, &server.name),
+            false => Ok(running_node::stop_process(self.data, &server.name)?),
         }
     }
 }
@@ -355,15 +340,15 @@ fn find_images(
     sources: &Sources,
     files: &[PathBuf],
     downloads: &mut Downloads<'_>,
-) -> Result<ImageFiles, String> {
+) -> Result<ImageFiles> {
     let mut find = |image: &str| {
         if sources.compose.is_none() {
             return Ok((files.to_vec(), None));
         }
         let reference = image
             .parse()
-            .map_err(|error| format!("image {image:?}: {error}"))?;
-        Ok::<_, String>(match sources.file_with(&reference) {
+            .map_err(|error| Error::ComposeImage(image.into(), error))?;
+        Ok::<_, Error>(match sources.file_with(&reference) {
             Some((file, name)) => (vec![file.into()], Some(name)),
             None => (vec![downloads.pull(&reference)?], None),
         })

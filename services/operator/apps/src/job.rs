@@ -7,9 +7,9 @@ use crate::host::OwnFiles;
 use crate::installer::replicated::sync;
 use crate::progress::Sink;
 use crate::session::Session;
-use crate::{Context, RegistryAccess, commands, confinement, progress, remote};
+use crate::{Context, Error, RegistryAccess, Result, commands, confinement, progress, remote};
 use manifests::BuiltIn;
-use node_client::output::{Error, Output};
+use node_client::output::Output;
 use protocol::apps::Request;
 use runtime::Given;
 use serde::{Deserialize, Serialize};
@@ -70,23 +70,23 @@ pub fn run(mut given: Given, built_in: BuiltIn<'_>) -> Result<(), jobs::Error> {
     })
 }
 
-fn perform(task: &Task, context: Context<'_>) -> Result<Output, Error> {
+fn perform(task: &Task, context: Context<'_>) -> Result<Output> {
     let confine = |is_privileged| {
         confinement::enter(&task.data, task.nameservers.as_deref(), is_privileged)
-            .map_err(|error| format!("the installer cannot enter its sandbox: {error}"))
+            .map_err(Error::Sandbox)
     };
     let confine_for = |json: &str| {
-        let command = serde_json::from_str(json).map_err(|error| error.to_string())?;
+        let command = serde_json::from_str(json)?;
         confine(confinement::needs_privileges(&command)).map(|()| command)
     };
     match &task.request {
         Request::List => {
             confine(false)?;
-            Ok(commands::list::list(context.data)?)
+            commands::list::list(context.data)
         }
         Request::Sync => {
             confine(false)?;
-            Ok(sync::run(context).map(|()| Output::default())?)
+            sync::run(context).map(|()| Output::default())
         }
         Request::Command(json) => remote::run(context, confine_for(json)?, task.may_run_services),
         Request::Owner(socket) => {
@@ -99,9 +99,7 @@ fn perform(task: &Task, context: Context<'_>) -> Result<Output, Error> {
             progress::send_to(Sink::Owner(session));
             let command = confine_for(&order.command)?;
             // Only now, because the new thread must have the same root and capabilities.
-            session
-                .exit_on_hang_up()
-                .map_err(|error| error.to_string())?;
+            session.exit_on_hang_up()?;
             let context = Context {
                 registries: order.registries.as_ref().unwrap_or(context.registries),
                 host: session,

@@ -7,6 +7,7 @@
 mod command_line;
 mod commands;
 mod confinement;
+mod error;
 pub mod extra_services;
 pub mod guest_reader;
 mod host;
@@ -23,6 +24,7 @@ pub mod trust;
 
 pub use command_line::submit;
 pub use commands::exec::exec;
+pub use error::{Error, Result};
 pub use fetcher::Access as RegistryAccess;
 pub use job::{Task, run};
 pub use progress::ask_yes_no;

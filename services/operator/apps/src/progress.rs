@@ -2,10 +2,11 @@
 //! command line. There, the same functions use the terminal.
 
 use crate::session::{Call, Session};
+use crate::{Error, Result};
 use app_commands::Event;
 use console::report::{format_bytes, printable};
 use nix::sys::signal::{SigSet, Signal};
-use node_client::output::{self, Error, Output};
+use node_client::output::{self, Output};
 use node_client::progress::ProgressLine;
 use protocol::apps::EVENTS_BYTES_MAX;
 use protocol::text::os_error;
@@ -127,8 +128,10 @@ pub fn ask_yes_no(question: &str) -> bool {
 /// Reports the job's result.
 pub(crate) fn finish(result: Result<Output, Error>) {
     if let Some(Sink::Owner(owner)) = SINK.get() {
+        let result = result.map_err(output::Error::from);
         let mut result = result.map(|(text, facts)| (text, facts.to_string()));
-        let (Ok((text, _)) | Err(Error::Usage(text) | Error::Failed(text))) = &mut result;
+        let (Ok((text, _)) | Err(output::Error::Usage(text) | output::Error::Failed(text))) =
+            &mut result;
         *text = owner.with_host_paths(text);
         owner.report(&Call::Finish(result));
         return;
@@ -139,7 +142,7 @@ pub(crate) fn finish(result: Result<Output, Error>) {
             let fits = facts.to_string().len() <= RESULT_BYTES_MAX;
             record(Event::Succeeded(if fits { facts } else { Value::Null }));
         }
-        Err(Error::Usage(why) | Error::Failed(why)) => record(Event::Failed(message(&why))),
+        Err(error) => record(Event::Failed(message(&error.to_string()))),
     }
 }
 

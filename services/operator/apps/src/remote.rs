@@ -4,11 +4,10 @@
 //! read only uploaded files.
 
 use crate::installer::is_image_name;
-use crate::{Context, UPLOAD, execute, extra_services};
+use crate::{Context, Error, Result, UPLOAD, execute, extra_services};
 use app_commands::{AppCommand, ApplicationCommand, Command, ServiceCommand, VolumeCommand};
 use manifests::{Grant, Manifest};
-use node_client::output::{Error, Output};
-use protocol::text::os_error;
+use node_client::output::Output;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use servers::{Catalog, Server, UPLOADED_PROJECTS};
 use std::fs::{self, DirBuilder, File};
@@ -22,13 +21,13 @@ const EXEC_TIMEOUT_S: u32 = 600;
 const EXEC_OUTPUT_BYTES_MAX: u64 = 16 << 20;
 /// Every archive or package has a non-text byte within this many leading bytes.
 const HEAD_BYTES: u64 = 512;
-const GUEST_PROFILE: &str = "guest";
+pub(crate) const GUEST_PROFILE: &str = "guest";
 
 pub(crate) fn run(
     context: Context<'_>,
     mut command: Command,
     may_run_services: bool,
-) -> Result<Output, Error> {
+) -> Result<Output> {
     let data = context.data;
     let consumes_upload = match &command {
         Command::Application(ApplicationCommand::Install(options)) => {
@@ -47,32 +46,35 @@ pub(crate) fn run(
 
 /// Points the command to the uploaded files, and refuses all other paths. There is no wildcard, so
 /// that each new command needs a decision.
-fn restrict(data: &Path, command: &mut Command, may_run_services: bool) -> Result<(), Error> {
+fn restrict(data: &Path, command: &mut Command, may_run_services: bool) -> Result<()> {
     match command {
         Command::Application(command) => restrict_application(data, command),
-        Command::Service(ServiceCommand::Run { .. }) if !may_run_services => Err(Error::Usage(
-            "this node has no ssh; run the command without the word `server`, or for the web console run on the host: `trousseau config set console.allow+=host`".into(),
-        )),
+        Command::Service(ServiceCommand::Run { .. }) if !may_run_services => {
+            Err(Error::ServicesNotAllowed)
+        }
         Command::Service(ServiceCommand::Run { manifests }) => {
             *manifests = unpack_services(data, manifests)?;
             Ok(())
         }
-        Command::Service(ServiceCommand::Stop { .. }) | Command::Backup(_) | Command::Restore(_) | Command::Invalid(_) => Ok(()),
+        Command::Service(ServiceCommand::Stop { .. })
+        | Command::Backup(_)
+        | Command::Restore(_)
+        | Command::Invalid(_) => Ok(()),
     }
 }
 
-fn restrict_application(data: &Path, command: &mut ApplicationCommand) -> Result<(), Error> {
+fn restrict_application(data: &Path, command: &mut ApplicationCommand) -> Result<()> {
     match command {
         ApplicationCommand::Install(options) => {
             if options.takes_upload {
-                let paths = sources_of_upload(data).map_err(|why| os_error(&why))?;
+                let paths = sources_of_upload(data)?;
                 options
                     .sources
                     .splice(..0, paths.iter().map(|path| path.display().to_string()));
             }
-            Ok(check_sources(data, &options.sources)?)
+            check_sources(data, &options.sources)
         }
-        ApplicationCommand::Update(options) => Ok(check_update(data, &options.name)?),
+        ApplicationCommand::Update(options) => check_update(data, &options.name),
         ApplicationCommand::Exec(_) => {
             let bytes = Some(EXEC_OUTPUT_BYTES_MAX);
             let _ = setrlimit(
@@ -86,14 +88,12 @@ fn restrict_application(data: &Path, command: &mut ApplicationCommand) -> Result
             Ok(())
         }
         ApplicationCommand::Volume(VolumeCommand::Import { .. } | VolumeCommand::Export { .. }) => {
-            Err(Error::Usage(
-                "`volume import` and `volume export` need a shell on the node's host".into(),
-            ))
+            Err(Error::VolumeCopyNeedsShell)
         }
         ApplicationCommand::App(command) => {
             let AppCommand::Restore(options) = &**command;
             match options.from.is_some() || options.passphrase_file.is_some() {
-                true => Err(Error::Usage("--from needs a shell on the node's host; without it, the scheduled backups are used".into())),
+                true => Err(Error::TargetNeedsShell),
                 false => Ok(()),
             }
         }
@@ -115,7 +115,7 @@ fn is_inside(path: impl AsRef<Path>, directory: &Path) -> bool {
 }
 
 /// Each source must be an upload, or an image in a registry.
-fn check_sources(data: &Path, sources: &[String]) -> Result<(), String> {
+fn check_sources(data: &Path, sources: &[String]) -> Result<()> {
     let is_allowed = |source: &&String| {
         [UPLOAD, UPLOADED_PROJECTS]
             .iter()
@@ -123,14 +123,12 @@ fn check_sources(data: &Path, sources: &[String]) -> Result<(), String> {
             || (is_image_name(source) && !Path::new(source).exists())
     };
     match sources.iter().find(|source| !is_allowed(source)) {
-        Some(source) => Err(format!(
-            "{source:?}: over ssh and in the web console, a server comes from `server upload`, or from an image with its tag, as in nginx:latest"
-        )),
+        Some(source) => Err(Error::HostSource(source.clone())),
         None => Ok(()),
     }
 }
 
-fn check_update(data: &Path, name: &str) -> Result<(), String> {
+fn check_update(data: &Path, name: &str) -> Result<()> {
     let servers = Catalog(data).all()?;
     let Some(Server { sources, .. }) = servers.iter().find(|one| one.name == name) else {
         return Ok(());
@@ -140,65 +138,58 @@ fn check_update(data: &Path, name: &str) -> Result<(), String> {
         .iter()
         .any(|source| data.join(UPLOAD) == Path::new(source))
     {
-        true => Err(format!(
-            "{name} was installed from an upload; upload the new version, and run `server install --name {name}`"
-        )),
+        true => Err(Error::UploadedSource(name.into())),
         false => check_sources(data, sources),
     }
 }
 
 /// Unpacks the uploaded archive, checks the `manifests` in it, and returns their new paths.
-fn unpack_services(data: &Path, manifests: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
+fn unpack_services(data: &Path, manifests: &[PathBuf]) -> Result<Vec<PathBuf>> {
     let directory = new_project(data)?;
-    unpacker::unpack(&[data.join(UPLOAD)], &directory, Purpose::Project)
-        .map_err(|error| error.to_string())?;
+    unpacker::unpack(&[data.join(UPLOAD)], &directory, Purpose::Project)?;
     let manifests = Vec::from_iter(manifests.iter().map(|path| directory.join(path)));
     let check = |path: &Path| match is_inside(path, &directory) {
         true => Ok(()),
         false => {
             let name = path.strip_prefix(&directory).unwrap_or(path);
-            Err(format!("the uploaded archive has no file {name:?}"))
+            Err(Error::NotInArchive(name.into()))
         }
     };
     for path in &manifests {
         check(path)?;
         let service = extra_services::read_file(path)?;
         check(service.path()?)?;
-        let manifest = Manifest::parse(&service.file, &service.manifest);
-        check_manifest(&manifest.map_err(|error| error.to_string())?)?;
+        check_manifest(&Manifest::parse(&service.file, &service.manifest)?)?;
     }
     Ok(manifests)
 }
 
 /// Enforces the guest restrictions. Other profiles could connect a listener socket to any address,
 /// and the node's own listeners would expose the owner's commands to the service.
-fn check_manifest(manifest: &Manifest) -> Result<(), String> {
+fn check_manifest(manifest: &Manifest) -> Result<()> {
     let is_node_listener = |grant: &Grant| grant.listen.is_some() && grant.own_address().is_none();
     match manifest.profile == GUEST_PROFILE && !manifest.grants.iter().any(is_node_listener) {
         true => Ok(()),
-        false => Err(format!(
-            "over ssh, a service must have the profile {GUEST_PROFILE:?}, and each listener an IP address and a port"
-        )),
+        false => Err(Error::NotAGuest),
     }
 }
 
 /// Returns a new directory path to unpack the upload into.
-fn new_project(data: &Path) -> Result<PathBuf, String> {
+fn new_project(data: &Path) -> Result<PathBuf> {
     if !data.join(UPLOAD).exists() {
-        return Err("there is no upload; send it with `server upload < FILE`".into());
+        return Err(Error::NoUpload);
     }
     let projects = data.join(UPLOADED_PROJECTS);
-    let created = DirBuilder::new()
+    DirBuilder::new()
         .recursive(true)
         .mode(0o700)
-        .create(&projects);
-    created.map_err(|error| os_error(&error))?;
+        .create(&projects)?;
     Ok(projects.join(runtime::unix_ms().to_string()))
 }
 
 /// The sources to install: the upload itself or, for a Compose project, the Compose file and the
 /// image archives next to it.
-fn sources_of_upload(data: &Path) -> Result<Vec<PathBuf>, Box<dyn std::error::Error>> {
+fn sources_of_upload(data: &Path) -> Result<Vec<PathBuf>> {
     let (directory, upload, mut head) = (new_project(data)?, data.join(UPLOAD), Vec::new());
     File::open(&upload)?
         .take(HEAD_BYTES)
@@ -221,7 +212,7 @@ fn sources_of_upload(data: &Path) -> Result<Vec<PathBuf>, Box<dyn std::error::Er
     let is_file = |path: &PathBuf| path.symlink_metadata().is_ok_and(|found| found.is_file());
     let file = Some(directory.join(name))
         .filter(is_file)
-        .ok_or(format!("its {name} is not a file"))?;
+        .ok_or(Error::NotAFile(name.into()))?;
     let files = Vec::from_iter(paths_in(&directory)?.into_iter().filter(is_file));
     let files = unpacker::describe(&files)?.into_iter().zip(files);
     let images = files.filter_map(|(contents, path)| contents.image_names.map(|_| path));

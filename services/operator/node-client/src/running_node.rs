@@ -171,13 +171,13 @@ fn wait(
         Some(Err(why)) => why,
         None => format!("not ready after {} seconds", timeout.as_secs()),
     };
-    Err(start_failure(data, name, &why))
+    let lines = log_tail(data, name);
+    Err(format!("{name} failed to start: {why}\n{lines}"))
 }
 
-/// The message for a service that has failed to start, with the end of its log.
-pub fn start_failure(data: &Path, name: &str, why: &str) -> String {
-    let lines = log(data, &[name, "--lines", "15"]).join("\n");
-    format!("{name} failed to start: {why}\n{lines}")
+/// The end of a service's log, for the message about its failure.
+pub fn log_tail(data: &Path, name: &str) -> String {
+    log(data, &[name, "--lines", "15"]).join("\n")
 }
 
 /// The last log lines that `options` select.

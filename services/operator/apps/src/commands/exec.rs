@@ -5,6 +5,7 @@
 
 use crate::installer::APPLICATION_TIMEOUT;
 use crate::progress::program_output;
+use crate::{Error, Result};
 use app_commands::ExecOptions;
 use containers::requests::{self, Exec};
 use node_client::running_node::{ServiceList, field, query, wake};
@@ -28,36 +29,25 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const PIPE_BYTES_MAX: usize = 1 << 20;
 
 /// Runs a command in a container, and returns its exit status.
-pub fn exec(data: &Path, options: ExecOptions) -> Result<u8, String> {
+pub fn exec(data: &Path, options: ExecOptions) -> Result<u8> {
     let (name, all) = (&options.name, Catalog(data).all()?);
     let server = all
         .iter()
         .find(|one| one.name == *name && one.state != State::Stopped);
-    let server = server.ok_or(format!(
-        "no server {name:?} is installed; see `trousseau apps`"
-    ))?;
+    let server = server.ok_or(Error::NotInstalled(name.clone()))?;
     let names = server.container_names();
-    let names = names.ok_or(format!(
-        "{name} has no containers; `exec` works for images and Compose files"
-    ))?;
+    let names = names.ok_or(Error::NoContainers(name.clone()))?;
     let container = match (options.service, names) {
         (Some(chosen), _) if names.contains(&chosen) => chosen,
         (None, [only]) => only.clone(),
-        _ => {
-            return Err(format!(
-                "choose a container of {name} with --service: {}",
-                names.join(", ")
-            ));
-        }
+        _ => return Err(Error::ChooseContainer(name.clone(), names.join(", "))),
     };
     let services = ServiceList::fetch(data)?;
     if let Some(node) = services
         .get(name)
         .and_then(|row| field(row, "state").strip_prefix(ELSEWHERE))
     {
-        return Err(format!(
-            "{name} runs on {node}; run this command there, or use `trousseau move`"
-        ));
+        return Err(Error::Elsewhere(name.clone(), node.into()));
     }
     // The audit log omits the arguments, which can contain passwords.
     let program = options.command.first().map_or("", String::as_str);
@@ -77,7 +67,7 @@ pub fn exec(data: &Path, options: ExecOptions) -> Result<u8, String> {
         true => with_terminal(&directory, exec),
         false => with_pipes(&directory, exec),
     };
-    status.map_err(|error| format!("cannot run a command in {name}: {error}"))
+    status.map_err(|error| Error::Exec(name.clone(), error))
 }
 
 fn with_pipes(directory: &Path, exec: Exec) -> io::Result<u8> {

@@ -1,13 +1,13 @@
 //! `trousseau install`, `update` and `withdraw`.
 
-use crate::Context;
 use crate::installer::{Installer, Plan, Sources};
+use crate::{Context, Error, Result};
 use app_commands::{InstallOptions, Right, UpdateOptions, WithdrawOptions};
-use node_client::output::{Error, Output};
+use node_client::output::Output;
 use serde_json::json;
 use servers::Catalog;
 
-pub(super) fn install(context: Context<'_>, mut options: InstallOptions) -> Result<Output, Error> {
+pub(super) fn install(context: Context<'_>, mut options: InstallOptions) -> Result<Output> {
     (options.server.buckets, options.server.runtime) = (options.buckets, options.runtime);
     options.server.storage = options.storage;
     options.name = options
@@ -33,15 +33,14 @@ pub(super) fn install(context: Context<'_>, mut options: InstallOptions) -> Resu
         options.server,
         &installer.servers,
     )?;
-    Ok(installer.install(plan, &options.registry_storage)?)
+    installer.install(plan, &options.registry_storage)
 }
 
-pub(super) fn update(context: Context<'_>, options: UpdateOptions) -> Result<Output, Error> {
+pub(super) fn update(context: Context<'_>, options: UpdateOptions) -> Result<Output> {
     let installer = Installer::open(context)?;
-    let (name, server) = (&options.name, installer.find(&options.name)?);
+    let server = installer.find(&options.name)?;
     if server.sources.is_empty() {
-        let advice = format!("run `trousseau install SOURCE --name {name}`");
-        return Err(format!("the source of {name} was not recorded; {advice}").into());
+        return Err(Error::UnknownSource(options.name));
     }
     let mut chosen = servers::Options::default();
     (chosen.wait, chosen.watch, chosen.yes) = (options.wait, options.watch, options.yes);
@@ -55,10 +54,10 @@ pub(super) fn update(context: Context<'_>, options: UpdateOptions) -> Result<Out
     )?;
     plan.installation.is_confirmed |=
         plan.installation.server.permissions() == server.permissions();
-    Ok(installer.install(plan, &options.registry_storage)?)
+    installer.install(plan, &options.registry_storage)
 }
 
-pub(super) fn withdraw(context: Context<'_>, options: &WithdrawOptions) -> Result<Output, Error> {
+pub(super) fn withdraw(context: Context<'_>, options: &WithdrawOptions) -> Result<Output> {
     let right: &[&str] = match (&options.right, &options.right.server, &options.right.bucket) {
         (_, Some(server), _) => &["--use", server],
         (_, _, Some(bucket)) => &["--bucket", bucket],
@@ -75,5 +74,5 @@ pub(super) fn withdraw(context: Context<'_>, options: &WithdrawOptions) -> Resul
         (Right { folder: true, .. }, ..) => &["--folder"],
         _ => &["--loopback-clients"],
     };
-    Ok(Installer::open(context)?.withdraw(&options.name, right)?)
+    Installer::open(context)?.withdraw(&options.name, right)
 }

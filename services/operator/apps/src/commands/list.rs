@@ -1,5 +1,6 @@
 //! `trousseau apps`: the installed servers of this node.
 
+use crate::Result;
 use crate::installer::replicated::Placement;
 use console::report::Report;
 use containers::State;
@@ -24,7 +25,7 @@ const COLUMNS: &[&str] = &[
 /// The state of an application or a container that is in a crash loop.
 const CRASHING: &str = "crashing";
 
-pub(crate) fn list(data: &Path) -> Result<Output, String> {
+pub(crate) fn list(data: &Path) -> Result<Output> {
     let (services, members) = (ServiceList::fetch(data)?, query(data, &["members"])?);
     let node = members.get(0).map_or("", |own| field(own, "name"));
     let mut servers = Catalog(data).all()?;

@@ -2,7 +2,7 @@
 
 use crate::host::{Host, Request};
 use crate::stored_services::StoredServices;
-use crate::{Context, extra_services};
+use crate::{Context, Error, Result, extra_services};
 use manifests::{Endpoint, Manifest, Policy};
 use node_client::output::Output;
 use node_client::running_node::{READY_TIMEOUT, ServiceList, reload, wait_ready};
@@ -10,10 +10,7 @@ use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
 /// Reads and checks each manifest and its program. This needs no node.
-pub(crate) fn read(
-    host: &dyn Host,
-    manifests: &[PathBuf],
-) -> Result<Vec<extra_services::Service>, String> {
+pub(crate) fn read(host: &dyn Host, manifests: &[PathBuf]) -> Result<Vec<extra_services::Service>> {
     let mut new = Vec::new();
     for path in manifests {
         let text = node_client::text_file::read(&host.local(Request::File, path)?)?;
@@ -25,7 +22,7 @@ pub(crate) fn read(
     Ok(new)
 }
 
-pub(super) fn run(context: Context<'_>, manifests: &[PathBuf]) -> Result<Output, String> {
+pub(super) fn run(context: Context<'_>, manifests: &[PathBuf]) -> Result<Output> {
     let Context { data, built_in, .. } = context;
     let new = read(context.host, manifests)?;
     let running = ServiceList::fetch(data)?;
@@ -33,31 +30,25 @@ pub(super) fn run(context: Context<'_>, manifests: &[PathBuf]) -> Result<Output,
     let (mut others, _) = stored.read();
     for service in &new {
         if !stored.has(&service.name) && running.get(&service.name).is_some() {
-            let (file, name) = (&service.file, &service.name);
-            return Err(format!(
-                "{file}: this node already has a service named {name}; choose another name"
-            ));
+            let (file, name) = (service.file.clone(), service.name.clone());
+            return Err(Error::ServiceExists(file, name));
         }
     }
     others.retain(|other| new.iter().all(|service| service.name != other.name));
     others.extend(new.iter().cloned());
     extra_services::check_sizes(&others)?;
-    let policy =
-        extra_services::policy_with(built_in, &others).map_err(|error| error.to_string())?;
+    let policy = extra_services::policy_with(built_in, &others)?;
     if let Some(service) = new
         .iter()
         .find(|one| policy.replaced().contains(&one.name) && !stored.has(&one.name))
     {
-        return Err(format!(
-            "{}: a built-in service has this name: choose another",
-            service.file
-        ));
+        return Err(Error::BuiltInName(service.file.clone()));
     }
     for service in &new {
         stored.store(service)?;
     }
     let node = reload(data)?;
-    let states: Result<Vec<Output>, String> = new
+    let states: Result<Vec<Output>> = new
         .iter()
         .map(|service| wait_started(data, &node, &policy, &service.name))
         .collect();
@@ -65,13 +56,11 @@ pub(super) fn run(context: Context<'_>, manifests: &[PathBuf]) -> Result<Output,
     Ok((texts.concat(), json!({"running": fields})))
 }
 
-pub(super) fn stop(context: Context<'_>, names: &[String]) -> Result<Output, String> {
+pub(super) fn stop(context: Context<'_>, names: &[String]) -> Result<Output> {
     let Context { data, built_in, .. } = context;
     let stored = StoredServices::of(data);
     if let Some(name) = names.iter().find(|name| !stored.has(name)) {
-        return Err(format!(
-            "no service {name:?} was added to this node with `trousseau run`"
-        ));
+        return Err(Error::NoService(name.clone()));
     }
     let (mut others, _) = stored.read();
     let were_consistent = extra_services::policy_with(built_in, &others).is_ok();
@@ -80,9 +69,7 @@ pub(super) fn stop(context: Context<'_>, names: &[String]) -> Result<Output, Str
         were_consistent,
         extra_services::policy_with(built_in, &others),
     ) {
-        return Err(format!(
-            "other services depend on it; stop them together:\n{error}"
-        ));
+        return Err(Error::HasDependents(error));
     }
     names.iter().try_for_each(|name| stored.remove(name))?;
     reload(data)?;
@@ -91,15 +78,9 @@ pub(super) fn stop(context: Context<'_>, names: &[String]) -> Result<Output, Str
 }
 
 /// Waits until `service` is ready, and reports its address.
-fn wait_started(
-    data: &Path,
-    node: &ServiceList,
-    policy: &Policy,
-    name: &str,
-) -> Result<Output, String> {
-    wait_ready(data, node, name, READY_TIMEOUT).map_err(|why| {
-        format!("{why}\nThe node keeps retrying; `trousseau stop {name}` removes it")
-    })?;
+fn wait_started(data: &Path, node: &ServiceList, policy: &Policy, name: &str) -> Result<Output> {
+    wait_ready(data, node, name, READY_TIMEOUT)
+        .map_err(|why| Error::ServiceNotReady(why, name.into()))?;
     let addresses = policy
         .get(name)
         .into_iter()

@@ -4,6 +4,7 @@
 use super::kept_version::PREVIOUS;
 use super::{Installer, Prepared};
 use crate::progress::notice;
+use crate::{Error, Result};
 use backup_repository::DirectoryBackups;
 use node_client::local_s3::LocalS3;
 use node_client::output::Output;
@@ -25,12 +26,13 @@ struct Note {
 
 impl Installer<'_> {
     /// Backs up a server, which is stopped only while its data is copied locally.
-    pub(crate) fn back_up(&self, name: &str, retention: Retention) -> Result<Output, String> {
+    pub(crate) fn back_up(&self, name: &str, retention: Retention) -> Result<Output> {
         let server = self.find(name)?;
         if server.runtime.is_some() {
             return Err(format!(
                 "{name} is a runtime, and has no data; functions are part of the store's backup"
-            ));
+            )
+            .into());
         }
         if server.volume.is_some() {
             return self.take_snapshot(&server, retention.keep.get());
@@ -40,7 +42,7 @@ impl Installer<'_> {
         let existing = origins(&backups);
         let members = query(self.data, &["members"])?;
         let Some([own, others @ ..]) = members.as_array().map(Vec::as_slice) else {
-            return Err("this node does not know its key yet".into());
+            return Err(Error::Library("this node does not know its key yet".into()));
         };
         let others = others.iter().filter(|one| field(one, "state") != "left");
         let others: Vec<&str> = others.map(|one| field(one, "key")).collect();
@@ -92,12 +94,7 @@ impl Installer<'_> {
     }
 
     /// Restores a server from a backup. Its current data is kept on disk.
-    pub(crate) fn restore(
-        &self,
-        name: &str,
-        time: &str,
-        options: Options,
-    ) -> Result<Output, String> {
+    pub(crate) fn restore(&self, name: &str, time: &str, options: Options) -> Result<Output> {
         if !options.storage.local && self.has_volume(name)? {
             return self.restore_volume(name, time, options);
         }
@@ -111,11 +108,11 @@ impl Installer<'_> {
         folder: &str,
         time: &str,
         options: Options,
-    ) -> Result<Output, String> {
+    ) -> Result<Output> {
         if options.storage.required_storage(self.previous(name))? == Storage::Replicated {
             return Err(format!(
                 "a backup of a directory must be restored with --local; you can then run `trousseau volume replicate {name}`"
-            ));
+            ).into());
         }
         if time == PREVIOUS {
             return self.restore_kept_version(name, options);
@@ -168,7 +165,7 @@ impl Installer<'_> {
         s3: &LocalS3<'_>,
         folder: &str,
         may_be_new: bool,
-    ) -> Result<DirectoryBackups, String> {
+    ) -> Result<DirectoryBackups> {
         let bucket = s3.private_bucket(&format!("{BUCKET}/{folder}"), may_be_new);
         let bucket = bucket.map_err(|why| format!("no backups: {why}"))?;
         Ok(DirectoryBackups::open(bucket, may_be_new)?)
@@ -196,7 +193,7 @@ fn origins(backups: &DirectoryBackups) -> Vec<(String, Option<Origin>)> {
 }
 
 /// Parses a prefix of an ISO 8601 timestamp that includes at least the date; empty for `now`.
-pub(super) fn parse_time_prefix(time: &str) -> Result<String, String> {
+pub(super) fn parse_time_prefix(time: &str) -> Result<String> {
     if time == "now" {
         return Ok(String::new());
     }
@@ -206,7 +203,7 @@ pub(super) fn parse_time_prefix(time: &str) -> Result<String, String> {
         .checked_sub("2027-01-15".len())
         .and_then(|at| "T00:00:00.000Z".get(at..));
     let parsed = rest.and_then(|rest| parse_iso8601(&format!("{text}{rest}")));
-    parsed.map(|_| text).ok_or(format!(
-        "--at {time}: expected now, 2027-01-15 or 2027-01-15T03:00, in UTC"
-    ))
+    parsed
+        .map(|_| text)
+        .ok_or(format!("--at {time}: expected now, 2027-01-15 or 2027-01-15T03:00, in UTC").into())
 }

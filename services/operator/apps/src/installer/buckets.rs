@@ -3,6 +3,7 @@
 
 use super::Installer;
 use crate::progress::notice;
+use crate::{Error, Result};
 use node_client::running_node::{allow, field, query};
 use serde_json::Value;
 use servers::{Installation, Server};
@@ -10,11 +11,11 @@ use servers::{Installation, Server};
 impl Installer<'_> {
     /// Checks that the server's buckets exist. Each version gets its rights by name, so this also
     /// keeps it out of a user's new bucket that has the name of a deleted one.
-    pub(super) fn check_buckets(&self, installation: &Installation) -> Result<(), String> {
+    pub(super) fn check_buckets(&self, installation: &Installation) -> Result<()> {
         let name = &installation.server.name;
         for bucket in &installation.server.buckets {
             let info = query(self.data, &["bucket", "info", bucket])
-                .map_err(|why| format!("--bucket {bucket}: {why}"))?;
+                .map_err(|why| Error::Bucket(bucket.clone(), why))?;
             let user = field(&info, "user");
             if user.is_empty() {
                 continue;
@@ -24,9 +25,7 @@ impl Installer<'_> {
                 && let Some(granted) = self.granted_buckets(previous)?
                 && !granted.iter().any(|one| one == field(&info, "name"))
             {
-                return Err(format!(
-                    "{name} has lost its rights on the bucket {bucket}, which belongs to user {user}. Run `trousseau withdraw {name} --bucket {bucket}`, or grant them again with `install --bucket {bucket}`"
-                ));
+                return Err(Error::BucketLost(name.clone(), bucket.clone(), user.into()));
             }
             notice(&format!("The bucket {bucket} belongs to user {user}.\n"));
         }
@@ -35,7 +34,7 @@ impl Installer<'_> {
 
     /// Creates an access key for this version, so that a failed update leaves no permissions
     /// behind.
-    pub(super) fn create_key(&self, server: &mut Server) -> Result<(), String> {
+    pub(super) fn create_key(&self, server: &mut Server) -> Result<()> {
         if server.buckets.is_empty() {
             return Ok(());
         }
@@ -51,7 +50,7 @@ impl Installer<'_> {
 
     /// Revokes the key's rights on every bucket that `server` no longer lists. The withdrawn name
     /// is of no use here: it may be a deleted bucket, or an alias that has moved.
-    pub(super) fn revoke_unlisted_buckets(&self, server: &Server) -> Result<(), String> {
+    pub(super) fn revoke_unlisted_buckets(&self, server: &Server) -> Result<()> {
         let (Some((key, _)), Some(granted)) = (&server.key, self.granted_buckets(server)?) else {
             return Ok(());
         };
@@ -68,18 +67,18 @@ impl Installer<'_> {
         Ok(())
     }
 
-    pub(super) fn delete_key(&self, server: &Server) -> Result<(), String> {
+    pub(super) fn delete_key(&self, server: &Server) -> Result<()> {
         let Some((key, _)) = &server.key else {
             return Ok(());
         };
         match query(self.data, &["key", "delete", key]) {
-            Err(why) if self.granted_buckets(server) != Ok(None) => Err(why),
+            Err(why) if !matches!(self.granted_buckets(server), Ok(None)) => Err(why.into()),
             _ => Ok(()),
         }
     }
 
     /// The buckets on which the server's key has a right; `None` if there is no such key.
-    fn granted_buckets(&self, server: &Server) -> Result<Option<Vec<String>>, String> {
+    fn granted_buckets(&self, server: &Server) -> Result<Option<Vec<String>>> {
         let Some((key, _)) = &server.key else {
             return Ok(None);
         };

@@ -1,9 +1,9 @@
 //! `app restore`: stages an application from a backup of the store, and then switches to it.
 
 use super::Installer;
-use crate::Context;
 use crate::host::Request;
 use crate::progress::{notice, warn};
+use crate::{Context, Error, Result};
 use backup_repository::{Node, Staged};
 use node_client::control::connect_for_backup;
 use node_client::output::Output;
@@ -24,7 +24,7 @@ impl<'a> Installer<'a> {
         mut wanted: StageApplication,
         has_target: bool,
         options: Options,
-    ) -> Result<Output, String> {
+    ) -> Result<Output> {
         let data = context.data;
         let (name, catalog) = (&wanted.name, Catalog(data));
         wanted.is_local |= catalog
@@ -77,9 +77,11 @@ impl<'a> Installer<'a> {
 }
 
 /// Has `backup-writer` read the target, because only that service has its secrets.
-fn stage_scheduled(data: &Path, wanted: &StageApplication) -> Result<(), String> {
+fn stage_scheduled(data: &Path, wanted: &StageApplication) -> Result<()> {
     if query(data, &["status"])?.get("backup_target").is_none() {
-        return Err("this node makes no scheduled backups; name a target with --from".into());
+        return Err(Error::Library(
+            "this node makes no scheduled backups; name a target with --from".into(),
+        ));
     }
     let mut state = query(data, &["backups", "stage", &json!(wanted).to_string()])?;
     while state.get("running") == Some(&Value::Bool(true)) {

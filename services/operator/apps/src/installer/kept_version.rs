@@ -4,6 +4,7 @@
 //! in its bucket, and its data is the snapshot from before the update.
 
 use super::{Installer, Prepared};
+use crate::{Error, Result};
 use node_client::output::Output;
 use serde_json::json;
 use servers::{KeptVersion, Options, Server, State};
@@ -17,7 +18,7 @@ impl Installer<'_> {
         &self,
         new: &Server,
         is_update: bool,
-    ) -> Result<Option<Box<KeptVersion>>, String> {
+    ) -> Result<Option<Box<KeptVersion>>> {
         let Some(mut server) = self
             .previous(&new.name)
             .filter(|old| can_keep(old, new))
@@ -37,7 +38,7 @@ impl Installer<'_> {
     }
 
     /// Deletes the versions that the committed version `new` no longer keeps.
-    pub(super) fn discard_old_versions(&self, new: &Server) -> Result<(), String> {
+    pub(super) fn discard_old_versions(&self, new: &Server) -> Result<()> {
         let kept = new.kept_version.as_ref().map(|kept| kept.server.version);
         self.delete_files(new, |version, is_own| {
             version <= new.version && !is_own && Some(version) != kept
@@ -46,13 +47,15 @@ impl Installer<'_> {
             .previous(&new.name)
             .and_then(|old| old.kept_version.as_ref())
         {
-            Some(older) if Some(older.server.version) != kept => self.change.discard(&older.server),
+            Some(older) if Some(older.server.version) != kept => {
+                Ok(self.change.discard(&older.server)?)
+            }
             _ => Ok(()),
         }
     }
 
     /// Removes the parts of `old` that are not kept after an update, and describes the rest.
-    pub(super) fn retire(&self, old: &Server, new: &Server) -> Result<String, String> {
+    pub(super) fn retire(&self, old: &Server, new: &Server) -> Result<String> {
         let is_kept = can_keep(old, new);
         match is_kept && old.volume.is_none() {
             true => self.change.retire(old)?,
@@ -69,7 +72,7 @@ impl Installer<'_> {
     }
 
     /// Removes the files of a local server's kept version, and says where its data is.
-    pub(super) fn uninstall_kept_version(&self, server: &Server) -> Result<String, String> {
+    pub(super) fn uninstall_kept_version(&self, server: &Server) -> Result<String> {
         let Some(kept) = &server.kept_version else {
             return Ok(String::new());
         };
@@ -88,19 +91,12 @@ impl Installer<'_> {
     }
 
     /// Runs a copy of a local server's kept version. Its current data stays on the disk.
-    pub(super) fn restore_kept_version(
-        &self,
-        name: &str,
-        options: Options,
-    ) -> Result<Output, String> {
+    pub(super) fn restore_kept_version(&self, name: &str, options: Options) -> Result<Output> {
         let current = self.find(name)?;
         let kept = &of(&current)?.server;
         let directories = |one: &Server| [self.change.tree(one), self.change.data(one)];
         if let Some(missing) = directories(kept).iter().find(|path| !path.exists()) {
-            return Err(format!(
-                "the previous version of {name} is incomplete: {} was removed",
-                missing.display()
-            ));
+            return Err(Error::KeptVersionIncomplete(name.into(), missing.clone()));
         }
         let installation = options.restore(name, kept.clone(), &self.servers)?;
         self.check_policy(&installation.server)?;
@@ -111,7 +107,7 @@ impl Installer<'_> {
                 &self.change.tree(server),
                 server.owners(),
             )
-            .map_err(|error| format!("cannot copy its files: {error}"))?;
+            .map_err(Error::CopyFiles)?;
             self.change.copy_data(kept, server)?;
             servers::update_access_key(&self.change.tree(server), server)?;
             Ok(Prepared::restored())
@@ -129,9 +125,9 @@ impl Installer<'_> {
 }
 
 /// The kept version of a server, or a message for the operator.
-pub(super) fn of(server: &Server) -> Result<&KeptVersion, String> {
+pub(super) fn of(server: &Server) -> Result<&KeptVersion> {
     let kept = server.kept_version.as_deref();
-    kept.ok_or(format!("no previous version of {} is kept", server.name))
+    kept.ok_or(Error::NoKeptVersion(server.name.clone()))
 }
 
 fn can_keep(old: &Server, new: &Server) -> bool {

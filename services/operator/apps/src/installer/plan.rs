@@ -2,9 +2,8 @@
 
 use super::replicated::choose_storage;
 use super::sources::{ComposeFile, Sources};
-use crate::Context;
 use crate::progress::warn;
-use node_client::output::Error;
+use crate::{Context, Error, Result};
 use node_client::running_node::{ServiceList, field, query};
 use servers::{Blueprint, Installation, Options, Server, State, Storage};
 use std::os::unix::fs::MetadataExt;
@@ -24,10 +23,10 @@ impl Plan {
         name: Option<String>,
         options: Options,
         installed: &[Server],
-    ) -> Result<Self, Error> {
+    ) -> Result<Self> {
         let name = match name {
             Some(name) => name,
-            None => default_name(&sources, &options, installed).map_err(Error::Usage)?,
+            None => default_name(&sources, &options, installed)?,
         };
         let mut installation = options.install(&name, installed).map_err(Error::Usage)?;
         installation.server.sources = sources.recorded.clone();
@@ -59,11 +58,7 @@ impl Plan {
     }
 
     /// The server with the storage that an installation would choose. Changes nothing.
-    pub(crate) fn preview(
-        mut self,
-        context: Context<'_>,
-        installed: &[Server],
-    ) -> Result<Server, String> {
+    pub(crate) fn preview(mut self, context: Context<'_>, installed: &[Server]) -> Result<Server> {
         if ServiceList::fetch(context.data).is_ok() {
             choose_storage(context, installed, &mut self.installation, self.storage)?;
         } else if self.storage == Storage::Any && self.installation.server.runtime.is_none() {
@@ -80,7 +75,7 @@ pub(super) fn blueprint(
     context: Context<'_>,
     sources: &Sources,
     server: &mut Server,
-) -> Result<Option<Blueprint>, String> {
+) -> Result<Option<Blueprint>> {
     let Some(file) = &sources.compose else {
         return Ok(server
             .container_names()
@@ -95,7 +90,7 @@ pub(super) fn blueprint(
         }
     });
     let find = |path: &str| file.find(context.host, path);
-    Blueprint::of_compose(&file.path.local, server, site_url, &find).map(Some)
+    Ok(Blueprint::of_compose(&file.path.local, server, site_url, &find).map(Some)?)
 }
 
 /// Docker Compose would merge such a file, which may close a port.
@@ -114,23 +109,17 @@ fn warn_of_override_files(context: Context<'_>, compose: &ComposeFile) {
 }
 
 /// Infers the server's name, and fails if an unrelated server already has it.
-fn default_name(
-    sources: &Sources,
-    options: &Options,
-    installed: &[Server],
-) -> Result<String, String> {
+fn default_name(sources: &Sources, options: &Options, installed: &[Server]) -> Result<String> {
     let name = sources
         .default_name(options.site.as_deref())
-        .ok_or("--name NAME is required")?;
+        .ok_or(Error::NameRequired)?;
     let is_other = |one: &Server| {
         one.name == name
             && one.state == State::Serves
             && one.sources.first() != sources.recorded.first()
     };
     match installed.iter().any(is_other) {
-        true => Err(format!(
-            "{name} was installed from another source; pass --name {name} to update it, or choose another name"
-        )),
+        true => Err(Error::OtherSource(name)),
         false => Ok(name),
     }
 }

@@ -1,8 +1,9 @@
 //! Pulls images into files, through a cache in the store, so that a cluster downloads each layer
 //! once.
 
-use crate::Context;
+use crate::host::PathError;
 use crate::progress::{download, end_download, notice, warn};
+use crate::{Context, Error, Result};
 use fetcher::{Cache, Event, Reference};
 use node_client::local_s3::LocalS3;
 use s3_client::Bucket;
@@ -36,7 +37,7 @@ impl<'a> Downloads<'a> {
     }
 
     /// Pulls an image, and returns the path of its archive.
-    pub(super) fn pull(&mut self, image: &Reference) -> Result<PathBuf, String> {
+    pub(super) fn pull(&mut self, image: &Reference) -> Result<PathBuf> {
         self.count += 1;
         let path = self.directory.join(format!("{}.tar", self.count));
         let create = || {
@@ -48,7 +49,7 @@ impl<'a> Downloads<'a> {
                 .truncate(true)
                 .open(&path)
         };
-        let file = create().map_err(|error| format!("{}: {error}", path.display()))?;
+        let file = create().map_err(|error| PathError(path.clone(), error))?;
         let s3 = LocalS3::open(self.context.data)?;
         let cache = Layers(s3.private_bucket(BUCKET, true)?);
         notice(&format!("Pulling {image}\n"));
@@ -70,7 +71,7 @@ impl<'a> Downloads<'a> {
             announce,
         );
         end_download();
-        let digest = pulled.map_err(|error| format!("{image}: {error}"))?;
+        let digest = pulled.map_err(|error| Error::Pull(image.to_string(), error))?;
         notice(&format!("  {digest}\n"));
         Ok(path)
     }

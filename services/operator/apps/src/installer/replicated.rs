@@ -14,9 +14,9 @@ pub(crate) mod sync;
 pub(super) use data_transfer::{Import, confirm_import};
 
 use super::{APPLICATION_TIMEOUT, Installer, plan};
-use crate::Context;
 use crate::confinement::VOLUME_DEVICES;
 use crate::progress::warn;
+use crate::{Context, Error, Result};
 use backup_repository::Node;
 use files::StoredParts;
 use node_client::control::connect_for_backup;
@@ -58,8 +58,8 @@ pub(crate) struct Placement {
 }
 
 impl Placement {
-    pub(crate) fn fetch(data: &Path) -> Result<Self, String> {
-        serde_json::from_value(query(data, &["placement"])?).map_err(|error| error.to_string())
+    pub(crate) fn fetch(data: &Path) -> Result<Self> {
+        Ok(serde_json::from_value(query(data, &["placement"])?)?)
     }
 
     pub(crate) fn of(&self, name: &str) -> Option<&ApplicationStatus> {
@@ -73,7 +73,7 @@ impl Installer<'_> {
         &self,
         installation: &mut Installation,
         demand: Storage,
-    ) -> Result<(), String> {
+    ) -> Result<()> {
         choose_storage(self.context, &self.servers, installation, demand)
     }
 
@@ -86,7 +86,7 @@ impl Installer<'_> {
 
     /// Makes `server` the next deployment of its volume, which is created if necessary. A new local
     /// server must not take the name of a replicated application.
-    pub(super) fn begin_deployment(&self, server: &mut Server) -> Result<(), String> {
+    pub(super) fn begin_deployment(&self, server: &mut Server) -> Result<()> {
         let name = &server.name;
         let Some(volume) = &mut server.volume else {
             let find = || {
@@ -101,9 +101,7 @@ impl Installer<'_> {
             return match self.previous(name).is_none()
                 && find().is_some_and(|found| found.header.is_installed)
             {
-                true => Err(format!(
-                    "the cluster has an application named {name}, which this node cannot run; choose another --name"
-                )),
+                true => Err(Error::NameTaken(name.clone())),
                 false => Ok(()),
             };
         };
@@ -116,12 +114,8 @@ impl Installer<'_> {
             volume.serial = current.serial;
         } else if (current.serial, current.deployment) != (volume.serial, volume.deployment) {
             return Err(match current.is_installed {
-                true => format!(
-                    "this node does not have the current definition of {name}; see `trousseau status`"
-                ),
-                false => format!(
-                    "the cluster has a volume named {name}; use it with `trousseau restore {name} --at latest`, or delete it with `trousseau volume delete {name}`"
-                ),
+                true => Error::Outdated(name.clone()),
+                false => Error::VolumeExists(name.clone()),
             });
         }
         if volume.restore_from.is_none() {
@@ -135,17 +129,17 @@ impl Installer<'_> {
     }
 
     /// Copies the root filesystem of a new version into the store.
-    pub(super) fn upload_files(&self, server: &mut Server) -> Result<(), String> {
+    pub(super) fn upload_files(&self, server: &mut Server) -> Result<()> {
         let tree = self.change.tree(server);
         servers::add_volume_mount_point(&tree, server)?;
         let s3 = LocalS3::open(self.data)?;
         let hash = files::upload(&self.parts(&s3, server, "")?, &tree, server.owners());
-        server.files_hash = Some(hash.map_err(|error| format!("cannot store its files: {error}"))?);
+        server.files_hash = Some(hash.map_err(Error::StoreFiles)?);
         Ok(())
     }
 
     /// Writes the root filesystem of `stored`, from below `prefix`, to `tree`, which is replaced.
-    fn download_files(&self, stored: &Server, prefix: &str, tree: &Path) -> Result<(), String> {
+    fn download_files(&self, stored: &Server, prefix: &str, tree: &Path) -> Result<()> {
         let (s3, new) = (LocalS3::open(self.data)?, self.change.downloads());
         let (parts, hash) = (
             self.parts(&s3, stored, prefix)?,
@@ -157,15 +151,10 @@ impl Installer<'_> {
             .and_then(|()| std::fs::rename(&new, tree));
         result
             .and(file_trees::remove(&new))
-            .map_err(|error| format!("cannot fetch its files: {error}"))
+            .map_err(Error::FetchFiles)
     }
 
-    fn parts(
-        &self,
-        s3: &LocalS3<'_>,
-        server: &Server,
-        prefix: &str,
-    ) -> Result<StoredParts<'_>, String> {
+    fn parts(&self, s3: &LocalS3<'_>, server: &Server, prefix: &str) -> Result<StoredParts<'_>> {
         let bucket = bucket_of(&server.name);
         let prefix = format!("{prefix}{FILES_PREFIX}{}", files_name(server));
         Ok(StoredParts {
@@ -197,7 +186,7 @@ impl Installer<'_> {
         bucket: &str,
         prefix: &str,
         selects: impl Fn(&str) -> bool,
-    ) -> Result<(), String> {
+    ) -> Result<()> {
         let delete = async |node: &Node| match node.bucket(bucket).await? {
             Some(bucket) => node.delete_objects(bucket.id, prefix, selects).await,
             None => Ok(()),
@@ -206,7 +195,7 @@ impl Installer<'_> {
     }
 
     /// Assigns an installed application to this node, without waiting for its start.
-    pub(super) fn move_here(&self, name: &str) -> Result<(), String> {
+    pub(super) fn move_here(&self, name: &str) -> Result<()> {
         if !self
             .previous(name)
             .is_some_and(|one| one.volume.is_some() && one.state == State::Serves)
@@ -215,11 +204,12 @@ impl Installer<'_> {
         }
         let members = query(self.data, &["members"])?;
         let own = members.get(0).map_or("", |own| field(own, "name"));
-        query(self.data, &["move", name, own, "--no-wait"]).map(drop)
+        query(self.data, &["move", name, own, "--no-wait"])?;
+        Ok(())
     }
 
     /// Commits a new version here and in the cluster.
-    pub(super) fn commit_replicated(&self, server: &Server) -> Result<(), String> {
+    pub(super) fn commit_replicated(&self, server: &Server) -> Result<()> {
         match self
             .previous(&server.name)
             .is_some_and(|previous| previous.volume.is_none())
@@ -237,7 +227,7 @@ impl Installer<'_> {
 
     /// Commits a change for the whole cluster. The caller must already have incremented the serial
     /// number.
-    pub(super) fn publish(&self, server: &Server, is_installed: bool) -> Result<(), String> {
+    pub(super) fn publish(&self, server: &Server, is_installed: bool) -> Result<()> {
         let Some(VolumeSpec { serial, .. }) = server.volume else {
             return Ok(());
         };
@@ -251,7 +241,7 @@ impl Installer<'_> {
     }
 
     /// Resizes a volume, and waits until the node that runs the application has applied it.
-    pub(crate) fn grow_volume(&self, name: &str, disk_mb: u32) -> Result<Output, String> {
+    pub(crate) fn grow_volume(&self, name: &str, disk_mb: u32) -> Result<Output> {
         let server = self.find(name)?.grown(disk_mb)?;
         self.publish(&server, true)?;
         self.commit(&server)?;
@@ -266,9 +256,7 @@ impl Installer<'_> {
         };
         while !Placement::fetch(self.data).is_ok_and(has_grown) {
             if until < Instant::now() {
-                return Err(format!(
-                    "the new size is recorded, but {name} is not using it yet; see `trousseau status`"
-                ));
+                return Err(Error::GrowthPending(name.into()));
             }
             std::thread::sleep(POLL_INTERVAL);
         }
@@ -318,7 +306,7 @@ pub(super) fn choose_storage(
     installed: &[Server],
     installation: &mut Installation,
     demand: Storage,
-) -> Result<(), String> {
+) -> Result<()> {
     let server = &mut installation.server;
     let records = Records {
         context,
@@ -329,21 +317,21 @@ pub(super) fn choose_storage(
         Storage::Local => Ok(()),
         Storage::Replicated => check_replicable(context.data, installed, server)
             .map(drop)
-            .map_err(|why| format!("{} cannot have a replicated volume: {why}", server.name)),
+            .map_err(|why| Error::NotReplicable(server.name.clone(), why.into())),
         Storage::Any if server.runtime.is_some() => Ok(()),
         Storage::Any => {
             let suitable =
                 match is_alone() {
-                    true => Err("this node is not part of a cluster".into()),
+                    true => Err(Error::Standalone),
                     false => check_replicable(context.data, installed, server).and_then(|found| {
                         match found.copies.min(found.zones) {
                             ZONES_MIN.. => Ok(()),
-                            _ => Err("the layout does not have three copies in three zones".into()),
+                            _ => Err(Error::TooFewZones),
                         }
                     }),
                 };
             let Err(why) = suitable else {
-                return installation.storage.apply(server, None);
+                return Ok(installation.storage.apply(server, None)?);
             };
             warn(&format!(
                 "the data of {} stays on this node only, because {why}",
@@ -354,11 +342,7 @@ pub(super) fn choose_storage(
     }
 }
 
-fn check_replicable(
-    data: &Path,
-    installed: &[Server],
-    server: &Server,
-) -> Result<Placement, String> {
+fn check_replicable(data: &Path, installed: &[Server], server: &Server) -> Result<Placement> {
     check_node(data)?;
     let is_local = |name: &&String| {
         installed
@@ -366,20 +350,20 @@ fn check_replicable(
             .any(|one| one.name == **name && one.volume.is_none())
     };
     match (server.uses.iter().find(is_local), &server.folder) {
-        _ if server.runtime.is_some() => Err("it is a runtime".into()),
-        (Some(other), _) => Err(format!("it uses {other}, which runs on this node only")),
-        (_, Some(_)) => Err("its --folder exists on this node only".into()),
+        _ if server.runtime.is_some() => Err(Error::IsRuntime),
+        (Some(other), _) => Err(Error::UsesLocal(other.clone())),
+        (_, Some(_)) => Err(Error::HasFolder),
         _ => Placement::fetch(data),
     }
 }
 
 /// Fails if this node cannot mount volumes.
-fn check_node(data: &Path) -> Result<(), String> {
+fn check_node(data: &Path) -> Result<()> {
     if !plan::node_runs_as_root(data) {
-        return Err("this node does not run as root".into());
+        return Err(Error::Unprivileged);
     }
     match VOLUME_DEVICES.iter().find(|path| !Path::new(path).exists()) {
-        Some(path) => Err(format!("this node has no {path}")),
+        Some(path) => Err(Error::NoDevice(path)),
         None => Ok(()),
     }
 }

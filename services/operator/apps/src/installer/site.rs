@@ -1,6 +1,7 @@
 //! Checks that the name of a server's site has no other owner.
 
 use super::Installer;
+use crate::{Error, Result};
 use node_client::control::{self, UNKNOWN_COMMAND};
 use node_client::running_node::refusal;
 use servers::{Server, State};
@@ -8,12 +9,11 @@ use servers::{Server, State};
 impl Installer<'_> {
     /// Called before an installation, and again before its commit, because the name may have been
     /// taken during the download.
-    pub(super) fn check_site(&self, server: &Server) -> Result<(), String> {
+    pub(super) fn check_site(&self, server: &Server) -> Result<()> {
         let Some(site) = &server.site else {
             return Ok(());
         };
-        s3_wire::names::validate_bucket_name(site)
-            .map_err(|error| format!("--site must be a valid bucket name: {error}"))?;
+        s3_wire::names::validate_bucket_name(site).map_err(Error::SiteName)?;
         // An existing conflict must not block updates. `status` reports it.
         let is_unchanged = self.previous(&server.name).is_some_and(|previous| {
             previous.state == State::Serves
@@ -28,7 +28,7 @@ impl Installer<'_> {
         match control::call(self.data, &args, true, None)? {
             // Release 0.3 has no such check.
             (0 | UNKNOWN_COMMAND, _) => Ok(()),
-            (_, text) => Err(format!("--site {site}: {}", refusal(&text))),
+            (_, text) => Err(Error::SiteRefused(site.clone(), refusal(&text).into())),
         }
     }
 }

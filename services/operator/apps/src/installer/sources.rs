@@ -1,6 +1,7 @@
 //! The arguments of `install`: a Compose file, an image in a registry, and archives.
 
 use crate::host::{Host, HostPath, Request};
+use crate::{Error, Result};
 use fetcher::Reference;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -27,25 +28,6 @@ pub(super) struct ComposeFile {
     pub(super) path: HostPath,
 }
 
-/// Why the arguments are unusable.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Error {
-    #[error("{0}: {1}")]
-    Reference(String, <Reference as std::str::FromStr>::Err),
-    #[error("{0}: {1} (an image in a registry comes first, and needs its tag, as in nginx:latest)")]
-    File(String, io::Error),
-    #[error("{0}: only the first argument can be a Compose file")]
-    LateComposeFile(String),
-    #[error(transparent)]
-    Contents(#[from] unpacker::Error),
-}
-
-impl From<Error> for node_client::output::Error {
-    fn from(error: Error) -> Self {
-        Self::Failed(error.to_string())
-    }
-}
-
 impl ComposeFile {
     /// The path with which this process opens an entry of the file's directory, if it exists.
     pub(super) fn find(&self, host: &dyn Host, path: &str) -> io::Result<Option<PathBuf>> {
@@ -56,7 +38,7 @@ impl ComposeFile {
 }
 
 impl Sources {
-    pub(crate) fn parse(host: &dyn Host, arguments: &[String]) -> Result<Self, Error> {
+    pub(crate) fn parse(host: &dyn Host, arguments: &[String]) -> Result<Self> {
         let mut all = Self {
             compose: None,
             reference: None,
@@ -73,7 +55,7 @@ impl Sources {
                     let parsed = argument.parse();
                     all.reference = Some(parsed.map_err(|why| Error::Reference(argument, why))?);
                 }
-                (Err(error), _) => return Err(Error::File(argument, error)),
+                (Err(error), _) => return Err(Error::Source(argument, error)),
                 (Ok(path), _) if !is_compose_file(&path.name) => all.files.push(path.local),
                 (Ok(path), 0) => {
                     let argument = argument.into();

@@ -4,6 +4,7 @@ use super::replicated::{self, Import};
 use super::{APPLICATION_TIMEOUT, Installer, watch};
 use crate::commands::services::report_running;
 use crate::progress::block_signals;
+use crate::{Error, Result};
 use node_client::output::Output;
 use node_client::running_node::{field, query, reload, wait_ready_here};
 use serde_json::{Value, json};
@@ -60,9 +61,9 @@ pub(super) struct Outcome {
 
 impl Outcome {
     /// The command fails with the same text if the version does not keep running.
-    pub(super) fn into_output(self) -> Result<Output, String> {
+    pub(super) fn into_output(self) -> Result<Output> {
         match self.has_crashed {
-            true => Err(self.text.trim_end().into()),
+            true => Err(Error::CrashedAfterRestore(self.text)),
             false => Ok((self.text, self.fields)),
         }
     }
@@ -74,8 +75,8 @@ impl Installer<'_> {
     pub(super) fn replace(
         &self,
         options: &Installation,
-        make: impl FnOnce(&mut Server) -> Result<Prepared, String>,
-    ) -> Result<Outcome, String> {
+        make: impl FnOnce(&mut Server) -> Result<Prepared>,
+    ) -> Result<Outcome> {
         let mut server = options.server.clone();
         // From here on, Ctrl-C would leave the previous version stopped.
         block_signals();
@@ -100,18 +101,17 @@ impl Installer<'_> {
                 .map_or_else(|| self.commit(&server), |_| Ok(()))
         });
         if let Err(why) = result {
-            self.undo(&server)
-                .map_err(|second| format!("{why}\n{second}"))?;
+            if let Err(second) = self.undo(&server) {
+                return Err(Error::UndoFailed(why.into(), second.into()));
+            }
             self.delete_files(&server, |_, is_own| is_own);
-            return Err(format!("{why}\nNothing has changed."));
+            return Err(Error::Undone(why.into()));
         }
         if server.volume.is_some()
             && let Err(why) = self.commit_replicated(&server)
         {
             let _ = self.change.propose(None).and_then(|()| reload(self.data));
-            return Err(format!(
-                "{why}\nThe change may still take effect; see `trousseau apps`, and repeat the command if necessary."
-            ));
+            return Err(Error::Uncertain(why.into()));
         }
         self.apply(&server)?;
         self.previous(&server.name)
@@ -141,7 +141,7 @@ impl Installer<'_> {
         server: &mut Server,
         prepared: &Prepared,
         timeout: Duration,
-    ) -> Result<Option<File>, String> {
+    ) -> Result<Option<File>> {
         if server.volume.is_some() {
             self.upload_files(server)?;
         }
@@ -160,14 +160,13 @@ impl Installer<'_> {
             .map(|import| self.fill_volume(server, import))
             .transpose()?;
         drop(pause);
-        wait_ready_here(self.data, &services, &server.name, timeout)
-            .map_err(|why| format!("{why}\nIf it needs more time to start, use --wait SECONDS."))?;
+        wait_ready_here(self.data, &services, &server.name, timeout).map_err(Error::NotReady)?;
         Ok(filled)
     }
 
     /// Rolls back to the committed version. The new one is removed first, because it may fill the
     /// disk.
-    fn undo(&self, server: &Server) -> Result<(), String> {
+    fn undo(&self, server: &Server) -> Result<()> {
         // A replicated server needs its files until its volume is unmounted.
         if server.volume.is_none() {
             let _ = self.change.discard(server);
@@ -176,7 +175,9 @@ impl Installer<'_> {
             self.change.propose(None)?;
             reload(self.data)?;
         }
-        self.delete_key(server).and(self.change.discard(server))
+        let discarded = self.change.discard(server);
+        self.delete_key(server)?;
+        Ok(discarded?)
     }
 
     /// Describes a version that has been installed.

@@ -1,8 +1,9 @@
 //! The last part of a trial: the new version is ready, and must now keep running.
 
 use crate::progress::notice;
+use crate::{Error, Result};
 use containers::State;
-use node_client::running_node::{ServiceList, field, start_failure};
+use node_client::running_node::{ServiceList, field, log_tail};
 use serde_json::Value;
 use servers::{Catalog, Server};
 use std::path::Path;
@@ -21,7 +22,7 @@ pub(super) fn until_stable(
     server: &Server,
     period: Duration,
     timeout: Duration,
-) -> Result<(), String> {
+) -> Result<()> {
     if period.is_zero() {
         return Ok(());
     }
@@ -29,14 +30,15 @@ pub(super) fn until_stable(
     notice(&format!(
         "Checking that {name} runs for {seconds} s without a crash.\n"
     ));
-    let observe = || Observation::take(data, server).map_err(|why| start_failure(data, name, &why));
+    let failure = |why: Error| Error::Crashed(name.clone(), why.into(), log_tail(data, name));
+    let observe = || Observation::take(data, server).map_err(failure);
     let (mut last, begin) = (observe()?, Instant::now());
     let mut stable_since = begin;
     while stable_since.elapsed() < period {
         std::thread::sleep(POLL_INTERVAL);
         let now = observe()?;
         if now.pid != last.pid {
-            return Err(start_failure(data, name, "it exited after it was ready"));
+            return Err(failure(Error::ExitedAfterReady));
         }
         let has_crashed = now.crashes != last.crashes;
         if has_crashed || !now.is_up {
@@ -48,10 +50,7 @@ pub(super) fn until_stable(
                     period + timeout
                 }
             {
-                let why = start_failure(data, name, "a container does not stay up");
-                return Err(format!(
-                    "{why}\nIf it exits only until another one is ready, use a longer --watch SECONDS."
-                ));
+                return Err(Error::Unstable(name.clone(), log_tail(data, name)));
             }
         }
         last = now;
@@ -68,24 +67,20 @@ struct Observation {
 
 impl Observation {
     /// Fails if the server no longer runs here, or has an unhealthy container.
-    fn take(data: &Path, server: &Server) -> Result<Self, String> {
+    fn take(data: &Path, server: &Server) -> Result<Self> {
         let services = ServiceList::fetch(data)?;
         let row = services.get(&server.name).unwrap_or(&Value::Null);
         if field(row, "state") != "ready" {
-            return Err("it exited after it was ready".into());
+            return Err(Error::ExitedAfterReady);
         }
         let states = server
             .container_names()
             .map(|_| containers::requests::states(&Catalog(data).data(server)));
-        let states = states
-            .transpose()
-            .map_err(|error| format!("its containers do not respond: {error}"))?;
+        let states = states.transpose().map_err(Error::ContainersUnreachable)?;
         let mut is_up = true;
         for (name, state) in states.unwrap_or_default() {
             match state {
-                State::Unhealthy(why) => {
-                    return Err(format!("{name} is unhealthy: {}", why.escape_debug()));
-                }
+                State::Unhealthy(why) => return Err(Error::Unhealthy(name, why)),
                 State::Waiting | State::Starting => is_up = false,
                 State::Running | State::Healthy | State::Completed => {}
             }

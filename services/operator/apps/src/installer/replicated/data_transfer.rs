@@ -6,6 +6,7 @@
 use super::{POLL_INTERVAL, mounted_volume};
 use crate::installer::{Installer, Prepared, ask_yes_no};
 use crate::progress::notice;
+use crate::{Error, Result};
 use file_trees::Owners;
 use node_client::output::Output;
 use node_client::running_node::{READY_TIMEOUT, stop_process};
@@ -29,10 +30,10 @@ pub(crate) struct Import {
 
 impl Installer<'_> {
     /// Moves the data of a local server to a new replicated volume.
-    pub(crate) fn replicate(&self, name: &str, options: Options) -> Result<Output, String> {
+    pub(crate) fn replicate(&self, name: &str, options: Options) -> Result<Output> {
         let local = self.find(name)?;
         if local.volume.is_some() {
-            return Err(format!("{name} already has a replicated volume"));
+            return Err(format!("{name} already has a replicated volume").into());
         }
         if self
             .records()
@@ -41,7 +42,7 @@ impl Installer<'_> {
         {
             return Err(format!(
                 "the cluster has another volume named {name}; `trousseau volume delete {name}` deletes it"
-            ));
+            ).into());
         }
         let from = self.change.visible_data(&local);
         let import = from.exists().then(|| Import {
@@ -68,7 +69,7 @@ impl Installer<'_> {
         from: &Path,
         to: &Path,
         is_confirmed: bool,
-    ) -> Result<Output, String> {
+    ) -> Result<Output> {
         let server = self.find_replicated(name)?;
         let (from, to) = (from.to_owned(), relative(to)?);
         notice(&format!(
@@ -76,19 +77,22 @@ impl Installer<'_> {
             to.display()
         ));
         if !is_confirmed && !ask_yes_no("Replace it?") {
-            return Err("nothing was changed; --yes skips the confirmation".into());
+            return Err(Error::Library(
+                "nothing was changed; --yes skips the confirmation".into(),
+            ));
         }
         let mut options = Options::default();
         options.yes = true;
         let done = self.redeploy(&server, options, Some(Import { from, to }))?;
-        self.change.discard(&server).map(|()| done)
+        self.change.discard(&server)?;
+        Ok(done)
     }
 
     /// Copies the directory `from` of an application's data to the new directory `to`.
-    pub(crate) fn export(&self, name: &str, from: &Path, to: &Path) -> Result<Output, String> {
+    pub(crate) fn export(&self, name: &str, from: &Path, to: &Path) -> Result<Output> {
         let (server, from) = (self.find_replicated(name)?, relative(from)?);
         if to.symlink_metadata().is_ok() {
-            return Err(format!("{} already exists", to.display()));
+            return Err(format!("{} already exists", to.display()).into());
         }
         notice(&format!(
             "{name} moves to this node, and is stopped during the copy.\n"
@@ -104,7 +108,7 @@ impl Installer<'_> {
             .and_then(|from| file_trees::copy(&from, to, owners));
         if let Err(error) = copied.and_then(|()| Ok(rustix::fs::syncfs(File::open(to)?)?)) {
             let _ = file_trees::remove(to);
-            return Err(format!("cannot copy the data of {name}: {error}"));
+            return Err(format!("cannot copy the data of {name}: {error}").into());
         }
         Ok((
             format!("Copied the data of {name} to {}.\n", to.display()),
@@ -112,14 +116,15 @@ impl Installer<'_> {
         ))
     }
 
-    fn find_replicated(&self, name: &str) -> Result<Server, String> {
+    fn find_replicated(&self, name: &str) -> Result<Server> {
         let server = self.find(name)?;
         match server.volume {
             Some(_) => Ok(server),
             None => Err(format!(
                 "{name} has no replicated volume; its data is in {}",
                 self.change.visible_data(&server).display()
-            )),
+            )
+            .into()),
         }
     }
 
@@ -129,7 +134,7 @@ impl Installer<'_> {
         current: &Server,
         options: Options,
         import: Option<Import>,
-    ) -> Result<Output, String> {
+    ) -> Result<Output> {
         let mut installation = options.install(&current.name, &self.servers)?;
         installation
             .storage
@@ -153,7 +158,7 @@ impl Installer<'_> {
     }
 
     /// Performs an import into a version that is paused. Returns the root directory of its volume.
-    pub(crate) fn fill_volume(&self, server: &Server, import: &Import) -> Result<File, String> {
+    pub(crate) fn fill_volume(&self, server: &Server, import: &Import) -> Result<File> {
         let mount = self.wait_for_mount(server)?;
         let (staging, owners) = (mount.join(STAGING), server.owners());
         let fill = || {
@@ -181,10 +186,10 @@ impl Installer<'_> {
             rustix::fs::syncfs(&root)?;
             io::Result::Ok(root)
         };
-        fill().map_err(|error| format!("cannot copy {}: {error}", import.from.display()))
+        fill().map_err(|error| format!("cannot copy {}: {error}", import.from.display()).into())
     }
 
-    fn wait_for_mount(&self, server: &Server) -> Result<PathBuf, String> {
+    fn wait_for_mount(&self, server: &Server) -> Result<PathBuf> {
         let until = Instant::now() + READY_TIMEOUT;
         while Instant::now() < until {
             if let Some(path) = mounted_volume(self.data, server) {
@@ -195,23 +200,24 @@ impl Installer<'_> {
         Err(format!(
             "the volume was not mounted; see `trousseau logs {}`",
             server.name
-        ))
+        )
+        .into())
     }
 }
 
 /// Fails if another node has undone an import before it was committed. That node would have taken
 /// over the volume, so a test write through `root` detects it.
-pub(crate) fn confirm_import(root: File) -> Result<(), String> {
+pub(crate) fn confirm_import(root: File) -> Result<()> {
     let written = root
         .set_modified(SystemTime::now())
         .and_then(|()| root.sync_all());
-    written.map_err(|_| "the application failed over during the copy, and may not have the copied files; import them again".into())
+    written.map_err(|_| Error::Library("the application failed over during the copy, and may not have the copied files; import them again".into()))
 }
 
 /// A path inside the application's data. A leading slash is ignored.
-fn relative(path: &Path) -> Result<PathBuf, String> {
+fn relative(path: &Path) -> Result<PathBuf> {
     match path.components().any(|part| part == Component::ParentDir) {
-        true => Err(format!("--path {}: `..` is not allowed", path.display())),
+        true => Err(format!("--path {}: `..` is not allowed", path.display()).into()),
         false => Ok(path
             .components()
             .filter(|part| matches!(part, Component::Normal(_)))

@@ -5,8 +5,9 @@
 //! trusted nodes. It adds those to its own list, because a list counts only while its signer is a
 //! member.
 
-use crate::Context;
 use crate::trust::{Identity, add_vouched, verify};
+use crate::{Context, Error, Result};
+use backup_repository::call_metadata;
 use node_client::control::connect_for_backup;
 use node_client::running_node::{field, query};
 use object_encryption::Secret;
@@ -75,7 +76,7 @@ impl SignedRecord {
     }
 
     /// Parses the record. The caller must have accepted its signer.
-    pub(super) fn open(&self) -> Result<Record, String> {
+    pub(super) fn open(&self) -> Result<Record> {
         let record = self.verify().and_then(|(_, content)| {
             let json = zstd::bulk::decompress(content, RECORD_BYTES_MAX).ok()?;
             serde_json::from_slice::<Record>(&json).ok()
@@ -85,9 +86,7 @@ impl SignedRecord {
                 && record.server.is_replicable()
                 && record.header() == self.header
         };
-        record
-            .filter(is_valid)
-            .ok_or("its definition is damaged, or needs a newer release".into())
+        record.filter(is_valid).ok_or(Error::DamagedRecord)
     }
 }
 
@@ -100,20 +99,13 @@ pub(super) struct Records<'a> {
 }
 
 impl Records<'_> {
-    fn try_call<R: Request>(self, request: R) -> Result<Result<R::Reply, MetadataError>, String> {
-        Ok(backup_repository::call_metadata(
-            connect_for_backup(self.context.data)?,
-            request,
-            self.timeout,
-        )?)
-    }
-
-    pub(super) fn call<R: Request>(self, request: R) -> Result<R::Reply, String> {
-        self.try_call(request)?.map_err(|error| error.to_string())
+    pub(super) fn call<R: Request>(self, request: R) -> Result<R::Reply> {
+        let socket = connect_for_backup(self.context.data)?;
+        Ok(call_metadata(socket, request, self.timeout)??)
     }
 
     /// The values of the entries with this prefix, keyed by the rest of their names.
-    fn list(self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, String> {
+    fn list(self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>> {
         let (mut all, mut after) = (BTreeMap::new(), None);
         loop {
             let page = self.call(request::ListVault {
@@ -133,7 +125,7 @@ impl Records<'_> {
     }
 
     /// The revision, the value and the secret of an entry.
-    fn get(self, name: String) -> Result<Option<(u64, Vec<u8>, Vec<u8>)>, String> {
+    fn get(self, name: String) -> Result<Option<(u64, Vec<u8>, Vec<u8>)>> {
         Ok(self
             .call(request::VaultEntry { name })?
             .map(|entry| match entry.secret {
@@ -143,13 +135,7 @@ impl Records<'_> {
     }
 
     /// Returns whether the entry now has this content. False if `revision` was outdated.
-    fn put(
-        self,
-        name: String,
-        revision: u64,
-        value: Vec<u8>,
-        secret: Vec<u8>,
-    ) -> Result<bool, String> {
+    fn put(self, name: String, revision: u64, value: Vec<u8>, secret: Vec<u8>) -> Result<bool> {
         let entry = VaultEntry {
             name: name.clone(),
             revision,
@@ -157,21 +143,21 @@ impl Records<'_> {
             due_ms: None,
             secret: VaultSecret::Plain(secret.clone()),
         };
-        match self.try_call(request::PutVaultEntry(entry))? {
+        match self.call(request::PutVaultEntry(entry)) {
             // An earlier attempt of this call may have succeeded.
-            Err(MetadataError::PreconditionFailed) => Ok(self
+            Err(Error::Metadata(MetadataError::PreconditionFailed)) => Ok(self
                 .get(name)?
                 .is_some_and(|now| (now.1, now.2) == (value, secret))),
-            result => result.map(|()| true).map_err(|error| error.to_string()),
+            result => result.map(|()| true),
         }
     }
 
     /// The names of all applications, including uninstalled ones.
-    pub(super) fn names(self) -> Result<Vec<String>, String> {
+    pub(super) fn names(self) -> Result<Vec<String>> {
         Ok(self.list(RECORD_PREFIX)?.into_keys().collect())
     }
 
-    pub(super) fn record(self, name: &str) -> Result<Option<SignedRecord>, String> {
+    pub(super) fn record(self, name: &str) -> Result<Option<SignedRecord>> {
         let entry = self.get(format!("{RECORD_PREFIX}{name}"))?;
         Ok(entry.map(|(revision, value, signed)| SignedRecord {
             name: name.into(),
@@ -183,7 +169,7 @@ impl Records<'_> {
 
     /// Signs a record and stores it, provided that the current record's serial number is
     /// `replaced`.
-    pub(super) fn publish(self, record: &Record, replaced: u64) -> Result<(), String> {
+    pub(super) fn publish(self, record: &Record, replaced: u64) -> Result<()> {
         let (name, header) = (
             &record.server.name,
             serde_json::to_vec(&record.header()).unwrap_or_default(),
@@ -192,32 +178,28 @@ impl Records<'_> {
             format!("{RECORD_PREFIX}{name}"),
             serde_json::to_vec(record).unwrap_or_default(),
         );
-        let content = zstd::bulk::compress(&json, 0).map_err(|error| error.to_string())?;
+        let content = zstd::bulk::compress(&json, 0)?;
         let signed = self.identity()?.sign(&entry, &content);
         if signed.len() > VAULT_SECRET_BYTES_MAX || json.len() > RECORD_BYTES_MAX {
-            return Err(format!(
-                "the options of {name} exceed {VAULT_SECRET_BYTES_MAX} bytes after compression"
-            ));
+            return Err(Error::RecordTooLarge(name.clone()));
         }
         let (serial, revision) = self
             .record(name)?
             .map_or((0, 0), |one| (one.header.serial, one.revision));
         match serial == replaced && self.put(entry, revision, header, signed)? {
             true => Ok(()),
-            false => Err(format!(
-                "{name} was changed concurrently by a command on another node"
-            )),
+            false => Err(Error::Conflict(name.clone())),
         }
     }
 
-    fn identity(self) -> Result<Identity, String> {
+    fn identity(self) -> Result<Identity> {
         (self.context.signing_key)()
             .and_then(|key| Identity::read(self.context.data, &key))
-            .map_err(|error| format!("cannot read this node's key: {error}"))
+            .map_err(Error::NodeKey)
     }
 
     /// The names of the current members.
-    pub(super) fn members(self) -> Result<BTreeMap<NodeKey, String>, String> {
+    pub(super) fn members(self) -> Result<BTreeMap<NodeKey, String>> {
         let rows = query(self.context.data, &["members"])?;
         let current = rows
             .as_array()
@@ -230,7 +212,7 @@ impl Records<'_> {
     }
 
     /// Publishes this node's list of trusted nodes, and returns all members that it trusts.
-    pub(super) fn exchange_trust(self) -> Result<BTreeSet<NodeKey>, String> {
+    pub(super) fn exchange_trust(self) -> Result<BTreeSet<NodeKey>> {
         let (mut identity, lists) = (self.identity()?, self.list(TRUST_PREFIX)?);
         let (node, entry) = (
             identity.node(),
@@ -242,8 +224,7 @@ impl Records<'_> {
         });
         let vouched = Vec::from_iter(trusted.difference(&identity.trusted).copied());
         if !vouched.is_empty() {
-            add_vouched(self.context.data, &vouched)
-                .map_err(|error| format!("cannot store the trusted nodes: {error}"))?;
+            add_vouched(self.context.data, &vouched).map_err(Error::StoreTrust)?;
             identity.trusted.extend(vouched);
         }
         let signed = identity.sign(
@@ -260,21 +241,16 @@ impl Records<'_> {
     }
 
     /// Returns the user number of an application. Creates its key and its bucket if necessary.
-    pub(super) fn claim_volume(self, name: &str) -> Result<u16, String> {
+    pub(super) fn claim_volume(self, name: &str) -> Result<u16> {
         let create = request::CreateBucket {
             name: bucket_of(name),
             owner: String::new(),
             hash_key: HashKey(random()),
             locked: false,
         };
-        match self.try_call(create)? {
-            Ok(_) | Err(MetadataError::BucketExists { .. }) => {}
-            Err(error) => {
-                return Err(format!(
-                    "cannot create the bucket {}: {error}",
-                    bucket_of(name)
-                ));
-            }
+        match self.call(create) {
+            Ok(_) | Err(Error::Metadata(MetadataError::BucketExists { .. })) => {}
+            Err(error) => return Err(Error::CreateBucket(bucket_of(name), error.into())),
         }
         loop {
             let all = self.list(VOLUME_PREFIX)?;
@@ -285,28 +261,23 @@ impl Records<'_> {
                 return Ok(user);
             }
             let free = { REPLICATED_USERS }.find(|user| holder(user).is_none());
-            let free = free.ok_or(format!(
-                "a cluster can have at most {} replicated application names",
-                REPLICATED_USERS.len()
-            ))?;
+            let free = free.ok_or(Error::TooManyNames(REPLICATED_USERS.len()))?;
             self.put(volume_entry(free), 0, name.into(), random::<32>().into())?;
         }
     }
 
     /// The key that encrypts an application's files and data.
-    pub(super) fn key(self, server: &Server) -> Result<Secret, String> {
+    pub(super) fn key(self, server: &Server) -> Result<Secret> {
         let entry = self
             .get(volume_entry(server.user))?
             .filter(|(_, name, _)| name == server.name.as_bytes());
         let key = entry.and_then(|(.., secret)| secret.try_into().ok());
-        key.map(Secret).ok_or(format!(
-            "the vault has no key for the volume of {}",
-            server.name
-        ))
+        key.map(Secret)
+            .ok_or(Error::NoVolumeKey(server.name.clone()))
     }
 
     /// The bucket of an application, if it exists.
-    pub(super) fn bucket(self, name: &str) -> Result<Option<BucketId>, String> {
+    pub(super) fn bucket(self, name: &str) -> Result<Option<BucketId>> {
         let found = self.call(request::Authorize {
             access_key: None,
             bucket: Some(bucket_of(name)),

@@ -1,6 +1,7 @@
 //! Starts an application on restored data, and keeps other commands from erasing or using it.
 
 use super::records::SignedRecord;
+use crate::Result;
 use crate::installer::kept_version::PREVIOUS;
 use crate::installer::{Installer, Outcome, Prepared};
 use crate::progress::notice;
@@ -22,7 +23,7 @@ impl Installer<'_> {
         name: &str,
         staged: StagedVolume,
         options: Options,
-    ) -> Result<Output, String> {
+    ) -> Result<Output> {
         let stored = SignedRecord::from_backup(name, staged.header, staged.signed);
         let trusted = self.records().exchange_trust()?;
         if !stored
@@ -55,7 +56,7 @@ impl Installer<'_> {
         prefix: &str,
         snapshot: Option<u64>,
         options: Options,
-    ) -> Result<Outcome, String> {
+    ) -> Result<Outcome> {
         let name = &saved.name;
         let stored = self.records().record(name)?;
         let current = stored
@@ -93,7 +94,7 @@ impl Installer<'_> {
 
     /// Refuses a deployment that would start on an incomplete volume, or erase a restored one.
     /// `is_defined`: the cluster has a definition that belongs to the volume.
-    pub(super) fn check_restored_data(&self, name: &str, is_defined: bool) -> Result<(), String> {
+    pub(super) fn check_restored_data(&self, name: &str, is_defined: bool) -> Result<()> {
         const INCOMPLETE: &str = "is incomplete, because a restore or a deletion has not finished";
         let find_problem = async |node: &Node| {
             let Some(bucket) = node.bucket(&bucket_of(name)).await?.map(|one| one.id) else {
@@ -119,7 +120,7 @@ impl Installer<'_> {
         match Node::run(connect_for_backup(self.data)?, find_problem)? {
             Some(problem) => Err(format!(
                 "the volume of {name} {problem}. Run `trousseau app restore {name} --from TARGET`, or delete it with `trousseau volume delete {name}`"
-            )),
+            ).into()),
             None => Ok(()),
         }
     }

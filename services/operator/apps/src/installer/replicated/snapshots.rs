@@ -6,6 +6,7 @@ use crate::installer::backup::parse_time_prefix;
 use crate::installer::kept_version::{self, PREVIOUS};
 use crate::installer::{Installer, ask_yes_no};
 use crate::progress::notice;
+use crate::{Error, Result};
 use node_client::output::Output;
 use node_client::running_node::query;
 use protocol::metadata::request::{DropSnapshot, Snapshots, TakeSnapshot};
@@ -29,7 +30,7 @@ const MANUAL_SNAPSHOTS_MAX: usize = SNAPSHOTS_MAX - 30;
 const LATEST: &str = "latest";
 
 impl Installer<'_> {
-    pub(super) fn snapshots(&self, name: &str) -> Result<(BucketId, Vec<Snapshot>), String> {
+    pub(super) fn snapshots(&self, name: &str) -> Result<(BucketId, Vec<Snapshot>)> {
         let bucket = self
             .records()
             .bucket(name)?
@@ -38,14 +39,14 @@ impl Installer<'_> {
     }
 
     /// Takes a snapshot while the application runs, and keeps the newest `keep` manual snapshots.
-    pub(crate) fn take_snapshot(&self, server: &Server, keep: usize) -> Result<Output, String> {
+    pub(crate) fn take_snapshot(&self, server: &Server, keep: usize) -> Result<Output> {
         let name = &server.name;
         let (bucket, mut manual) = self.snapshots(name)?;
         manual.retain(|one| one.name.starts_with(MANUAL_SNAPSHOT));
         if keep.min(manual.len() + 1) > MANUAL_SNAPSHOTS_MAX {
             return Err(format!(
                 "a volume can have at most {MANUAL_SNAPSHOTS_MAX} manual snapshots; remove the oldest with --keep N"
-            ));
+            ).into());
         }
         // Also include the writes that the program has not synced.
         if let Some(path) = mounted_volume(self.data, server) {
@@ -78,7 +79,7 @@ impl Installer<'_> {
     }
 
     /// Whether `restore` refers to a replicated volume rather than to a backup of a directory.
-    pub(crate) fn has_volume(&self, name: &str) -> Result<bool, String> {
+    pub(crate) fn has_volume(&self, name: &str) -> Result<bool> {
         match self.previous(name) {
             Some(local) if local.volume.is_none() => Ok(false),
             _ => Ok(self
@@ -89,17 +90,13 @@ impl Installer<'_> {
     }
 
     /// The name of the snapshot that the volume service took before the last change.
-    pub(crate) fn last_undo_snapshot(&self, name: &str) -> Result<Option<String>, String> {
+    pub(crate) fn last_undo_snapshot(&self, name: &str) -> Result<Option<String>> {
         let mut names = self.snapshots(name)?.1.into_iter().map(|one| one.name);
         Ok(names.rfind(|name| name.starts_with(UNDO_SNAPSHOT)))
     }
 
     /// The version and the snapshot that `--at TIME` selects.
-    fn select<'a>(
-        &self,
-        last: &'a Server,
-        time: &str,
-    ) -> Result<(&'a Server, Option<Snapshot>), String> {
+    fn select<'a>(&self, last: &'a Server, time: &str) -> Result<(&'a Server, Option<Snapshot>)> {
         if time == LATEST {
             return Ok((last, None));
         }
@@ -111,7 +108,9 @@ impl Installer<'_> {
         let found = all
             .into_iter()
             .find(|one| Some(&one.name) == kept.snapshot.as_ref());
-        let found = found.ok_or("the snapshot from before the last update no longer exists")?;
+        let found = found.ok_or(Error::Library(
+            "the snapshot from before the last update no longer exists".into(),
+        ))?;
         Ok((&kept.server, Some(found)))
     }
 
@@ -121,18 +120,18 @@ impl Installer<'_> {
         name: &str,
         time: &str,
         options: Options,
-    ) -> Result<Output, String> {
+    ) -> Result<Output> {
         let stored = self
             .records()
             .record(name)?
-            .ok_or("its definition has disappeared")?;
+            .ok_or(Error::Library("its definition has disappeared".into()))?;
         let trusted = self.records().exchange_trust()?;
         if !stored
             .signer()
             .is_some_and(|signer| trusted.contains(&signer))
         {
             if time != LATEST || self.find(name).is_ok() {
-                return Err(format!("{name}: {}", self.untrusted_reason(name, &stored)?));
+                return Err(format!("{name}: {}", self.untrusted_reason(name, &stored)?).into());
             }
             warn_unsigned(name);
         }
@@ -152,7 +151,7 @@ impl Installer<'_> {
     }
 
     /// Deletes the data, the snapshots and the files of an uninstalled application.
-    pub(crate) fn delete_volume(&self, name: &str, is_confirmed: bool) -> Result<Output, String> {
+    pub(crate) fn delete_volume(&self, name: &str, is_confirmed: bool) -> Result<Output> {
         let (bucket, snapshots) = self.snapshots(name)?;
         let header = self
             .records()
@@ -160,16 +159,18 @@ impl Installer<'_> {
             .map(|found| found.header)
             .unwrap_or_default();
         if header.is_installed {
-            return Err(format!(
-                "{name} is installed; run `trousseau uninstall {name}` first"
-            ));
+            return Err(
+                format!("{name} is installed; run `trousseau uninstall {name}` first").into(),
+            );
         }
         notice(&format!(
             "This deletes all data of {name} on all nodes, and its {}.\n",
             protocol::text::count(snapshots.len(), "snapshot")
         ));
         if !is_confirmed && !ask_yes_no("Delete it?") {
-            return Err("nothing was deleted; --yes skips the confirmation".into());
+            return Err(Error::Library(
+                "nothing was deleted; --yes skips the confirmation".into(),
+            ));
         }
         // This fails if another node has installed it meanwhile.
         let user = self.records().claim_volume(name)?;
@@ -194,7 +195,7 @@ impl Installer<'_> {
 
 /// The last snapshot at or before `time`. `now` skips the snapshots taken before a change, so that
 /// a repeated restore has the same result.
-fn choose(mut all: Vec<Snapshot>, time: &str) -> Result<Snapshot, String> {
+fn choose(mut all: Vec<Snapshot>, time: &str) -> Result<Snapshot> {
     let until = parse_time_prefix(time)?;
     // These belong to a running backup or restore. `snapshot create` can use any other name.
     let internal = [BACKUP_SNAPSHOT, STAGED_SNAPSHOT, "restore-"];
@@ -213,5 +214,6 @@ fn choose(mut all: Vec<Snapshot>, time: &str) -> Result<Snapshot, String> {
             "no snapshot at or before {time}; available: {}",
             times.join(", ")
         )
+        .into()
     })
 }

@@ -2,8 +2,8 @@
 
 use super::records::{Record, Records, SignedRecord};
 use super::{CALL_TIMEOUT, check_node};
-use crate::Context;
 use crate::installer::Installer;
+use crate::{Context, Error, Result};
 use node_client::running_node::{enable_web, reload};
 use protocol::applications::VolumeSpec;
 use protocol::cluster::NodeKey;
@@ -12,14 +12,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Applies the cluster's definitions, after one of them has changed.
-pub(crate) fn run(context: Context<'_>) -> Result<(), String> {
+pub(crate) fn run(context: Context<'_>) -> Result<()> {
     Installer::open_local(context)?.sync(CALL_TIMEOUT)
 }
 
 impl Installer<'_> {
     /// Applies as many definitions as possible. The error lists why the others failed. `timeout`
     /// limits the first wait for a majority.
-    pub(crate) fn sync(&mut self, timeout: Duration) -> Result<(), String> {
+    pub(crate) fn sync(&mut self, timeout: Duration) -> Result<()> {
         let mut names = BTreeSet::from_iter(
             Records {
                 context: self.context,
@@ -42,7 +42,7 @@ impl Installer<'_> {
             let (count, mut problems) = (names.len(), Vec::new());
             for name in std::mem::take(&mut names) {
                 if let Err(why) = self.sync_one(&name, &trusted) {
-                    problems.push(format!("{name}: {why}."));
+                    problems.push((name.clone(), why));
                     names.insert(name);
                 }
                 self.servers = Catalog(self.data).all()?;
@@ -53,11 +53,11 @@ impl Installer<'_> {
         };
         match problems.is_empty() {
             true => Ok(()),
-            false => Err(problems.join("\n")),
+            false => Err(Error::Sync(problems)),
         }
     }
 
-    fn sync_one(&self, name: &str, trusted: &BTreeSet<NodeKey>) -> Result<(), String> {
+    fn sync_one(&self, name: &str, trusted: &BTreeSet<NodeKey>) -> Result<()> {
         let (stored, local) = (self.records().record(name)?, self.previous(name));
         let running = local.filter(|one| one.volume.is_some() && one.state == State::Serves);
         let VolumeSpec {
@@ -100,32 +100,30 @@ impl Installer<'_> {
             is_installed,
         } = stored.open()?;
         if header.serial < serial {
-            return Err("the cluster's definition is older than this node's".into());
+            return Err(Error::OlderRecord);
         }
         let has_local_data = local.is_some_and(|one| Catalog(self.data).has_local_data(one));
 
         match is_installed {
-            true if has_local_data => {
-                Err("this node has a server of that name with its own data".into())
-            }
+            true if has_local_data => Err(Error::HasLocalData),
             true if is_current && self.change.tree(&server).exists() => Ok(()),
             true => self.install_copy(&server, running),
             false if has_local_data || is_current => Ok(()),
             false => {
                 self.commit(&server.uninstalled())?;
                 reload(self.data)?;
-                running.map_or(Ok(()), |server| self.change.remove_files(server))
+                Ok(running.map_or(Ok(()), |server| self.change.remove_files(server))?)
             }
         }
     }
 
-    fn install_copy(&self, server: &Server, previous: Option<&Server>) -> Result<(), String> {
+    fn install_copy(&self, server: &Server, previous: Option<&Server>) -> Result<()> {
         server.check_architecture()?;
         check_node(self.data)?;
         let is_replicated =
             |name: &&String| self.find(name).is_ok_and(|used| used.volume.is_some());
         if let Some(used) = server.uses.iter().find(|name| !is_replicated(name)) {
-            return Err(format!("it uses {used}, which this node cannot run"));
+            return Err(Error::UsesMissing(used.clone()));
         }
         self.check_policy(server)?;
         let tree = self.change.tree(server);
@@ -141,23 +139,15 @@ impl Installer<'_> {
         }
         self.commit(server)?;
         self.apply(server)?;
-        previous.map_or(Ok(()), |previous| self.change.discard(previous))
+        Ok(previous.map_or(Ok(()), |previous| self.change.discard(previous))?)
     }
 
-    pub(super) fn untrusted_reason(
-        &self,
-        name: &str,
-        stored: &SignedRecord,
-    ) -> Result<String, String> {
+    pub(super) fn untrusted_reason(&self, name: &str, stored: &SignedRecord) -> Result<Error> {
         let members = self.records().members()?;
         Ok(
             match stored.signer().and_then(|signer| members.get(&signer)) {
-                Some(node) => format!(
-                    "it was installed on {node}, which this node does not trust. To allow that, run `trousseau trust {node}`"
-                ),
-                None => format!(
-                    "no member has signed it. After a restore from a backup, run `trousseau restore {name} --at latest`"
-                ),
+                Some(node) => Error::Untrusted(node.clone()),
+                None => Error::Unsigned(name.into()),
             },
         )
     }

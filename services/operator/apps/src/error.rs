@@ -1,0 +1,293 @@
+//! Why a command has failed.
+
+use crate::host::PathError;
+use crate::remote::GUEST_PROFILE;
+use manifests::ManifestError;
+use node_client::output;
+use protocol::metadata::{MetadataError, VAULT_SECRET_BYTES_MAX};
+use std::io;
+use std::path::PathBuf;
+
+/// The result of a command, or of one of its steps.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+type ReferenceError = <fetcher::Reference as std::str::FromStr>::Err;
+
+/// Why a command has failed.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum Error {
+    // Usage errors.
+    #[error("{0}")]
+    Usage(String),
+    #[error("--name NAME is required")]
+    NameRequired,
+    #[error(
+        "{0} was installed from another source; pass --name {0} to update it, or choose another name"
+    )]
+    OtherSource(String),
+    #[error(
+        "this node has no ssh; run the command without the word `server`, or for the web console run on the host: `trousseau config set console.allow+=host`"
+    )]
+    ServicesNotAllowed,
+    #[error("`volume import` and `volume export` need a shell on the node's host")]
+    VolumeCopyNeedsShell,
+    #[error("--from needs a shell on the node's host; without it, the scheduled backups are used")]
+    TargetNeedsShell,
+
+    // Sources.
+    #[error(
+        "{0:?}: over ssh and in the web console, a server comes from `server upload`, or from an image with its tag, as in nginx:latest"
+    )]
+    HostSource(String),
+    #[error(
+        "{0} was installed from an upload; upload the new version, and run `server install --name {0}`"
+    )]
+    UploadedSource(String),
+    #[error("the uploaded archive has no file {0:?}")]
+    NotInArchive(PathBuf),
+    #[error(
+        "over ssh, a service must have the profile {GUEST_PROFILE:?}, and each listener an IP address and a port"
+    )]
+    NotAGuest,
+    #[error("there is no upload; send it with `server upload < FILE`")]
+    NoUpload,
+    #[error("its {0} is not a file")]
+    NotAFile(String),
+    #[error("{0}: {1}")]
+    Reference(String, ReferenceError),
+    #[error("{0}: {1} (an image in a registry comes first, and needs its tag, as in nginx:latest)")]
+    Source(String, io::Error),
+    #[error("{0}: only the first argument can be a Compose file")]
+    LateComposeFile(String),
+    #[error("the source of {0} was not recorded; run `trousseau install SOURCE --name {0}`")]
+    UnknownSource(String),
+    #[error("{0}: {1}")]
+    Pull(String, fetcher::Error),
+    #[error("image {0:?}: {1}")]
+    ComposeImage(String, ReferenceError),
+
+    // Applications and their rights.
+    #[error("no server {0:?} is installed; see `trousseau app list`")]
+    NotInstalled(String),
+    #[error("installation cancelled; --yes skips the confirmation")]
+    Declined,
+    #[error("the Compose file now asks for other rights; repeat the command")]
+    RightsChanged,
+    #[error("web sites are not enabled on this appliance; add [web] or [https] to its node.toml")]
+    WebDisabled,
+    #[error("--folder {0:?}: only a command on the host can grant this")]
+    FolderNeedsShell(String),
+    #[error("--folder {0}. Choose another directory")]
+    Folder(io::Error),
+    #[error("--listen with /tls needs the node's certificates; start the node with --https")]
+    HttpsDisabled,
+    #[error("{0}")]
+    Idle(&'static str),
+    #[error("--listen: {0}")]
+    Listen(String),
+    #[error("{0} does not belong to an installed server; move or remove it first")]
+    ForeignData(PathBuf),
+    #[error("`{0}` is not one of its rights. {1} is allowed to:\n{2}")]
+    NoSuchRight(String, String, String),
+    #[error("{0} uses {1}; run `trousseau withdraw {0} --use {1}` first")]
+    InUse(String, String),
+    #[error("--bucket {0}: {1}")]
+    Bucket(String, String),
+    #[error(
+        "{0} has lost its rights on the bucket {1}, which belongs to user {2}. Run `trousseau withdraw {0} --bucket {1}`, or grant them again with `install --bucket {1}`"
+    )]
+    BucketLost(String, String, String),
+    #[error("--site must be a valid bucket name: {0}")]
+    SiteName(s3_wire::names::InvalidBucketName),
+    #[error("--site {0}: {1}")]
+    SiteRefused(String, String),
+
+    // Trials and kept versions.
+    #[error("{0}\n{1}")]
+    UndoFailed(Box<Self>, Box<Self>),
+    #[error("{0}\nNothing has changed.")]
+    Undone(Box<Self>),
+    #[error(
+        "{0}\nThe change may still take effect; see `trousseau apps`, and repeat the command if necessary."
+    )]
+    Uncertain(Box<Self>),
+    #[error("{0}\nIf it needs more time to start, use --wait SECONDS.")]
+    NotReady(String),
+    #[error("{}", .0.trim_end())]
+    CrashedAfterRestore(String),
+    #[error("{0} failed to start: {1}\n{2}")]
+    Crashed(String, Box<Self>, String),
+    #[error(
+        "{0} failed to start: a container does not stay up\n{1}\nIf it exits only until another one is ready, use a longer --watch SECONDS."
+    )]
+    Unstable(String, String),
+    #[error("it exited after it was ready")]
+    ExitedAfterReady,
+    #[error("its containers do not respond: {0}")]
+    ContainersUnreachable(io::Error),
+    #[error("{} is unhealthy: {}", .0, .1.escape_debug())]
+    Unhealthy(String, String),
+    #[error("no previous version of {0} is kept")]
+    NoKeptVersion(String),
+    #[error("the previous version of {0} is incomplete: {1} was removed")]
+    KeptVersionIncomplete(String, PathBuf),
+    #[error("cannot copy its files: {0}")]
+    CopyFiles(io::Error),
+
+    // Replicated applications.
+    #[error(
+        "the cluster has an application named {0}, which this node cannot run; choose another --name"
+    )]
+    NameTaken(String),
+    #[error("this node does not have the current definition of {0}; see `trousseau status`")]
+    Outdated(String),
+    #[error(
+        "the cluster has a volume named {0}; use it with `trousseau restore {0} --at latest`, or delete it with `trousseau volume delete {0}`"
+    )]
+    VolumeExists(String),
+    #[error("cannot store its files: {0}")]
+    StoreFiles(io::Error),
+    #[error("cannot fetch its files: {0}")]
+    FetchFiles(io::Error),
+    #[error("the new size is recorded, but {0} is not using it yet; see `trousseau status`")]
+    GrowthPending(String),
+    #[error("{0} cannot have a replicated volume: {1}")]
+    NotReplicable(String, Box<Self>),
+    #[error("this node is not part of a cluster")]
+    Standalone,
+    #[error("the layout does not have three copies in three zones")]
+    TooFewZones,
+    #[error("it is a runtime")]
+    IsRuntime,
+    #[error("it uses {0}, which runs on this node only")]
+    UsesLocal(String),
+    #[error("its --folder exists on this node only")]
+    HasFolder,
+    #[error("this node does not run as root")]
+    Unprivileged,
+    #[error("this node has no {0}")]
+    NoDevice(&'static str),
+    #[error("its definition is damaged, or needs a newer release")]
+    DamagedRecord,
+    #[error("the options of {0} exceed {VAULT_SECRET_BYTES_MAX} bytes after compression")]
+    RecordTooLarge(String),
+    #[error("{0} was changed concurrently by a command on another node")]
+    Conflict(String),
+    #[error("cannot read this node's key: {0}")]
+    NodeKey(io::Error),
+    #[error("cannot store the trusted nodes: {0}")]
+    StoreTrust(io::Error),
+    #[error("cannot create the bucket {0}: {1}")]
+    CreateBucket(String, Box<Self>),
+    #[error("a cluster can have at most {0} replicated application names")]
+    TooManyNames(usize),
+    #[error("the vault has no key for the volume of {0}")]
+    NoVolumeKey(String),
+    #[error("{}", lines(.0))]
+    Sync(Vec<(String, Self)>),
+    #[error("the cluster's definition is older than this node's")]
+    OlderRecord,
+    #[error("this node has a server of that name with its own data")]
+    HasLocalData,
+    #[error("it uses {0}, which this node cannot run")]
+    UsesMissing(String),
+    #[error(
+        "it was installed on {0}, which this node does not trust. To allow that, run `trousseau trust {0}`"
+    )]
+    Untrusted(String),
+    #[error(
+        "no member has signed it. After a restore from a backup, run `trousseau restore {0} --at latest`"
+    )]
+    Unsigned(String),
+
+    // `exec`.
+    #[error("{0} has no containers; `exec` works for images and Compose files")]
+    NoContainers(String),
+    #[error("choose a container of {0} with --service: {1}")]
+    ChooseContainer(String, String),
+    #[error("{0} runs on {1}; run this command there, or use `trousseau move`")]
+    Elsewhere(String, String),
+    #[error("cannot run a command in {0}: {1}")]
+    Exec(String, io::Error),
+    #[error("the command exited with status {0}")]
+    ExitStatus(u8),
+
+    // Custom services.
+    #[error("{0}: this node already has a service named {1}; choose another name")]
+    ServiceExists(String, String),
+    #[error("{0}: a built-in service has this name: choose another")]
+    BuiltInName(String),
+    #[error("no service {0:?} was added to this node with `trousseau run`")]
+    NoService(String),
+    #[error("other services depend on it; stop them together:\n{0}")]
+    HasDependents(ManifestError),
+    #[error("{0}\nThe node keeps retrying; `trousseau stop {1}` removes it")]
+    ServiceNotReady(String, String),
+
+    // The job, and its connection to the command line.
+    #[error("the installer cannot enter its sandbox: {0}")]
+    Sandbox(io::Error),
+    #[error("cannot create a socket in the data directory: {0}")]
+    Socket(io::Error),
+    #[error("the node has not started the command; see `trousseau logs`")]
+    NotStarted,
+    #[error("the command was interrupted on the node ({0}); see `trousseau logs`")]
+    Interrupted(io::Error),
+
+    // Errors of other crates and modules.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    File(#[from] PathError),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Manifest(#[from] ManifestError),
+    #[error(transparent)]
+    Service(#[from] crate::extra_services::Error),
+    #[error(transparent)]
+    Unpack(#[from] unpacker::Error),
+    #[error(transparent)]
+    Metadata(#[from] MetadataError),
+    #[error(transparent)]
+    Store(#[from] s3_client::Failure),
+    /// From `servers` or `node-client`, whose errors are only texts.
+    #[error("{0}")]
+    Library(String),
+}
+
+impl Error {
+    fn is_usage(&self) -> bool {
+        use Error::*;
+        matches!(
+            self,
+            Usage(_)
+                | NameRequired
+                | OtherSource(_)
+                | ServicesNotAllowed
+                | VolumeCopyNeedsShell
+                | TargetNeedsShell
+        )
+    }
+}
+
+impl From<String> for Error {
+    fn from(text: String) -> Self {
+        Self::Library(text)
+    }
+}
+
+impl From<Error> for output::Error {
+    fn from(error: Error) -> Self {
+        match error.is_usage() {
+            true => Self::Usage(error.to_string()),
+            false => Self::Failed(error.to_string()),
+        }
+    }
+}
+
+fn lines(problems: &[(String, Error)]) -> String {
+    let lines = problems.iter().map(|(name, why)| format!("{name}: {why}."));
+    Vec::from_iter(lines).join("\n")
+}
