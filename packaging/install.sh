@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs the program into PREFIX/bin (default /usr/local/bin), with its systemd units and its
+# Installs the program into PREFIX/bin (default /usr/local/bin), with its systemd unit and its
 # configuration. Starts nothing, and keeps an existing configuration. DESTDIR, if set, comes before
 # all paths.
 set -eu
@@ -20,9 +20,7 @@ fi
 
 install -D -m 755 trousseau "$root$prefix/bin/trousseau"
 mkdir -p "$root/etc/systemd/system" "$root$prefix/share/doc/trousseau"
-for unit in trousseau*.service trousseau*.timer; do
-    sed "s|/usr/bin/|$prefix/bin/|; s|/usr/share/|$prefix/share/|" "$unit" >"$root/etc/systemd/system/$unit"
-done
+sed "s|/usr/bin/|$prefix/bin/|; s|/usr/share/|$prefix/share/|" trousseau.service >"$root/etc/systemd/system/trousseau.service"
 cp -R doc/. "$root$prefix/share/doc/trousseau"
 cp -R share/. "$root$prefix/share"
 if [ -e "$config" ]; then

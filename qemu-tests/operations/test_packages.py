@@ -76,13 +76,7 @@ def test_unit_starts_the_installed_program(installed, tmp_path):
         pytest.skip("needs systemd-analyze")
     unit = tmp_path / "trousseau.service"
     unit.write_text(text.replace(f"={path} ", f"={installed.program} "))
-    backup = tmp_path / "trousseau-backup.service"
-    original = (installed.unit.parent / backup.name).read_text()
-    assert f"\nExecStart={path} --data /var/lib/trousseau backup $TARGET $OPTIONS\n" in original
-    backup.write_text(original.replace(f"={path} ", f"={installed.program} "))
-    timer = shutil.copy(installed.unit.parent / "trousseau-backup.timer", tmp_path)
-    units = [unit, backup, timer]
-    checked = subprocess.run(["systemd-analyze", "verify", "--man=no", *units], capture_output=True, text=True)
+    checked = subprocess.run(["systemd-analyze", "verify", "--man=no", unit], capture_output=True, text=True)
     assert "trousseau" not in checked.stderr, "systemd reports a problem with the unit"
 
 
@@ -93,18 +87,53 @@ def test_archive_keeps_an_existing_configuration(packages, tmp_path):
     assert (tmp_path / CONFIGURATION).read_text() == 'name = "attic"\n'
 
 
-@pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("dpkg"), reason="needs root and dpkg")
-def test_purge_removes_the_configuration_and_keeps_the_data(packages, tmp_path):
+@pytest.fixture
+def dpkg(tmp_path):
+    """Runs dpkg on the empty system in `tmp_path / "root"`."""
+    if os.geteuid() != 0 or not shutil.which("dpkg"):
+        pytest.skip("needs root and dpkg")
     root = tmp_path / "root"
     for directory in ("info", "updates"):
         (root / "var/lib/dpkg" / directory).mkdir(parents=True)
     (root / "var/lib/dpkg/status").touch()
 
-    def dpkg(*args):
+    def run(*args):
         # The scripts of the package run outside `root`, which has no shell.
         options = [f"--root={root}", f"--log={tmp_path}/log", "--force-script-chrootless", "--force-unsafe-io"]
         subprocess.run(["dpkg", *options, *args], check=True, capture_output=True, stdin=subprocess.DEVNULL)
 
+    return run
+
+
+@pytest.mark.parametrize("state", ["unused", "enabled", "edited"])
+def test_upgrade_keeps_a_backup_timer_that_is_in_use(packages, dpkg, tmp_path, state):
+    old, units = tmp_path / "old", tmp_path / "root/etc/systemd/system"
+    timer, service = "trousseau-backup.timer", "trousseau-backup.service"
+    expected, link = {timer: "[Timer]\n", service: "[Service]\n"}, units / "timers.target.wants" / timer
+    for directory in old / "DEBIAN", old / "lib/systemd/system", link.parent:
+        directory.mkdir(0o755, parents=True)
+    (old / "DEBIAN/control").write_text("Package: trousseau\nVersion: 0.2.0\nArchitecture: all\n")
+    for name, text in expected.items():
+        (old / "lib/systemd/system" / name).write_text(text)
+    subprocess.run(["dpkg-deb", "-b", old], check=True, capture_output=True)
+    dpkg("--install", tmp_path / "old.deb")
+    if state == "enabled":
+        link.symlink_to(f"/lib/systemd/system/{timer}")
+        (units / f"{timer}.dpkg-new").write_text("left by an interrupted upgrade")
+    elif state == "edited":
+        expected[timer] += "OnCalendar=weekly\n"
+        (units / timer).write_text(expected[timer])
+    else:
+        expected = {}
+    dpkg("--install", *packages.glob("*.deb"))
+    assert not list(tmp_path.glob("root/lib/systemd/system/trousseau-backup.*"))
+    assert {path.name: path.read_text() for path in units.glob("trousseau-backup.*")} == expected
+    enabled = [str(path.readlink()) for path in link.parent.iterdir()]
+    assert enabled == ([f"/etc/systemd/system/{timer}"] if state == "enabled" else [])
+
+
+def test_purge_removes_the_configuration_and_keeps_the_data(packages, dpkg, tmp_path):
+    root = tmp_path / "root"
     (package,) = packages.glob("*.deb")
     profile, version_4 = root / "etc/apparmor.d/trousseau", root / "etc/apparmor.d/abi/4.0"
     version_4.parent.mkdir(parents=True)

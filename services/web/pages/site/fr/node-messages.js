@@ -45,7 +45,7 @@ export default {
   "backup-failed-advice": "Le nœud réessaie au moins une fois par heure. Pour réessayer tout de suite, lancez sur {node} : `trousseau backup now`.",
   "backup-not-configured": "ce nœud n’a pas de section [backup] dans son node.toml",
   "backup-overdue": "Une sauvegarde est en retard : la dernière date d’il y a {age}, et l’intervalle était de {interval}.",
-  "backup-overdue-advice": "Cherchez pourquoi les sauvegardes ont cessé (avec [backup] : `trousseau status` sur son nœud ; avec le minuteur du paquet : `systemctl status trousseau-backup`), ou lancez `trousseau backup TARGET`.",
+  "backup-overdue-advice": "Cherchez pourquoi les sauvegardes ont cessé (avec [backup] : `trousseau status` sur son nœud ; avec un minuteur systemd : `systemctl status trousseau-backup`), ou lancez `trousseau backup TARGET`.",
   "backup-problem": "La dernière sauvegarde planifiée sur {node} a signalé un problème. {problem*}.",
   "backup-problem-advice": "Corrigez-le, puis lancez sur {node} : `trousseau backup now`.",
   "backup-running": "une sauvegarde est déjà en cours ; `trousseau status` en indique le résultat",
