@@ -161,6 +161,22 @@ def test_new_command_line_installs_on_a_node_of_0_3(tmp_path):
         home.run_json("backup", "--server", "box")
 
 
+def test_two_releases_share_the_backups_of_an_application(tmp_path):
+    with MixedCluster.of(2, builds=[released_program(RELEASE_0_3), program()]) as (old, new):
+
+        def starts_after_restoring(backup):
+            new.run_json("restore", "box", "--at", backup, "--yes", "--watch", 0)
+            return new.trousseau("exec", "box", "--", "busybox", "cat", "/srv/starts").stdout
+
+        install(old, "box", image(tmp_path / "box.tar", f"echo -n x >>/srv/starts; {HTTPD}"), "--local")
+        first = old.run_json("backup", "--server", "box")["backup"]
+        assert starts_after_restoring(first) == "xx"
+        second = new.run_json("backup", "--server", "box")["backup"]
+        assert "upgrade this node" in old.trousseau("restore", "box", "--at", second, "--yes").stderr
+        assert old.run_json("backup", "--server", "box", "--keep", 1, "--former-nodes")["removed"] == [first]
+        assert starts_after_restoring(second) == "xxx"
+
+
 def test_nodes_of_two_releases_join_each_other(old_program, tmp_path):
     with MixedCluster.of(3, builds=[program(), old_program, program()]) as cluster:
         for number, home in enumerate(cluster):

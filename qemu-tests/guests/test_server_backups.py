@@ -51,3 +51,19 @@ def test_returning_node_keeps_the_backups_of_its_replacement(nodes):
     assert get(address, "starts") == starts + "x"
     returning.run_json("uninstall", "db")
     wait_until(lambda: "on n0 only" not in replacement.trousseau("status").stdout, 60, "n0 has no server")
+
+
+def test_damaged_backup_changes_nothing_and_the_next_one_is_whole(nodes, tmp_path):
+    node, address, bucket = nodes[1], f"127.0.0.1:{free_port()}", {"Bucket": "trousseau-servers"}
+    install(node, "pad", image(tmp_path / "pad.tar", f"echo -n x >>/srv/starts; {HTTPD}"), "--listen", address)
+    node.run_json("app", "backup", "pad")
+    (pack,) = node.s3.list_objects_v2(**bucket, Prefix="pad/packs/")["Contents"]
+    content = bytearray(node.s3.get_object(**bucket, Key=pack["Key"])["Body"].read())
+    content[len(content) // 2] ^= 1
+    node.s3.put_object(**bucket, Key=pack["Key"], Body=content)
+    rollback = ("app", "rollback", "pad", "--at", "now", "--yes", "--watch", 0)
+    assert "is damaged" in node.trousseau(*rollback).stderr
+    assert get(address, "starts") == "xx"
+    node.run_json("app", "backup", "pad")
+    node.run_json(*rollback)
+    assert get(address, "starts") == "xxx"

@@ -2,10 +2,11 @@
 //!
 //! Preserves links, holes, permissions and file times, and optionally [`Owners`]. Drops set-user-ID
 //! bits, devices and sockets. Never follows symlinks (unless a directory is modified concurrently)
-//! and never calls fsync. [`atomic`] replaces a single file durably.
+//! and never calls fsync. [`stream`] serialises a tree. [`atomic`] replaces a single file durably.
 #![forbid(unsafe_code)]
 
 pub mod atomic;
+pub mod stream;
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +42,14 @@ pub struct Entry {
     kind: Kind,
 }
 
+impl Entry {
+    /// An entry that no tree begins with. A new [`Writer`] refuses it, and quotes `text`.
+    pub fn marker(text: &str) -> Self {
+        let (path, mode, kind) = (text.into(), 0, Kind::Directory);
+        Self { path, mode, kind }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 enum Kind {
     Directory,
@@ -54,7 +63,7 @@ enum Kind {
 }
 
 /// Visits each entry after its directory; files are passed already open.
-pub fn walk(
+fn walk(
     root: &Path,
     owners: Owners,
     mut visit: impl FnMut(Entry, Option<File>) -> Result<()>,
@@ -101,7 +110,7 @@ pub fn walk(
 }
 
 /// Reads a file in chunks.
-pub fn pieces(file: &File) -> impl Iterator<Item = Result<Vec<u8>>> {
+fn pieces(file: &File) -> impl Iterator<Item = Result<Vec<u8>>> {
     std::iter::from_fn(move || {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES as usize);
         let count = file.take(CHUNK_BYTES).read_to_end(&mut chunk);

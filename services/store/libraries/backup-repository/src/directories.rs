@@ -1,15 +1,19 @@
-//! Backs up directories to a bucket. File pieces are deduplicated across backups.
+//! Backs up directories to a bucket. Each is a [`stream`], whose segments are deduplicated.
 
 use crate::files::decode;
 use crate::repository::Repository;
 use crate::secret::Id;
 use crate::storage::Storage;
 use crate::{Failure, Result, maintenance, with_context};
-use file_trees::{Entry, Owners, Writer};
+use file_trees::{Entry, Owners, Writer, stream};
 use s3_client::Bucket;
 use serde::{Deserialize, Serialize};
 use std::io::Error;
 use std::path::PathBuf;
+
+/// Marks a directory that is stored as a stream. Release 0.3 shows this text when it refuses to
+/// restore one. It still reads the record, so its `--keep` spares the backup and its data.
+const STREAM: &str = "upgrade this node to restore a backup of release 0.4";
 
 /// All backups below one prefix. Errors are human-readable messages.
 pub struct DirectoryBackups(Repository);
@@ -19,6 +23,8 @@ pub struct DirectoryBackups(Repository);
 pub struct DirectoryBackup {
     /// Caller-supplied metadata.
     pub note: String,
+    /// For each directory, [`STREAM`] with the segments. Releases 0.2 and 0.3 wrote each entry with
+    /// the chunks of its content.
     directories: Vec<Vec<(Entry, Vec<Id>)>>,
 }
 
@@ -67,26 +73,18 @@ impl DirectoryBackups {
     fn write(&mut self, time: &str, note: String, roots: &[PathBuf], owners: Owners) -> Result<()> {
         let mut directories = Vec::new();
         for root in roots {
-            let mut entries = Vec::new();
-            let walked = file_trees::walk(root, owners, |entry, file| {
-                let pieces = file.iter().flat_map(file_trees::pieces);
-                let ids: std::io::Result<_> = pieces
-                    .map(|piece| self.add_piece(&piece?).map_err(Error::other))
-                    .collect();
-                ids.map(|ids| entries.push((entry, ids)))
+            let mut ids = Vec::new();
+            let stored = stream::encode(root, owners, |segment| {
+                let id = self.0.id_of(segment);
+                ids.push(id);
+                self.0.add(id, segment).map_err(Error::other)
             });
-            walked.map_err(with_context("backup failed"))?;
-            directories.push(entries);
+            stored.map_err(with_context("backup failed"))?;
+            directories.push(vec![(Entry::marker(STREAM), ids)]);
         }
         self.0
             .commit(time, &DirectoryBackup { note, directories })?;
         self.0.replace_damaged()
-    }
-
-    fn add_piece(&mut self, piece: &[u8]) -> Result<Id> {
-        let id = self.0.id_of(piece);
-        self.0.add(id, piece)?;
-        Ok(id)
     }
 
     /// Returns the latest backup at or before `time`, along with its timestamp. `time` may be any
@@ -116,7 +114,11 @@ impl DirectoryBackups {
             let mut writer = Writer::new(root, owners);
             for (entry, ids) in entries {
                 let pieces = ids.iter().map(|id| self.0.get(id).map_err(Error::other));
-                if let Err(error) = writer.add(entry, |file| file_trees::fill(file, pieces)) {
+                let restored = match *entry == Entry::marker(STREAM) {
+                    true => stream::decode(stream::join(pieces), root, owners),
+                    false => writer.add(entry, |file| file_trees::fill(file, pieces)),
+                };
+                if let Err(error) = restored {
                     self.0.mark_damaged_files();
                     return Err(with_context(root.display())(error));
                 }

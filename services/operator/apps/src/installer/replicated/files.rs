@@ -1,21 +1,18 @@
 //! The root filesystem of a replicated application in its bucket, from which other nodes install it.
 //!
-//! It is one compressed stream of frames, split into encrypted parts. The object `index` contains
+//! It is one compressed [`stream`], split into encrypted parts. The object `index` contains
 //! the hash of each part, and the signed definition contains the hash of the index. So nothing is
 //! parsed before it is verified.
 
 use backup_repository::Node;
-use file_trees::{Entry, Owners, Writer};
+use file_trees::{Owners, stream};
 use node_client::control::connect_for_backup;
 use object_encryption::{SALT_BYTES, Secret, open_secret, seal_secret};
 use s3_client::{Bucket, Failure};
-use std::io::{self, Cursor, Error, Read, Write};
+use std::io::{self, Error, Write};
 use std::path::Path;
 
 const PART_BYTES: usize = 8 << 20;
-
-/// The maximum frame size, which is larger than any entry or file chunk.
-const FRAME_BYTES_MAX: u32 = 2 << 20;
 
 const INDEX: &str = "index";
 
@@ -71,28 +68,22 @@ impl Parts for StoredParts<'_> {
 
 /// Stores a tree, and returns its hash.
 pub(super) fn upload(parts: &impl Parts, tree: &Path, owners: Owners) -> io::Result<String> {
-    let mut stream = zstd::Encoder::new(
-        PartWriter {
-            parts,
-            pending: Vec::new(),
-            index: Vec::new(),
-        },
-        0,
-    )?;
-    file_trees::walk(tree, owners, |entry, file| {
-        write_frame(
-            &mut stream,
-            &postcard::to_stdvec(&entry).map_err(Error::other)?,
-        )?;
-        let Some(file) = file else { return Ok(()) };
-        file_trees::pieces(&file).try_for_each(|piece| write_frame(&mut stream, &piece?))?;
-        write_frame(&mut stream, &[])
+    let mut hashes = Vec::new();
+    let mut store = |part: Vec<u8>| {
+        let name = hashes.len().to_string();
+        hashes.push(*blake3::hash(&part).as_bytes());
+        parts.put(&name, &part)
+    };
+    let mut compressor = zstd::Encoder::new(Vec::new(), 0)?;
+    stream::encode(tree, owners, |segment| {
+        if compressor.get_ref().len() >= PART_BYTES {
+            store(std::mem::take(compressor.get_mut()))?;
+        }
+        compressor.write_all(segment)
     })?;
-    write_frame(&mut stream, &[])?;
-    let mut writer = stream.finish()?;
-    writer.store_part()?;
-    parts.put(INDEX, &writer.index)?;
-    Ok(blake3::hash(&writer.index).to_string())
+    store(compressor.finish()?)?;
+    parts.put(INDEX, hashes.as_flattened())?;
+    Ok(blake3::hash(hashes.as_flattened()).to_string())
 }
 
 /// Writes the tree with this hash to the new directory `tree`.
@@ -106,100 +97,16 @@ pub(super) fn download(
     if blake3::hash(&index).to_string() != hash {
         return Err(signature_mismatch());
     }
-    let reader = PartReader {
-        parts,
-        index,
-        next: 0,
-        current: Cursor::default(),
-    };
-    let (mut stream, mut writer) = (zstd::Decoder::new(reader)?, Writer::new(tree, owners));
-    while let Some(frame) = read_frame(&mut stream)? {
-        let entry: Entry = postcard::from_bytes(&frame).map_err(Error::other)?;
-        let pieces = std::iter::from_fn(|| read_frame(&mut stream).transpose());
-        writer.add(&entry, |file| file_trees::fill(file, pieces))?;
-    }
-    Ok(())
+    let hashes = index.as_chunks().0.iter().enumerate();
+    let verified = hashes.map(|(number, hash)| match parts.get(&number.to_string())? {
+        part if blake3::hash(&part).as_bytes() == hash => Ok(part),
+        _ => Err(signature_mismatch()),
+    });
+    stream::decode(zstd::Decoder::new(stream::join(verified))?, tree, owners)
 }
 
 fn signature_mismatch() -> Error {
     Error::other("its files differ from those that were signed")
-}
-
-fn write_frame(stream: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
-    stream.write_all(&(bytes.len() as u32).to_le_bytes())?;
-    stream.write_all(bytes)
-}
-
-/// `None` for the empty frame, which ends a file or the tree.
-fn read_frame(stream: &mut impl Read) -> io::Result<Option<Vec<u8>>> {
-    let mut length = [0; 4];
-    stream.read_exact(&mut length)?;
-    let length = u32::from_le_bytes(length);
-    if length > FRAME_BYTES_MAX {
-        return Err(io::ErrorKind::InvalidData.into());
-    }
-    let mut bytes = vec![0; length as usize];
-    stream.read_exact(&mut bytes)?;
-    Ok((length > 0).then_some(bytes))
-}
-
-struct PartWriter<'a, P> {
-    parts: &'a P,
-    pending: Vec<u8>,
-    index: Vec<u8>,
-}
-
-impl<P: Parts> PartWriter<'_, P> {
-    fn store_part(&mut self) -> io::Result<()> {
-        self.parts.put(
-            &(self.index.len() / blake3::OUT_LEN).to_string(),
-            &self.pending,
-        )?;
-        self.index.extend(blake3::hash(&self.pending).as_bytes());
-        self.pending.clear();
-        Ok(())
-    }
-}
-
-impl<P: Parts> Write for PartWriter<'_, P> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.pending.len() >= PART_BYTES {
-            self.store_part()?;
-        }
-        self.pending.write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-struct PartReader<'a, P> {
-    parts: &'a P,
-    index: Vec<u8>,
-    next: usize,
-    current: Cursor<Vec<u8>>,
-}
-
-impl<P: Parts> Read for PartReader<'_, P> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.current.read(buffer)?;
-        let Some(hash) = self
-            .index
-            .as_chunks()
-            .0
-            .get(self.next)
-            .filter(|_| count == 0)
-        else {
-            return Ok(count);
-        };
-        let part = self.parts.get(&self.next.to_string())?;
-        if blake3::hash(&part).as_bytes() != hash {
-            return Err(signature_mismatch());
-        }
-        (self.current, self.next) = (Cursor::new(part), self.next + 1);
-        self.current.read(buffer)
-    }
 }
 
 #[cfg(test)]
