@@ -3,7 +3,9 @@
 import filecmp
 import json
 import re
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from subprocess import PIPE, Popen
 
 import pytest
 
@@ -128,3 +130,36 @@ def test_upload_may_be_larger_than_a_system(node, tmp_path, rng):
         uploaded = node.ssh("app upload", stdin=content)
     assert uploaded.returncode == 0, uploaded.stderr
     assert filecmp.cmp(file, node.data / "server.upload", shallow=False)
+
+
+@contextmanager
+def running(node, line, stdin=PIPE):
+    """An ssh client, which is killed at the end of the block."""
+    with Popen([*node.ssh_command(), "root@127.0.0.1", line], stdin=stdin, stdout=PIPE, stderr=PIPE) as client:
+        try:
+            yield client
+        finally:
+            client.kill()
+
+
+def test_upload_has_one_link_that_ends_with_its_client(node):
+    partial, console = node.data / "system.new", node.services()["console"]["pid"]
+
+    def descriptors():
+        found = set()
+        for link in Path(f"/proc/{console}/fd").iterdir():
+            with suppress(FileNotFoundError):
+                found.add(link.readlink())
+        return found
+
+    def descriptors_after_piece(number):
+        client.stdin.write(bytes(24_000))
+        client.stdin.flush()
+        wait_until(lambda: partial.exists() and partial.stat().st_size == number * 24_000, 30, "the piece is stored")
+        return descriptors()
+
+    with running(node, "server upload") as client:
+        kept = set.intersection(*map(descriptors_after_piece, [1, 2, 3]))
+    wait_until(lambda: kept - descriptors(), 30, "one link has served all pieces, and is closed")
+    wait_until(lambda: node.services()["_apps"]["state"] == "idle", 30, "the service has exited")
+    assert not partial.exists()

@@ -105,7 +105,7 @@ pub struct Console {
     pub(crate) in_flight: RwLock<()>,
     pub(crate) rollout: Rollout,
     pub(crate) rolled_out: RolledOut,
-    pub(crate) upload: crate::upload::Hashes,
+    pub(crate) upload: RefCell<Option<Box<crate::upload::Upload>>>,
     application: Application,
 }
 
@@ -350,11 +350,7 @@ impl Console {
         supervisor: Supervisor,
         call: InspectCall,
     ) -> Result<InspectAnswer, CommandError> {
-        if let Some(link) = self.system_service(&call) {
-            return inspect_response(call.scope(), link.repeat(&call).await);
-        }
-        let (link, name) = self.supervisor(supervisor);
-        inspect_response(name, link.repeat(&call).await)
+        self.call_owner(supervisor, &call, Link::repeat).await
     }
 
     /// Sends a supervisor a call that is not safe to repeat. Never retried.
@@ -363,20 +359,26 @@ impl Console {
         supervisor: Supervisor,
         call: InspectCall,
     ) -> Result<InspectAnswer, CommandError> {
-        if let Some(link) = self.system_service(&call) {
-            return inspect_response(call.scope(), link.call(&call).await);
-        }
-        let (link, name) = self.supervisor(supervisor);
-        inspect_response(name, link.call(&call).await)
+        self.call_owner(supervisor, &call, Link::call).await
     }
 
-    /// A link for one call to a system service, which runs only while it has connections.
-    fn system_service(&self, call: &InspectCall) -> Option<Link<Inspect>> {
-        let is_for_supervisor = matches!(
-            call.scope(),
-            Inspect::NAME | protocol::inspect::scope::STATUS
-        );
-        (!is_for_supervisor).then(|| Link::in_scope(self.bus.clone(), "init", call.scope()))
+    /// Has `send` make the call on the link to its system service, or else to `supervisor`.
+    async fn call_owner(
+        &self,
+        supervisor: Supervisor,
+        call: &InspectCall,
+        send: impl AsyncFnOnce(&Link<Inspect>, &InspectCall) -> InspectResult,
+    ) -> Result<InspectAnswer, CommandError> {
+        let (link, name) = match call.scope() {
+            Inspect::NAME | protocol::inspect::scope::STATUS => self.supervisor(supervisor),
+            scope => (&self.system_service(call), scope),
+        };
+        inspect_response(name, send(link, call).await)
+    }
+
+    /// A new link to the system service that serves `call`. It keeps that service running.
+    pub(crate) fn system_service(&self, call: &InspectCall) -> Link<Inspect> {
+        Link::in_scope(self.bus.clone(), "init", call.scope())
     }
 
     /// The supervisor of `service`.
@@ -432,9 +434,11 @@ pub(crate) fn check_bounds(words: &[String], input: Option<&str>) -> Result<(), 
     Ok(())
 }
 
-fn inspect_response(
+type InspectResult = Result<(InspectAnswer, Vec<OwnedFd>), CallError>;
+
+pub(crate) fn inspect_response(
     service: &str,
-    result: Result<(InspectAnswer, Vec<OwnedFd>), CallError>,
+    result: InspectResult,
 ) -> Result<InspectAnswer, CommandError> {
     match response(service, result)? {
         InspectAnswer::Refused(reason) => Err(CommandError::Failed(reason)),

@@ -1,16 +1,39 @@
 //! Passes the pieces of a file on to `apps`. It verifies the file by its BLAKE3 hash, which
 //! browsers cannot compute, so this module verifies a SHA-256 in its place.
 
-use crate::console::{Console, Supervisor};
+use crate::console::{Console, inspect_response};
 use crate::report::CommandError;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use protocol::inspect::InspectCall;
+use protocol::inspect::{Inspect, InspectCall};
+use runtime::Link;
 use sha2::{Digest, Sha256};
-use std::cell::RefCell;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+use tokio::task::JoinSet;
 
-/// The hashes of the pieces so far.
-pub(crate) type Hashes = RefCell<Option<Box<(blake3::Hasher, Sha256)>>>;
+/// The link closes after this time without a piece. A later piece opens another.
+const LINK_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The upload in progress.
+#[derive(Default)]
+pub(crate) struct Upload {
+    blake3: blake3::Hasher,
+    sha256: Sha256,
+    link: Weak<Link<Inspect>>,
+    /// Owns the link until [`LINK_TIMEOUT`], or until it is dropped.
+    timer: JoinSet<()>,
+}
+
+impl Upload {
+    fn keep_open(&mut self, link: Rc<Link<Inspect>>) {
+        (self.link, self.timer) = (Rc::downgrade(&link), JoinSet::new());
+        self.timer.spawn_local(async move {
+            tokio::time::sleep(LINK_TIMEOUT).await;
+            drop(link);
+        });
+    }
+}
 
 /// The hash of a whole file, as its sender has computed it.
 #[derive(Clone, Copy)]
@@ -37,15 +60,12 @@ impl FileHash {
 
     /// The hash with which the node completes the upload.
     pub(crate) fn for_init(self, console: &Console) -> Result<[u8; 32], CommandError> {
-        match (self, console.upload.take().map(|hashes| *hashes)) {
+        match (self, console.upload.take()) {
             (Self::Blake3(hash), _) => Ok(hash),
-            (Self::Sha256(hash), Some((blake3, sha256))) => {
-                match <[u8; 32]>::from(sha256.finalize()) == hash {
-                    true => Ok(blake3.finalize().into()),
-                    false => Err(corrupted()),
-                }
+            (Self::Sha256(hash), Some(upload)) if upload.sha256.clone().finalize()[..] == hash => {
+                Ok(upload.blake3.finalize().into())
             }
-            (Self::Sha256(_), None) => Err(corrupted()),
+            (Self::Sha256(_), _) => Err(corrupted()),
         }
     }
 }
@@ -54,7 +74,7 @@ fn corrupted() -> CommandError {
     CommandError::Failed("the file is empty or was corrupted in transit; try again".into())
 }
 
-/// Sends one piece. Offset 0 starts a new file.
+/// Sends one piece. Offset 0 starts a new file, and an empty piece cancels it.
 pub(crate) async fn send_piece(
     console: &Console,
     offset: u64,
@@ -63,12 +83,19 @@ pub(crate) async fn send_piece(
     if offset == 0 {
         console.upload.replace(Some(Box::default()));
     }
-    if let Some((blake3, sha256)) = console.upload.borrow_mut().as_deref_mut()
-        && blake3.count() == offset
-    {
-        blake3.update(&bytes);
-        sha256.update(&bytes);
-    }
+    let is_next = |upload: &mut Box<Upload>| upload.blake3.count() == offset;
+    let upload = console.upload.borrow_mut().take_if(is_next);
+    let mut upload = upload.filter(|_| !bytes.is_empty());
+    let link = upload.as_mut().and_then(|upload| {
+        upload.blake3.update(&bytes);
+        upload.sha256.update(&bytes);
+        upload.link.upgrade()
+    });
     let call = InspectCall::ReceiveSystem { offset, bytes };
-    console.call_once(Supervisor::Init, call).await.map(drop)
+    let link = link.unwrap_or_else(|| console.system_service(&call).into());
+    if let Some(mut upload) = upload {
+        upload.keep_open(link.clone());
+        console.upload.replace(Some(upload));
+    }
+    inspect_response(call.scope(), link.call(&call).await).map(drop)
 }

@@ -40,7 +40,14 @@ pub(crate) async fn run(
             Some(Input::Bytes(bytes)) => buffered.extend(bytes),
             Some(Input::Columns(_)) => {}
             Some(Input::End) => is_complete = true,
-            None => return failure("the client disconnected before the end of the file"),
+            None => {
+                // An empty chunk cancels the upload, but at offset 0 it would end another client's.
+                if sent > 0 {
+                    send_command(["install", "piece", &sent.to_string()], Some(String::new()))
+                        .await;
+                }
+                return failure("the client disconnected before the end of the file");
+            }
         }
         while buffered.len() >= CHUNK_BYTES || is_complete && !buffered.is_empty() {
             let chunk: Vec<u8> = buffered.drain(..buffered.len().min(CHUNK_BYTES)).collect();

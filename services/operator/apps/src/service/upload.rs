@@ -26,7 +26,7 @@ impl Upload {
         }
     }
 
-    /// Writes a chunk. Offset 0 starts a new file.
+    /// Writes a chunk. Offset 0 starts a new file, and an empty chunk cancels it.
     pub(crate) fn receive(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         if offset == 0 {
             let mut options = File::options();
@@ -43,6 +43,9 @@ impl Upload {
             .take_if(|(_, hasher)| hasher.count() == offset);
         let (mut file, mut hasher) =
             next.ok_or(io::Error::other("another upload is in progress; try again"))?;
+        if bytes.is_empty() {
+            return Ok(());
+        }
         let disk = rustix::fs::fstatvfs(&file)?;
         if offset > SYSTEM_BYTES_MAX.max(disk.f_bavail * disk.f_frsize) {
             return Err(io::Error::other(
