@@ -106,6 +106,12 @@ def test_application_is_managed_over_ssh(home, tmp_path):
     assert home.run_json("app", "list") == []
 
 
+def test_error_of_a_job_reaches_the_web_console_with_its_code(home):
+    assert home.ssh("app uninstall absent").returncode == 1
+    reason = {"code": "app-not-installed", "parameters": {"name": "absent"}}
+    assert reason in command(home, home.ready, "app", "result")["coded"]
+
+
 def test_backup_is_created_listed_and_restored(home, tmp_path):
     target = tmp_path / "target"
     home.run_json("backup", "create", target, "--bucket", "photos")

@@ -3,6 +3,7 @@
 
 use protocol::apps::Report;
 use protocol::inspect::TEXT_BYTES_MAX;
+use protocol::message::Message;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -18,8 +19,8 @@ pub enum Event {
     Warning(String),
     /// The last event of a command that has succeeded, with its result as `--json` prints it.
     Succeeded(Value),
-    /// The last event of a command that has failed, with the reason.
-    Failed(String),
+    /// The last event of a command that has failed, with its exit status and the reason.
+    Failed(u8, Message),
 }
 
 /// Whether a command has ended, and how.
@@ -30,7 +31,7 @@ pub enum State {
     /// See [`Event::Succeeded`].
     Succeeded(Value),
     /// See [`Event::Failed`].
-    Failed(String),
+    Failed(u8, Message),
     /// Its process has ended without a result.
     Interrupted,
 }
@@ -38,7 +39,7 @@ pub enum State {
 /// The sum of a command's recent events.
 #[derive(Debug)]
 pub struct Progress {
-    /// The end of its output, including the warnings and the reason for a failure.
+    /// The end of its output, including the warnings.
     pub output: String,
     /// The warnings alone.
     pub warnings: Vec<String>,
@@ -52,14 +53,14 @@ impl From<Report> for Progress {
         // The first line and the last one can be incomplete.
         let lines = report.events.split(|byte| *byte == b'\n');
         for event in lines.filter_map(|line| serde_json::from_slice(line).ok()) {
-            if let Event::Warning(text) | Event::Failed(text) = &event {
+            if let Event::Warning(text) = &event {
                 output += &format!("trousseau: {text}\n");
             }
             match event {
                 Event::Output(text) => output += &text,
                 Event::Warning(text) => warnings.push(text),
                 Event::Succeeded(result) => state = State::Succeeded(result),
-                Event::Failed(why) => state = State::Failed(why),
+                Event::Failed(status, why) => state = State::Failed(status, why),
             }
         }
         let start = output.ceil_char_boundary(output.len().saturating_sub(OUTPUT_BYTES_MAX));

@@ -4,6 +4,8 @@ use crate::host::PathError;
 use crate::remote::GUEST_PROFILE;
 use manifests::ManifestError;
 use node_client::output;
+use protocol::message;
+use protocol::message::Message;
 use protocol::metadata::{MetadataError, VAULT_SECRET_BYTES_MAX};
 use std::io;
 use std::path::PathBuf;
@@ -41,7 +43,7 @@ pub enum Error {
     )]
     HostSource(String),
     #[error(
-        "{0} was installed from an upload; upload the new version, and run `server install --name {0}`"
+        "{0} was installed from an upload; upload the new version with `app install --name {0} < FILE`"
     )]
     UploadedSource(String),
     #[error("the uploaded archive has no file {0:?}")]
@@ -90,7 +92,7 @@ pub enum Error {
     ForeignData(PathBuf),
     #[error("`{0}` is not one of its rights. {1} is allowed to:\n{2}")]
     NoSuchRight(String, String, String),
-    #[error("{0} uses {1}; run `trousseau withdraw {0} --use {1}` first")]
+    #[error("{0} uses {1}; run `trousseau app withdraw {0} --use {1}` first")]
     InUse(String, String),
     #[error("--bucket {0}: {1}")]
     Bucket(String, String),
@@ -258,17 +260,37 @@ pub enum Error {
 }
 
 impl Error {
-    fn is_usage(&self) -> bool {
-        use Error::*;
-        matches!(
-            self,
-            Usage(_)
-                | NameRequired
-                | OtherSource(_)
-                | ServicesNotAllowed
-                | VolumeCopyNeedsShell
-                | TargetNeedsShell
-        )
+    /// The command's exit status.
+    pub(crate) fn status(&self) -> u8 {
+        match self {
+            Self::Usage(_)
+            | Self::NameRequired
+            | Self::OtherSource(_)
+            | Self::ServicesNotAllowed
+            | Self::VolumeCopyNeedsShell
+            | Self::TargetNeedsShell => 2,
+            Self::ExitStatus(status) => *status,
+            _ => 1,
+        }
+    }
+
+    /// The text, with a code for the common errors of the web console's forms.
+    pub(crate) fn message(&self) -> Message {
+        match self {
+            Self::NotInstalled(name) => message!("app-not-installed" => self, name),
+            Self::Declined => message!("app-declined" => self),
+            Self::UploadedSource(name) => message!("app-from-upload" => self, name),
+            Self::WebDisabled => message!("app-web-disabled" => self),
+            Self::InUse(client, name) => message!("app-in-use" => self, client, name),
+            Self::Conflict(name) => message!("app-conflict" => self, name),
+            Self::NotReady(why) => message!("app-not-ready" => self, why),
+            Self::Undone(why) => {
+                let why = why.message();
+                message!("app-undone" => self, why)
+            }
+            Self::Metadata(error) => error.message(),
+            _ => self.to_string().into(),
+        }
     }
 }
 
@@ -280,9 +302,9 @@ impl From<String> for Error {
 
 impl From<Error> for output::Error {
     fn from(error: Error) -> Self {
-        match error.is_usage() {
-            true => Self::Usage(error.to_string()),
-            false => Self::Failed(error.to_string()),
+        match error.status() {
+            2 => Self::Usage(error.to_string()),
+            _ => Self::Failed(error.to_string()),
         }
     }
 }

@@ -19,8 +19,8 @@ use std::time::Duration;
 
 /// Output is split into events of this size, because a reader skips an event that is cut off.
 const OUTPUT_BYTES_MAX: usize = 4_096;
-/// JSON can double the length of a printable message.
-const MESSAGE_BYTES_MAX: usize = EVENTS_BYTES_MAX / 4;
+/// A coded message has its text twice, and JSON can double that.
+const MESSAGE_BYTES_MAX: usize = EVENTS_BYTES_MAX / 8;
 /// The largest result, which leaves room for some output.
 const RESULT_BYTES_MAX: usize = EVENTS_BYTES_MAX * 3 / 4;
 
@@ -142,7 +142,13 @@ pub(crate) fn finish(result: Result<Output, Error>) {
             let fits = facts.to_string().len() <= RESULT_BYTES_MAX;
             record(Event::Succeeded(if fits { facts } else { Value::Null }));
         }
-        Err(error) => record(Event::Failed(message(&error.to_string()))),
+        Err(error) => {
+            let coded = error.message();
+            // A text that was cut or cleaned no longer matches its parameters.
+            let clean = message(&coded);
+            let why = if *coded == clean { coded } else { clean.into() };
+            record(Event::Failed(error.status(), why));
+        }
     }
 }
 

@@ -10,6 +10,9 @@ use tokio::time::{Instant, sleep};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+pub(crate) const NO_RESULT: &str =
+    "`apps` has ended without a result; see `trousseau logs installer`.";
+
 /// The progress of the last request of this kind.
 pub(crate) async fn progress(console: &Console, kind: Kind) -> Result<Progress, CommandError> {
     match console.call_init(InspectCall::AppsReport(kind)).await? {
@@ -40,10 +43,8 @@ pub async fn sync(console: &Console) -> Result<Option<String>, CommandError> {
     Ok(
         match run(console, Request::Sync, Duration::MAX).await?.state {
             State::Succeeded(_) => None,
-            State::Failed(why) => Some(why.replace('\n', " ")),
-            State::Running | State::Interrupted => {
-                Some("`apps` has ended without a result; see `trousseau logs installer`.".into())
-            }
+            State::Failed(_, why) => Some(why.replace('\n', " ")),
+            State::Running | State::Interrupted => Some(NO_RESULT.into()),
         },
     )
 }

@@ -12,6 +12,8 @@ use clap::{Args, Subcommand};
 use command_syntax::{admin, admin_unaudited};
 use protocol::apps::{Kind, Request};
 use protocol::inspect::{InspectCall, Machine};
+use protocol::message;
+use protocol::message::Message;
 use serde_json::json;
 use std::time::Duration;
 
@@ -218,7 +220,8 @@ async fn upload_compose_file(
         return Err(CommandError::Usage(usage.into()));
     }
     if text.trim().is_empty() {
-        return Err(CommandError::Usage("the Compose file is empty".into()));
+        let why = message!("compose-file-empty", "the Compose file is empty");
+        return Err(CommandError::Coded(why));
     }
     // The running command may still read the previous upload.
     let previous = apps::progress(console, Kind::Command).await;
@@ -243,16 +246,18 @@ fn describe(progress: Progress) -> Answer {
         warnings,
         state,
     } = progress;
-    if state == State::Interrupted {
-        output += "`apps` has ended without a result; see `trousseau logs`.\n";
-    }
+    let failed = |why: Message| {
+        let heading = message!(
+            "app-command-failed",
+            "the command failed or was interrupted:"
+        );
+        Err(CommandError::Coded(heading + "\n" + &output + why + "\n"))
+    };
     let result = match state {
         State::Running => None,
         State::Succeeded(result) => Some(result),
-        State::Failed(_) | State::Interrupted => {
-            let why = format!("the command failed or was interrupted:\n{output}");
-            return Err(CommandError::Failed(why));
-        }
+        State::Failed(_, why) => return failed(Message::from("trousseau: ") + why),
+        State::Interrupted => return failed(apps::NO_RESULT.into()),
     };
     let text = match result {
         None => "The command is still running. `server result` shows its result.".into(),

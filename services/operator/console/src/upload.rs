@@ -6,6 +6,7 @@ use crate::report::CommandError;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use protocol::inspect::{Inspect, InspectCall};
+use protocol::message;
 use runtime::Link;
 use sha2::{Digest, Sha256};
 use std::rc::{Rc, Weak};
@@ -65,13 +66,12 @@ impl FileHash {
             (Self::Sha256(hash), Some(upload)) if upload.sha256.clone().finalize()[..] == hash => {
                 Ok(upload.blake3.finalize().into())
             }
-            (Self::Sha256(_), _) => Err(corrupted()),
+            (Self::Sha256(_), _) => Err(CommandError::Coded(message!(
+                "upload-corrupted",
+                "the file is empty or was corrupted in transit; try again"
+            ))),
         }
     }
-}
-
-fn corrupted() -> CommandError {
-    CommandError::Failed("the file is empty or was corrupted in transit; try again".into())
 }
 
 /// Sends one piece. Offset 0 starts a new file, and an empty piece cancels it.
