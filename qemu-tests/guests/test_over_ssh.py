@@ -127,7 +127,7 @@ def test_node_without_ssh_refuses_server_commands():
 def test_upload_may_be_larger_than_a_system(node, tmp_path, rng):
     (file := tmp_path / "large.tar").write_bytes(rng.randbytes(45 << 20))
     with file.open("rb") as content:
-        uploaded = node.ssh("app upload", stdin=content)
+        uploaded = node.ssh("server upload", stdin=content)
     assert uploaded.returncode == 0, uploaded.stderr
     assert filecmp.cmp(file, node.data / "server.upload", shallow=False)
 
@@ -163,3 +163,45 @@ def test_upload_has_one_link_that_ends_with_its_client(node):
     wait_until(lambda: kept - descriptors(), 30, "one link has served all pieces, and is closed")
     wait_until(lambda: node.services()["_apps"]["state"] == "idle", 30, "the service has exited")
     assert not partial.exists()
+
+
+def with_file(node, line, file, **kwargs):
+    with file.open("rb") as content:
+        return node.ssh(line, stdin=content, **kwargs)
+
+
+def test_one_command_has_the_output_and_status_of_its_job(node, tmp_path):
+    file, line = image(tmp_path / "image.tar", HTTPD), "app install --name one"
+    assert "requires the admin role" in with_file(node, f"{line} --yes", file, key="inspect").stderr
+    declined = with_file(node, line, file)
+    assert (declined.returncode, declined.stdout) == (1, "") and "installation cancelled" in declined.stderr
+    empty = node.ssh(f"{line} --yes")
+    assert empty.returncode == 2 and "< FILE" in empty.stderr, "the earlier upload is not installed"
+    assert with_file(node, f"{line} --yess", file).returncode == 2
+    assert not (node.data / "system.new").exists()
+
+    installed = with_file(node, f"{line} --yes --json", file)
+    assert (installed.returncode, json.loads(installed.stdout)) == (0, {"name": "one", "addresses": []})
+    assert installed.stderr.count("one will be allowed to") == 1
+    ran = node.ssh("app exec one -- busybox sh -c 'echo out; echo err >&2; exit 7'")
+    assert (ran.returncode, ran.stdout) == (7, "out\n") and ran.stderr.startswith("err\n")
+    assert node.ssh("app exec one -- busybox echo -n a").stdout == "a"
+    assert node.ssh("app uninstall one").stdout.startswith("Removed one.")
+
+    manifest, port = counter_in(tmp_path)
+    files = {"counter.toml": manifest.read_bytes(), "counter": (tmp_path / "counter").read_bytes()}
+    assert f"127.0.0.1:{port}" in with_file(node, "service run counter.toml", upload(tmp_path, files)).stdout
+    assert node.ssh("service stop counter").returncode == 0
+
+
+def test_job_shows_progress_and_outlives_its_client(node, tmp_path):
+    file = image(tmp_path / "image.tar", f"until [ -e /srv/go ]; do sleep 0.1; done; {HTTPD}")
+    with file.open("rb") as content, running(node, "app install --name slow --wait 300 --yes", content) as client:
+        assert any(b"slow will be allowed to" in line for line in client.stderr)
+    refused = node.ssh("app install --name other --yes", input="services: {}")
+    assert refused.returncode == 1 and "another command is still running" in refused.stderr
+    assert filecmp.cmp(file, node.data / "server.upload", shallow=False)
+    release = ["app", "exec", "slow", "--", "busybox", "touch", "/srv/go"]
+    wait_until(lambda: node.trousseau(*release).returncode == 0, 60, "the container runs")
+    wait_until(lambda: "slow is running" in node.ssh("app result").stdout, 60, "the job has ended")
+    assert node.ssh("app uninstall slow").returncode == 0

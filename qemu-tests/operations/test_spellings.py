@@ -92,13 +92,12 @@ def test_secret_arguments_reach_no_log(home):
 
 
 def test_application_is_managed_over_ssh(home, tmp_path):
-    def run(line):
-        assert home.ssh(line).returncode == 0, line
-        wait_until(lambda: not home.run_json("app", "result")["running"], 120, line)
+    def run(line, **kwargs):
+        ended = home.ssh(line, **kwargs)
+        assert ended.returncode == 0, ended
 
     with shell_image(tmp_path / "image.tar").open("rb") as file:
-        assert home.ssh("app upload", stdin=file).returncode == 0
-    run("app install --name wiki --yes")
+        run("app install --name wiki --yes", stdin=file)
     assert [row["name"] for row in json.loads(home.ssh("app list --json").stdout)] == ["wiki"]
     run("app backup --keep 1 wiki")
     home.run_json("app", "rollback", "wiki", "--at", "now", "--watch", "0", "--yes")

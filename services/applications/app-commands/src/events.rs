@@ -1,5 +1,5 @@
 //! The progress and the result of a command. `installer` appends each event to a file as one line
-//! of JSON, and the `console` service gets the end of that file from `apps`.
+//! of JSON, `[NUMBER, EVENT]`, and the `console` service gets the end of that file from `apps`.
 
 use protocol::apps::Report;
 use protocol::inspect::TEXT_BYTES_MAX;
@@ -13,14 +13,27 @@ const OUTPUT_BYTES_MAX: usize = TEXT_BYTES_MAX / 3;
 /// One step of a command.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Event {
-    /// Text for the operator, which need not end with a line break.
+    /// Text for the standard error, which need not end with a line break.
     Output(String),
+    /// The standard output of a container's program.
+    Printed(String),
+    /// A part of the result as text.
+    Summary(String),
     /// A problem that does not stop the command.
     Warning(String),
     /// The last event of a command that has succeeded, with its result as `--json` prints it.
     Succeeded(Value),
     /// The last event of a command that has failed, with its exit status and the reason.
     Failed(u8, Message),
+}
+
+impl Event {
+    /// The whole events of a report, with their numbers. A command counts from 0.
+    pub fn all_in(report: &Report) -> impl Iterator<Item = (u64, Self)> {
+        // The first line and the last one can be incomplete.
+        let lines = report.events.split(|byte| *byte == b'\n');
+        lines.filter_map(|line| serde_json::from_slice(line).ok())
+    }
 }
 
 /// Whether a command has ended, and how.
@@ -50,14 +63,14 @@ pub struct Progress {
 impl From<Report> for Progress {
     fn from(report: Report) -> Self {
         let (mut output, mut warnings, mut state) = (String::new(), Vec::new(), State::Interrupted);
-        // The first line and the last one can be incomplete.
-        let lines = report.events.split(|byte| *byte == b'\n');
-        for event in lines.filter_map(|line| serde_json::from_slice(line).ok()) {
+        for (_, event) in Event::all_in(&report) {
             if let Event::Warning(text) = &event {
                 output += &format!("trousseau: {text}\n");
             }
             match event {
-                Event::Output(text) => output += &text,
+                Event::Output(text) | Event::Printed(text) | Event::Summary(text) => {
+                    output += &text
+                }
                 Event::Warning(text) => warnings.push(text),
                 Event::Succeeded(result) => state = State::Succeeded(result),
                 Event::Failed(status, why) => state = State::Failed(status, why),
@@ -87,10 +100,11 @@ mod tests {
 
     #[test]
     fn only_a_whole_last_event_means_success() {
-        let success = serde_json::to_string(&Event::Succeeded(7.into())).unwrap();
+        let success = serde_json::to_string(&(0, Event::Succeeded(7.into()))).unwrap();
         assert_eq!(state(success.as_bytes(), false), State::Succeeded(7.into()));
         assert_eq!(state(success.as_bytes(), true), State::Running);
-        let printed = serde_json::to_vec(&Event::Output(format!("\n{success}\nDone.\n"))).unwrap();
+        let printed = Event::Printed(format!("\n{success}\nDone.\n"));
+        let printed = serde_json::to_vec(&(0, printed)).unwrap();
         for start in 0..printed.len() {
             assert_eq!(state(&printed[start..], false), State::Interrupted);
         }

@@ -55,7 +55,7 @@ pub enum ApplicationCommand {
     /// Run or update an unmodified application from a Compose file, an image, Debian packages or
     /// tar archives.
     ///
-    /// Over ssh, name an image before the options, or else the file of `app upload` is installed.
+    /// Over ssh, name an image before the options, or send one file on standard input.
     /// See docs/operations/containers.md and docs/operations/servers.md.
     #[command(add = admin("app install compose.yaml --site cloud\napp install wiki.tar --name wiki --site wiki --use db"))]
     Install(Box<InstallOptions>),
@@ -71,7 +71,7 @@ pub enum ApplicationCommand {
     App(Box<AppCommand>),
     /// Run a command in a container of an application. The exit status is the command's.
     ///
-    /// Over ssh, it has no input, runs for at most 10 minutes, and the exit status is 0 or 1.
+    /// Over ssh, it has no input, and runs for at most 10 minutes.
     #[command(add = admin("app exec cloud --service db -- psql"))]
     Exec(ExecOptions),
     /// Revoke one right of an application.
@@ -95,7 +95,7 @@ pub enum ApplicationCommand {
 pub enum ServiceCommand {
     /// Run services of your own on this node, now and at each start.
     ///
-    /// Over ssh, the manifests are in the tar archive of `app upload`.
+    /// Over ssh, the manifests are in a tar archive on standard input.
     #[command(add = admin("service run hello/manifest.toml"))]
     Run {
         /// Their manifests. See docs/reference/manifest.md.
@@ -122,6 +122,14 @@ impl Command {
             }
             Self::Restore(options) => Some(&mut options.server),
             _ => None,
+        }
+    }
+
+    /// Whether it reads the uploaded file, unless it comes from the command line.
+    pub fn takes_upload(&self) -> bool {
+        match self {
+            Self::Application(ApplicationCommand::Install(options)) => options.takes_upload,
+            other => matches!(other, Self::Service(ServiceCommand::Run { .. })),
         }
     }
 

@@ -47,7 +47,7 @@ impl jobs::Task for Task {
 pub fn run(mut given: Given, built_in: BuiltIn<'_>) -> Result<(), jobs::Error> {
     // The events of the owner's command go to the command line instead.
     if let Ok(events) = given.descriptor("events") {
-        progress::send_to(Sink::Events(events.into()));
+        progress::send_to(Sink::Events((events.into(), 0).into()));
     }
     let mut key = [0; 32];
     File::from(given.descriptor("identity")?).read_exact_at(&mut key, 0)?;

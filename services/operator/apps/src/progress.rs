@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, Write};
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 /// Output is split into events of this size, because a reader skips an event that is cut off.
@@ -32,7 +32,8 @@ thread_local! {
 }
 
 pub(crate) enum Sink {
-    Events(File),
+    /// The file, and the number of the next event.
+    Events(Mutex<(File, u64)>),
     Owner(&'static Session),
 }
 
@@ -43,15 +44,18 @@ pub(crate) fn send_to(sink: Sink) {
 /// Errors are ignored, so that `uninstall` works on a full disk. The line break comes first, to end
 /// an event that was written in part.
 fn record(event: Event) {
-    if let Some(Sink::Events(file)) = SINK.get() {
-        let _ = { file }.write_all(format!("\n{}", json!(event)).as_bytes());
+    if let Some(Sink::Events(events)) = SINK.get()
+        && let Ok((file, number)) = events.lock().as_deref_mut()
+    {
+        let _ = file.write_all(format!("\n{}", json!([number, event])).as_bytes());
+        *number += 1;
     }
 }
 
-fn record_output(mut text: &str) {
+fn record_output(kind: fn(String) -> Event, mut text: &str) {
     while !text.is_empty() {
         let (first, rest) = text.split_at(text.floor_char_boundary(OUTPUT_BYTES_MAX));
-        record(Event::Output(first.into()));
+        record(kind(first.into()));
         text = rest;
     }
 }
@@ -65,7 +69,7 @@ fn message(text: &str) -> String {
 pub(crate) fn notice(text: &str) {
     end_download();
     match SINK.get() {
-        Some(Sink::Events(_)) => record_output(&printable(text)),
+        Some(Sink::Events(_)) => record_output(Event::Output, &printable(text)),
         Some(Sink::Owner(owner)) => _ = owner.report(&Call::Notice(owner.with_host_paths(text))),
         None => output::notice(text),
     }
@@ -138,7 +142,7 @@ pub(crate) fn finish(result: Result<Output, Error>) {
     }
     match result {
         Ok((text, facts)) => {
-            record_output(&text);
+            record_output(Event::Summary, &text);
             let fits = facts.to_string().len() <= RESULT_BYTES_MAX;
             record(Event::Succeeded(if fits { facts } else { Value::Null }));
         }
@@ -153,15 +157,18 @@ pub(crate) fn finish(result: Result<Output, Error>) {
 }
 
 /// Where the output of a container's program goes: to `stream`, or in the job to the events.
-pub(crate) fn program_output(stream: impl Write + Send + 'static) -> Box<dyn Write + Send> {
+pub(crate) fn program_output(
+    stream: impl Write + Send + 'static,
+    kind: fn(String) -> Event,
+) -> Box<dyn Write + Send> {
     match SINK.get() {
-        Some(_) => Box::new(RecordedOutput(Vec::new())),
+        Some(_) => Box::new(RecordedOutput(Vec::new(), kind)),
         None => Box::new(stream),
     }
 }
 
 /// Holds the first bytes of a character until the others arrive.
-struct RecordedOutput(Vec<u8>);
+struct RecordedOutput(Vec<u8>, fn(String) -> Event);
 
 impl Write for RecordedOutput {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -172,7 +179,7 @@ impl Write for RecordedOutput {
             .last()
             .map_or(0, |last| last.invalid().len());
         let rest = self.0.split_off(self.0.len() - pending);
-        record_output(&String::from_utf8_lossy(&self.0));
+        record_output(self.1, &String::from_utf8_lossy(&self.0));
         self.0 = rest;
         Ok(bytes.len())
     }

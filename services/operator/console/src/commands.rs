@@ -8,7 +8,7 @@ use crate::{
 };
 use clap::{Args, Subcommand};
 use command_syntax::{admin, admin_unaudited, inspect};
-use protocol::inspect::Power;
+use protocol::inspect::{OperatorCommand, Power};
 use serde_json::json;
 
 /// A command of the platform.
@@ -127,13 +127,14 @@ pub(crate) struct RestartTarget {
 }
 
 impl Command {
-    /// `input`: the content of the file sent with the command.
+    /// `sent`: the words as they were typed, and the content of the file that came with them.
     pub(crate) async fn run(
         self,
         console: &Console,
         entrance: Entrance,
-        input: Option<&str>,
+        sent: &OperatorCommand,
     ) -> Answer {
+        let input = sent.input.as_deref();
         match self {
             Self::Status => Ok(status::of_node(console).await?.report()),
             Self::Members => cluster::members(console).await,
@@ -161,7 +162,12 @@ impl Command {
             Self::Config(command) => command.run(console, entrance, input).await,
             Self::Upgrade => schedule::upgrade(console).await,
             Self::Install { step } => install::install(console, step, input).await,
-            Self::Server(command) => command.run(console, input).await,
+            Self::Server(command) => {
+                // Browsers, and scripts for release 0.3, poll `server result`.
+                let is_released = sent.words.first().is_some_and(|word| word == "server");
+                let waits = entrance == Entrance::Terminal && !is_released;
+                command.run(console, input, waits).await
+            }
             Self::Unlock => encryption::unlock(console, input).await,
             Self::RecoveryKey(command) => command.run(console, input).await,
             Self::Reboot => node::power(console, Power::Reboot).await,

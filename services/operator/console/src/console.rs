@@ -106,6 +106,8 @@ pub struct Console {
     pub(crate) rollout: Rollout,
     pub(crate) rolled_out: RolledOut,
     pub(crate) upload: RefCell<Option<Box<crate::upload::Upload>>>,
+    /// See [`crate::apps::reserve`].
+    pub(crate) app_command: tokio::sync::Mutex<()>,
     application: Application,
 }
 
@@ -132,6 +134,7 @@ impl Console {
             rollout: Rollout::default(),
             rolled_out: RolledOut::default(),
             upload: Default::default(),
+            app_command: Default::default(),
             application,
         }
     }
@@ -246,7 +249,7 @@ impl Console {
         let answer = match (self.application.run)(self, &caller, &matches, command).await {
             Some(answer) => answer,
             None => match Command::from_arg_matches(&matches) {
-                Ok(command) => command.run(self, entrance, input).await,
+                Ok(parsed) => parsed.run(self, entrance, command).await,
                 Err(error) => Err(CommandError::Usage(error.to_string())),
             },
         };

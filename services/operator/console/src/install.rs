@@ -4,7 +4,7 @@
 use crate::console::{Console, Supervisor};
 use crate::report::{Answer, CommandError, Report, done};
 use crate::upload::{self, FileHash};
-use crate::{apps, node};
+use crate::{apps, node, sessions};
 use app_commands::{Command, Progress, State};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -21,6 +21,8 @@ use std::time::Duration;
 const RESULT_TIMEOUT: Duration = Duration::from_secs(20);
 
 const USAGE: &str = "usage, from another computer: ssh root@ADDRESS install < BOOTX64.EFI; `trousseau image --efi BOOTX64.EFI` creates the file";
+const NO_FILE: &str =
+    "this command reads a file from standard input: ssh root@ADDRESS COMMAND < FILE";
 
 /// What debug-ssh sends for `install`.
 #[derive(Subcommand)]
@@ -73,10 +75,10 @@ fn installed(machine: Option<Machine>) -> Answer {
 
 #[derive(Subcommand)]
 pub(crate) enum ServerCommand {
-    /// Over ssh: receive the file for `app install` or `service run` from standard input.
+    /// Over ssh: receive the file for `server install` or `server run` from standard input.
     ///
     /// See docs/operations/servers.md#over-ssh.
-    #[command(add = admin("app upload < wiki.tar"))]
+    #[command(hide = true, add = admin("server upload < wiki.tar"))]
     Upload {
         /// The file's hash, which debug-ssh sends after the last piece.
         #[arg(hide = true, value_parser = FileHash::parse)]
@@ -144,8 +146,9 @@ impl Arguments {
 }
 
 impl ServerCommand {
-    /// `input`: a Compose file for `server install`.
-    pub(crate) async fn run(self, console: &Console, input: Option<&str>) -> Answer {
+    /// With `waits`, the command lasts as long as its job, and `input` is the hash of the file that
+    /// debug-ssh has just sent. Otherwise `input` is a Compose file for `server install`.
+    pub(crate) async fn run(self, console: &Console, input: Option<&str>, waits: bool) -> Answer {
         let (name, arguments) = match self {
             Self::Upload { hash: None } => {
                 let usage = "usage, from another computer: ssh root@ADDRESS server upload < FILE";
@@ -174,12 +177,7 @@ impl ServerCommand {
                     _ => describe(progress),
                 };
             }
-            Self::Install(arguments) => {
-                if let Some(text) = input {
-                    upload_compose_file(console, &arguments, text).await?;
-                }
-                ("install", arguments)
-            }
+            Self::Install(arguments) => ("install", arguments),
             Self::Exec(arguments) => ("exec", arguments),
             Self::Update(arguments) => ("update", arguments),
             Self::Withdraw(arguments) => ("withdraw", arguments),
@@ -191,18 +189,55 @@ impl ServerCommand {
             Self::Run(arguments) => ("run", arguments),
             Self::Stop(arguments) => ("stop", arguments),
         };
-        let args = arguments.with_command(name);
-        let is_quick = name == "exec" || args.iter().any(|word| word == "--dry-run");
-        let request = Request::Command(json!(Command::parse_remote(args)).to_string());
-        if is_quick {
-            return describe(apps::run(console, request, RESULT_TIMEOUT).await?);
+        match waits {
+            true => run_to_end(console, arguments.with_command(name), input).await,
+            false => start(console, name, arguments, input).await,
         }
-        console.call_init(InspectCall::StartApps(request)).await?;
-        done(
-            "Started. `server result` shows the result.",
-            json!({"running": true}),
-        )
     }
+}
+
+async fn run_to_end(console: &Console, args: Vec<String>, hash: Option<&str>) -> Answer {
+    let (is_quick, command) = (is_quick(&args), Command::parse_remote(args));
+    let hash = hash.and_then(|word| FileHash::parse(word).ok());
+    let reserved = match &command {
+        Command::Invalid(why) => Err(CommandError::Usage(why.trim_end().into())),
+        _ if command.takes_upload() && hash.is_none() => Err(CommandError::Usage(NO_FILE.into())),
+        _ => apps::reserve(console).await,
+    };
+    match hash {
+        Some(hash) if reserved.is_ok() => keep_upload(console, hash).await?,
+        Some(hash) => upload::cancel(console, hash).await,
+        None => {}
+    }
+    let (reserved, request) = (reserved?, Request::Command(json!(command).to_string()));
+    console.call_init(InspectCall::StartApps(request)).await?;
+    if !is_quick {
+        let text = "Started. It continues if you disconnect; `app result` then shows the result.\n";
+        sessions::show(text, true).await;
+    }
+    apps::follow(console, reserved).await
+}
+
+async fn start(console: &Console, name: &str, arguments: Arguments, input: Option<&str>) -> Answer {
+    let _reserved = apps::reserve(console).await?;
+    if let ("install", Some(text)) = (name, input) {
+        upload_compose_file(console, &arguments, text).await?;
+    }
+    let args = arguments.with_command(name);
+    let is_quick = is_quick(&args);
+    let request = Request::Command(json!(Command::parse_remote(args)).to_string());
+    if is_quick {
+        return describe(apps::run(console, request, RESULT_TIMEOUT).await?);
+    }
+    console.call_init(InspectCall::StartApps(request)).await?;
+    done(
+        "Started. `server result` shows the result.",
+        json!({"running": true}),
+    )
+}
+
+fn is_quick(args: &[String]) -> bool {
+    args.first().is_some_and(|word| word == "exec") || args.iter().any(|word| word == "--dry-run")
 }
 
 async fn upload_compose_file(
@@ -222,12 +257,6 @@ async fn upload_compose_file(
     if text.trim().is_empty() {
         let why = message!("compose-file-empty", "the Compose file is empty");
         return Err(CommandError::Coded(why));
-    }
-    // The running command may still read the previous upload.
-    let previous = apps::progress(console, Kind::Command).await;
-    if previous.is_ok_and(|job| job.state == State::Running) {
-        let why = "another command is still running; see `server result`";
-        return Err(CommandError::Failed(why.into()));
     }
     upload::send_piece(console, 0, text.into()).await?;
     let hash = FileHash::Blake3(blake3::hash(text.as_bytes()).into());

@@ -37,6 +37,9 @@ pub enum CommandError {
     /// The same with a code, which the web console translates.
     #[error("{0}")]
     Coded(Message),
+    /// A job has failed with this exit status.
+    #[error("{1}")]
+    Job(u8, Message),
     /// Metadata has refused the call.
     #[error(transparent)]
     Metadata(#[from] MetadataError),
@@ -92,6 +95,7 @@ impl CommandError {
         match answer {
             Ok(report) => (0, report.render(json)),
             Err(error @ Self::Usage(_)) => (2, printable(&format!("trousseau: {error}\n"))),
+            Err(Self::Job(status, why)) => (status, printable(&format!("trousseau: {why}\n"))),
             Err(error) => (1, printable(&format!("trousseau: {error}\n"))),
         }
     }

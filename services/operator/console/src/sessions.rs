@@ -2,6 +2,7 @@
 //! receive chunked responses.
 
 use crate::console::Console;
+use crate::report::printable;
 use protocol::Channel;
 use protocol::bus::{self, Accept};
 use protocol::channel::{MessageError, ReceiveError};
@@ -22,14 +23,28 @@ use tokio::sync::Semaphore;
 const SESSIONS_MAX: usize = 32;
 
 tokio::task_local! {
-    /// The connection on which the running command arrived.
-    static CLIENT: AsyncChannel;
+    /// The connection on which the running command arrived, and the number of its call.
+    static CLIENT: (AsyncChannel, u32);
 }
 
 /// Whether the client of the running command has disconnected, for example after Ctrl-C. The
 /// command continues unless it checks this.
 pub fn is_interrupted() -> bool {
-    CLIENT.try_with(AsyncChannel::has_peer_closed) == Ok(true)
+    CLIENT.try_with(|(channel, _)| channel.has_peer_closed()) == Ok(true)
+}
+
+/// Sends text to the client of the running command, ahead of the response.
+pub(crate) async fn show(text: &str, is_standard_error: bool) {
+    if let Ok((channel, id)) = CLIENT.try_with(Clone::clone) {
+        send(
+            &channel,
+            id,
+            is_standard_error.into(),
+            &printable(text),
+            true,
+        )
+        .await;
+    }
 }
 
 /// The listening control socket.
@@ -135,27 +150,35 @@ async fn serve_client(channel: &AsyncChannel, console: &Console, granted: &str) 
         let name = body.words.first().map_or("", String::as_str);
         let span = trace::begin(Side::Served, Operator::NAME, &name);
         let (status, text) = CLIENT
-            .scope(channel.clone(), console.run(&caller, &body))
+            .scope((channel.clone(), id), console.run(&caller, &body))
             .await;
         span.over(0, 0);
-        let mut rest = text.as_str();
-        loop {
-            let piece;
-            (piece, rest) = rest.split_at(rest.floor_char_boundary(TEXT_BYTES_MAX));
-            let body = Outcome {
-                status,
-                text: piece.into(),
-                more: !rest.is_empty(),
-            };
-            let Ok(bytes) = wire::encode::<Operator>(&Numbered { id, body }) else {
-                return;
-            };
-            if channel.send(&bytes, &[]).await.is_err() {
-                return;
-            }
-            if rest.is_empty() {
-                break;
-            }
+        if send(channel, id, status, &text, false).await.is_none() {
+            return;
+        }
+    }
+}
+
+/// Sends a text in chunks. `more`: the response continues after it. `None` if the client has left.
+async fn send(
+    channel: &AsyncChannel,
+    id: u32,
+    status: u8,
+    mut rest: &str,
+    more: bool,
+) -> Option<()> {
+    loop {
+        let piece;
+        (piece, rest) = rest.split_at(rest.floor_char_boundary(TEXT_BYTES_MAX));
+        let body = Outcome {
+            status,
+            text: piece.into(),
+            more: more || !rest.is_empty(),
+        };
+        let bytes = wire::encode::<Operator>(&Numbered { id, body }).ok()?;
+        channel.send(&bytes, &[]).await.ok()?;
+        if rest.is_empty() {
+            return Some(());
         }
     }
 }

@@ -394,6 +394,7 @@ impl Handler for SshConnection {
         if let Ok(line) = &parsed
             && (line.is(&["install"])
                 || line.is(&["server", "upload"])
+                || (system_upload::is_for_job(line) && state.terminal.is_none())
                 || config_upload::is_wanted(line))
         {
             let (inputs, received) = mpsc::channel(system_upload::INPUTS_MAX);
@@ -413,6 +414,9 @@ impl Handler for SshConnection {
                         Ok(text) => run_command(&server, &login, &output, line, Some(text)).await,
                         Err(why) => output.usage_error(&why).await,
                     }
+                }
+                (Some(inputs), Ok(line)) if system_upload::is_for_job(&line) => {
+                    run_with_file(&server, &login, &output, line, inputs, departure).await
                 }
                 (Some(inputs), Ok(line)) => {
                     let outcome = system_upload::run(&server.console, &login, &line, inputs).await;
@@ -506,6 +510,30 @@ async fn run_command(
         }
     }
     1
+}
+
+/// Uploads the client's standard input, and runs a command with the file's hash as its input.
+async fn run_with_file(
+    server: &Server,
+    login: &Login,
+    output: &SessionOutput,
+    command: CommandLine,
+    inputs: mpsc::Receiver<Input>,
+    departure: oneshot::Receiver<()>,
+) -> u8 {
+    // Concurrently, because the connection writes nothing while the queue of inputs is full.
+    let (_, file) = tokio::join!(
+        output.show(1, "Reading the file from standard input.\n"),
+        system_upload::send_file(&server.console, login, inputs)
+    );
+    let hash = match file {
+        Ok((length, hash)) => (length > 0).then_some(hash),
+        Err(failure) => return output.show(failure.status, &failure.text).await,
+    };
+    tokio::select! {
+        status = run_command(server, login, output, command, hash) => status,
+        _ = departure => 1,
+    }
 }
 
 /// Rejects an authentication method and advertises `publickey` as the only alternative.

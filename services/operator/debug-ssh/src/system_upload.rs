@@ -1,5 +1,5 @@
-//! `install` and `server upload`: sends the client's standard input to the `console` service in
-//! chunks. Each chunk is sent as a command, so this process needs no extra permission.
+//! Sends the client's standard input to the `console` service in chunks: a system, or the file of
+//! an application. Each chunk is sent as a command, so this process needs no extra permission.
 
 use crate::command_line::CommandLine;
 use crate::console::{Console, failure};
@@ -15,23 +15,50 @@ const CHUNK_BYTES: usize = 24_000;
 /// The maximum number of inputs queued while a chunk is sent. Beyond that, the client blocks.
 pub(crate) const INPUTS_MAX: usize = 8;
 
-/// Reads all of `inputs`. Returns the response to the last command.
+/// Whether the command starts a job that needs a file. The name of an image precedes the options.
+pub(crate) fn is_for_job(line: &CommandLine) -> bool {
+    let words = Vec::from_iter(line.words.iter().map(String::as_str));
+    let mut options = words.iter().take_while(|word| **word != "--");
+    match words[..] {
+        _ if options.any(|word| ["--help", "-h"].contains(word)) => false,
+        ["app", "install", first, ..] => first.starts_with('-'),
+        ["service", "run", _, ..] => true,
+        _ => false,
+    }
+}
+
+/// `install` and `server upload`. Returns the response to the last command.
 pub(crate) async fn run(
     console: &Console,
     login: &Login,
     line: &CommandLine,
-    mut inputs: mpsc::Receiver<Input>,
+    inputs: mpsc::Receiver<Input>,
 ) -> Outcome {
-    let send_command = async |words: [&str; 3], input: Option<String>| {
-        let command = OperatorCommand {
-            words: words.map(str::to_owned).into(),
-            json: line.json,
-            input,
-            role: login.role,
-        };
-        let mut chunks = console.ask(command.by(format!("ssh {login}"))).await;
-        let response = chunks.recv().await;
-        response.unwrap_or_else(|| failure("the `console` service exited; try again"))
+    let (sent, hash) = match send_file(console, login, inputs).await {
+        Ok(file) => file,
+        Err(failure) => return failure,
+    };
+    let last = if line.is(&["install"]) {
+        ["install", "complete", &hash]
+    } else {
+        ["server", "upload", &hash]
+    };
+    let answer = send_command(console, login, last, line.json, None).await;
+    let status = answer.status;
+    runtime::info!("{login} sent a file of {sent} bytes: status {status}");
+    answer
+}
+
+/// Sends all of `inputs`, and returns their length and their hash.
+pub(crate) async fn send_file(
+    console: &Console,
+    login: &Login,
+    mut inputs: mpsc::Receiver<Input>,
+) -> Result<(usize, String), Outcome> {
+    let send_chunk = async |offset: usize, chunk: Vec<u8>| {
+        let words = ["install", "piece", &offset.to_string()];
+        let input = Some(BASE64_STANDARD.encode(chunk));
+        send_command(console, login, words, false, input).await
     };
     let (mut hash, mut sent, mut buffered) = (blake3::Hasher::new(), 0, Vec::new());
     let mut is_complete = false;
@@ -43,31 +70,41 @@ pub(crate) async fn run(
             None => {
                 // An empty chunk cancels the upload, but at offset 0 it would end another client's.
                 if sent > 0 {
-                    send_command(["install", "piece", &sent.to_string()], Some(String::new()))
-                        .await;
+                    send_chunk(sent, Vec::new()).await;
                 }
-                return failure("the client disconnected before the end of the file");
+                return Err(failure(
+                    "the client disconnected before the end of the file",
+                ));
             }
         }
         while buffered.len() >= CHUNK_BYTES || is_complete && !buffered.is_empty() {
-            let chunk: Vec<u8> = buffered.drain(..buffered.len().min(CHUNK_BYTES)).collect();
+            let length = buffered.len().min(CHUNK_BYTES);
+            let chunk: Vec<u8> = buffered.drain(..length).collect();
             hash.update(&chunk);
-            let words = ["install", "piece", &sent.to_string()];
-            let answer = send_command(words, Some(BASE64_STANDARD.encode(&chunk))).await;
+            let answer = send_chunk(sent, chunk).await;
             if answer.status != 0 {
-                return answer;
+                return Err(answer);
             }
-            sent += chunk.len();
+            sent += length;
         }
     }
-    let hash = BASE64_STANDARD.encode(hash.finalize().as_bytes());
-    let last = if line.is(&["install"]) {
-        ["install", "complete", &hash]
-    } else {
-        ["server", "upload", &hash]
+    Ok((sent, BASE64_STANDARD.encode(hash.finalize().as_bytes())))
+}
+
+async fn send_command(
+    console: &Console,
+    login: &Login,
+    words: [&str; 3],
+    json: bool,
+    input: Option<String>,
+) -> Outcome {
+    let command = OperatorCommand {
+        words: words.map(str::to_owned).into(),
+        json,
+        input,
+        role: login.role,
     };
-    let answer = send_command(last, None).await;
-    let status = answer.status;
-    runtime::info!("{login} sent a file of {sent} bytes: status {status}");
-    answer
+    let mut chunks = console.ask(command.by(format!("ssh {login}"))).await;
+    let response = chunks.recv().await;
+    response.unwrap_or_else(|| failure("the `console` service exited; try again"))
 }

@@ -6,7 +6,7 @@
 use crate::installer::APPLICATION_TIMEOUT;
 use crate::progress::program_output;
 use crate::{Error, Result};
-use app_commands::ExecOptions;
+use app_commands::{Event, ExecOptions};
 use containers::requests::{self, Exec};
 use node_client::running_node::{ServiceList, field, query, wake};
 use protocol::inspect::ELSEWHERE;
@@ -79,12 +79,12 @@ fn with_pipes(directory: &Path, exec: Exec) -> io::Result<u8> {
     let copies = [
         copy_output(
             output.0.into(),
-            program_output(io::stdout()),
+            program_output(io::stdout(), Event::Printed),
             has_exited.clone(),
         ),
         copy_output(
             errors.0.into(),
-            program_output(io::stderr()),
+            program_output(io::stderr(), Event::Output),
             has_exited.clone(),
         ),
     ];

@@ -27,6 +27,7 @@ export default {
   "and": " et ",
   "any-zone-may-fail": "N’importe quelle zone peut être perdue : il n’y aurait aucune perte parmi les {noun}, et le stockage continuerait de fonctionner.",
   "app-command-failed": "la commande a échoué ou a été interrompue :",
+  "app-command-running": "une autre commande est encore en cours ; consultez `app result`",
   "app-conflict": "une commande sur un autre nœud a modifié {name} au même moment",
   "app-declined": "installation annulée ; --yes évite la confirmation",
   "app-from-upload": "{name} a été installée depuis un fichier envoyé ; envoyez la nouvelle version avec `app install --name {name} < FILE`",

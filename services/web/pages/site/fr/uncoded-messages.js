@@ -36,10 +36,6 @@ export const LITERAL = {
   "{} is in use": "{} est déjà utilisé",
   "{} is not a valid name: use 1 to {} lower-case letters, digits, '.', '_', '-' and '@', and begin with a letter or a digit":
     "{} n’est pas un nom valide : utilisez de 1 à {} lettres minuscules, chiffres, '.', '_', '-' et '@', et commencez par une lettre ou un chiffre",
-  "the file is empty or was corrupted in transit; try again": "le fichier est vide ou a été altéré pendant le transfert ; réessayez",
-  "another command is still running; see `server result`": "une autre commande est encore en cours ; consultez `server result`",
-  "the command failed or was interrupted:": "la commande a échoué ou a été interrompue :",
-  "the Compose file is empty": "le fichier Compose est vide",
 };
 
 /** Sentences that the node assembles from several pieces. */
