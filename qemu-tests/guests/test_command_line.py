@@ -53,6 +53,7 @@ def test_ctrl_c_ends_the_confined_job(node, tmp_path):
         assert job["seccomp"] == 2 and not Path(f"/proc/{job['pid']}/root{file}").exists()
         command.send_signal(signal.SIGINT)
         assert command.wait(30) == -signal.SIGINT
+        assert "cancelled; the node stops the command" in command.stderr.read()
     wait_until(lambda: not jobs(node), 30, "the job has ended")
     assert "cancelled" not in node.services() and not list(node.data.glob("server.caller-*"))
 
@@ -64,6 +65,7 @@ def test_signals_do_not_interrupt_a_trial(node, tmp_path):
         read_until(command, "without a crash")
         os.kill(job["pid"], signal.SIGTERM)
         command.send_signal(signal.SIGINT)
+        read_until(command, "too late to cancel")
         assert "tried is running" in command.communicate(timeout=120)[0]
 
 

@@ -3,7 +3,7 @@
 
 use crate::host::{Host, OwnFiles, Request};
 use crate::session::{Call, Order, Reply, receive, send, socket_path};
-use crate::{Context, Error, RegistryAccess, Result, execute, extra_services, progress};
+use crate::{Context, Error, RegistryAccess, Result, execute, extra_services, interrupt, progress};
 use app_commands::{AppCommand, ApplicationCommand, Command, ServiceCommand, VolumeCommand};
 use backup_repository::{Arguments, read_passphrase};
 use manifests::BuiltIn;
@@ -47,6 +47,7 @@ pub fn submit(
             return Err(why.into());
         }
         if let Some(job) = start_job(data)? {
+            interrupt::watch();
             let result = serve(&job, host, &command, registries);
             progress::end_download();
             return result.map_err(Error::Interrupted)?;
@@ -155,7 +156,7 @@ fn serve(
                 done_bytes,
                 total_bytes,
             } => progress::download(done_bytes, total_bytes),
-            Call::BlockSignals => progress::block_signals(),
+            Call::BlockSignals => interrupt::forbid(),
             Call::Confirm(question) if progress::ask_yes_no(&question) => {}
             Call::Host(request) if is_named(host.data, command, &request) => {
                 (reply, file) = open(host, request)

@@ -12,6 +12,7 @@ pub mod extra_services;
 pub mod guest_reader;
 mod host;
 mod installer;
+mod interrupt;
 mod job;
 pub mod old_stores;
 mod progress;

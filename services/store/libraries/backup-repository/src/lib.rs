@@ -47,5 +47,6 @@ pub use directories::{DirectoryBackup, DirectoryBackups};
 pub use node::{Node, call_metadata};
 pub use restore::staging::{Staged, StagedVolume};
 pub use scheduled::{ScheduledBackup, ScheduledTarget};
+pub use snapshots::terminating_signals;
 
 use s3_client::{Failure, Result, with_context};

@@ -136,7 +136,7 @@ async fn drop_each(node: &Node, snapshots: &mut Vec<(BucketId, u64)>) {
 }
 
 /// SIGINT, SIGTERM and SIGHUP, except those that the process ignores, as under nohup(1).
-fn terminating_signals() -> SigSet {
+pub fn terminating_signals() -> SigSet {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
