@@ -266,7 +266,7 @@ def test_postgresql_keeps_its_rows_when_it_is_killed(app):
         app.run_json("caps", "--can", "app", "db")["can"]
         and not app.run_json("caps", "--can", "db", "outside:s3")["can"]
     )
-    assert "run `trousseau withdraw app --use db` first" in app.trousseau("uninstall", "db").stderr
+    assert "run `trousseau app withdraw app --use db` first" in app.trousseau("uninstall", "db").stderr
     app.run_json("withdraw", "app", "--use", "db")
     assert "could not translate host name" in sql("select 1")
 
