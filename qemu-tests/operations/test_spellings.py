@@ -2,6 +2,7 @@
 aliases have the same output, role, limits and audit entry."""
 
 import json
+import re
 
 import pytest
 
@@ -37,11 +38,18 @@ def test_help_is_short(home):
     ("key first", "first-key"), ("user group list", "group list"),
 ])
 def test_every_spelling_has_the_same_output_everywhere(home, line, alias):
-    text, document = home.trousseau(*alias.split()).stdout, home.run_json(*alias.split())
-    for words in line.split(), alias.split():
-        assert home.trousseau(*words).stdout == home.ssh(*words).stdout == text
-        assert home.run_json(*words) == json.loads(home.ssh(*words, "--json").stdout) == document
-        assert command(home, home.ready, *words) == {"done": document}
+    def outputs(words):
+        texts = [re.sub(r"\d[\w ]* ago", "AGE", run(*words).stdout) for run in (home.trousseau, home.ssh)]
+        over_ssh, in_browser = json.loads(home.ssh(*words, "--json").stdout), command(home, home.ready, *words)["done"]
+        return texts, [home.run_json(*words), over_ssh, in_browser]
+
+    # A node that has just started still adds services to its row, so repeat if the state changes meanwhile.
+    for _ in range(5):
+        before, current, after = (outputs(words.split()) for words in (alias, line, alias))
+        if before == after:
+            break
+    (text, _), (document, _, _) = before
+    assert before == current == after == ([text] * 2, [document] * 3)
 
 
 @pytest.mark.parametrize(("line", "audited"), [
