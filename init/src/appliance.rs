@@ -10,6 +10,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, soc
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
+use system_service::SystemService;
 
 /// If any daemon is unready for this long, init stops pinging the watchdog, which then resets the
 /// machine.
@@ -36,7 +37,10 @@ impl Init<'_> {
             return;
         };
         let is_mounting = self.board.disks.is_none() && self.started.elapsed() < UNHEALTHY_TIMEOUT;
-        let is_healthy = self.daemons.all_ready() && self.system_services.is_config_healthy();
+        // `config` may wait for the EFI partition while a job writes a system, which has a time limit.
+        let is_healthy = self.daemons.all_ready()
+            && (self.system_services.is_config_healthy()
+                || self.jobs.has_one_for(SystemService::Updater));
         appliance.ping_watchdog(Instant::now(), is_healthy || is_mounting);
         if appliance.buttons.pressed() {
             self.log.info("the power button was pressed");

@@ -19,7 +19,8 @@ pub(crate) struct Jobs(Vec<Job>);
 
 struct Job {
     process: Process,
-    /// The service gets the outcome here. It never writes, so this is readable once it is closed.
+    service: SystemService,
+    /// The service gets the outcome here. It is readable once the job is no longer wanted.
     starter: Channel,
     killed: Option<Instant>,
 }
@@ -47,6 +48,7 @@ impl Jobs {
         ) {
             Ok(process) => self.0.push(Job {
                 process,
+                service,
                 starter,
                 killed: None,
             }),
@@ -77,6 +79,13 @@ impl Jobs {
 
     pub(crate) fn pids(&self) -> impl Iterator<Item = u32> {
         self.0.iter().filter_map(|job| job.process.pid())
+    }
+
+    /// Whether `service` waits for a job.
+    pub(crate) fn has_one_for(&self, service: SystemService) -> bool {
+        self.0
+            .iter()
+            .any(|job| job.service == service && job.killed.is_none())
     }
 
     pub(crate) fn have_exited(&self) -> bool {

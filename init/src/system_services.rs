@@ -31,7 +31,6 @@ pub(crate) struct SystemServices {
 /// One system service.
 pub(crate) struct Supervised {
     kind: SystemService,
-
     process: SupervisedProcess,
     /// Its state, which init does not read.
     state: OwnedFd,
@@ -92,14 +91,11 @@ impl SystemServices {
             .any(|one| one.kind == kind && !one.clients.is_empty())
     }
 
-    /// Whether `config` can roll back a change: it neither hangs nor keeps crashing. It may wait
-    /// for the EFI partition while `updater` writes a system.
+    /// Whether `config` can roll back a change: it neither hangs nor keeps crashing.
     pub(crate) fn is_config_healthy(&self) -> bool {
         let [config, ..] = &self.all;
         let (_, last_turn) = config.wake_up;
-        config.process.is_idle()
-            || last_turn.elapsed() < CHECK_INTERVAL
-            || self.has_clients(SystemService::Updater)
+        config.process.is_idle() || last_turn.elapsed() < CHECK_INTERVAL
     }
 
     pub(crate) fn processes(&self) -> impl Iterator<Item = &SupervisedProcess> {
@@ -182,7 +178,6 @@ impl Supervised {
         process.wait_for_client();
         Ok(Self {
             kind,
-
             process,
             state: descriptors.duplicate(kind.name())?,
             door: None,
@@ -276,12 +271,12 @@ impl Supervised {
 
     fn handle_exit(&mut self, reason: Reason, events: &mut Events, log: &mut Log) {
         (self.door, self.calls, self.jobs) = (None, None, None);
+        let line = format!("{} ended: {reason}", self.kind.name());
         match reason {
             Reason::Idle | Reason::Stopped => return,
             Reason::Failed(why) => events.failed = Some(why),
-            Reason::Restarted => log.info(format!("{} ended: {reason}", self.kind.name())),
-            reason => {
-                let line = format!("{} ended: {reason}", self.kind.name());
+            Reason::Restarted => log.info(line),
+            _ => {
                 log.error(&line);
                 if self.process.restarts() >= CRASHES_MAX {
                     events.crash_loop = Some(line);
