@@ -139,14 +139,37 @@ impl Handle {
     }
 }
 
+/// Waits for the exit, because the job may hold a mount or a device that its starter needs next.
 impl Drop for Handle {
     fn drop(&mut self) {
-        let Self::Child(child) = self else { return };
-        child.kill();
         let deadline = Instant::now() + KILL_TIMEOUT;
-        while child.pid().is_some() && Instant::now() < deadline {
-            let _ = runtime::wait(child.descriptors(), deadline);
-            child.turn(&mut ReceiveBuffer::new(), |_, _| {});
+        match self {
+            Self::Child(child) => {
+                child.kill();
+                while child.pid().is_some() && Instant::now() < deadline {
+                    let _ = runtime::wait(child.descriptors(), deadline);
+                    child.turn(&mut ReceiveBuffer::new(), |_, _| {});
+                }
+            }
+            Self::Remote(channel) => {
+                let _ = channel.send(&[0], &[], SendFlags::DONTWAIT);
+                let _ = runtime::wait([Channel::as_fd(channel)], deadline);
+            }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
+    use super::*;
+
+    #[test]
+    fn dropping_a_job_asks_init_to_kill_it_and_waits() {
+        let (ours, init) = Channel::pair().unwrap();
+        let start = Instant::now();
+        drop(Handle::Remote(ours));
+        assert!(start.elapsed() >= KILL_TIMEOUT, "init has reported no exit");
+        assert!(receive::<u8>(&init).is_ok());
     }
 }

@@ -10,7 +10,7 @@ use supervision::{Event, Reason, StartError, StartOptions, SupervisedProcess};
 
 /// A system service's request that init start a job. Its descriptors are a channel for the
 /// [`Outcome`], one for each grant, and then the job's directory, if it gets one. Closing that
-/// channel kills the job.
+/// channel, or sending anything on it, kills the job.
 #[derive(Serialize, Deserialize)]
 pub struct Request {
     /// The name of the job.
