@@ -148,7 +148,6 @@ impl<'a> Init<'a> {
                 board.first_user,
                 listen,
             )?),
-
             jobs: jobs::Jobs::default(),
             clients: Some(PollServer::new(door)),
             own_door,

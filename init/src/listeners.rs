@@ -3,9 +3,8 @@
 use manifests::{Endpoint, UNAVAILABLE_PREFIX};
 use rustix::net::{Shutdown, shutdown};
 use std::collections::BTreeMap;
-use system_service::GuestListener;
-
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use system_service::GuestListener;
 
 /// Opens a listener. The error is a message for the operator.
 pub type Listen = fn(Endpoint) -> Result<OwnedFd, String>;

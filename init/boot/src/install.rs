@@ -5,24 +5,23 @@
 //! then commits by writing `node.toml`. A power cut therefore leaves the target unbootable,
 //! unconfigured or installed.
 
+use crate::boot_entry;
 use crate::disk::{self, Disk};
 use crate::layout::{
     BLANK_BYTES, DATA_BYTES_MIN, DATA_NAME, GENERIC_MARKER, GENERIC_TEXT, NODE_TOML, REINSTALL_FILE,
 };
 use crate::stages::{BootDisk, unmount_data};
-use machine::Error;
-use serde::{Deserialize, Serialize};
-
-use crate::boot_entry;
 use devices::Console;
 use disk_jobs::drives::{Drive, Mounts, data_disk};
 use disk_jobs::ext4::{self, Content};
 use disk_jobs::{Runner, crypt, table};
+use machine::Error;
 use machine::NodeToml;
 use machine::mounts::with_mounted;
 use protocol::text::os_error;
 use rustix::fs::{Advice, fadvise};
 use rustix::mount::MountFlags;
+use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;

@@ -19,7 +19,6 @@ use protocol::inspect::Power;
 use setup::Session;
 use setup::calls::{Answer, Call, Stage};
 use std::io;
-
 use std::os::fd::AsFd;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};

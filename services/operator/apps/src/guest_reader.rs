@@ -7,10 +7,9 @@ use manifests::{BuiltIn, ManifestError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
 use system_service::files::{self, Version};
 use system_service::{Catalogue, Guests};
-
-use std::path::{Path, PathBuf};
 
 /// The sources of a node's guests.
 #[derive(Clone, Serialize, Deserialize)]

@@ -8,9 +8,8 @@ use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::net::{IpAddr, Ipv4Addr};
-use system_service::files::{self, Version};
-
 use std::path::PathBuf;
+use system_service::files::{self, Version};
 
 const RESOLV_CONF: &str = "resolv.conf";
 const HOSTS: &str = "hosts";

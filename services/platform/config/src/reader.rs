@@ -10,7 +10,6 @@ mod show;
 mod web_limits;
 
 use crate::{Error, Layers};
-
 use node_config::NodeConfig;
 use plan::Plan;
 use protocol::config::{ConfigReport, Edit};

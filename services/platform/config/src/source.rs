@@ -5,7 +5,6 @@ use crate::{Error, HostFile, Layers};
 use machine::NodeToml;
 use node_config::{NodeConfig, Platform};
 use serde::{Deserialize, Serialize};
-
 use std::io;
 use std::path::Path;
 

@@ -13,14 +13,13 @@ use disk_jobs::drives::data_disk::{self, DataDisk};
 use disk_jobs::drives::{self, Mounts};
 use mounter::{Change, Mounter, Running};
 use node_data::disks as registry;
-use protocol::text::os_error;
-use serde::{Deserialize, Serialize};
-use system_service::Board;
-
 use protocol::disks::{DISKS_MAX, RegisteredDisk};
 use protocol::drives::{DRIVES_MAX, DriveCall, Drives as Report};
+use protocol::text::os_error;
+use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::time::{Duration, Instant};
+use system_service::Board;
 use watched::{Policy, Watched};
 
 const HEALTH_INTERVAL: Duration = Duration::from_secs(600);

@@ -11,12 +11,11 @@ use machine::{EncryptedData, FileTimes};
 use node_data::DataDir;
 use protocol::cluster::{NodeEntry, NodeKey, Roster};
 use protocol::encryption::{Challenge, DiskEncryption, TpmUnlock};
-use system_service::{Answer, Call, DisksNotice};
-
 use protocol::text::os_error;
 use std::io;
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
+use system_service::{Answer, Call, DisksNotice};
 
 /// How often the header is compared with the data directory.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);

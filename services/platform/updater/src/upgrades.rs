@@ -1,12 +1,10 @@
 //! The upgrades of an appliance.
 
 use crate::peer_upload::{PeerUpload, Received};
+use crate::writer::{self, BootChain, Installation, Task};
 use jobs::{Grants, Job};
 use machine::Systems;
 use manifests::Manifest;
-use system_service::Init;
-
-use crate::writer::{self, BootChain, Installation, Task};
 use protocol::systems::{Piece, Progress, SignedSystem, SigningKey};
 use protocol::text::os_error;
 use std::fs::File;
@@ -16,6 +14,7 @@ use std::path::Path;
 use std::time::Duration;
 use system_files::secure_boot::is_signed;
 use system_files::slots::{self, LOADER};
+use system_service::Init;
 
 /// The time for one task. A worn USB stick can take minutes to store a system.
 const TASK_TIMEOUT: Duration = Duration::from_secs(900);

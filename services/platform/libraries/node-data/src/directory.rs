@@ -19,7 +19,6 @@ use serde::{Deserialize, Serialize};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-
 use supervision::FIRST_USER;
 
 pub(crate) const DIRECTORY: OFlags = OFlags::RDONLY

@@ -6,7 +6,6 @@ use manifests::Endpoint;
 use protocol::Conversation;
 use protocol::drives::Drives;
 use protocol::encryption::Share;
-
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;

@@ -13,7 +13,6 @@ use crate::proposer::Proposer;
 use crate::serving::registry_lease::RegistryLease;
 use crate::state_file::StateFile;
 use futures_util::StreamExt;
-
 use metadata_state::{Cursor, ExpiredItem, LifecyclePage};
 use protocol::bucket_settings::Lifecycle;
 use protocol::metadata::{BucketId, MetadataError, Reply};

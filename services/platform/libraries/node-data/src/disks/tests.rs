@@ -1,7 +1,6 @@
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use super::*;
-
 use std::fs;
 
 struct Host(tempfile::TempDir);
