@@ -145,6 +145,7 @@ fn start(
     let (fixed, _) = extra_services::read(&crate::roles::manifests(), &options.services)?;
     let mut descriptors = Descriptors::default();
     for service in &fixed {
+        service.check_program()?;
         descriptors.insert(
             format!("{}{}", handover::PROGRAMS, service.name),
             guest_reader::seal(service)?,

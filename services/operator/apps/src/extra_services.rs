@@ -67,14 +67,18 @@ impl Service {
             .ok_or_else(|| Error::NoProgram(self.file.clone()))
     }
 
-    /// Opens the service's program, and checks that it is statically linked.
-    pub fn open(&self) -> Result<File, Error> {
+    /// Opens the service's program without reading it.
+    pub(crate) fn open(&self) -> Result<File, Error> {
         let path = self.path()?;
-        let opened = File::open(path).map_err(|error| PathError(path.into(), error))?;
-        if static_program::is_dynamically_linked(&opened) {
-            return Err(Error::DynamicallyLinked(path.into()));
+        Ok(File::open(path).map_err(|error| PathError(path.into(), error))?)
+    }
+
+    /// Checks that the program is statically linked. This parses it, so `config` must not.
+    pub fn check_program(&self) -> Result<(), Error> {
+        match static_program::is_dynamically_linked(&self.open()?) {
+            true => Err(Error::DynamicallyLinked(self.path()?.into())),
+            false => Ok(()),
         }
-        Ok(opened)
     }
 }
 

@@ -16,7 +16,7 @@ pub(crate) fn read(host: &dyn Host, manifests: &[PathBuf]) -> Result<Vec<extra_s
         let text = node_client::text_file::read(&host.local(Request::File, path)?)?;
         let mut service = extra_services::parse(path, text)?;
         service.program = Some(host.local(Request::File, service.path()?)?);
-        service.open()?;
+        service.check_program()?;
         new.push(service);
     }
     Ok(new)
