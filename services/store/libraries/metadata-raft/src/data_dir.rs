@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `memory` | state that survives the loss of the other files ([`Superblock`]) |
 //! | `only-voter.N` | empty; exists while this node is the only voter of shard N in a cluster |
+//! | `voters-recorded` | empty; exists once those files are kept up to date |
 //! | `log/` | the log of all shards (`raft_log`) |
 //! | `db/` | the tables ([`Tables`]) |
 //! | `db-new/` | exists only while the tables are created or removed |
@@ -35,6 +36,7 @@ const VERSION: &str = "version";
 const LOG: &str = "log";
 const LOG_NEW: &str = "log-new";
 const LOG_OLD: &str = "log-old";
+const VOTERS_RECORDED: &str = "voters-recorded";
 /// The size of a log segment, in bytes. Small, because even an idle node has one or two segments,
 /// and home machines have little space. Smaller in tests, so that they use several segments.
 const SEGMENT_BYTES: u64 = if cfg!(test) { 64 << 10 } else { 4 << 20 };
@@ -149,11 +151,24 @@ impl DataDir {
         Ok(self.only_voter_path(shard).try_exists()?)
     }
 
-    /// Writes nothing if the value stays the same. Durable on return.
     pub(super) fn set_only_voter(&self, shard: u16, is_only_voter: bool) -> Result<(), Error> {
-        match (self.is_only_voter(shard)?, is_only_voter) {
-            (false, true) => drop(fs::File::create(self.only_voter_path(shard))?),
-            (true, false) => fs::remove_file(self.only_voter_path(shard))?,
+        self.set_marker(&self.only_voter_path(shard), is_only_voter)
+    }
+
+    /// Whether [`Self::is_only_voter`] is known. Release 0.3 has not recorded it.
+    pub(super) fn are_voters_recorded(&self) -> Result<bool, Error> {
+        Ok(self.path.join(VOTERS_RECORDED).try_exists()?)
+    }
+
+    pub(super) fn set_voters_recorded(&self) -> Result<(), Error> {
+        self.set_marker(&self.path.join(VOTERS_RECORDED), true)
+    }
+
+    /// Writes nothing if the value stays the same. Durable on return.
+    fn set_marker(&self, path: &Path, is_set: bool) -> Result<(), Error> {
+        match (path.try_exists()?, is_set) {
+            (false, true) => drop(fs::File::create(path)?),
+            (true, false) => fs::remove_file(path)?,
             _ => return Ok(()),
         }
         self.sync()

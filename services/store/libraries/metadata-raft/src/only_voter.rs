@@ -22,17 +22,35 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Keeps the records up to date until the groups stop. A standalone node needs none.
 pub(super) async fn run(data_dir: &DataDir, groups: &[Rc<Group>], others: &OtherMembers) {
     others.wait().await;
+    while let Err(error) = record_all(data_dir, groups) {
+        runtime::warn!("cannot record the voters: {error}");
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
     join_all(groups.iter().map(|group| follow_voters(data_dir, group))).await;
+}
+
+fn record_all(data_dir: &DataDir, groups: &[Rc<Group>]) -> Result<(), Error> {
+    for group in groups {
+        record(data_dir, group)?;
+    }
+    data_dir.set_voters_recorded()
+}
+
+fn record(data_dir: &DataDir, group: &Group) -> Result<(), Error> {
+    let metrics = group.raft.server_metrics();
+    let members = metrics.borrow_watched().membership_config.clone();
+    // A founder that rejoins replays the entries from the time when it was the only voter.
+    let is_current = group.loss_reason().is_none() || group.is_loss_accepted();
+    data_dir.set_only_voter(
+        group.number(),
+        is_current && members.voter_ids().eq([group.node]),
+    )
 }
 
 async fn follow_voters(data_dir: &DataDir, group: &Group) {
     let (shard, mut metrics) = (group.number(), group.raft.server_metrics());
     loop {
-        let members = metrics.borrow_watched().membership_config.clone();
-        // A founder that rejoins replays the entries from the time when it was the only voter.
-        let is_current = group.loss_reason().is_none() || group.is_loss_accepted();
-        let is_only_voter = is_current && members.voter_ids().eq([group.node]);
-        if let Err(error) = data_dir.set_only_voter(shard, is_only_voter) {
+        if let Err(error) = record(data_dir, group) {
             runtime::warn!("shard {shard}: cannot record a change of the voters: {error}");
             tokio::time::sleep(RETRY_DELAY).await;
         } else if metrics.changed().await.is_err() {
@@ -41,22 +59,32 @@ async fn follow_voters(data_dir: &DataDir, group: &Group) {
     }
 }
 
-/// Whether this node is the only voter of a shard, and shares the votes of none. Then a vote that it
-/// has lost does not matter.
-///
-/// For a node without records, as at its first start after release 0.3.
-pub(super) fn is_shown_by_files(data_dir: &DataDir, identity: &Identity) -> Result<bool, Error> {
-    if !data_dir.has_log()? {
-        return Ok(false);
-    }
+/// Creates the records at the first start after release 0.3, as far as the damaged files tell. A
+/// lost entry may have added a voter; the node then stops although it could copy the shard.
+pub(super) fn record_from_files(data_dir: &DataDir, identity: &Identity) -> Result<(), Error> {
+    let shards = match shown_by_files(data_dir, identity) {
+        Err(error) if error.is_damage() => Vec::new(),
+        other => other?,
+    };
+    shards
+        .into_iter()
+        .try_for_each(|shard| data_dir.set_only_voter(shard, true))
+}
+
+/// Empty if the node shares the votes of any shard, because then the cluster has several copies.
+fn shown_by_files(data_dir: &DataDir, identity: &Identity) -> Result<Vec<u16>, Error> {
     let tables = data_dir.open_tables()?;
     let salvaged = Log::read_damaged(&data_dir.log()?)?;
-    let mut sizes = BTreeSet::new();
+    let mut shards = Vec::new();
     for number in (0..identity.shards).filter_map(|number| u16::try_from(number).ok()) {
         let voters = latest_voters(&tables, &salvaged, number)?;
-        sizes.extend(voters.contains(&identity.node).then_some(voters.len()));
+        match (voters.contains(&identity.node), voters.len()) {
+            (true, 1) => shards.push(number),
+            (true, _) => return Ok(Vec::new()),
+            (false, _) => {}
+        }
     }
-    Ok(sizes.last() == Some(&1))
+    Ok(shards)
 }
 
 /// The voters of a shard, according to the tables and the readable entries after them.

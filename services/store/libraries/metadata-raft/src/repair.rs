@@ -42,6 +42,16 @@ pub(super) fn repair(
     let contents = superblock.contents().unwrap_or_default();
     let token = &config.accept_loss_token;
     let shards = u16::try_from(contents.shards).map_err(|_| Error::Damaged("number of shards"))?;
+    let identity = Identity {
+        format: metadata_state::FORMAT,
+        shards: contents.shards,
+        node: contents.node,
+    };
+    let may_be_rejoining =
+        !contents.lost_shards.is_empty() || contents.damage.as_deref() == Some(MEMORY_MISSING);
+    if contents.has_peers && !may_be_rejoining && !data_dir.are_voters_recorded()? {
+        only_voter::record_from_files(data_dir, &identity)?;
+    }
     let (mut own_shards, mut other_shards) = (Vec::new(), Vec::new());
     for shard in 0..shards {
         match !contents.has_peers || data_dir.is_only_voter(shard)? {
@@ -54,25 +64,16 @@ pub(super) fn repair(
         superblock,
         config,
         damage,
-        identity: Identity {
-            format: metadata_state::FORMAT,
-            shards: contents.shards,
-            node: contents.node,
-        },
+        identity,
         is_loss_accepted: !token.is_empty() && *token != contents.accepted_loss,
         own_shards,
         other_shards,
     };
-    let may_be_rejoining =
-        !contents.lost_shards.is_empty() || contents.damage.as_deref() == Some(MEMORY_MISSING);
+
     if !contents.has_peers {
         repair.run_standalone()
     } else if !repair.own_shards.is_empty() {
         repair.run_as_only_voter()
-    } else if !may_be_rejoining
-        && only_voter::is_shown_by_files(data_dir, &repair.identity).is_ok_and(|is| is)
-    {
-        repair.run_as_probable_only_voter()
     } else {
         repair.run_as_replica()
     }
@@ -125,17 +126,6 @@ impl Repair<'_> {
         runtime::error!("{damage}; this node copies its metadata from the other nodes");
         self.set_lost(&self.other_shards, &damage.to_string())?;
         self.start_empty()
-    }
-
-    /// A lost entry could have added a voter, so the files count only if they are complete.
-    fn run_as_probable_only_voter(mut self) -> Result<OpenFiles, Error> {
-        self.own_shards.append(&mut self.other_shards);
-        match self.salvage() {
-            Ok(Salvage::Complete(opened)) => return Ok(opened),
-            Err(error) if !error.is_damage() => return Err(error),
-            _ => self.other_shards.append(&mut self.own_shards),
-        }
-        self.run_as_replica()
     }
 
     fn run_as_only_voter(&self) -> Result<OpenFiles, Error> {

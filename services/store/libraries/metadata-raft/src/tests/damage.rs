@@ -157,6 +157,7 @@ fn pretend_to_have_peers(directory: &Path) {
 
 fn pretend_to_be_only_voter(directory: &Path, shards: std::ops::Range<u16>) {
     pretend_to_have_peers(directory);
+    DataDir::new(directory).set_voters_recorded().unwrap();
     for shard in shards {
         DataDir::new(directory).set_only_voter(shard, true).unwrap();
     }
@@ -198,6 +199,24 @@ fn only_voter_keeps_its_files_until_the_loss_is_accepted() {
 }
 
 #[test]
+fn only_voter_of_release_0_3_keeps_its_files_after_a_loss() {
+    for is_log_missing in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        fill(directory, 60, !is_log_missing);
+        pretend_to_have_peers(directory);
+        match is_log_missing {
+            true => fs::remove_dir_all(directory.join("log")).unwrap(),
+            false => damage(&segments(directory)[0]),
+        }
+        for _ in 0..2 {
+            let message = count(directory, "").unwrap_err().to_string();
+            assert!(message.contains("only voter of 4 shards"), "{message}");
+        }
+    }
+}
+
+#[test]
 fn unneeded_token_does_not_accept_a_later_loss() {
     let directory = tempfile::tempdir().unwrap();
     fill(directory.path(), 1, false);
@@ -211,10 +230,13 @@ fn unneeded_token_does_not_accept_a_later_loss() {
 #[test]
 fn only_voter_of_a_cluster_keeps_its_rows_after_log_damage() {
     // Release 0.3 has recorded no shard.
-    for recorded in [0..0, 0..4] {
+    for is_recorded in [false, true] {
         let directory = tempfile::tempdir().unwrap();
         fill(directory.path(), 60, false);
-        pretend_to_be_only_voter(directory.path(), recorded);
+        match is_recorded {
+            true => pretend_to_be_only_voter(directory.path(), 0..4),
+            false => pretend_to_have_peers(directory.path()),
+        }
         damage(&segments(directory.path())[0]);
         assert_eq!(count(directory.path(), "").unwrap(), 60);
     }
@@ -224,7 +246,7 @@ fn only_voter_of_a_cluster_keeps_its_rows_after_log_damage() {
 fn damaged_cluster_member_records_the_loss_of_its_shards() {
     let directory = tempfile::tempdir().unwrap();
     fill(directory.path(), 30, true);
-    pretend_to_have_peers(directory.path());
+    pretend_to_be_only_voter(directory.path(), 0..0);
     damage(&segments(directory.path())[0]);
     for _ in 0..2 {
         on_one_thread(async {
