@@ -1,6 +1,6 @@
 //! Commands that list, drain and remove cluster nodes.
 
-use crate::console::{Console, response};
+use crate::console::{Console, ReadOnlyConsole, response};
 use crate::report::{Answer, CommandError, Report, done, format_bytes, insert};
 use crate::{encryption, schedule, status};
 use clap::Subcommand;
@@ -13,7 +13,7 @@ use protocol::paths::{Path, Route};
 use serde_json::{Value, json};
 
 /// All nodes as this node sees them, this node first. Needs no quorum.
-pub(crate) async fn known_members(console: &Console) -> Result<Vec<Member>, CommandError> {
+pub(crate) async fn known_members(console: &ReadOnlyConsole) -> Result<Vec<Member>, CommandError> {
     let call = MembershipCall::Members;
     match response("membership", console.membership.repeat(&call).await)? {
         MembershipAnswer::Members(members) => Ok(members),

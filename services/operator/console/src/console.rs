@@ -1,6 +1,10 @@
 //! Runs commands: parses them, checks the operator's role, and queries the services that have the
 //! data. Arguments from an operator are untrusted: their number and length are bounded.
 
+mod read_only;
+
+pub use read_only::{Grants, Query, ReadOnlyConsole, ReadScope};
+
 use crate::audit::{AuditLog, Ring};
 use crate::caller::{Caller, CallingUser};
 use crate::commands::Command;
@@ -10,19 +14,19 @@ use crate::rollout::Rollout;
 use crate::withdrawal::RolledOut;
 use clap::{ArgMatches, FromArgMatches};
 use command_syntax::{Access, Parsed, Place, Spellings, word_before_secrets};
-use manifests::{APP_SPAWNER, BuiltIn, Destinations, Policy};
+use manifests::{Destinations, Policy};
 use protocol::Conversation;
 use protocol::inspect::{
     INPUT_BYTES_MAX, Inspect, InspectAnswer, InspectCall, OperatorCommand, SECRET_ARGUMENTS,
     WORD_BYTES_MAX, WORDS_MAX,
 };
-use protocol::membership::{self, Membership};
-use protocol::metadata::{Call, Metadata, MetadataError, Request, request, scope};
-use runtime::{AbuseReports, Bus, CallError, Given, Link};
+use protocol::metadata::{Call, Request, request, scope};
+use read_only::metadata_links;
+use runtime::{AbuseReports, Bus, CallError, Link};
 use std::cell::RefCell;
+use std::ops::Deref;
 use std::os::fd::OwnedFd;
 use std::pin::Pin;
-use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::RwLock;
 
@@ -65,21 +69,6 @@ pub(crate) enum Supervisor {
     Orchestrator,
 }
 
-/// The permissions that the operator has granted. Updated when the guest list changes.
-pub struct Grants {
-    /// The manifests of this node.
-    pub policy: Policy,
-    /// The addresses outside the cluster to which processes may be connected.
-    pub(crate) addresses: Destinations,
-}
-
-tokio::task_local! {
-    /// Set while metadata is read from this node's last copy of the registry.
-    static USES_LAST_COPY: ();
-    /// Set while only the calls of `monitor` may be sent to metadata.
-    static IS_MONITORING: ();
-}
-
 /// The way by which a command has arrived.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Entrance {
@@ -88,16 +77,10 @@ pub(crate) enum Entrance {
     WebConsole,
 }
 
-/// The context in which commands run: links to other services, and the current policy.
+/// The context in which commands run: a [`ReadOnlyConsole`], and the calls that change something.
 pub struct Console {
     pub(crate) bus: Bus,
-    init: Link<Inspect>,
-    orchestrator: Link<Inspect>,
-    app_spawner: Link<Inspect>,
-    pub(crate) membership: Link<Membership>,
-    /// One metadata link per scope.
-    metadata: Vec<(&'static str, Link<Metadata>)>,
-    pub(crate) grants: RefCell<Rc<Grants>>,
+    read_only: ReadOnlyConsole,
     pub(crate) audit: AuditLog,
     /// Abuse reporting for logins that the application authenticates.
     pub abuse: AbuseReports,
@@ -120,18 +103,14 @@ impl Console {
         application: Application,
     ) -> Self {
         let scopes = scope::OPERATOR.into_iter().chain([scope::PUBLIC_OBJECTS]);
+        let rollout = Rollout::default();
         Self {
-            metadata: metadata_links(&bus, scopes),
-            init: Link::new(bus.clone(), "init"),
-            orchestrator: Link::new(bus.clone(), "orchestrator"),
-            app_spawner: Link::new(bus.clone(), APP_SPAWNER),
-            membership: Link::in_scope(bus.clone(), "membership", membership::scope::MEMBERS),
+            read_only: ReadOnlyConsole::new(&bus, Grants { policy, addresses }, scopes, &rollout),
             bus,
-            grants: RefCell::new(Rc::new(Grants { policy, addresses })),
             audit,
             abuse: AbuseReports::default(),
             in_flight: RwLock::default(),
-            rollout: Rollout::default(),
+            rollout,
             rolled_out: RolledOut::default(),
             upload: Default::default(),
             app_command: Default::default(),
@@ -144,41 +123,10 @@ impl Console {
     pub fn for_self_service(bus: Bus, application: Application) -> Result<Self, crate::Error> {
         let policy = Policy::parse([]).map_err(crate::Error::Manifest)?;
         let (addresses, audit) = (Destinations::default(), AuditLog::new(None));
-        Ok(Self {
-            metadata: metadata_links(&bus, [scope::SELF_SERVICE, scope::PUBLIC_OBJECTS]),
-            ..Self::new(bus, policy, addresses, audit, application)
-        })
-    }
-
-    /// The context of `monitor`: only scopes that read, and no audit log.
-    pub fn for_monitor(bus: Bus, policy: Policy, application: Application) -> Self {
-        let status = |name| Link::in_scope(bus.clone(), name, protocol::inspect::scope::STATUS);
-        let (addresses, audit) = (Destinations::default(), AuditLog::new(None));
-        Self {
-            init: status("init"),
-            orchestrator: status("orchestrator"),
-            app_spawner: status(APP_SPAWNER),
-            metadata: metadata_links(&bus, [scope::MONITOR]),
-            ..Self::new(bus, policy, addresses, audit, application)
-        }
-    }
-
-    /// Applies the guests' manifests in an update from the supervisor.
-    pub fn update_grants(
-        &self,
-        update: &mut Given,
-        built_in: BuiltIn<'_>,
-        addresses: Destinations,
-    ) -> Result<(), runtime::Error> {
-        let policy = crate::policy_of(update, built_in)
-            .map_err(|error| runtime::Error::Setting("manifests".into(), error.to_string()))?;
-        self.grants.replace(Rc::new(Grants { policy, addresses }));
-        Ok(())
-    }
-
-    /// The current policy.
-    pub fn grants(&self) -> Rc<Grants> {
-        self.grants.borrow().clone()
+        let links = metadata_links(&bus, [scope::SELF_SERVICE, scope::PUBLIC_OBJECTS]);
+        let mut console = Self::new(bus, policy, addresses, audit, application);
+        console.read_only.metadata = links;
+        Ok(console)
     }
 
     /// Runs a command for the operator `name`. Returns its exit status and its text.
@@ -287,17 +235,7 @@ impl Console {
 
     /// Reads from metadata. Retried if the response is lost.
     pub async fn read<R: Request>(&self, request: R) -> Result<R::Reply, CommandError> {
-        let mut call = Call::from(request);
-        if USES_LAST_COPY.try_with(|()| ()).is_ok() {
-            call.revision = Call::LAST_COPY;
-            let answer = response("metadata", self.metadata(&call)?.repeat(&call).await)?;
-            if !matches!(answer.result, Err(MetadataError::Stale)) {
-                return Ok(answer.result.and_then(R::unpack)?);
-            }
-            call.revision = 0; // The quorum is back.
-        }
-        let answer = response("metadata", self.metadata(&call)?.repeat(&call).await)?;
-        Ok(answer.result.and_then(R::unpack)?)
+        Ok(R::unpack(self.repeat(Call::from(request)).await?)?)
     }
 
     /// Whether this node has a copy of the registry, but no lease that proves that it is current.
@@ -312,34 +250,12 @@ impl Console {
         matches!(roster, Ok(Ok(Some(_))))
     }
 
-    /// Runs `work` with [`Call::LAST_COPY`] in each [`Console::read`].
-    pub async fn with_last_copy<T>(work: impl Future<Output = T>) -> T {
-        USES_LAST_COPY.scope((), work).await
-    }
-
-    /// Runs `work`, and refuses each of its calls to metadata that `monitor` could not make. So a
-    /// finding cannot appear in `status` while alerts lack the right to read its data.
-    pub async fn with_monitor_scope<T>(work: impl Future<Output = T>) -> T {
-        IS_MONITORING.scope((), work).await
-    }
-
     /// Changes metadata. Never retried: if the response is lost, the change may have happened, and
     /// the error says so.
     pub async fn change<R: Request>(&self, request: R) -> Result<R::Reply, CommandError> {
         let call = Call::from(request);
         let answer = response("metadata", self.metadata(&call)?.call(&call).await)?;
         Ok(answer.result.and_then(R::unpack)?)
-    }
-
-    /// The link whose scope includes this call.
-    fn metadata(&self, call: &Call) -> Result<&Link<Metadata>, CommandError> {
-        let mut links = self.metadata.iter();
-        let link = links.find(|(scope, _)| Metadata::is_in_scope(scope, call));
-        let is_allowed = IS_MONITORING.try_with(|()| Metadata::is_in_scope(scope::MONITOR, call));
-        let link = link
-            .map(|(_, link)| link)
-            .filter(|_| is_allowed.unwrap_or(true));
-        link.ok_or_else(|| CommandError::Failed("this service may not make this call".into()))
     }
 
     /// Calls init, or one of its system services. Never retried.
@@ -405,22 +321,14 @@ impl Console {
             false => Supervisor::Orchestrator,
         })
     }
-
-    fn supervisor(&self, supervisor: Supervisor) -> (&Link<Inspect>, &'static str) {
-        match supervisor {
-            Supervisor::Init => (&self.init, "init"),
-            Supervisor::AppSpawner => (&self.app_spawner, APP_SPAWNER),
-            Supervisor::Orchestrator => (&self.orchestrator, "orchestrator"),
-        }
-    }
 }
 
-fn metadata_links(
-    bus: &Bus,
-    scopes: impl IntoIterator<Item = &'static str>,
-) -> Vec<(&'static str, Link<Metadata>)> {
-    let link = |scope| (scope, Link::in_scope(bus.clone(), "metadata", scope));
-    scopes.into_iter().map(link).collect()
+impl Deref for Console {
+    type Target = ReadOnlyConsole;
+
+    fn deref(&self) -> &ReadOnlyConsole {
+        &self.read_only
+    }
 }
 
 /// Refuses a command that is too large.

@@ -1,6 +1,6 @@
 //! The commands and the status of an appliance's encrypted disk.
 
-use crate::console::{Console, optional_with_timeout, response};
+use crate::console::{Console, ReadOnlyConsole, optional_with_timeout, response};
 use crate::report::{Answer, CommandError, done};
 use clap::Subcommand;
 use command_syntax::admin;
@@ -114,7 +114,10 @@ pub(crate) fn fields(encryption: &DiskEncryption) -> Vec<(&'static str, serde_js
 }
 
 /// See [`MembershipCall::Unconfirmed`]; `None` if membership does not respond.
-pub(crate) async fn unconfirmed(console: &Console, also: Option<NodeKey>) -> Option<Vec<Member>> {
+pub(crate) async fn unconfirmed(
+    console: &ReadOnlyConsole,
+    also: Option<NodeKey>,
+) -> Option<Vec<Member>> {
     let call = MembershipCall::Unconfirmed { also };
     let answer = async { response("membership", console.membership.repeat(&call).await) };
     match optional_with_timeout(crate::status::MEMBERSHIP_TIMEOUT, answer).await? {

@@ -1,6 +1,6 @@
 //! The node's processes and the services that they belong to.
 
-use crate::console::Console;
+use crate::console::ReadOnlyConsole;
 use crate::node::{processes, supervised};
 use crate::report::CommandError;
 use manifests::{Manifest, Policy};
@@ -24,7 +24,7 @@ pub(crate) struct Inventory {
 
 impl Inventory {
     /// Queries init and the other supervisors once. Omits processes that have no name yet.
-    pub(crate) async fn take(console: &Console) -> Result<Self, CommandError> {
+    pub(crate) async fn take(console: &ReadOnlyConsole) -> Result<Self, CommandError> {
         let processes = processes(console).await?;
         let services = supervised(console).await?;
         Ok(Self::of_named(
@@ -48,7 +48,7 @@ impl Inventory {
 
     /// Measures at a moment when no service starts or exits, so that a manifest accounts for each
     /// descriptor.
-    pub(crate) async fn take_settled(console: &Console) -> Result<Self, CommandError> {
+    pub(crate) async fn take_settled(console: &ReadOnlyConsole) -> Result<Self, CommandError> {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
             let before = supervised(console).await?;

@@ -49,7 +49,9 @@ mod withdrawal;
 
 pub use caller::{Caller, CallingUser};
 pub use can::{CapsOptions, can};
-pub use console::{Application, Console, Grants, Running, optional_with_timeout};
+pub use console::{
+    Application, Console, Grants, Query, ReadOnlyConsole, ReadScope, Running, optional_with_timeout,
+};
 pub use sessions::is_interrupted;
 
 use manifests::{BuiltIn, Destinations, ENCODED_SETTINGS, ManifestError, Policy};

@@ -1,6 +1,6 @@
 //! `metrics`: all metrics of the node, one per row.
 
-use crate::console::Console;
+use crate::console::ReadOnlyConsole;
 use crate::inventory::Inventory;
 use crate::node::{is_healthy, is_waking, node};
 use crate::report::{CommandError, Report};
@@ -8,13 +8,13 @@ use manifests::Policy;
 use protocol::inspect::{Process, Service};
 use serde_json::{Value, json};
 
-pub(crate) async fn metrics(console: &Console) -> Result<Report, CommandError> {
+pub(crate) async fn metrics(console: &ReadOnlyConsole) -> Result<Report, CommandError> {
     Ok(report(of_node(console).await?))
 }
 
 /// The metrics of the node, its processes and its services. An idle service counts as a process
 /// that uses nothing, so that its time series have no gaps.
-pub async fn of_node(console: &Console) -> Result<Vec<Value>, CommandError> {
+pub async fn of_node(console: &ReadOnlyConsole) -> Result<Vec<Value>, CommandError> {
     let (node, inventory) = (node(console).await?, Inventory::take(console).await?);
     let grants = console.grants();
     let mut rows = vec![

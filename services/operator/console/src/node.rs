@@ -1,6 +1,6 @@
 //! This node: its processes, their descriptors, rights and logs.
 
-use crate::console::{Console, Supervisor};
+use crate::console::{Console, ReadOnlyConsole, Supervisor};
 use crate::descriptor_policy::{self, KnownPeers};
 use crate::inventory::{Inventory, is_idle};
 use crate::report::{Answer, CommandError, Report, done, insert};
@@ -21,32 +21,35 @@ const GRANTS_LEGEND: &str = "Granted by the manifests, as NAME:KIND (`outside`: 
 const IDLE_LEGEND: &str = "Idle services start when a client connects. They may then reach:";
 
 /// Queries init for the state of the node.
-pub async fn node(console: &Console) -> Result<Node, CommandError> {
-    match console.inspect(Supervisor::Init, InspectCall::Node).await? {
+pub async fn node(console: &ReadOnlyConsole) -> Result<Node, CommandError> {
+    match console.query_init(InspectCall::Node).await? {
         InspectAnswer::Node(node) => Ok(*node),
         _ => Err(CommandError::Mismatch("init")),
     }
 }
 
 /// All processes of the node, with their descriptors, from the kernel.
-pub(crate) async fn processes(console: &Console) -> Result<Vec<Process>, CommandError> {
+pub(crate) async fn processes(console: &ReadOnlyConsole) -> Result<Vec<Process>, CommandError> {
     list_processes(console, true).await
 }
 
 async fn list_processes(
-    console: &Console,
+    console: &ReadOnlyConsole,
     with_descriptors: bool,
 ) -> Result<Vec<Process>, CommandError> {
     let call = InspectCall::Processes { with_descriptors };
-    match console.inspect(Supervisor::Init, call).await? {
+    match console.query_init(call).await? {
         InspectAnswer::Processes(processes) => Ok(processes),
         _ => Err(CommandError::Mismatch("init")),
     }
 }
 
 /// All supervised processes: the daemons, then the services.
-pub async fn supervised(console: &Console) -> Result<Vec<Service>, CommandError> {
-    let list = async |supervisor| match console.inspect(supervisor, InspectCall::Services).await? {
+pub async fn supervised(console: &ReadOnlyConsole) -> Result<Vec<Service>, CommandError> {
+    let list = async |supervisor| match console
+        .query_supervisor(supervisor, InspectCall::Services)
+        .await?
+    {
         InspectAnswer::Services(services) => Ok(services),
         _ => Err(CommandError::Mismatch("a supervisor")),
     };
@@ -78,7 +81,7 @@ fn row(service: &Service, processes: &[Process]) -> Value {
     })
 }
 
-async fn rows(console: &Console) -> Result<Vec<Value>, CommandError> {
+async fn rows(console: &ReadOnlyConsole) -> Result<Vec<Value>, CommandError> {
     let services = supervised(console).await?;
     let processes = list_processes(console, false).await?;
     let own = processes.iter().find(|process| process.pid == 1);
@@ -132,7 +135,7 @@ pub(crate) fn is_waking(policy: &Policy, name: &str, state: &str, last_reason: &
 }
 
 /// The node, and its output fields for `status`.
-pub(crate) async fn status(console: &Console) -> Result<(Node, Value), CommandError> {
+pub(crate) async fn status(console: &ReadOnlyConsole) -> Result<(Node, Value), CommandError> {
     let node = node(console).await?;
     let (rows, schedule) = tokio::join!(rows(console), schedule::schedule(console));
     let rows = rows?;
@@ -162,7 +165,7 @@ pub(crate) async fn status(console: &Console) -> Result<(Node, Value), CommandEr
         insert(&mut fields, "upgrade", upgrade_status(upgrade));
         insert(&mut fields, "upgrade_pending", *upgrade == Upgrade::Waits);
     }
-    if let Some(rollout) = console.rollout.borrow().describe() {
+    if let Some(rollout) = console.rollout_state.borrow().describe() {
         insert(&mut fields, "rollout", rollout);
     }
     if let Some(machine) = &node.machine {

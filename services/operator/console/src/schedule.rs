@@ -1,6 +1,6 @@
 //! Services that run on some nodes only, drained nodes, and rolling restarts.
 
-use crate::console::{Console, Supervisor, optional_with_timeout};
+use crate::console::{Console, ReadOnlyConsole, Supervisor, optional_with_timeout};
 use crate::report::{Answer, CommandError, done};
 use crate::{cluster, node, rollout};
 use protocol::inspect::{InspectCall, Machine};
@@ -18,7 +18,7 @@ const NOTHING_TO_UPGRADE: &str = "already running the installed version; install
 const NOTHING_SENT: &str = "This appliance has no new, signed system to send, so each node starts the version that is installed on it.";
 
 /// The schedule; `None` while shard 0 has no leader.
-pub(crate) async fn schedule(console: &Console) -> Option<ScheduleReport> {
+pub(crate) async fn schedule(console: &ReadOnlyConsole) -> Option<ScheduleReport> {
     optional_with_timeout(SCHEDULE_TIMEOUT, console.read(request::Schedule)).await
 }
 

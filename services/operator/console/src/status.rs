@@ -1,6 +1,6 @@
 //! `status`: this node, and whether it belongs to a cluster.
 
-use crate::console::{Console, optional_with_timeout, response};
+use crate::console::{ReadOnlyConsole, optional_with_timeout, response};
 use crate::exclusion::{self, Exclusion};
 use crate::report::{CommandError, Report, insert};
 use crate::{cluster, encryption, node};
@@ -25,7 +25,7 @@ pub struct NodeStatus {
 }
 
 /// Collects the status of this node.
-pub async fn of_node(console: &Console) -> Result<NodeStatus, CommandError> {
+pub async fn of_node(console: &ReadOnlyConsole) -> Result<NodeStatus, CommandError> {
     let (status, members, unconfirmed) = tokio::join!(
         node::status(console),
         members(console),
@@ -55,13 +55,13 @@ pub async fn of_node(console: &Console) -> Result<NodeStatus, CommandError> {
 }
 
 /// The members of the cluster, this node first; empty if membership does not respond.
-pub async fn members(console: &Console) -> Vec<Member> {
+pub async fn members(console: &ReadOnlyConsole) -> Vec<Member> {
     let members = optional_with_timeout(MEMBERSHIP_TIMEOUT, cluster::known_members(console)).await;
     members.unwrap_or_default()
 }
 
 /// How this node reaches the other members; empty if membership does not respond.
-pub async fn paths(console: &Console) -> Paths {
+pub async fn paths(console: &ReadOnlyConsole) -> Paths {
     let answer = async {
         response(
             "membership",

@@ -10,7 +10,7 @@ mod sessions;
 
 use crate::console::{Application, Console};
 use crate::testing::{self, MockNode, json, run, run_as, run_command, text};
-use protocol::inspect::{LIST_MAX, Machine, OperatorCommand, Power, TEXT_BYTES_MAX};
+use protocol::inspect::{InspectCall, LIST_MAX, Machine, OperatorCommand, Power, TEXT_BYTES_MAX};
 use protocol::metadata::Operation;
 use protocol::roles::Role;
 use serde_json::Value;
@@ -178,5 +178,18 @@ fn trace_has_calls_descriptors_and_denied_system_calls() {
                 "{args:?}"
             );
         }
+    });
+}
+
+#[test]
+fn read_only_console_refuses_a_restart() {
+    run(async {
+        let console = console(&MockNode::new());
+        assert!(console.query_init(InspectCall::Node).await.is_ok());
+        let error = console
+            .query_init(InspectCall::RestartNode)
+            .await
+            .unwrap_err();
+        assert_eq!(error.to_string(), "this service may not make this call");
     });
 }

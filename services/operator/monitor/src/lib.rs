@@ -6,7 +6,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 use console::report::CommandError;
-use console::{Console, Error};
+use console::{Error, ReadOnlyConsole};
 use manifests::{BuiltIn, Destinations, ENCODED_SETTINGS};
 use protocol::bus::Accept;
 use protocol::inspect::TEXT_BYTES_MAX;
@@ -43,11 +43,7 @@ pub fn run(mut given: Given, settings: Settings, built_in: BuiltIn<'_>) -> Resul
     let policy = console::policy_of(&mut given, built_in)?;
     let supervisor = given.finish()?;
     runtime::run(bus, async |bus| {
-        let console = Rc::new(Console::for_monitor(
-            bus,
-            policy,
-            store_commands::APPLICATION,
-        ));
+        let console = Rc::new(ReadOnlyConsole::for_monitor(&bus, policy));
         monitoring::start(&console, settings.address);
         let update = |mut given: Given| {
             let settings: Settings =
@@ -71,7 +67,7 @@ pub fn run(mut given: Given, settings: Settings, built_in: BuiltIn<'_>) -> Resul
 }
 
 struct Service {
-    console: Rc<Console>,
+    console: Rc<ReadOnlyConsole>,
     /// Notified by each call.
     activity: Notify,
 }

@@ -3,7 +3,7 @@
 use crate::{buckets, key_import, key_list, key_policy, roles};
 use command_syntax::{admin, admin_unaudited};
 use console::report::{Answer, CommandError, Report, done};
-use console::{Console, node};
+use console::{Console, ReadOnlyConsole, node};
 use protocol::metadata::reply::Keys;
 use protocol::metadata::{AccessKey, Authorization, PAGE_MAX, Rights, request};
 use serde_json::json;
@@ -234,7 +234,7 @@ pub(crate) fn short_rights((bucket, rights): &(String, Rights)) -> String {
 /// The data that S3 uses to authorize a request of this key to this bucket. Fails for an unknown
 /// key.
 pub(crate) async fn authorize(
-    console: &Console,
+    console: &ReadOnlyConsole,
     access_key: Option<&str>,
     bucket: Option<&str>,
 ) -> Result<Authorization, CommandError> {

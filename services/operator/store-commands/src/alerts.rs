@@ -5,7 +5,7 @@ use crate::status::{self, Freshness, finding_json};
 use crate::{QUERY_TIMEOUT, vault};
 use command_syntax::{admin, inspect};
 use console::report::{Answer, CommandError, Report, done};
-use console::{Console, optional_with_timeout};
+use console::{Console, ReadOnlyConsole, optional_with_timeout};
 use protocol::inspect::{InspectAnswer, InspectCall};
 use protocol::message;
 use protocol::message::Message;
@@ -83,7 +83,7 @@ async fn show(console: &Console, receivers: Vec<String>) -> Answer {
 }
 
 /// The findings that trigger alerts.
-pub(crate) async fn findings(console: &Console) -> Result<monitor::Findings, CommandError> {
+pub(crate) async fn findings(console: &ReadOnlyConsole) -> Result<monitor::Findings, CommandError> {
     let (node, assessment) = open_alerts(console, Freshness::Periodic).await?;
     let alerts = assessment.findings.into_iter().map(|one| monitor::Finding {
         level: status::level_name(one.level).into(),
@@ -100,7 +100,7 @@ pub(crate) async fn findings(console: &Console) -> Result<monitor::Findings, Com
 
 /// This node's name, and its assessment with only the findings that trigger alerts.
 async fn open_alerts(
-    console: &Console,
+    console: &ReadOnlyConsole,
     freshness: Freshness,
 ) -> Result<(String, Assessment), CommandError> {
     let (collected, test) =
@@ -116,7 +116,7 @@ async fn open_alerts(
     Ok((node.name().into(), assessment))
 }
 
-async fn test_finding(console: &Console) -> Option<Finding> {
+async fn test_finding(console: &ReadOnlyConsole) -> Option<Finding> {
     let entry = optional_with_timeout(QUERY_TIMEOUT, vault::get(console, TEST_ENTRY.into()));
     let at_ms: u64 = String::from_utf8(entry.await??.value).ok()?.parse().ok()?;
     (runtime::unix_ms().abs_diff(at_ms) < TEST_MS).then(|| Finding {

@@ -15,7 +15,7 @@ use crate::access_keys;
 use clap::{Args, Subcommand, ValueEnum};
 use command_syntax::{Audience, admin, admin_unaudited, inspect};
 use console::report::{Answer, CommandError, LongTable, Report, done, format_bytes, insert};
-use console::{Caller, Console};
+use console::{Caller, Console, ReadOnlyConsole};
 use protocol::block::HashKey;
 use protocol::bucket_settings::{SettingKind, SettingKinds};
 use protocol::message;
@@ -394,7 +394,7 @@ async fn may_create_buckets(console: &Console, bucket: &Bucket) -> bool {
 
 /// The bucket with this name or alias, and the kinds of its settings.
 pub(crate) async fn find(
-    console: &Console,
+    console: &ReadOnlyConsole,
     name: &str,
 ) -> Result<(Bucket, SettingKinds), CommandError> {
     let found = access_keys::authorize(console, None, Some(name)).await?;
@@ -402,13 +402,13 @@ pub(crate) async fn find(
     Ok((bucket, found.documents.kinds))
 }
 
-async fn usage(console: &Console, bucket: &Bucket) -> Result<BucketUsage, CommandError> {
+async fn usage(console: &ReadOnlyConsole, bucket: &Bucket) -> Result<BucketUsage, CommandError> {
     console.read(request::GetUsage { bucket: bucket.id }).await
 }
 
 /// The current version of an object; `None` if there is none.
 pub(crate) async fn object(
-    console: &Console,
+    console: &ReadOnlyConsole,
     bucket: BucketId,
     key: String,
 ) -> Result<Option<Object>, CommandError> {

@@ -9,14 +9,13 @@ use crate::certificate_status::{
 use crate::certificates::{Certificate, read};
 use crate::status::Freshness;
 use crate::{QUERY_TIMEOUT, vault};
-use console::Console;
+use console::ReadOnlyConsole;
 use console::report::CommandError;
 use futures_util::future::join_all;
 use protocol::metadata::VaultSecret;
 use runtime::unix_ms;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::time::Duration;
 use stored_certificates::{PREFIX, Source};
 use tokio::time::{sleep, timeout};
@@ -78,7 +77,7 @@ impl Survey {
 
 /// The state of the certificates, or the last known one if metadata does not respond. It is
 /// empty until a survey is complete.
-pub(crate) async fn summary(console: &Console, freshness: Freshness) -> Summary {
+pub(crate) async fn summary(console: &ReadOnlyConsole, freshness: Freshness) -> Summary {
     if is_small(freshness) {
         let _ = timeout(QUERY_TIMEOUT, survey(console)).await;
     } else {
@@ -96,18 +95,18 @@ pub(crate) async fn summary(console: &Console, freshness: Freshness) -> Summary 
 }
 
 /// Keeps the survey current. A node without HTTPS starts when `status` has found many certificates.
-pub(crate) async fn repeat(console: Rc<Console>, has_https: bool) {
+pub(crate) async fn repeat(console: &ReadOnlyConsole, has_https: bool) {
     while !has_https && is_small(Freshness::Periodic) {
         sleep(UPDATE_INTERVAL).await;
     }
     loop {
         sleep(SURVEY_DELAY).await;
-        let Ok(count) = survey(&console).await else {
+        let Ok(count) = survey(console).await else {
             continue;
         };
         for _ in 0..count / CERTIFICATES_PER_UPDATE {
             sleep(UPDATE_INTERVAL).await;
-            let _ = update(&console).await;
+            let _ = update(console).await;
         }
         sleep(UPDATE_INTERVAL).await;
     }
@@ -126,7 +125,7 @@ fn is_small(freshness: Freshness) -> bool {
 }
 
 /// Reads all certificates, and returns their number.
-pub(crate) async fn survey(console: &Console) -> Result<usize, CommandError> {
+pub(crate) async fn survey(console: &ReadOnlyConsole) -> Result<usize, CommandError> {
     let (mut survey, now_ms) = (Survey::default(), unix_ms());
     vault::each(console, PREFIX, |entry| {
         if let Some(one) = read(entry) {
@@ -144,7 +143,7 @@ pub(crate) async fn survey(console: &Console) -> Result<usize, CommandError> {
 }
 
 /// Reads the certificates that are due soon, and the watched ones that have left this group.
-pub(crate) async fn update(console: &Console) -> Result<(), CommandError> {
+pub(crate) async fn update(console: &ReadOnlyConsole) -> Result<(), CommandError> {
     let now_ms = unix_ms();
     let horizon_ms = now_ms + HORIZON_MS;
     let is_due = |(entry, _): &Certificate| entry.due_ms.is_some_and(|at_ms| at_ms < horizon_ms);
@@ -170,7 +169,7 @@ pub(crate) async fn update(console: &Console) -> Result<(), CommandError> {
     Ok(())
 }
 
-async fn reread(console: &Console, name: String) -> Result<(), CommandError> {
+async fn reread(console: &ReadOnlyConsole, name: String) -> Result<(), CommandError> {
     let found = vault::get(console, name.clone()).await?.and_then(read);
     LAST.with_borrow_mut(|last| match found {
         Some(one) => last.record(one, unix_ms()),

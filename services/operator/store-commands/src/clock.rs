@@ -3,7 +3,7 @@
 use crate::QUERY_TIMEOUT;
 use crate::safety::{Finding, Kind, Level};
 use console::report::{Answer, CommandError, done, duration, format_date};
-use console::{Console, optional_with_timeout};
+use console::{Console, ReadOnlyConsole, optional_with_timeout};
 use protocol::message;
 use protocol::message::Message;
 use protocol::metadata::{CLOCK_TOLERANCE_MS, ClockReport, request};
@@ -43,7 +43,7 @@ pub(crate) async fn accept(console: &Console, is_downtime: bool) -> Answer {
 }
 
 /// The findings about the clocks of all nodes. Empty if metadata is unavailable.
-pub(crate) async fn findings(console: &Console) -> Vec<Finding> {
+pub(crate) async fn findings(console: &ReadOnlyConsole) -> Vec<Finding> {
     let clocks = optional_with_timeout(QUERY_TIMEOUT, console.read(request::Clocks)).await;
     assess(&clocks.unwrap_or_default())
 }

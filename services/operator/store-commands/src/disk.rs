@@ -2,17 +2,20 @@
 
 use crate::disks::state::Disks;
 use console::report::{Answer, CommandError, Report};
-use console::{Console, metrics, node};
-use protocol::block::{self, BlockAnswer, BlockCall, BlockError, Blocks, Inodes, Usage};
+use console::{ReadOnlyConsole, metrics, node};
+use protocol::block::{BlockAnswer, BlockCall, BlockError, Blocks, Inodes, Usage};
 use serde_json::{Value, json};
 
-pub(crate) async fn query(console: &Console, call: BlockCall) -> Result<BlockAnswer, CommandError> {
-    let answer = console.call::<Blocks>("block-store", block::scope::ROOM, &call);
+pub(crate) async fn query(
+    console: &ReadOnlyConsole,
+    call: BlockCall,
+) -> Result<BlockAnswer, CommandError> {
+    let answer = console.query::<Blocks>("block-store", &call);
     let failed = |error: BlockError| CommandError::Failed(error.to_string());
     answer.await?.map_err(failed)
 }
 
-pub(crate) async fn usage(console: &Console) -> Result<Usage, CommandError> {
+pub(crate) async fn usage(console: &ReadOnlyConsole) -> Result<Usage, CommandError> {
     match query(console, BlockCall::Usage).await? {
         BlockAnswer::Usage(usage) => Ok(usage),
         _ => Err(CommandError::Mismatch("block-store")),
@@ -20,7 +23,7 @@ pub(crate) async fn usage(console: &Console) -> Result<Usage, CommandError> {
 }
 
 /// The disk's inode counts; `None` if its file system has no inode limit.
-async fn inodes(console: &Console) -> Result<Option<Inodes>, CommandError> {
+async fn inodes(console: &ReadOnlyConsole) -> Result<Option<Inodes>, CommandError> {
     match query(console, BlockCall::Inodes).await? {
         BlockAnswer::Inodes(inodes) => Ok(inodes),
         _ => Err(CommandError::Mismatch("block-store")),
@@ -31,7 +34,7 @@ async fn inodes(console: &Console) -> Result<Option<Inodes>, CommandError> {
 pub(crate) type Disk = Result<(Usage, Option<Inodes>), CommandError>;
 
 /// Asks the block-store.
-pub(crate) async fn read(console: &Console) -> Disk {
+pub(crate) async fn read(console: &ReadOnlyConsole) -> Disk {
     tokio::try_join!(usage(console), inodes(console))
 }
 
@@ -49,12 +52,12 @@ pub(crate) fn to_json(disk: &Disk) -> Value {
 
 /// `metrics`: the platform metrics, then the disk metrics. If the block-store does not respond, the
 /// disk metrics are omitted; `status` and `services` report that failure.
-pub(crate) async fn metrics(console: &Console) -> Answer {
+pub(crate) async fn metrics(console: &ReadOnlyConsole) -> Answer {
     Ok(metrics::report(metric_rows(console).await?))
 }
 
 /// The rows of `metrics`.
-pub(crate) async fn metric_rows(console: &Console) -> Result<Vec<Value>, CommandError> {
+pub(crate) async fn metric_rows(console: &ReadOnlyConsole) -> Result<Vec<Value>, CommandError> {
     let mut rows = metrics::of_node(console).await?;
     let metric = |name, value| metrics::metric(name, "block-store", value);
     if let Ok(usage) = usage(console).await {
@@ -79,7 +82,7 @@ pub(crate) async fn metric_rows(console: &Console) -> Result<Vec<Value>, Command
 }
 
 /// `layout` of a single node, which keeps all blocks.
-pub(crate) async fn single_node_layout(console: &Console) -> Answer {
+pub(crate) async fn single_node_layout(console: &ReadOnlyConsole) -> Answer {
     let (node, usage) = (node::node(console).await?, usage(console).await?);
     let row = json!({
         "zone": node.zone, "node": node.name, "copies": 1,

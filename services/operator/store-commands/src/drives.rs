@@ -8,7 +8,7 @@ pub(crate) use problems::publish;
 use crate::QUERY_TIMEOUT;
 use crate::safety::Finding;
 use console::report::{CommandError, Report, insert};
-use console::{Console, metrics, optional_with_timeout};
+use console::{Console, ReadOnlyConsole, metrics, optional_with_timeout};
 use protocol::drives::{Drive, DriveCall, Drives, Health};
 use protocol::inspect::{InspectAnswer, InspectCall};
 use serde_json::{Value, json};
@@ -27,8 +27,12 @@ async fn call(console: &Console, call: DriveCall) -> Result<Drives, CommandError
 }
 
 /// The last readings; `None` if init does not respond.
-async fn last(console: &Console) -> Option<Drives> {
-    optional_with_timeout(QUERY_TIMEOUT, call(console, DriveCall::List)).await
+async fn last(console: &ReadOnlyConsole) -> Option<Drives> {
+    let query = console.query_init(InspectCall::Drives(DriveCall::List));
+    match optional_with_timeout(QUERY_TIMEOUT, query).await? {
+        InspectAnswer::Drives(drives) => Some(drives),
+        _ => None,
+    }
 }
 
 /// Whether this node is an appliance.
@@ -181,7 +185,9 @@ pub(crate) fn describe(drives: &Drives) -> Report {
 }
 
 /// For `status`: the health of this node's drives, and the findings about those of all nodes.
-pub(crate) async fn status(console: &Console) -> (Option<(&'static str, Value)>, Vec<Finding>) {
+pub(crate) async fn status(
+    console: &ReadOnlyConsole,
+) -> (Option<(&'static str, Value)>, Vec<Finding>) {
     let drives = last(console).await.unwrap_or_default();
     let used = drives.all.iter().filter(|drive| !drive.paths.is_empty());
     let lines = Vec::from_iter(used.map(|drive| format!("{}: {}", drive.name, health_text(drive))));
@@ -190,7 +196,7 @@ pub(crate) async fn status(console: &Console) -> (Option<(&'static str, Value)>,
 }
 
 /// The rows of `metrics`.
-pub(crate) async fn metric_rows(console: &Console) -> Vec<Value> {
+pub(crate) async fn metric_rows(console: &ReadOnlyConsole) -> Vec<Value> {
     let Some(drives) = last(console).await else {
         return Vec::new();
     };

@@ -2,7 +2,7 @@
 
 use crate::safety::{Finding, Kind, Level};
 use crate::vault;
-use console::Console;
+use console::ReadOnlyConsole;
 use console::report::CommandError;
 use protocol::import::UNFINISHED_PREFIX;
 use protocol::message;
@@ -10,7 +10,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Returns one finding per combination of old store and read-through node.
-pub(crate) async fn findings(console: &Console) -> Result<Vec<Finding>, CommandError> {
+pub(crate) async fn findings(console: &ReadOnlyConsole) -> Result<Vec<Finding>, CommandError> {
     let mut imports: BTreeMap<_, Vec<String>> = BTreeMap::new();
     vault::each(console, UNFINISHED_PREFIX, |entry| {
         let record: Value = serde_json::from_slice(&entry.value).unwrap_or_default();

@@ -2,8 +2,8 @@
 
 use crate::access_keys;
 use crate::commands::file_content;
-use console::Console;
 use console::report::{Answer, CommandError, done};
+use console::{Console, ReadOnlyConsole};
 use protocol::metadata::{AccessKey, request};
 use s3_wire::policy::{Policy, PolicyOwner};
 use serde_json::{Value, json};
@@ -53,7 +53,7 @@ pub(crate) async fn key_policy(console: &Console, options: Options, input: Optio
 
 /// The reason for rejecting `text` as a new key policy, if any.
 pub(crate) async fn policy_error(
-    console: &Console,
+    console: &ReadOnlyConsole,
     text: &str,
 ) -> Result<Option<String>, CommandError> {
     let policy = match Policy::parse_new(text.as_bytes(), PolicyOwner::Key) {

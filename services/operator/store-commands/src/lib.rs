@@ -126,7 +126,10 @@ pub fn run(
         tokio::task::spawn_local(scheduled_backups::target::follow(console.clone()));
         tokio::task::spawn_local(applications::crash_loops::publish(console.clone()));
         tokio::task::spawn_local(drives::publish(console.clone()));
-        tokio::task::spawn_local(certificate_survey::repeat(console.clone(), has_https));
+        let surveyor = console.clone();
+        tokio::task::spawn_local(
+            async move { certificate_survey::repeat(&surveyor, has_https).await },
+        );
         let Some((access_key, secret_key)) = settings.root_key else {
             let console = console.clone();
             tokio::task::spawn_local(async move { access_keys::create_first(&console).await });

@@ -5,7 +5,7 @@ use crate::certificate_status::SUBJECT_PREFIX;
 use crate::safety::Level;
 use crate::status::level_name;
 use crate::{PublicAddress, alerts, certificate_survey, prometheus, publish, scheduled_backups};
-use console::Console;
+use console::ReadOnlyConsole;
 use console::report::CommandError;
 use protocol::monitor::{Finding, Findings};
 use std::pin::Pin;
@@ -17,7 +17,7 @@ pub type PendingReport<'a, T> = Pin<Box<dyn Future<Output = Result<T, CommandErr
 
 /// Applies the node's configuration, and starts the survey of certificates.
 #[inline(never)]
-pub fn start(console: &Rc<Console>, address: PublicAddress) {
+pub fn start(console: &Rc<ReadOnlyConsole>, address: PublicAddress) {
     let has_https = address.https_port.is_some();
     configure(address);
     let console = console.clone();
@@ -27,7 +27,7 @@ pub fn start(console: &Rc<Console>, address: PublicAddress) {
             load_state(&console).await;
             tokio::time::sleep(certificate_survey::SURVEY_DELAY).await;
         }
-        certificate_survey::repeat(console, has_https).await;
+        certificate_survey::repeat(&console, has_https).await;
     });
 }
 
@@ -38,7 +38,7 @@ pub fn configure(address: PublicAddress) {
 
 /// The findings that trigger alerts.
 #[inline(never)]
-pub fn findings(console: &Console) -> PendingReport<'_, Findings> {
+pub fn findings(console: &ReadOnlyConsole) -> PendingReport<'_, Findings> {
     Box::pin(async {
         let _ = tokio::time::timeout(crate::QUERY_TIMEOUT, load_state(console)).await;
         let unchecked = (!certificate_survey::is_complete()).then(|| Finding {
@@ -55,20 +55,20 @@ pub fn findings(console: &Console) -> PendingReport<'_, Findings> {
 
 /// The lines for Prometheus.
 #[inline(never)]
-pub fn metrics(console: &Console, has_quorum: bool) -> PendingReport<'_, Vec<String>> {
+pub fn metrics(console: &ReadOnlyConsole, has_quorum: bool) -> PendingReport<'_, Vec<String>> {
     let report: PendingReport<'_, _> = Box::pin(async {
         let _ = tokio::time::timeout(crate::QUERY_TIMEOUT, load_state(console)).await;
         prometheus::metrics(console).await
     });
     match has_quorum {
         true => report,
-        false => Box::pin(Console::with_last_copy(report)),
+        false => Box::pin(ReadOnlyConsole::with_last_copy(report)),
     }
 }
 
 /// Reads from the vault what `status` finds in the memory of `console`. Without a quorum, the last
 /// values stay, and a new process reads the node's last copy, so no alert is resolved by mistake.
-async fn load_state(console: &Console) {
+async fn load_state(console: &ReadOnlyConsole) {
     let is_first = !certificate_survey::is_complete();
     let first_survey = async {
         if is_first {
@@ -83,7 +83,7 @@ async fn load_state(console: &Console) {
         );
     });
     match is_first {
-        true => Console::with_last_copy(load).await,
+        true => ReadOnlyConsole::with_last_copy(load).await,
         false => load.await,
     }
 }

@@ -8,7 +8,7 @@ use crate::safety::Level;
 use crate::status::{self, Collected, Freshness, Membership, finding_json};
 use crate::{QUERY_TIMEOUT, buckets};
 use console::report::{Answer, Report, insert};
-use console::{Console, optional_with_timeout};
+use console::{ReadOnlyConsole, optional_with_timeout};
 use failures::{Application, Scenario};
 use protocol::cluster::NodeKey;
 use protocol::membership::{Member, MemberState};
@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// `overview`.
-pub(crate) async fn overview(console: &Console) -> Answer {
+pub(crate) async fn overview(console: &ReadOnlyConsole) -> Answer {
     let (collected, lacks_backup, stored, public) = tokio::join!(
         status::collect(console, Freshness::Current),
         risks::lacks_backup(console),
@@ -69,7 +69,7 @@ pub(crate) async fn overview(console: &Console) -> Answer {
 }
 
 /// The totals of all buckets; `None` if reading them takes too long.
-async fn stored(console: &Console) -> Option<Value> {
+async fn stored(console: &ReadOnlyConsole) -> Option<Value> {
     let totals = optional_with_timeout(QUERY_TIMEOUT, buckets::listing::totals(console)).await?;
     Some(json!({"buckets": totals.buckets, "objects": totals.objects, "bytes": totals.bytes}))
 }

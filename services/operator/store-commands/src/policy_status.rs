@@ -4,7 +4,7 @@ use crate::policy_survey::Survey;
 use crate::safety::{Finding, Kind, Level};
 use crate::status::Freshness;
 use crate::{access_keys, key_policy};
-use console::Console;
+use console::ReadOnlyConsole;
 use console::report::CommandError;
 use protocol::message;
 use protocol::metadata::{PolicyHolder, request};
@@ -17,7 +17,7 @@ const ERROR_CHARS_MAX: usize = 300;
 
 static SURVEY: LazyLock<Mutex<Survey>> = LazyLock::new(Mutex::default);
 
-pub(crate) async fn findings(console: &Console, freshness: Freshness) -> Vec<Finding> {
+pub(crate) async fn findings(console: &ReadOnlyConsole, freshness: Freshness) -> Vec<Finding> {
     let read_page = async |after| console.read(request::ListPolicies { after }).await;
     let check = async |holder: &PolicyHolder, text: &str| check(console, holder, text).await;
     let read_one = async |holder: &PolicyHolder| read_policy(console, holder).await;
@@ -29,7 +29,7 @@ pub(crate) async fn findings(console: &Console, freshness: Freshness) -> Vec<Fin
 }
 
 /// `None` if the holder has no policy, or if it cannot be read.
-async fn read_policy(console: &Console, holder: &PolicyHolder) -> Option<String> {
+async fn read_policy(console: &ReadOnlyConsole, holder: &PolicyHolder) -> Option<String> {
     match holder {
         PolicyHolder::Bucket(name) => {
             let found = access_keys::authorize(console, None, Some(name)).await;
@@ -44,7 +44,7 @@ async fn read_policy(console: &Console, holder: &PolicyHolder) -> Option<String>
 }
 
 async fn check(
-    console: &Console,
+    console: &ReadOnlyConsole,
     holder: &PolicyHolder,
     text: &str,
 ) -> Result<Option<Finding>, CommandError> {

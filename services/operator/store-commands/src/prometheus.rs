@@ -6,7 +6,7 @@
 use crate::requests::{self, METRICS_TIMEOUT};
 use crate::{disk, status};
 use console::report::CommandError;
-use console::{Console, optional_with_timeout};
+use console::{ReadOnlyConsole, optional_with_timeout};
 use protocol::metadata::request;
 use protocol::traffic::{Counts, DURATIONS_US};
 use serde_json::Value;
@@ -208,7 +208,7 @@ impl Samples {
 }
 
 /// `metrics --prometheus`.
-pub(crate) async fn metrics(console: &Console) -> Result<Vec<String>, CommandError> {
+pub(crate) async fn metrics(console: &ReadOnlyConsole) -> Result<Vec<String>, CommandError> {
     let (rows, counts, status, shards, leased_reads, schedule) = tokio::join!(
         disk::metric_rows(console),
         requests::counts(console),

@@ -4,10 +4,10 @@ use crate::publish::address;
 use crate::safety::{Finding, Kind, Level};
 use crate::{QUERY_TIMEOUT, router};
 use console::report::{Answer, CommandError, Report};
-use console::{Console, optional_with_timeout};
+use console::{Console, ReadOnlyConsole, optional_with_timeout};
 use protocol::message;
 use protocol::message::Message;
-use protocol::reach::{Obstacle, RESULTS, Reach, ReachAnswer, ReachCall, TESTS, Test};
+use protocol::reach::{Obstacle, Reach, ReachAnswer, ReachCall, TESTS, Test};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 use stored_certificates::is_address;
@@ -29,13 +29,23 @@ pub(crate) async fn reach(console: &Console, host: Option<&str>) -> Answer {
 
 /// Tests a host now; `None` tests the hosts of this node.
 pub(crate) async fn test(console: &Console, host: Option<&str>) -> Result<Vec<Test>, CommandError> {
-    query(console, ReachCall::Test(host.map(str::to_ascii_lowercase))).await
+    if !is_public() {
+        return Err(CommandError::Coded(message!(
+            "no-public-address",
+            "this node has no public address. Start it with --https [::]:443 --http [::]:80 --open-ports, \
+             and --domain NAME if you have one, or set [https] in node.toml"
+        )));
+    }
+    let call = ReachCall::Test(host.map(str::to_ascii_lowercase));
+    match console.call::<Reach>("reach", TESTS, &call).await? {
+        ReachAnswer::Tests(tests) => Ok(tests),
+        _ => Err(CommandError::Mismatch("reach")),
+    }
 }
 
 /// The tests of the last ten minutes.
-pub(crate) async fn recent(console: &Console) -> Vec<Test> {
-    let tests = optional_with_timeout(QUERY_TIMEOUT, query(console, ReachCall::Last)).await;
-    let mut tests = tests.unwrap_or_default();
+pub(crate) async fn recent(console: &ReadOnlyConsole) -> Vec<Test> {
+    let mut tests = last(console).await;
     // Ignore an IP address that serves no page: it has no certificate until something is published
     // there.
     let is_unused = |test: &Test| {
@@ -47,28 +57,24 @@ pub(crate) async fn recent(console: &Console) -> Vec<Test> {
 
 /// The addresses that this node's hosts had in the last tests.
 pub(crate) async fn last_addresses(console: &Console) -> Vec<IpAddr> {
-    let tests = optional_with_timeout(QUERY_TIMEOUT, query(console, ReachCall::Last)).await;
-    let tests = tests.into_iter().flatten();
+    let tests = last(console).await.into_iter();
     tests.flat_map(|test| test.addresses).collect()
 }
 
-async fn query(console: &Console, call: ReachCall) -> Result<Vec<Test>, CommandError> {
-    if !address().is_some_and(|address| address.is_public) {
-        return Err(CommandError::Coded(message!(
-            "no-public-address",
-            "this node has no public address. Start it with --https [::]:443 --http [::]:80 --open-ports, \
-             and --domain NAME if you have one, or set [https] in node.toml"
-        )));
+/// The results of the last tests; empty if `reach` does not respond.
+async fn last(console: &ReadOnlyConsole) -> Vec<Test> {
+    if !is_public() {
+        return Vec::new();
     }
-    let scope = if call == ReachCall::Last {
-        RESULTS
-    } else {
-        TESTS
-    };
-    match console.call::<Reach>("reach", scope, &call).await? {
-        ReachAnswer::Tests(tests) => Ok(tests),
-        _ => Err(CommandError::Mismatch("reach")),
+    let query = console.query::<Reach>("reach", &ReachCall::Last);
+    match optional_with_timeout(QUERY_TIMEOUT, query).await {
+        Some(ReachAnswer::Tests(tests)) => tests,
+        _ => Vec::new(),
     }
+}
+
+fn is_public() -> bool {
+    address().is_some_and(|address| address.is_public)
 }
 
 pub(crate) fn sentence(test: &Test) -> String {

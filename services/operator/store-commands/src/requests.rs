@@ -1,8 +1,7 @@
 //! This node's S3 and web site request log (`logs --requests`) and request counters.
 
 use console::report::{Answer, CommandError, Report, format_date};
-use console::{Console, logs, optional_with_timeout};
-use protocol::Conversation;
+use console::{Console, ReadOnlyConsole, logs, optional_with_timeout};
 use protocol::inspect::LIST_MAX;
 use protocol::traffic::{
     Counts, LoggedRequest, RequestFilter, Traffic, TrafficAnswer, TrafficCall,
@@ -23,15 +22,15 @@ fn services() -> &'static [&'static str] {
 }
 
 async fn query(
-    console: &Console,
+    console: &ReadOnlyConsole,
     service: &'static str,
     call: TrafficCall,
 ) -> Result<TrafficAnswer, CommandError> {
-    console.call::<Traffic>(service, Traffic::NAME, &call).await
+    console.query::<Traffic>(service, &call).await
 }
 
 /// The request counters of each service that responds in time, by service name.
-pub(crate) async fn counts(console: &Console) -> Vec<(&'static str, Counts)> {
+pub(crate) async fn counts(console: &ReadOnlyConsole) -> Vec<(&'static str, Counts)> {
     let mut all = Vec::new();
     for service in services() {
         let answer = optional_with_timeout(

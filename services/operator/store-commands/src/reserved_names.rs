@@ -3,7 +3,7 @@
 
 use crate::{QUERY_TIMEOUT, publish, vault};
 use console::report::CommandError;
-use console::{Console, optional_with_timeout};
+use console::{Console, ReadOnlyConsole, optional_with_timeout};
 use protocol::metadata::{RESERVED_NAMES_PREFIX, request};
 use protocol::reserved_names::{Holder, ReservedNames};
 use s3_wire::hosts::is_public;
@@ -70,7 +70,7 @@ pub(crate) async fn try_publish(console: &Console, node_key: &str) -> Option<()>
 }
 
 /// The bucket names that would be served at this node's hosts and sites.
-pub(crate) fn own_names(console: &Console) -> Vec<(String, Holder)> {
+pub(crate) fn own_names(console: &ReadOnlyConsole) -> Vec<(String, Holder)> {
     let policy = &console.grants().policy;
     let sites = policy.sites().map(|(site, server)| {
         match policy.get(server).is_some_and(|one| one.volume.is_some()) {

@@ -3,20 +3,20 @@
 use crate::QUERY_TIMEOUT;
 use crate::publish::address;
 use crate::safety::{Finding, Kind, Level};
-use console::{Console, optional_with_timeout};
+use console::{ReadOnlyConsole, optional_with_timeout};
 use protocol::message;
 use protocol::message::Message;
-use protocol::port_forwarding::{ListPorts, MAPPINGS, PortMapping, PortProblem, Ports};
+use protocol::port_forwarding::{ListPorts, PortMapping, PortProblem, Ports};
 use protocol::reach::Test;
 use serde_json::{Value, json};
 
 /// The ports that the router was asked to forward. Empty if port forwarding is off, and until the
 /// router has responded.
-pub(crate) async fn ports(console: &Console) -> Vec<PortMapping> {
+pub(crate) async fn ports(console: &ReadOnlyConsole) -> Vec<PortMapping> {
     if !address().is_some_and(|address| address.opens_ports) {
         return Vec::new();
     }
-    let ports = console.call::<Ports>("portmap", MAPPINGS, &ListPorts::Last);
+    let ports = console.query::<Ports>("portmap", &ListPorts::Last);
     optional_with_timeout(QUERY_TIMEOUT, ports)
         .await
         .unwrap_or_default()

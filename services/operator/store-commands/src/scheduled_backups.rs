@@ -14,7 +14,7 @@ use crate::{QUERY_TIMEOUT, vault};
 use clap::Subcommand;
 use command_syntax::admin;
 use console::report::{Answer, CommandError, done};
-use console::{Console, optional_with_timeout};
+use console::{Console, ReadOnlyConsole, optional_with_timeout};
 use protocol::backup_writer::{BackupAnswer, BackupCall, SERVICE, WriteBackup, WrittenBackup};
 use protocol::membership::{Member, MemberState};
 use protocol::message;
@@ -244,7 +244,7 @@ async fn forget(console: &Console) -> Result<(), CommandError> {
 }
 
 /// This node, and the other members.
-async fn members(console: &Console) -> Result<(Member, Vec<Member>), CommandError> {
+async fn members(console: &ReadOnlyConsole) -> Result<(Member, Vec<Member>), CommandError> {
     let mut members = console::status::members(console).await.into_iter();
     let own = members.next();
     let own = own.ok_or_else(|| CommandError::Failed("membership does not respond".into()))?;
@@ -261,7 +261,7 @@ struct Records {
 }
 
 impl Records {
-    async fn read(console: &Console) -> Result<Self, CommandError> {
+    async fn read(console: &ReadOnlyConsole) -> Result<Self, CommandError> {
         let (members, entries) = tokio::join!(members(console), vault::list(console, PREFIX));
         let ((own, others), entries) = (members?, entries?);
         let record_of = |member: &Member| -> Option<Record> {
@@ -286,14 +286,16 @@ impl Records {
 }
 
 /// In `monitor`: reads this node's record, which `console` maintains.
-pub(crate) async fn load(console: &Console) {
+pub(crate) async fn load(console: &ReadOnlyConsole) {
     if let Ok(records) = Records::read(console).await {
         STATE.with_borrow_mut(|state| state.own = records.stored);
     }
 }
 
 /// For `status`: the fields of this node's schedule, and the findings of all nodes.
-pub(crate) async fn status(console: &Console) -> (Vec<(&'static str, Value)>, Vec<Finding>) {
+pub(crate) async fn status(
+    console: &ReadOnlyConsole,
+) -> (Vec<(&'static str, Value)>, Vec<Finding>) {
     let (records, members) = tokio::join!(
         optional_with_timeout(QUERY_TIMEOUT, Records::read(console)),
         console::status::members(console)

@@ -2,7 +2,7 @@
 
 use crate::status::Freshness;
 use crate::{access_keys, buckets};
-use console::Console;
+use console::ReadOnlyConsole;
 use console::report::CommandError;
 use futures_util::{StreamExt, stream};
 use protocol::metadata::{BucketId, BucketUsage, request};
@@ -60,7 +60,7 @@ struct Lookup {
 /// Looks up the last backup at each place, within a bounded time. A place is left out if metadata
 /// is unavailable.
 pub(crate) async fn last(
-    console: &Console,
+    console: &ReadOnlyConsole,
     places: &[Place],
     freshness: Freshness,
 ) -> BTreeMap<Place, LastBackup> {
@@ -74,7 +74,7 @@ pub(crate) async fn last(
 
 /// Adds each result to `backups` as it arrives, so that a timeout does not discard it.
 async fn look_up(
-    console: &Console,
+    console: &ReadOnlyConsole,
     places: &[Place],
     freshness: Freshness,
     backups: &mut BTreeMap<Place, LastBackup>,
@@ -122,7 +122,7 @@ fn reusable(
 }
 
 /// Reads the last backup at one place. `None` if metadata is unavailable.
-async fn read(console: &Console, bucket: BucketId, place: &Place) -> Option<LastBackup> {
+async fn read(console: &ReadOnlyConsole, bucket: BucketId, place: &Place) -> Option<LastBackup> {
     let (server, node_key) = place;
     let object = async |key| buckets::object(console, bucket, key).await.ok();
     if let Some(marker) = object(marker(server, node_key)).await? {

@@ -5,7 +5,7 @@ pub(crate) mod inventory;
 use crate::safety::{Assessment, Finding, Kind, Level};
 use crate::server_backups::{self, BUCKET, LastBackup};
 use crate::status::Freshness;
-use console::Console;
+use console::ReadOnlyConsole;
 use console::report::duration;
 use inventory::Installed;
 use protocol::membership::MemberState;
@@ -29,7 +29,7 @@ struct Server {
 
 impl Servers {
     /// Collects the server list within a bounded time.
-    pub(crate) async fn read(console: &Console, freshness: Freshness) -> Self {
+    pub(crate) async fn read(console: &ReadOnlyConsole, freshness: Freshness) -> Self {
         let (mut members, _) = tokio::join!(
             console::status::members(console),
             inventory::refresh(console)

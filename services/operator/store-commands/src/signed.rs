@@ -13,7 +13,7 @@ use crate::web_console::{self, limits, quorum::no_quorum};
 use challenges::Challenges;
 use command_syntax::{Access, Audience, Parsed, Rejection};
 use console::report::{Answer, CommandError, Report};
-use console::{CallingUser, Console};
+use console::{CallingUser, Console, ReadOnlyConsole};
 use hmac::{Hmac, Mac};
 use protocol::bans::Reason::FailedLogins;
 use protocol::inspect::{OperatorCommand, SIGNED};
@@ -88,7 +88,7 @@ pub(crate) async fn is_operators_read(
     text: &str,
     signature: &str,
 ) -> bool {
-    let signer = Console::with_last_copy(identify(console, command, text, signature)).await;
+    let signer = ReadOnlyConsole::with_last_copy(identify(console, command, text, signature)).await;
     matches!(signer, Ok(Some(signer)) if signer.may_use_last_copy(&command.words))
 }
 

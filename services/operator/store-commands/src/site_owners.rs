@@ -5,8 +5,8 @@ pub(crate) mod hidden;
 
 use crate::access_keys::authorize;
 use crate::{buckets, reserved_names};
-use console::Console;
 use console::report::{Answer, CommandError, Report, insert};
+use console::{Console, ReadOnlyConsole};
 use protocol::bucket_settings::{SettingKind, SettingKinds};
 use protocol::membership::MemberState;
 use protocol::metadata::{Bucket, request};
@@ -30,7 +30,7 @@ pub(crate) async fn check(console: &Console, options: CheckOptions) -> Answer {
         reserved_names::try_publish(console, &own.key.to_string()).await;
     }
     // A local application can be installed without a majority.
-    match Console::with_last_copy(obstacle(console, &options)).await? {
+    match ReadOnlyConsole::with_last_copy(obstacle(console, &options)).await? {
         Some(why) => Err(CommandError::Failed(why)),
         None => Ok(Report::Facts(json!({"site": options.site}))),
     }
@@ -100,7 +100,7 @@ pub(crate) async fn member_before_0_4(console: &Console) -> Option<String> {
 /// Whether a bucket has functions, pages or redirects. `site password --create` makes a site that
 /// has none.
 async fn serves_visitors(
-    console: &Console,
+    console: &ReadOnlyConsole,
     bucket: &Bucket,
     kinds: SettingKinds,
 ) -> Result<bool, CommandError> {

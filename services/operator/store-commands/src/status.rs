@@ -18,7 +18,7 @@ use console::report::{
     insert_message,
 };
 use console::status::NodeStatus as OwnStatus;
-use console::{Console, optional_with_timeout};
+use console::{ReadOnlyConsole, optional_with_timeout};
 use protocol::backlog::{Backlog, ReplicaProgress};
 use protocol::cluster::{NodeEntry, NodeKey, NodeStatus};
 use protocol::damage::Damage;
@@ -81,7 +81,7 @@ pub(crate) enum Membership {
 }
 
 impl Membership {
-    async fn read(console: &Console, node: &OwnStatus) -> Self {
+    async fn read(console: &ReadOnlyConsole, node: &OwnStatus) -> Self {
         if let Some(exclusion) = &node.exclusion {
             return Self::Excluded(exclusion.clone());
         }
@@ -109,7 +109,7 @@ impl Membership {
     }
 
     /// The progress of the replicas on all nodes that respond, unless every shard is healthy.
-    async fn replicas(&self, console: &Console) -> Vec<ReplicaProgress> {
+    async fn replicas(&self, console: &ReadOnlyConsole) -> Vec<ReplicaProgress> {
         let Self::Cluster(safety) = self else {
             return Vec::new();
         };
@@ -194,14 +194,14 @@ pub(crate) struct Collected {
 
 /// Collects and assesses the state for `status` and for alerts, so that both agree.
 pub(crate) async fn collect(
-    console: &Console,
+    console: &ReadOnlyConsole,
     freshness: Freshness,
 ) -> Result<Collected, CommandError> {
-    Console::with_monitor_scope(Box::pin(read_and_assess(console, freshness))).await
+    ReadOnlyConsole::with_monitor_scope(Box::pin(read_and_assess(console, freshness))).await
 }
 
 async fn read_and_assess(
-    console: &Console,
+    console: &ReadOnlyConsole,
     freshness: Freshness,
 ) -> Result<Collected, CommandError> {
     let store = async {
@@ -257,7 +257,7 @@ async fn read_and_assess(
 /// Output fields and notes that are unrelated to replication: drives, backups, certificates, port
 /// forwarding, reachability, clocks and policies.
 async fn auxiliary_checks(
-    console: &Console,
+    console: &ReadOnlyConsole,
     freshness: Freshness,
 ) -> (Vec<(&'static str, Value)>, Vec<Finding>) {
     let (
@@ -312,7 +312,7 @@ async fn auxiliary_checks(
 }
 
 /// `status`.
-pub(crate) async fn status(console: &Console, freshness: Freshness) -> Answer {
+pub(crate) async fn status(console: &ReadOnlyConsole, freshness: Freshness) -> Answer {
     let Collected {
         mut node,
         membership,
@@ -360,7 +360,7 @@ pub(crate) async fn status(console: &Console, freshness: Freshness) -> Answer {
 
 /// Human-readable `status`, with the total size of all objects after the summary. The total is left
 /// out if a shard does not respond in time.
-pub(crate) async fn with_usage(console: &Console) -> Answer {
+pub(crate) async fn with_usage(console: &ReadOnlyConsole) -> Answer {
     let sum = buckets::listing::totals(console);
     let (mut report, sum) = tokio::join!(
         status(console, Freshness::Current),
@@ -388,7 +388,7 @@ fn damaged_objects(damage: &Damage) -> Value {
 
 /// Like [`read_safety`]. If all nodes respond but a shard is missing its leader or a voter,
 /// leadership may just be moving, so the state is read again a moment later.
-async fn settled_safety(console: &Console) -> Result<Safety, CommandError> {
+async fn settled_safety(console: &ReadOnlyConsole) -> Result<Safety, CommandError> {
     let first = read_safety(console).await?;
     let mut shards = first.health.shards.iter();
     let all_shards_healthy =
@@ -401,12 +401,12 @@ async fn settled_safety(console: &Console) -> Result<Safety, CommandError> {
 }
 
 /// Like [`read_safety`], without backlog and damage.
-pub(crate) async fn health(console: &Console) -> Result<Health, CommandError> {
+pub(crate) async fn health(console: &ReadOnlyConsole) -> Result<Health, CommandError> {
     Ok(read_safety(console).await?.health)
 }
 
 /// Reads the cluster's state from metadata, with a timeout.
-pub(crate) async fn read_safety(console: &Console) -> Result<Safety, CommandError> {
+pub(crate) async fn read_safety(console: &ReadOnlyConsole) -> Result<Safety, CommandError> {
     match timeout(METADATA_TIMEOUT, console.read(request::Safety)).await {
         Ok(safety) => Ok(*safety?),
         Err(_) => Err(CommandError::Coded(message!(

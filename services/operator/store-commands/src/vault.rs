@@ -1,13 +1,13 @@
 //! Reads and writes the vault in the metadata service.
 
-use console::Console;
 use console::report::CommandError;
+use console::{Console, ReadOnlyConsole};
 use protocol::metadata::reply::VaultEntries;
 use protocol::metadata::{VaultEntry, VaultSecret, request};
 
 /// The entry of this name, with its secret.
 pub(crate) async fn get(
-    console: &Console,
+    console: &ReadOnlyConsole,
     name: String,
 ) -> Result<Option<VaultEntry>, CommandError> {
     console.read(request::VaultEntry { name }).await
@@ -31,7 +31,10 @@ pub(crate) async fn put(
 }
 
 /// The entries whose names begin with `prefix`, without their secrets.
-pub(crate) async fn list(console: &Console, prefix: &str) -> Result<Vec<VaultEntry>, CommandError> {
+pub(crate) async fn list(
+    console: &ReadOnlyConsole,
+    prefix: &str,
+) -> Result<Vec<VaultEntry>, CommandError> {
     let mut all = Vec::new();
     each(console, prefix, |entry| all.push(entry)).await?;
     Ok(all)
@@ -39,7 +42,7 @@ pub(crate) async fn list(console: &Console, prefix: &str) -> Result<Vec<VaultEnt
 
 /// Like [`list`], with one page in memory at a time.
 pub(crate) async fn each(
-    console: &Console,
+    console: &ReadOnlyConsole,
     prefix: &str,
     visit: impl FnMut(VaultEntry),
 ) -> Result<(), CommandError> {
@@ -48,7 +51,7 @@ pub(crate) async fn each(
 
 /// Like [`each`]. With `due_ms`, it visits only the entries that are due before that time.
 pub(crate) async fn each_due(
-    console: &Console,
+    console: &ReadOnlyConsole,
     prefix: &str,
     due_ms: Option<u64>,
     mut visit: impl FnMut(VaultEntry),

@@ -5,8 +5,8 @@ pub(crate) mod limits;
 pub(crate) mod quorum;
 
 use crate::{publish, signed};
-use console::Console;
 use console::report::Answer;
+use console::{Console, ReadOnlyConsole};
 use protocol::config::Permission;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -60,7 +60,7 @@ pub(crate) async fn serve(console: &Console, arguments: &[String], input: Option
     let answer = for_browser(origins, has_quorum, answer);
     match has_quorum {
         true => answer.await,
-        false => Console::with_last_copy(answer).await,
+        false => ReadOnlyConsole::with_last_copy(answer).await,
     }
 }
 

@@ -3,7 +3,7 @@
 
 use crate::safety::{Assessment, Finding, Kind, Level};
 use crate::{QUERY_TIMEOUT, vault};
-use console::{Console, node, optional_with_timeout, status};
+use console::{Console, ReadOnlyConsole, node, optional_with_timeout, status};
 use protocol::membership::MemberState;
 use protocol::message;
 use serde::{Deserialize, Serialize};
@@ -33,7 +33,7 @@ struct CrashLoop {
 pub(crate) struct CrashLoops(Vec<(String, CrashLoop)>);
 
 impl CrashLoops {
-    pub(crate) async fn read(console: &Console) -> Self {
+    pub(crate) async fn read(console: &ReadOnlyConsole) -> Self {
         let (members, own, entries) = tokio::join!(
             status::members(console),
             own(console),
@@ -129,7 +129,7 @@ async fn store(console: &Console, own: &[CrashLoop]) -> Option<()> {
 }
 
 /// `None` if a supervisor does not respond. A node without applications makes no call.
-async fn own(console: &Console) -> Option<Vec<CrashLoop>> {
+async fn own(console: &ReadOnlyConsole) -> Option<Vec<CrashLoop>> {
     let grants = console.grants();
     if grants.policy.all().iter().all(|one| one.tree.is_none()) {
         return Some(Vec::new());

@@ -5,7 +5,7 @@ use super::PROBLEM;
 use crate::safety::{Assessment, Finding, Kind, Level};
 use crate::{QUERY_TIMEOUT, vault};
 use console::report::duration;
-use console::{Console, optional_with_timeout};
+use console::{ReadOnlyConsole, optional_with_timeout};
 use protocol::applications::ApplicationStatus;
 use protocol::message;
 use protocol::message::Message;
@@ -27,7 +27,7 @@ pub(crate) struct Applications {
 
 impl Applications {
     /// Empty if the cluster has no majority, which `status` reports itself.
-    pub(crate) async fn read(console: &Console) -> Self {
+    pub(crate) async fn read(console: &ReadOnlyConsole) -> Self {
         let read = async {
             let records = vault::list(console, RECORD_PREFIX).await?;
             if records.is_empty() {

@@ -2,7 +2,7 @@
 
 use super::PROBLEM;
 use crate::vault;
-use console::{Console, status};
+use console::{Console, ReadOnlyConsole, status};
 
 /// Vault entries are named with this prefix plus a node's key. The value is the reason, or empty.
 const PREFIX: &str = "sync-problems/";
@@ -25,14 +25,14 @@ pub(super) async fn publish(console: &Console) -> Option<()> {
 }
 
 /// In `monitor`: reads what [`publish`] has stored.
-pub(crate) async fn load(console: &Console) -> Option<()> {
+pub(crate) async fn load(console: &ReadOnlyConsole) -> Option<()> {
     let entry = vault::get(console, entry_name(console).await?).await.ok()?;
     let reason = entry.and_then(|entry| String::from_utf8(entry.value).ok());
     PROBLEM.set(reason.filter(|reason| !reason.is_empty()));
     Some(())
 }
 
-async fn entry_name(console: &Console) -> Option<String> {
+async fn entry_name(console: &ReadOnlyConsole) -> Option<String> {
     let members = status::members(console).await;
     Some(format!("{PREFIX}{}", members.first()?.key))
 }

@@ -1,8 +1,8 @@
 //! Reads all buckets with their usage. The names come from the registry, and the usage from the
 //! leaders of the buckets' shards, which may be in other homes.
 
-use console::Console;
 use console::report::CommandError;
+use console::{Console, ReadOnlyConsole};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::metadata::reply::Buckets;
 use protocol::metadata::{
@@ -17,7 +17,7 @@ const PAGES_MAX: usize = 6;
 /// The buckets after `after`, and the position of the next page. With an access key, only the
 /// buckets on which it has a right.
 pub(crate) async fn page(
-    console: &Console,
+    console: &ReadOnlyConsole,
     access_key: Option<&str>,
     after: Option<String>,
     limit: u32,
@@ -35,7 +35,7 @@ pub(crate) async fn page(
 
 /// Reads the states of at most [`PAGE_MAX`] buckets; `None` for one that was just deleted.
 pub(super) async fn with_states(
-    console: &Console,
+    console: &ReadOnlyConsole,
     buckets: Vec<Bucket>,
     detail: StateDetail,
 ) -> Result<Vec<(Bucket, Option<BucketState>)>, CommandError> {
@@ -94,7 +94,7 @@ async fn footprint_parts(
 
 /// Visits the buckets of all [`page`]s in order.
 pub(crate) async fn each(
-    console: &Console,
+    console: &ReadOnlyConsole,
     access_key: Option<&str>,
     mut visit: impl FnMut(&Bucket, &BucketUsage),
 ) -> Result<(), CommandError> {
@@ -116,7 +116,7 @@ pub(crate) async fn each(
 }
 
 /// The usage of all buckets together.
-pub(crate) async fn totals(console: &Console) -> Result<Totals, CommandError> {
+pub(crate) async fn totals(console: &ReadOnlyConsole) -> Result<Totals, CommandError> {
     if let Some(totals) = console.read(request::GetTotals { shard: None }).await? {
         return Ok(totals);
     }

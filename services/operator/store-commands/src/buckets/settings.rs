@@ -1,12 +1,12 @@
 //! Reads and writes bucket configuration documents.
 
-use console::Console;
 use console::report::CommandError;
+use console::{Console, ReadOnlyConsole};
 use protocol::bucket_settings::{SettingKind, SettingKinds};
 use protocol::metadata::{Bucket, request};
 
 pub(crate) async fn get(
-    console: &Console,
+    console: &ReadOnlyConsole,
     bucket: &Bucket,
     kinds: SettingKinds,
     kind: SettingKind,

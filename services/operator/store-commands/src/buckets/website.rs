@@ -3,8 +3,8 @@
 use super::find;
 use super::public::make_public;
 use super::settings::{get, set};
-use console::Console;
 use console::report::{Answer, CommandError, done};
+use console::{Console, ReadOnlyConsole};
 use protocol::bucket_settings::{SettingKind, SettingKinds};
 use protocol::metadata::Bucket;
 use s3_wire::settings::WebsiteConfiguration;
@@ -72,7 +72,7 @@ pub(super) async fn website(console: &Console, name: &str, options: Options) -> 
 
 /// The bucket's website configuration for `bucket info`.
 pub(crate) async fn to_json(
-    console: &Console,
+    console: &ReadOnlyConsole,
     bucket: &Bucket,
     kinds: SettingKinds,
 ) -> Result<Value, CommandError> {

@@ -3,9 +3,9 @@
 
 use crate::disk::query;
 use crate::safety::{Assessment, Finding, Kind, Level, UNREADABLE_BLOCKS, count_blocks};
-use console::Console;
 use console::metrics::metric;
 use console::report::{CommandError, insert_message, size};
+use console::{Console, ReadOnlyConsole};
 use protocol::block::{BLOCK_BYTES_MAX, BlockAnswer, BlockCall, DiskUsage};
 use protocol::disks::{DiskCall, DiskId, RegisteredDisk};
 use protocol::inspect::{InspectAnswer, InspectCall};
@@ -65,13 +65,25 @@ pub(crate) async fn call_init(
     console: &Console,
     call: DiskCall,
 ) -> Result<Vec<RegisteredDisk>, CommandError> {
-    match console.call_init(InspectCall::Disks(call)).await? {
+    disks_in(console.call_init(InspectCall::Disks(call)).await?)
+}
+
+async fn registered(console: &ReadOnlyConsole) -> Result<Vec<RegisteredDisk>, CommandError> {
+    disks_in(
+        console
+            .query_init(InspectCall::Disks(DiskCall::List))
+            .await?,
+    )
+}
+
+fn disks_in(answer: InspectAnswer) -> Result<Vec<RegisteredDisk>, CommandError> {
+    match answer {
         InspectAnswer::Disks(disks) => Ok(disks),
         _ => Err(CommandError::Mismatch("init")),
     }
 }
 
-async fn usages(console: &Console) -> Option<Vec<DiskUsage>> {
+async fn usages(console: &ReadOnlyConsole) -> Option<Vec<DiskUsage>> {
     match query(console, BlockCall::Disks).await {
         Ok(BlockAnswer::Disks(usages)) => Some(usages),
         _ => None,
@@ -281,8 +293,8 @@ impl Disk {
 }
 
 impl Disks {
-    pub(crate) async fn read(console: &Console) -> Result<Self, CommandError> {
-        let entries = call_init(console, DiskCall::List).await?;
+    pub(crate) async fn read(console: &ReadOnlyConsole) -> Result<Self, CommandError> {
+        let entries = registered(console).await?;
         Ok(Self::join(
             entries,
             usages(console).await.unwrap_or_default(),
@@ -290,8 +302,8 @@ impl Disks {
     }
 
     /// Like [`Disks::read`], for `status` and metrics: empty on a node without extra disks.
-    pub(crate) async fn of_status(console: &Console) -> Self {
-        let entries = call_init(console, DiskCall::List).await.unwrap_or_default();
+    pub(crate) async fn of_status(console: &ReadOnlyConsole) -> Self {
+        let entries = registered(console).await.unwrap_or_default();
         if entries.is_empty() {
             return Self::default();
         }

@@ -3,7 +3,7 @@
 
 use crate::safety::{Finding, Kind, Level};
 use crate::{QUERY_TIMEOUT, vault};
-use console::{Console, optional_with_timeout};
+use console::{Console, ReadOnlyConsole, optional_with_timeout};
 use protocol::drives::{BACKUP_MOUNT_POINT, Drive, Drives, Health};
 use protocol::membership::{Member, MemberState};
 use protocol::message;
@@ -93,7 +93,7 @@ impl Problem {
 }
 
 /// The findings about this node's drives, which are `own`, and about those of the other members.
-pub(super) async fn findings(console: &Console, own: &Drives) -> Vec<Finding> {
+pub(super) async fn findings(console: &ReadOnlyConsole, own: &Drives) -> Vec<Finding> {
     let (members, entries) = tokio::join!(
         console::status::members(console),
         optional_with_timeout(QUERY_TIMEOUT, vault::list(console, PREFIX))

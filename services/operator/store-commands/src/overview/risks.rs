@@ -4,7 +4,7 @@ use crate::policy_survey::Survey;
 use crate::safety::{Finding, Kind, Level};
 use crate::{QUERY_TIMEOUT, access_keys, scheduled_backups};
 use console::report::CommandError;
-use console::{Console, optional_with_timeout};
+use console::{ReadOnlyConsole, optional_with_timeout};
 use protocol::bucket_settings::SettingKind;
 use protocol::message;
 use protocol::metadata::{PolicyHolder, request};
@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 static SURVEY: LazyLock<Mutex<Survey>> = LazyLock::new(Mutex::default);
 
 /// Whether it is known that no backup was ever completed.
-pub(super) async fn lacks_backup(console: &Console) -> bool {
+pub(super) async fn lacks_backup(console: &ReadOnlyConsole) -> bool {
     let times = optional_with_timeout(QUERY_TIMEOUT, console.read(request::BackupTimes));
     matches!(times.await, Some(None))
 }
@@ -51,12 +51,12 @@ pub(super) fn no_backup(is_standalone: bool) -> Finding {
 }
 
 /// The public buckets that are not web sites.
-pub(super) async fn public_buckets(console: &Console) -> Vec<Finding> {
+pub(super) async fn public_buckets(console: &ReadOnlyConsole) -> Vec<Finding> {
     let mut survey = SURVEY.lock().await;
     continue_search(console, &mut survey).await
 }
 
-async fn continue_search(console: &Console, survey: &mut Survey) -> Vec<Finding> {
+async fn continue_search(console: &ReadOnlyConsole, survey: &mut Survey) -> Vec<Finding> {
     let read_page = async |after| console.read(request::ListNonSitePolicies { after }).await;
     let check = async |holder: &PolicyHolder, text: &str| check(console, holder, text).await;
     let mut found = survey.findings(read_page, check).await;
@@ -65,7 +65,7 @@ async fn continue_search(console: &Console, survey: &mut Survey) -> Vec<Finding>
 }
 
 async fn check(
-    console: &Console,
+    console: &ReadOnlyConsole,
     holder: &PolicyHolder,
     text: &str,
 ) -> Result<Option<Finding>, CommandError> {

@@ -2,7 +2,7 @@
 //! others know its servers even while it is offline.
 
 use crate::{QUERY_TIMEOUT, reserved_names, vault};
-use console::{Console, optional_with_timeout};
+use console::{Console, ReadOnlyConsole, optional_with_timeout};
 use protocol::metadata::VaultEntry;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
@@ -34,7 +34,7 @@ pub(super) struct Installed {
 }
 
 /// The servers of this node.
-pub(super) fn own(console: &Console) -> Vec<Installed> {
+pub(super) fn own(console: &ReadOnlyConsole) -> Vec<Installed> {
     let grants = console.grants();
     let manifests = grants.policy.all().into_iter();
     let servers = manifests.filter(|manifest| {
@@ -52,7 +52,7 @@ pub(super) fn own(console: &Console) -> Vec<Installed> {
 }
 
 /// Reloads the server lists of all nodes. Returns true on success.
-pub(super) async fn refresh(console: &Console) -> bool {
+pub(super) async fn refresh(console: &ReadOnlyConsole) -> bool {
     let entries = optional_with_timeout(QUERY_TIMEOUT, vault::list(console, PREFIX)).await;
     entries.map(|entries| ENTRIES.set(entries)).is_some()
 }

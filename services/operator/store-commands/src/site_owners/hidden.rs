@@ -5,13 +5,13 @@ use super::serves_visitors;
 use crate::safety::{Finding, Kind, Level};
 use crate::{QUERY_TIMEOUT, buckets, reserved_names};
 use console::report::CommandError;
-use console::{Console, optional_with_timeout};
+use console::{ReadOnlyConsole, optional_with_timeout};
 use futures_util::future::join_all;
 use protocol::message;
 use protocol::reserved_names::Holder;
 
 /// The sites of buckets that this node's applications and endpoints hide.
-pub(crate) async fn findings(console: &Console) -> Vec<Finding> {
+pub(crate) async fn findings(console: &ReadOnlyConsole) -> Vec<Finding> {
     let mut names = reserved_names::own_names(console);
     names.retain(|(name, holder)| *holder != Holder::Operator && buckets::check_name(name).is_ok());
     let checks = names.iter().map(|(name, holder)| {
@@ -26,7 +26,7 @@ pub(crate) async fn findings(console: &Console) -> Vec<Finding> {
 }
 
 async fn hidden_site(
-    console: &Console,
+    console: &ReadOnlyConsole,
     name: &str,
     holder: &Holder,
 ) -> Result<Option<Finding>, CommandError> {
