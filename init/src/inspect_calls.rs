@@ -116,6 +116,7 @@ impl Init<'_> {
             missing: self.missing.clone(),
             machine: board.is_appliance.then(|| appliance_facts::machine(board)),
             upgrade: self.upgrade(),
+            rollback_at_ms: board.node.rollback_at_ms,
         }
     }
 

@@ -386,6 +386,8 @@ pub struct Node {
     pub machine: Option<Machine>,
     /// `None`: the node runs the installed program, or cannot start another one automatically.
     pub upgrade: Option<Upgrade>,
+    /// When an unconfirmed configuration rolls back, in milliseconds since the boot.
+    pub rollback_at_ms: Option<u64>,
 }
 
 /// An appliance: a machine that runs nothing but the node.

@@ -22,6 +22,8 @@ pub struct NodeStatus {
     pub exclusion: Option<Exclusion>,
     /// The state of the data partition, on an appliance.
     pub encryption: Option<DiskEncryption>,
+    /// See [`protocol::inspect::Node::rollback_at_ms`].
+    pub rollback_at_ms: Option<u64>,
 }
 
 /// Collects the status of this node.
@@ -49,6 +51,7 @@ pub async fn of_node(console: &ReadOnlyConsole) -> Result<NodeStatus, CommandErr
     Ok(NodeStatus {
         exclusion: exclusion::from_own_state(&node, &members),
         encryption,
+        rollback_at_ms: node.rollback_at_ms,
         fields,
         members,
     })

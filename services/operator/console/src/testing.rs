@@ -189,6 +189,7 @@ pub fn node() -> Node {
         missing: vec!["no io.weight here".into()],
         machine: None,
         upgrade: None,
+        rollback_at_ms: None,
     }
 }
 

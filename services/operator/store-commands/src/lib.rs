@@ -60,6 +60,7 @@ mod snapshots;
 mod status;
 #[cfg(test)]
 mod tests;
+mod unconfirmed_config;
 mod users;
 mod vault;
 mod web_console;

@@ -240,6 +240,8 @@ async fn read_and_assess(
     assessment
         .findings
         .extend(encryption.and_then(crate::disk_encryption::finding));
+    let unconfirmed = node.rollback_at_ms.map(crate::unconfirmed_config::finding);
+    assessment.findings.extend(unconfirmed);
     assessment.findings.extend(notes);
     assessment.findings.extend(hidden_sites);
     Ok(Collected {

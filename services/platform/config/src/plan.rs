@@ -55,9 +55,18 @@ impl Node<'_> {
         }
         match self.init.board.has_plan && self.state.applied.disks.as_deref() == Some(self.disks())
         {
-            true => Ok(()),
+            true => self.publish_notice(),
             false => self.send_plan(Vec::new()),
         }
+    }
+
+    fn publish_notice(&mut self) -> Result<(), Failure> {
+        let notice = self.state.notice();
+        if notice != self.init.board.node {
+            self.init.call(Call::PublishNode(notice.clone()))?;
+            self.init.board.node = notice;
+        }
+        Ok(())
     }
 
     /// Sends the settings of all daemons, and restarts those among `restarts`.
@@ -96,10 +105,7 @@ impl Node<'_> {
             ssh_keys: ssh_keys(node, facts.platform),
             opens_ports: node.https.open_ports == Some(true),
         }))?;
-        let notice = self.state.notice();
-        if notice != self.init.board.node {
-            self.init.call(Call::PublishNode(notice))?;
-        }
+        self.publish_notice()?;
         self.state.applied.disks = Some(self.disks().to_vec());
         self.state.applied.has_app_spawner |= self.policy.has_servers();
         self.init.board.has_plan = true;

@@ -72,10 +72,12 @@ impl State {
         };
         let keys =
             machine::systems::trusted_keys(node.upgrade.keys.iter().map(|key| key.0), self.signer);
+        let source = self.source.as_ref();
         NodeNotice {
             name: self.identity.name.clone(),
             zone: self.identity.zone.clone(),
             is_founder: self.identity.founder,
+            rollback_at_ms: source.and_then(|source| source.trial.as_ref()?.confirm_by_ms()),
             s3: node.s3.listen,
             region: node.s3.region.clone().unwrap_or_default(),
             has_access_key: node.s3.access_key.is_some(),

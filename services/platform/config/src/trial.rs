@@ -45,6 +45,11 @@ impl Trial {
         self.deadline_ms = from_now(time);
     }
 
+    /// The time of the rollback, if only an operator can prevent it.
+    pub(crate) fn confirm_by_ms(&self) -> Option<u64> {
+        self.confirm_within.map(|_| self.deadline_ms)
+    }
+
     pub(crate) fn time_left(&self) -> Duration {
         Duration::from_millis(self.deadline_ms.saturating_sub(runtime::since_boot_ms()))
     }

@@ -58,6 +58,8 @@ pub struct NodeNotice {
     pub zone: String,
     /// Whether it has created its cluster.
     pub is_founder: bool,
+    /// See [`protocol::inspect::Node::rollback_at_ms`].
+    pub rollback_at_ms: Option<u64>,
     /// `s3.listen`.
     pub s3: Option<SocketAddr>,
     /// `s3.region`.

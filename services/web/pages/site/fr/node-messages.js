@@ -103,6 +103,8 @@ export default {
   "config-owner-only": "{key} donne au nœud un accès à son hôte, et n’est donc modifiable ni par ssh ni dans la console web ; lancez la commande sur l’hôte",
   "config-shared": "les nœuds de `up --nodes` partagent leur configuration ; modifiez-la, puis relancez cette commande",
   "config-trial-pending": "une autre modification n’est pas encore confirmée ; lancez d’abord `config confirm` ou `config rollback`",
+  "config-unconfirmed": "Une modification de la configuration de ce nœud n’est pas confirmée, et sera annulée dans {left}.",
+  "config-unconfirmed-advice": "Conservez-la avec `trousseau config confirm`, ou annulez-la dès maintenant avec `trousseau config rollback`.",
   "confirmation-expired": "la confirmation a expiré",
   "console-locked": "{subject} est verrouillé dans la console web. Pour le déverrouiller, lancez sur l’hôte du nœud ou par ssh : `trousseau config set console.allow+={name}`.",
   "copies-comparing": "Les copies sur {names} sont en cours de comparaison avec celles des autres nœuds ; en attendant, {meanwhile}.",

@@ -56,6 +56,7 @@ export default {
   "Requests to S3 and web sites on {}.": "Les requêtes à S3 et aux sites web sur {}.",
   "Restarts the service that stores blocks, which opens all disks again.":
     "Redémarre le service qui stocke les blocs, ce qui rouvre tous les disques.",
+  "Review the change": "Examiner la modification",
   "Review the layout": "Voir la répartition",
   "Revoked": "Révoqué",
   "Round-trip time": "Temps d’aller-retour",
