@@ -37,8 +37,8 @@ macro_rules! message {
 
 /// An English text, and the parts that it consists of. `+` joins messages.
 ///
-/// Its serialized form is for the processes of one node. Output has [`Self::as_str`] and
-/// [`Self::coded`].
+/// Its serialized form must not change, because records in the vault contain it. Output has
+/// [`Self::as_str`] and [`Self::coded`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
     english: String,
@@ -127,6 +127,12 @@ impl Message {
             Part::Text(_) => None,
             Part::Phrase { code, .. } => Some(code),
         }
+    }
+
+    /// Whether a part has this code. Parameters do not count.
+    pub fn has_code(&self, wanted: &str) -> bool {
+        let mut parts = self.parts.iter();
+        parts.any(|part| matches!(part, Part::Phrase { code, .. } if code == wanted))
     }
 
     /// The form for JSON: a string, `{"code": …, "parameters": {…}}`, or an array of these.

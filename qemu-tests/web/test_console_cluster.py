@@ -17,6 +17,7 @@ def check_french(overview):
     texts, coded = ([owner[name + suffix] for owner, name in fields] for suffix in ("", "_coded"))
     for english, french in zip(texts, translate(coded), strict=True):
         assert not set(english.removesuffix(".").split(". ")) & set(french.removesuffix(".").split(". ")), french
+        assert "(node " not in french, "the reason why a node is offline has a code"
 
 
 def test_lost_home_is_replaced_and_a_lost_quorum_is_visible():

@@ -7,6 +7,8 @@
 
 use crate::cluster::NodeKey;
 use crate::health::Sealing;
+use crate::message;
+use crate::message::Message;
 use crate::tls::SessionKeys;
 use crate::wire::{self, Conversation, DecodeError};
 use serde::{Deserialize, Serialize};
@@ -254,4 +256,17 @@ pub enum BusError {
     /// The listen address in the service's manifest is unusable: the reason.
     #[error("{0}")]
     NoListener(String),
+}
+
+impl BusError {
+    /// The text, with its code if it has one.
+    pub fn message(&self) -> Message {
+        match self {
+            Self::Denied => message!("bus-denied" => self),
+            Self::Unavailable => message!("service-not-running" => self),
+            Self::Unreachable(why) => message!("node-unreachable" => self, why),
+            Self::UnknownToPeer => message!("unknown-to-peer" => self),
+            _ => self.to_string().into(),
+        }
+    }
 }

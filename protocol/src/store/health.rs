@@ -8,6 +8,7 @@ use crate::block::Usage;
 use crate::cluster::{NodeEntry, NodeKey, Roster};
 use crate::damage::Damage;
 use crate::inventory::{Inventory, Received};
+use crate::message::Message;
 use serde::{Deserialize, Serialize};
 
 /// The component that encrypts connections between nodes.
@@ -98,6 +99,8 @@ pub struct Safety {
     pub backlog: Backlog,
     /// The objects that at least one reachable node cannot read.
     pub damage: Damage,
+    /// Each [`NodeReport::silent`], with its codes.
+    pub offline_reasons: Vec<(NodeKey, Message)>,
 }
 
 impl From<Health> for Safety {
@@ -107,6 +110,7 @@ impl From<Health> for Safety {
             health,
             backlog: Backlog::default(),
             damage: Damage::default(),
+            offline_reasons: Vec::new(),
         }
     }
 }
@@ -255,5 +259,19 @@ pub mod first {
         pub placed: BlockPlacement,
         /// As in [`super::Layout`].
         pub complete: Vec<Vec<u8>>,
+    }
+}
+
+/// The form of [`Reply::Safety`](crate::metadata::Reply::Safety) in release 0.3.
+pub mod v0_3 {
+    use super::{Backlog, Damage, Health};
+    use serde::{Deserialize, Serialize};
+
+    /// The first form of [`super::Safety`].
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+    pub struct Safety {
+        health: Health,
+        backlog: Backlog,
+        damage: Damage,
     }
 }

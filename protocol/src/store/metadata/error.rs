@@ -128,9 +128,15 @@ pub enum MetadataError {
     /// The name is reserved, or has another owner: a complete message.
     #[error("{0}")]
     NameNotAllowed(String),
+    /// The node's last copy cannot answer this read. Never sent to another node.
+    #[error("metadata is unavailable: this node cannot reach a majority of its cluster")]
+    NoQuorum,
 }
 
 impl MetadataError {
+    /// The text of [`Self::Refused`] for an invitation by a node without a mesh address.
+    pub const NO_MESH: &str = "other nodes cannot reach this one: start it with --mesh [::]:3901 (`mesh` of [cluster] in node.toml)";
+
     /// The text, with its code if it has one.
     pub fn message(&self) -> Message {
         match self {
@@ -141,6 +147,9 @@ impl MetadataError {
             Self::LayoutChanged => message!("layout-changed" => self),
             Self::Unavailable(why) => message!("metadata-unavailable" => self, why),
             Self::UserExists => message!("user-exists" => self),
+            Self::NoQuorum => message!("metadata-no-quorum" => self),
+            // Text of release 0.3: a leader of that release refuses with these words.
+            Self::Refused(why) if why == Self::NO_MESH => message!("no-mesh" => self),
             _ => self.to_string().into(),
         }
     }

@@ -249,8 +249,8 @@ replies!(
             /// The position at which to continue, if more entries follow.
             next: Option<String>,
         },
-        /// The state of the cluster, with the replication backlog and the damaged objects.
-        Safety(Box<health::Safety>),
+        /// [`Reply::CodedSafety`] as release 0.3 sent it.
+        Safety(Box<health::v0_3::Safety>),
         /// The plan of a recovery.
         Recovery(Box<RecoveryPlan>),
         /// The multipart uploads in progress in a bucket.
@@ -351,6 +351,8 @@ replies!(
         ReplicaProgress(Vec<crate::backlog::ReplicaProgress>),
         /// The buckets with schedules or waiting events.
         TriggerStates(Option<Vec<(super::BucketId, super::TriggerState)>>),
+        /// The state of the cluster, with the replication backlog and the damaged objects.
+        CodedSafety(Box<health::Safety>),
     }
 );
 

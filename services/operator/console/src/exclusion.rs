@@ -3,7 +3,7 @@
 
 use protocol::bus::BusError;
 use protocol::cluster::NodeKey;
-use protocol::health::Health;
+use protocol::health::Safety;
 use protocol::inspect::Node;
 use protocol::membership::{Member, MemberState};
 use protocol::message;
@@ -84,15 +84,17 @@ pub fn from_own_state(node: &Node, members: &[Member]) -> Option<Exclusion> {
 
 /// Detects an exclusion from the other nodes' responses: at least one of them does not know or
 /// refuses the node with the key `own`, and none accepts it.
-pub fn from_other_nodes(own: &NodeKey, health: &Health) -> Option<Exclusion> {
-    let others = health.nodes.iter().filter(|node| node.key != *own);
-    let errors: Vec<Option<&String>> = others.map(|node| node.silent.as_ref()).collect();
-    if errors.contains(&None) {
+pub fn from_other_nodes(own: &NodeKey, safety: &Safety) -> Option<Exclusion> {
+    let mut others = safety.health.nodes.iter().filter(|node| node.key != *own);
+    if others.any(|node| node.silent.is_none()) {
         return None;
     }
     let has_error = |error: BusError| {
-        let mut errors = errors.iter().flatten();
-        errors.any(|one| one.contains(&error.to_string()))
+        let mut reasons = safety.offline_reasons.iter();
+        error
+            .message()
+            .code()
+            .is_some_and(|code| reasons.any(|(_, why)| why.has_code(code)))
     };
     // A bus denies metadata's calls only to a former member.
     let removed = has_error(BusError::Denied).then(removed);
@@ -141,17 +143,22 @@ mod tests {
 
     #[test]
     fn node_that_no_peer_accepts_is_excluded() {
-        let own = NodeKey([1; 32]);
-        let mut health = testing::health(&[1, 2, 3]);
-        assert_eq!(from_other_nodes(&own, &health), None);
-        let error = format!("node n2: {}", BusError::UnknownToPeer);
-        health.nodes[1].silent = Some(error);
-        assert_eq!(from_other_nodes(&own, &health), None);
-        health.nodes[2].silent = Some("node n3: no answer within 1500 ms".into());
-        assert_eq!(from_other_nodes(&own, &health), Some(unknown()));
-        health.nodes[1].silent = health.nodes[2].silent.clone();
-        assert_eq!(from_other_nodes(&own, &health), None, "they are offline");
-        health.nodes[1].silent = Some(format!("node n2: {}", BusError::Denied));
-        assert_eq!(from_other_nodes(&own, &health), Some(removed()));
+        use BusError::{Denied, UnknownToPeer, Unreachable};
+        let check = |errors: &[BusError], expected| {
+            let mut safety = Safety::from(testing::health(&[1, 2, 3]));
+            for (node, error) in safety.health.nodes[1..].iter_mut().zip(errors) {
+                let why = Message::from("node: ") + error.message();
+                node.silent = Some(why.to_string());
+                safety.offline_reasons.push((node.key, why));
+            }
+            assert_eq!(from_other_nodes(&NodeKey([1; 32]), &safety), expected);
+        };
+        // Only the code counts, whatever the text says.
+        let offline = || Unreachable(Denied.to_string());
+        check(&[], None);
+        check(&[UnknownToPeer], None);
+        check(&[UnknownToPeer, offline()], Some(unknown()));
+        check(&[offline(), offline()], None);
+        check(&[Denied, offline()], Some(removed()));
     }
 }

@@ -486,7 +486,7 @@ impl MockNode {
             Operation::Safety => {
                 let health = self.health.borrow().clone();
                 let health = health.unwrap_or_else(|| self::health(&[2, 3]));
-                Ok(Reply::Safety(Box::new(health.into())))
+                Ok(Reply::CodedSafety(Box::new(health.into())))
             }
             Operation::VaultEntry { name } => {
                 Ok(Reply::VaultEntry(self.vault.borrow().get(&name).cloned()))

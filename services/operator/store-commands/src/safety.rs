@@ -183,9 +183,9 @@ pub(crate) fn assess_single_node(
         ..Backlog::default()
     };
     let assessment = assess(&Safety {
-        health,
         backlog,
         damage,
+        ..health.into()
     });
     let summary = match assessment.findings.first() {
         Some(first) => first.message.clone(),
@@ -221,6 +221,7 @@ pub(crate) fn assess_with(
     let mut assessor = Assessor {
         health,
         backlog: &safety.backlog,
+        offline_reasons: &safety.offline_reasons,
         members,
         replicas,
         findings: Vec::new(),
@@ -283,6 +284,7 @@ pub(crate) struct Losses {
 struct Assessor<'a> {
     health: &'a Health,
     backlog: &'a Backlog,
+    offline_reasons: &'a [(NodeKey, Message)],
     members: &'a [Member],
     replicas: &'a [ReplicaProgress],
     findings: Vec<Finding>,

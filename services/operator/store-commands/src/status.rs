@@ -100,7 +100,7 @@ impl Membership {
             };
         };
         match settled_safety(console).await {
-            Ok(safety) => match exclusion::from_other_nodes(&own.key, &safety.health) {
+            Ok(safety) => match exclusion::from_other_nodes(&own.key, &safety) {
                 Some(exclusion) => Self::Excluded(exclusion),
                 None => Self::Cluster(Box::new(safety)),
             },

@@ -404,7 +404,7 @@ impl Proposer {
                     answer = self.call_if_supported(&leader, call, timeout) => answer,
                     other = wait_for_new_leader(group, &leader) => {
                         let why = format!("node {leader} did not respond, and {other} is now the leader");
-                        Err(PeerLinkError::Lost(why))
+                        Err(PeerLinkError::Lost(why.into()))
                     }
                 };
                 match answer {
@@ -449,7 +449,7 @@ impl Proposer {
         };
         if matches!(call, PeersCall::ReportApplications(..)) && !is_upgraded() {
             let why = format!("node {node}: its release is not known yet");
-            return Err(PeerLinkError::NotSent(why));
+            return Err(PeerLinkError::NotSent(why.into()));
         }
         self.peer_links.call(node, call, timeout).await
     }

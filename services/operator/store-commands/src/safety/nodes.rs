@@ -65,7 +65,14 @@ impl<'a> Assessor<'a> {
             ),
             None => Message::default(),
         };
-        let why = node.silent.as_deref().unwrap_or_default();
+        let why = match self
+            .offline_reasons
+            .iter()
+            .find(|(key, _)| *key == node.key)
+        {
+            Some((_, why)) => why.clone(),
+            None => node.silent.as_deref().unwrap_or_default().into(),
+        };
         let advice = Advice(self.health);
         let mut remedy = message!(
             "node-offline-advice",

@@ -7,6 +7,8 @@ use protocol::Channel;
 use protocol::bus::{BusError, Connect, ConnectAnswer, ConnectCall};
 use protocol::channel::MessageError;
 use protocol::health::Sealing;
+use protocol::message;
+use protocol::message::Message;
 use protocol::trace::Side;
 use protocol::wire::{Conversation, DecodeError, Numbered};
 use std::cell::{Cell, RefCell};
@@ -35,6 +37,18 @@ pub enum CallError {
     /// sent, and can never be sent with these descriptors.
     #[error("cannot pass descriptors to a service on another node")]
     Descriptors,
+}
+
+impl CallError {
+    /// The text, with its code if it has one.
+    pub fn message(&self) -> Message {
+        match self {
+            Self::NotSent => message!("connection-closed" => self),
+            Self::Lost => message!("response-lost" => self),
+            Self::Bus(error) => error.message(),
+            _ => self.to_string().into(),
+        }
+    }
 }
 
 type CallResult<C> = Result<(<C as Conversation>::Answer, Vec<OwnedFd>), CallError>;

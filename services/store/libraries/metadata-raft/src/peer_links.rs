@@ -11,6 +11,8 @@ use crate::repeats::{self, Repeats};
 use futures_util::future::LocalBoxFuture;
 use protocol::cluster::Roster;
 use protocol::membership::Member;
+use protocol::message;
+use protocol::message::Message;
 use protocol::peers::{Peers, PeersAnswer, PeersCall};
 use protocol::release;
 use runtime::{Bus, CallError, Client, Link};
@@ -112,7 +114,7 @@ pub struct PeerLinks {
     roster: watch::Receiver<Option<Roster>>,
     /// The nodes that could not be reached, with the time until which calls to them fail
     /// immediately, and the reason.
-    paused: RefCell<HashMap<String, (Instant, String)>>,
+    paused: RefCell<HashMap<String, (Instant, Message)>>,
     /// The release of each node by Raft ID, according to gossip.
     releases: RefCell<HashMap<u64, u32>>,
     /// The assumed release of a node that gossip has not reported yet.
@@ -127,10 +129,14 @@ pub struct PeerLinks {
 pub enum PeerLinkError {
     /// The call was not sent, so it had no effect.
     #[error("{0}")]
-    NotSent(String),
+    NotSent(Message),
     /// The call may or may not have taken effect.
     #[error("{0}")]
-    Lost(String),
+    Lost(Message),
+}
+
+fn about_node(node: &str, problem: Message) -> Message {
+    message!("about-node", "node {node}: ", node) + problem
 }
 
 impl PeerLinks {
@@ -267,7 +273,8 @@ impl PeerLinks {
         let answer = tokio::time::timeout(timeout, sent).await;
         answer.map_err(|_| {
             let ms = timeout.as_millis();
-            PeerLinkError::Lost(format!("node {node}: no response within {ms} ms"))
+            let why = message!("no-response-within", "no response within {ms} ms", ms);
+            PeerLinkError::Lost(about_node(node, why))
         })?
     }
 
@@ -284,10 +291,10 @@ impl PeerLinks {
             }
             // The node has received the call, or may have received it.
             Err(error @ CallError::Lost) => {
-                Err(PeerLinkError::Lost(format!("node {node}: {error}")))
+                Err(PeerLinkError::Lost(about_node(node, error.message())))
             }
             Err(error) => {
-                let why = format!("node {node}: {error}");
+                let why = about_node(node, error.message());
                 if error != CallError::TooLong {
                     let until = Instant::now() + RECONNECT_DELAY;
                     self.paused

@@ -143,6 +143,7 @@ fn to_s3_error(error: MetadataError) -> S3Error {
         MetadataError::Stale | MetadataError::BlocksStale(_) => {
             ErrorCode::ServiceUnavailable.into()
         }
+        MetadataError::NoQuorum => ErrorCode::ServiceUnavailable.into(),
         MetadataError::Unavailable(why) => {
             runtime::warn!("metadata: {why}");
             ErrorCode::ServiceUnavailable.into()

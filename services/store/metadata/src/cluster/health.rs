@@ -20,7 +20,7 @@ use crate::proposer::Proposer;
 use backlog::{Report, Reports, SilentMembers, SlowVoters};
 use comparison::{Comparison, History, HolderState};
 use futures_util::future::join_all;
-use metadata_raft::{Group, Members, raft_id_of};
+use metadata_raft::{Group, Members, PeerLinkError, raft_id_of};
 use protocol::backlog::{NodeBacklog, StoreBacklog};
 use protocol::block::{BlockAnswer, BlockCall, Blocks, Usage};
 use protocol::cluster::{NODE_NAME_BYTES_MAX, NODES_MAX, NodeEntry, NodeKey, Roster};
@@ -31,6 +31,8 @@ use protocol::health::{
 };
 use protocol::inventory::{Inventory, Received};
 use protocol::membership::Member;
+use protocol::message;
+use protocol::message::Message;
 use protocol::metadata::HEALTH_TIMEOUT_MS;
 use protocol::peers::{PeersAnswer, PeersCall};
 use protocol::placement::PARTITIONS;
@@ -89,7 +91,7 @@ pub(crate) struct HealthMonitor {
 struct Answers {
     reports: Reports,
     /// The reason for each member, or former member still in the layout, that has not responded.
-    unreachable: BTreeMap<NodeKey, String>,
+    unreachable: BTreeMap<NodeKey, Message>,
     /// The damage that other nodes have reported.
     damage: Damage,
 }
@@ -295,7 +297,8 @@ impl HealthMonitor {
         for holder in placement.iter().flat_map(|one| &one.placed.holders) {
             if !answers.reports.contains_key(&holder.key) {
                 let unreachable = answers.unreachable.entry(holder.key);
-                unreachable.or_insert_with(|| "it is no longer a member".into());
+                unreachable
+                    .or_insert_with(|| message!("former-member", "it is no longer a member"));
             }
         }
         self.remember(&answers);
@@ -315,6 +318,7 @@ impl HealthMonitor {
             health,
             backlog,
             damage: answers.damage,
+            offline_reasons: answers.unreachable.into_iter().collect(),
         }
     }
 
@@ -345,7 +349,7 @@ impl HealthMonitor {
         answers
     }
 
-    async fn ask(&self, node: &NodeEntry, layout: bool) -> Result<(Report, Damage), String> {
+    async fn ask(&self, node: &NodeEntry, layout: bool) -> Result<(Report, Damage), Message> {
         let links = self.proposer.peer_links();
         let call = match self
             .proposer
@@ -357,9 +361,9 @@ impl HealthMonitor {
         let (health, backlog, found) = match links.call(&node.name, &call, PEER_TIMEOUT).await {
             Ok(PeersAnswer::Health(health)) => (health, None, Damage::default()),
             Ok(PeersAnswer::Safety(answer)) => (answer.0, Some(answer.1), answer.2),
-            Ok(PeersAnswer::Refused(why)) => return Err(why),
+            Ok(PeersAnswer::Refused(why)) => return Err(why.into()),
             Ok(_) => return Err("unexpected response".into()),
-            Err(error) => return Err(error.to_string()),
+            Err(PeerLinkError::NotSent(why) | PeerLinkError::Lost(why)) => return Err(why),
         };
         let shards = self.proposer.groups().len();
         let is_valid = is_bounded(&health, shards)
@@ -444,7 +448,7 @@ impl HealthMonitor {
                 key: *key,
                 number: raft_id_of(key),
                 said: self.last_report(key),
-                silent: unreachable.get(key).cloned(),
+                silent: unreachable.get(key).map(Message::to_string),
                 lacking_blocks,
                 lacking_bytes: lacking_blocks.and_then(|blocks| estimate_bytes(blocks, &received)),
             }

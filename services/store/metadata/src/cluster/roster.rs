@@ -107,10 +107,7 @@ impl Cluster {
         let roster =
             roster.ok_or_else(|| unavailable("the cluster is not initialised yet; try again"))?;
         let own = roster.member(&self.key).ok_or(MetadataError::NoSuchNode)?;
-        let mesh = address_of(&own.mesh).ok_or_else(|| {
-            let why = "other nodes cannot reach this one: start it with --mesh [::]:3901 (`mesh` of [cluster] in node.toml)";
-            refused(why)
-        })?;
+        let mesh = address_of(&own.mesh).ok_or_else(|| refused(MetadataError::NO_MESH))?;
         let secret: [u8; 32] = runtime::random();
         let expires_ms = self.proposer.now_ms().saturating_add(for_ms);
         let secret_hash = Token::secret_hash(&secret);

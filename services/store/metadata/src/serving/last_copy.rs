@@ -1,12 +1,10 @@
 //! Reads on a node that cannot reach a majority: see [`Call::LAST_COPY`].
 
-use crate::error::{refused, unavailable};
+use crate::error::refused;
 use crate::proposer::Failure;
 use crate::serving::service::{ReadTarget, Service, read_target};
 use metadata_raft::raft_id_of;
 use protocol::metadata::{Answer, Call, MetadataError, Operation, Reply, scope};
-
-const NO_QUORUM: &str = "this node cannot reach a majority of its cluster";
 
 impl Service {
     pub(super) async fn answer_from_last_copy(&self, scope: &str, operation: Operation) -> Answer {
@@ -20,12 +18,12 @@ impl Service {
                 Operation::ListBuckets { .. }
                 | Operation::GetBucketStates { .. }
                 | Operation::GetTotals { .. },
-            ) => self.answer_with(Err(unavailable(NO_QUORUM))),
+            ) => self.answer_with(Err(MetadataError::NoQuorum)),
             (Some(ReadTarget::Registry), _) => {
                 let result = self.read_last_copy(operation).await;
                 self.answer_with(result.map_err(MetadataError::from))
             }
-            _ if self.group(&operation).is_some() => self.answer_with(Err(unavailable(NO_QUORUM))),
+            _ if self.group(&operation).is_some() => self.answer_with(Err(MetadataError::NoQuorum)),
             _ => self.answer_in(scope, Call::from(operation)).await,
         }
     }

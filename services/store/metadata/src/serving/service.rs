@@ -166,7 +166,7 @@ impl Service {
             let safety = Box::pin(self.health.cluster_report()).await;
             return self.answer_with(Ok(match call.operation {
                 Operation::Health => Reply::Overview(Box::new(safety.health)),
-                _ => Reply::Safety(Box::new(safety)),
+                _ => Reply::CodedSafety(Box::new(safety)),
             }));
         }
         if let Operation::GetReplicaProgress { others } = &call.operation {
