@@ -9,9 +9,6 @@ pub const DISKS_MAX: usize = 24;
 /// The prefix of a disk's grant name. The path of its [`DiskId::directory`] follows.
 pub const GRANT_PREFIX: &str = "disk:";
 
-/// The failure of a disk that hangs.
-pub const HANG_REASON: &str = "it does not respond";
-
 /// The memory that the block-store may use for each of its `disks`, mostly for the list of its
 /// blocks. The disks share half of the host's memory, and each gets at least 384 MiB.
 pub fn memory_bytes_per_disk(disks: usize) -> u64 {

@@ -1,6 +1,7 @@
 //! The conversation in which `console` asks `backup-writer` for a scheduled backup, or about the
 //! backups in its target.
 
+use crate::message::Message;
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 
@@ -66,6 +67,8 @@ pub enum BackupAnswer {
     Listed(String),
     /// The first lines of the report.
     Restored(Vec<String>),
+    /// The target is reachable, but unfit for the call.
+    Refused(Message),
 }
 
 /// Backs up the whole store to the target in `[backup]`.

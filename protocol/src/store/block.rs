@@ -454,7 +454,7 @@ pub struct DiskUsage {
     /// Whether its blocks move to the other disks.
     pub is_draining: bool,
     /// The error after which the store has stopped writing to it.
-    pub failure: Option<String>,
+    pub failure: Option<crate::message::Message>,
     /// The end of its last complete scrub in milliseconds since 1970; 0: none yet.
     pub scrubbed_ms: u64,
 }

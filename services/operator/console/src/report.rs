@@ -229,7 +229,8 @@ impl Cells {
 /// One field per line; lists of objects are left out, because they are long and have their own
 /// commands.
 fn describe(facts: &Map<String, Value>) -> String {
-    let width = facts.keys().map(|name| heading(name).len()).max();
+    let facts = facts.iter().filter(|(name, _)| !name.ends_with("_coded"));
+    let width = facts.clone().map(|(name, _)| heading(name).len()).max();
     let width = width.unwrap_or(0);
     let mut text = String::new();
     for (name, value) in facts {

@@ -55,7 +55,7 @@ struct State {
 /// A `backup now` that has not started yet.
 struct Request {
     is_new: bool,
-    reply: oneshot::Sender<Result<WrittenBackup, String>>,
+    reply: oneshot::Sender<Result<WrittenBackup, Message>>,
 }
 
 /// The commands for scheduled backups.
@@ -100,7 +100,7 @@ impl BackupCommand {
             return done(message, json!({"running": true}));
         };
         let result = result.unwrap_or_else(|_| Err("[backup] has been removed".into()));
-        let written = result.map_err(CommandError::Failed)?;
+        let written = result.map_err(CommandError::Coded)?;
         let lines = std::iter::once(&written.summary).chain(&written.problem);
         let text = Vec::from_iter(lines.map(String::as_str)).join("\n");
         if !written.is_success {
@@ -138,7 +138,7 @@ pub(crate) async fn follow(console: Rc<Console>) {
             None => forget(&console).await.map(|()| Duration::MAX),
         };
         if let (Some(request), Err(error)) = (request, &pause) {
-            let _ = request.reply.send(Err(error.to_string()));
+            let _ = request.reply.send(Err(error.message()));
         }
         retry_delay = match pause {
             Ok(_) => RETRY_DELAY,
@@ -174,7 +174,7 @@ async fn step(
         .find(|peer| peer.is_writing(runtime::unix_ms()))
     {
         let reason = format!("the node {node} is writing a backup to this target now");
-        request.take().map(|one| one.reply.send(Err(reason)));
+        request.take().map(|one| one.reply.send(Err(reason.into())));
         return Ok(POLL_INTERVAL);
     }
     let wait_ms = own.next_ms.saturating_sub(runtime::unix_ms());
@@ -201,15 +201,17 @@ async fn step(
 }
 
 /// Has `backup-writer` make a backup, and logs the result.
-async fn write(console: &Console, call: &WriteBackup) -> Result<WrittenBackup, String> {
+async fn write(console: &Console, call: &WriteBackup) -> Result<WrittenBackup, Message> {
     let target = &call.target;
     runtime::info!("starting a backup to {target}");
     let result = match writer::call(console, BackupCall::Write(call.clone())).await {
         Ok(BackupAnswer::Written(written)) => Ok(written),
-        Ok(_) => Err(CommandError::Mismatch(SERVICE).to_string()),
+        Ok(_) => Err(CommandError::Mismatch(SERVICE).message()),
         Err(reason) => Err(reason),
     };
-    let result = result.map_err(|reason| format!("cannot back up to {target}: {reason}"));
+    let result = result.map_err(|reason| {
+        message!("cannot-back-up", "cannot back up to {target}: ", target) + reason
+    });
     match &result {
         Ok(written) => {
             runtime::info!("{}", written.summary);

@@ -104,23 +104,21 @@ impl Disk {
 
     /// Why it is missing, has failed or is not in use.
     pub(crate) fn problem(&self) -> Option<Message> {
-        let failure = self
-            .usage
-            .as_ref()
-            .and_then(|usage| usage.failure.as_deref());
+        let failure = self.usage.as_ref().and_then(|usage| usage.failure.clone());
         let unopened = self
             .is_unopened
             .then(|| message!("not-opened", "the block-store has not opened it"));
         self.entry
             .problem
             .as_deref()
-            .or(failure)
             .map(Message::from)
+            .or(failure)
             .or(unopened)
     }
 
     fn is_hung(&self) -> bool {
-        self.problem().as_deref() == Some(protocol::disks::HANG_REASON)
+        self.problem()
+            .is_some_and(|why| why.has_code("disk-not-responding"))
     }
 
     pub(crate) fn blocks(&self) -> Option<u64> {

@@ -7,7 +7,7 @@ use console::{Console, ReadOnlyConsole, optional_with_timeout};
 use protocol::drives::{BACKUP_MOUNT_POINT, Drive, Drives, Health};
 use protocol::membership::{Member, MemberState};
 use protocol::message;
-use protocol::text::count;
+use protocol::message::Message;
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
 use std::time::Duration;
@@ -31,22 +31,52 @@ pub(super) struct Problem {
     drive: String,
     symptom: String,
     remedy: String,
+    /// `symptom` and `remedy` with their codes. Release 0.3 does not write them.
+    coded: Option<(Message, Message)>,
 }
 
 /// The kind and the description of each symptom, the most serious first.
-pub(super) fn symptoms(health: &Health) -> Vec<(&'static str, String)> {
+pub(super) fn symptoms(health: &Health) -> Vec<(&'static str, Message)> {
     let above = |value: Option<u64>, limit| value.filter(|value| *value > limit);
-    let has = |number, noun| format!("has {}", count(number, noun));
+    let unreadable = |count: u64| match count {
+        1 => message!("drive-unreadable-sector", "has 1 unreadable sector"),
+        _ => message!(
+            "drive-unreadable-sectors",
+            "has {count} unreadable sectors",
+            count
+        ),
+    };
+    let replaced = |count: u64| {
+        message!(
+            "drive-reallocated",
+            "has {count} reallocated sectors",
+            count
+        )
+    };
+    let worn = |used: u64| {
+        message!(
+            "drive-worn",
+            "has used {used} % of its rated endurance",
+            used
+        )
+    };
     let failure = health.failure.as_ref();
     let pending = above(health.pending_sectors, 0);
     let reallocated = above(health.reallocated_sectors, REALLOCATED_MAX);
     let wear = above(health.wear_percent, WEAR_PERCENT_MAX);
     let all = [
-        failure.map(|why| ("failing", format!("is failing: {why}"))),
-        pending.map(|number| ("unreadable sectors", has(number, "unreadable sector"))),
-        reallocated.map(|number| ("reallocated sectors", has(number, "reallocated sector"))),
-        wear.map(|used| ("worn", format!("has used {used} % of its rated endurance"))),
-        health.is_too_hot.then(|| ("hot", "is too hot".into())),
+        failure.map(|why| {
+            (
+                "failing",
+                message!("drive-failing", "is failing: {why}", why),
+            )
+        }),
+        pending.map(|number| ("unreadable sectors", unreadable(number))),
+        reallocated.map(|number| ("reallocated sectors", replaced(number))),
+        wear.map(|used| ("worn", worn(used))),
+        health
+            .is_too_hot
+            .then(|| ("hot", message!("drive-hot", "is too hot"))),
     ];
     all.into_iter().flatten().collect()
 }
@@ -57,18 +87,27 @@ pub(super) fn of_drives(drives: &Drives) -> Vec<Problem> {
         let path = drive.paths.first()?;
         let (kind, symptom) = symptoms(drive.health.as_ref()?).into_iter().next()?;
         let remedy = match kind {
-            "hot" => "Improve its cooling.".into(),
-            _ if drive.holds_data_directory => {
-                "It holds the node's data directory. Make sure that a backup or other nodes have the data, and replace the drive.".into()
-            }
-            _ if path == BACKUP_MOUNT_POINT => "Replace the drive, and make a new backup.".into(),
-            _ => format!("Run `trousseau disk drain {path}` on that node, and replace the drive."),
+            "hot" => message!("drive-hot-advice", "Improve its cooling."),
+            _ if drive.holds_data_directory => message!(
+                "replace-main-drive",
+                "It holds the node's data directory. Make sure that a backup or other nodes have the data, and replace the drive."
+            ),
+            _ if path == BACKUP_MOUNT_POINT => message!(
+                "replace-backup-drive",
+                "Replace the drive, and make a new backup."
+            ),
+            _ => message!(
+                "replace-extra-drive",
+                "Run `trousseau disk drain {path}` on that node, and replace the drive.",
+                path
+            ),
         };
         Some(Problem {
             subject: format!("{path}: {kind}"),
             drive: format!("{} ({})", drive.name, drive.description),
-            symptom,
-            remedy,
+            symptom: symptom.to_string(),
+            remedy: remedy.to_string(),
+            coded: Some((symptom, remedy)),
         })
     };
     drives.all.iter().filter_map(problem).collect()
@@ -76,6 +115,8 @@ pub(super) fn of_drives(drives: &Drives) -> Vec<Problem> {
 
 impl Problem {
     fn finding(self, node: &str) -> Finding {
+        let uncoded = || (self.symptom.into(), self.remedy.into());
+        let (symptom, remedy) = self.coded.unwrap_or_else(uncoded);
         Finding {
             kind: Kind::new("drive-health").with("node", node),
             level: Level::Note,
@@ -85,9 +126,9 @@ impl Problem {
                 "The drive {drive} of {node} {symptom}.",
                 drive = self.drive,
                 node,
-                symptom = self.symptom
+                symptom
             ),
-            remedy: self.remedy.into(),
+            remedy,
         }
     }
 }
@@ -152,6 +193,14 @@ fn parse(value: &[u8]) -> Vec<Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn problem_from_release_0_3_keeps_its_text() {
+        let stored = br#"[{"subject":"s","drive":"sda","symptom":"is too hot","remedy":"Cool."}]"#;
+        let finding = parse(stored).remove(0).finding("n1");
+        assert_eq!(finding.message, "The drive sda of n1 is too hot.");
+        assert_eq!(finding.remedy, "Cool.");
+    }
 
     #[test]
     fn each_used_drive_reports_its_most_serious_problem() {

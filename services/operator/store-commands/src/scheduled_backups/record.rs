@@ -3,8 +3,9 @@
 use crate::safety::{Finding, Kind, Level};
 use protocol::backup_writer::{TargetLocation, WrittenBackup};
 use protocol::message;
+use protocol::message::Message;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const MINUTE_MS: u64 = 60_000;
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
@@ -69,6 +70,8 @@ pub(super) struct Record {
     pub(super) is_running: bool,
     /// Why the last run failed, or what is wrong with the backup that it created.
     problem: Option<String>,
+    /// The same with its codes, for a failed run. Release 0.3 does not write it.
+    failure: Option<Message>,
     pub(super) next_ms: u64,
 }
 
@@ -104,7 +107,11 @@ impl Record {
     pub(super) fn after_restart(mut self) -> Self {
         let was_interrupted = std::mem::take(&mut self.is_running);
         if was_interrupted && self.attempts > 1 {
-            self.problem = Some(format!("the backup to {} was interrupted", self.target));
+            self.set_failure(Some(message!(
+                "backup-interrupted",
+                "the backup to {target} was interrupted",
+                target = self.target
+            )));
         } else if self.attempts > 0 {
             self.attempt_ms = 0;
         }
@@ -125,7 +132,8 @@ impl Record {
             self.location = self.location.or(record.location);
             self.success_ms = self.success_ms.max(record.success_ms.filter(is_credible));
             if record.created_ms.filter(is_credible) > self.created_ms {
-                (self.created_ms, self.attempts, self.problem) = (record.created_ms, 0, None);
+                (self.created_ms, self.attempts) = (record.created_ms, 0);
+                self.set_failure(None);
             }
         }
         let due_ms = match self.attempts.checked_sub(1) {
@@ -145,21 +153,25 @@ impl Record {
         (self.attempt_ms, self.is_running) = (now_ms, true);
     }
 
-    pub(super) fn finish(&mut self, result: &Result<WrittenBackup, String>, now_ms: u64) {
+    pub(super) fn finish(&mut self, result: &Result<WrittenBackup, Message>, now_ms: u64) {
         match result {
             Ok(written) => {
                 (self.created_ms, self.attempts) = (Some(self.attempt_ms), 0);
                 self.success_ms = written.is_success.then_some(now_ms).or(self.success_ms);
                 self.location = Some(written.location);
-                self.problem.clone_from(&written.problem);
+                (self.problem, self.failure) = (written.problem.clone(), None);
             }
-            Err(reason) => self.problem = Some(reason.clone()),
+            Err(reason) => self.set_failure(Some(reason.clone())),
         }
         (self.attempt_ms, self.is_running) = (now_ms, false);
     }
 
+    fn set_failure(&mut self, failure: Option<Message>) {
+        (self.problem, self.failure) = (failure.as_deref().map(Into::into), failure);
+    }
+
     /// The fields of `status`.
-    pub(super) fn fields(&self) -> [(&'static str, Value); 5] {
+    pub(super) fn fields(&self) -> [(&'static str, Value); 6] {
         let next_ms = (!self.is_running).then(|| self.next_ms.max(runtime::unix_ms()));
         [
             ("backup_target", self.target.as_str().into()),
@@ -167,6 +179,10 @@ impl Record {
             ("backup_last_success_ms", self.success_ms.into()),
             ("backup_next_ms", next_ms.into()),
             ("backup_problem", self.problem.clone().into()),
+            (
+                "backup_problem_coded",
+                json!(self.failure.as_ref().map(Message::coded)),
+            ),
         ]
     }
 
@@ -174,6 +190,7 @@ impl Record {
     /// has failed, too.
     pub(super) fn finding(&self, node: &str) -> Option<Finding> {
         let problem = self.problem.as_deref()?.trim_end_matches('.');
+        let problem = self.failure.clone().unwrap_or_else(|| problem.into());
         let (message, remedy) = match self.failures() {
             0 => (
                 message!(
@@ -250,7 +267,7 @@ mod tests {
     const HOUR_MS: u64 = 60 * MINUTE_MS;
     const NOON_MS: u64 = 20_000 * DAY_MS + 12 * HOUR_MS;
 
-    fn written(problem: Option<&str>) -> Result<WrittenBackup, String> {
+    fn written(problem: Option<&str>) -> Result<WrittenBackup, Message> {
         Ok(WrittenBackup {
             name: String::new(),
             summary: String::new(),
@@ -261,7 +278,7 @@ mod tests {
     }
 
     /// The record after runs with these results at noon.
-    fn after(results: &[Result<WrittenBackup, String>]) -> Record {
+    fn after(results: &[Result<WrittenBackup, Message>]) -> Record {
         let mut record = Record::default();
         for result in results {
             record.start(NOON_MS);

@@ -6,6 +6,7 @@ use console::Console;
 use console::report::{Answer, CommandError, Report, done};
 use protocol::backup_writer::{BackupAnswer, BackupCall, SERVICE, StageApplication};
 use protocol::message;
+use protocol::message::Message;
 use serde_json::json;
 use std::rc::Rc;
 use std::sync::LazyLock;
@@ -23,7 +24,7 @@ enum Restore {
     #[default]
     None,
     Running(BackupCall),
-    Ended(Result<Vec<String>, String>),
+    Ended(Result<Vec<String>, Message>),
 }
 
 #[derive(clap::Subcommand)]
@@ -106,7 +107,7 @@ async fn list(console: &Console) -> Answer {
             "the backup target does not respond"
         ))
     })?;
-    let BackupAnswer::Listed(json) = answer.map_err(CommandError::Failed)? else {
+    let BackupAnswer::Listed(json) = answer.map_err(CommandError::Coded)? else {
         return Err(CommandError::Mismatch(SERVICE));
     };
     let rows = serde_json::from_str(&json).map_err(|_| CommandError::Mismatch(SERVICE))?;
@@ -127,7 +128,7 @@ fn result() -> Answer {
         Restore::Ended(Ok(lines)) => {
             done(lines.join("\n"), json!({"running": false, "output": lines}))
         }
-        Restore::Ended(Err(why)) => Err(CommandError::Failed(why)),
+        Restore::Ended(Err(why)) => Err(CommandError::Coded(why)),
     }
 }
 
@@ -140,7 +141,7 @@ pub(crate) async fn follow(console: Rc<Console>) {
         };
         RESTORE.send_replace(Restore::Ended(match writer::call(&console, call).await {
             Ok(BackupAnswer::Restored(lines)) => Ok(lines),
-            Ok(_) => Err(CommandError::Mismatch(SERVICE).to_string()),
+            Ok(_) => Err(CommandError::Mismatch(SERVICE).message()),
             Err(why) => Err(why),
         }));
     }

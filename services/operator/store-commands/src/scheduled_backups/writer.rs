@@ -2,6 +2,7 @@
 
 use console::Console;
 use protocol::backup_writer::{BackupAnswer, BackupCall, BackupWriter, SERVICE};
+use protocol::message::Message;
 use protocol::wire::Conversation;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -19,7 +20,7 @@ pub(super) fn is_busy() -> bool {
 }
 
 /// Never retried: after a crash, a repeated call could create another backup at once.
-pub(super) async fn call(console: &Console, call: BackupCall) -> Result<BackupAnswer, String> {
+pub(super) async fn call(console: &Console, call: BackupCall) -> Result<BackupAnswer, Message> {
     let _turn = TURN.lock().await;
     let exited = async {
         while console::node::is_running(console, SERVICE).await {
@@ -29,5 +30,9 @@ pub(super) async fn call(console: &Console, call: BackupCall) -> Result<BackupAn
     let _ = timeout(EXIT_TIMEOUT, exited).await;
     let result = console.call_without_retry::<BackupWriter>(SERVICE, BackupWriter::NAME, &call);
     let no_answer = |_| format!("{SERVICE} has crashed or does not start; see `trousseau logs`");
-    result.await.map_err(no_answer).flatten()
+    match result.await.map_err(no_answer).flatten() {
+        Ok(BackupAnswer::Refused(why)) => Err(why),
+        Ok(answer) => Ok(answer),
+        Err(why) => Err(why.trim_end_matches('.').into()),
+    }
 }

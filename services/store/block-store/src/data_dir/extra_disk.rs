@@ -20,6 +20,7 @@ use crate::check::{CHECKS_MAX, Checks};
 use crate::shared::DiskSpace;
 use protocol::block::BlockId;
 use protocol::disks::DiskId;
+use protocol::message::Message;
 use protocol::text::os_error;
 use rustix::fs::{OFlags, RenameFlags, Stat, StatVfsMountFlags};
 use rustix::io::Errno;
@@ -57,7 +58,7 @@ pub(crate) struct ExtraDisk {
     blocks_max: u64,
     /// A directory could not be listed, so the catalog lacks blocks.
     has_unlisted: Cell<bool>,
-    failure: OnceCell<String>,
+    failure: OnceCell<Message>,
     /// Partitions that have lost blocks without a change of the tallies.
     pub(super) stale: RefCell<BTreeSet<u8>>,
     /// A block was found damaged since the last scrub ended.
@@ -100,7 +101,7 @@ impl ExtraDisk {
     }
 
     /// The error that has failed the disk.
-    pub(crate) fn failure(&self) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<Message> {
         self.failure.get().cloned()
     }
 
@@ -115,10 +116,10 @@ impl ExtraDisk {
 
     /// Stops using the disk. Returns the reason, which is that of the first failure.
     pub(crate) fn fail(&self, operation: &str, errno: Errno) -> String {
-        self.fail_with(format!("{operation}: {}", os_error(&errno)))
+        self.fail_with(format!("{operation}: {}", os_error(&errno)).into())
     }
 
-    fn fail_with(&self, reason: String) -> String {
+    fn fail_with(&self, reason: Message) -> String {
         let reason = self.failure.get_or_init(|| {
             runtime::error!(
                 "disk {} has failed: {reason}; see `trousseau disk list`",
@@ -127,7 +128,7 @@ impl ExtraDisk {
             self.stale.borrow_mut().extend(0..=u8::MAX);
             reason
         });
-        reason.clone()
+        reason.to_string()
     }
 
     /// Fails the disk if it cannot create a file. This tells a dead disk from a bad sector.

@@ -157,7 +157,7 @@ impl<D: Disk> Files<D> {
         synced.map_err(shared.on_sync_error(disk, "fsync of a directory"))?;
         // After another operation has failed, a successful sync proves nothing.
         let failure = shared.data_dir.extra(disk).and_then(ExtraDisk::failure);
-        failure.map_or(Ok(()), |reason| Err(BlockError::Disk(reason)))
+        failure.map_or(Ok(()), |reason| Err(BlockError::Disk(reason.into())))
     }
 
     /// Syncs the directories of a group, with one fsync each. Returns the errors by disk.

@@ -13,6 +13,8 @@ use protocol::Channel;
 use protocol::backup_writer::{
     BackupAnswer, BackupCall, TargetLocation, WriteBackup, WrittenBackup,
 };
+use protocol::message;
+use protocol::message::Message;
 use s3_client::Bucket;
 use serde_json::Value;
 use std::time::Duration;
@@ -24,7 +26,6 @@ const LIST_BYTES_MAX: usize = 100_000;
 const LISTED_BUCKETS_MAX: usize = 1_000;
 const REPORT_LINES_MAX: usize = 40;
 const REPORT_LINE_CHARS_MAX: usize = 300;
-const ACCEPT: &str = "run `trousseau backup now --new`";
 
 /// Where a scheduled backup goes.
 pub enum ScheduledTarget {
@@ -55,10 +56,19 @@ impl ScheduledBackup {
     /// No backup was created, the target cannot be read, or a restore is incomplete.
     pub fn run(self, call: BackupCall) -> Result<BackupAnswer> {
         process::set_service_tag(&self.node_key);
+        let storage = match &self.target {
+            ScheduledTarget::Bucket(bucket) => Storage::probed(bucket)?,
+            ScheduledTarget::Root(_) => Storage::Directory("/".into()),
+        };
+        let open = |storage| Repository::for_reading(storage, self.passphrase.as_deref());
         match call {
-            BackupCall::Write(call) => self.write(&call).map(BackupAnswer::Written),
+            BackupCall::Write(call) => self.write(storage, &call),
+            _ if !Files::exist(&storage)? => Ok(BackupAnswer::Refused(message!(
+                "target-empty",
+                "the target has no backups"
+            ))),
             BackupCall::Stage(wanted) => {
-                let mut repository = self.open_for_reading()?;
+                let mut repository = open(storage)?;
                 Node::run_over(self.connections, async |node| {
                     let staged = stage(node, &mut repository, &wanted).await?;
                     let line = format!("Read {} from backup {}.", wanted.name, staged.backup);
@@ -66,7 +76,7 @@ impl ScheduledBackup {
                     Ok(BackupAnswer::Restored(vec![line]))
                 })
             }
-            BackupCall::List => self.list().map(BackupAnswer::Listed),
+            BackupCall::List => Self::list(open(storage)?).map(BackupAnswer::Listed),
             BackupCall::Restore {
                 bucket,
                 backup,
@@ -79,25 +89,15 @@ impl ScheduledBackup {
                     is_console: true,
                     ..Arguments::default()
                 };
-                self.restore(&arguments).map(BackupAnswer::Restored)
+                let repository = open(storage)?;
+                self.restore(repository, &arguments)
+                    .map(BackupAnswer::Restored)
             }
         }
     }
 
-    fn open_for_reading(&self) -> Result<Repository> {
-        let storage = match &self.target {
-            ScheduledTarget::Bucket(bucket) => Storage::probed(bucket)?,
-            ScheduledTarget::Root(_) => Storage::Directory("/".into()),
-        };
-        if !Files::exist(&storage)? {
-            return Err(Failure("the target has no backups".into()));
-        }
-        Repository::for_reading(storage, self.passphrase.as_deref())
-    }
-
-    fn list(&self) -> Result<String> {
-        let Value::Array(mut all) = command::list_backups(&mut self.open_for_reading()?)?.facts
-        else {
+    fn list(mut repository: Repository) -> Result<String> {
+        let Value::Array(mut all) = command::list_backups(&mut repository)?.facts else {
             return Ok("[]".into());
         };
         for backup in &mut all {
@@ -114,8 +114,7 @@ impl ScheduledBackup {
         Ok(Value::from(all.split_off(older)).to_string())
     }
 
-    fn restore(self, arguments: &Arguments) -> Result<Vec<String>> {
-        let mut repository = self.open_for_reading()?;
+    fn restore(self, mut repository: Repository, arguments: &Arguments) -> Result<Vec<String>> {
         let outcome = Node::run_over(self.connections, async |node| {
             command::restore_into(node, &mut repository, arguments).await
         })?;
@@ -132,20 +131,14 @@ impl ScheduledBackup {
         }
     }
 
-    fn write(self, call: &WriteBackup) -> Result<WrittenBackup> {
-        let (storage, address, location) = match &self.target {
-            ScheduledTarget::Bucket(bucket) => (
-                Storage::probed(bucket)?,
-                bucket_address(bucket),
-                TargetLocation::External,
-            ),
-            ScheduledTarget::Root(location) => (
-                Storage::Directory("/".into()),
-                call.target.clone(),
-                *location,
-            ),
+    fn write(self, storage: Storage, call: &WriteBackup) -> Result<BackupAnswer> {
+        let (address, location) = match &self.target {
+            ScheduledTarget::Bucket(bucket) => (bucket_address(bucket), TargetLocation::External),
+            ScheduledTarget::Root(location) => (call.target.clone(), *location),
         };
-        check_target(&storage, location, call)?;
+        if let Some(why) = refusal(&storage, location, call)? {
+            return Ok(BackupAnswer::Refused(why));
+        }
         let mut repository = Repository::for_writing(storage, self.passphrase.as_deref())?;
         let snapshots = Interruption::default().snapshots(&repository.id_of(address.as_bytes()));
         let result = Node::run_over(self.connections, async |node| {
@@ -158,33 +151,40 @@ impl ScheduledBackup {
                 Err(error) => (vec![format!("Created backup {name}."), error.0], false),
             };
         let mut lines = lines.iter().map(|line| line.trim());
-        Ok(WrittenBackup {
+        Ok(BackupAnswer::Written(WrittenBackup {
             name,
             summary: lines.next().unwrap_or_default().into(),
             problem: Some(Vec::from_iter(lines).join(" ")).filter(|text| !text.is_empty()),
             is_success,
             location,
-        })
+        }))
     }
 }
 
 /// Refuses a target that may be the mount point of a missing disk, or that has lost its backups.
-fn check_target(storage: &Storage, location: TargetLocation, call: &WriteBackup) -> Result<()> {
-    let problem = match (call.previous, location) {
-        _ if call.is_new => return Ok(()),
-        (None | Some(TargetLocation::External), TargetLocation::Local) => format!(
-            "the directory is on this node's own file system. Is its disk mounted? To back up there anyway, {ACCEPT}"
-        ),
-        (Some(_), _) if !Files::exist(storage)? => {
-            let question = match storage {
-                Storage::Directory(_) => " Is its disk mounted?",
-                Storage::Bucket(_) => "",
-            };
-            format!("the earlier backups are missing.{question} To start over there, {ACCEPT}")
-        }
-        _ => return Ok(()),
+fn refusal(
+    storage: &Storage,
+    location: TargetLocation,
+    call: &WriteBackup,
+) -> Result<Option<Message>> {
+    let question = match storage {
+        Storage::Directory(_) => message!("is-disk-mounted", " Is its disk mounted?"),
+        Storage::Bucket(_) => Message::default(),
     };
-    Err(Failure(problem))
+    Ok(match (call.previous, location) {
+        _ if call.is_new => None,
+        (None | Some(TargetLocation::External), TargetLocation::Local) => Some(message!(
+            "target-local",
+            "the directory is on this node's own file system.{question} To back up there anyway, run `trousseau backup now --new`",
+            question
+        )),
+        (Some(_), _) if !Files::exist(storage)? => Some(message!(
+            "target-lost-backups",
+            "the earlier backups are missing.{question} To start over there, run `trousseau backup now --new`",
+            question
+        )),
+        _ => None,
+    })
 }
 
 #[cfg(test)]
@@ -213,7 +213,7 @@ mod tests {
                     is_new,
                 };
                 let storage = Storage::Directory(directory.path().into());
-                check_target(&storage, location, &call).is_ok()
+                refusal(&storage, location, &call).unwrap().is_none()
             };
             assert_eq!(accepts(false), is_accepted, "{previous:?} {location:?}");
             assert!(accepts(true));

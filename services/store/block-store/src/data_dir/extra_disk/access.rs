@@ -9,7 +9,7 @@ use crate::charge::Charge;
 use crate::data_dir::Directory;
 use crate::data_dir::names::WRITING;
 use crate::disk::{Disk, DiskFile, SyncMode};
-use protocol::disks::HANG_REASON;
+use protocol::message;
 use rustix::io::Errno;
 use std::pin::pin;
 use std::sync::mpsc;
@@ -36,7 +36,7 @@ impl ExtraDisk {
 
     fn declare_hung(&self) -> Errno {
         if !self.has_failed() {
-            self.fail_with(HANG_REASON.into());
+            self.fail_with(message!("disk-not-responding", "it does not respond"));
             self.hang_signal.notify_one();
         }
         self.is_hung.set(true);

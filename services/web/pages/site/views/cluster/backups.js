@@ -2,7 +2,7 @@
 
 import {command, me} from "../../session.js";
 import {
-  button, card, choices, date, deferred, dropdown, emptyState, facts, field, h, hint, menu, nodeMessage, notice, number, relativeTime, size, table, translator,
+  button, card, choices, codeOf, date, deferred, dropdown, emptyState, facts, field, h, hint, menu, nodeMessage, notice, number, relativeTime, size, table, translator,
 } from "../../ui.js";
 import {watch} from "../../ui/watch.js";
 import {openJob} from "../applications/jobs.js";
@@ -17,6 +17,7 @@ const t = await translator("cluster");
  * @property {string} [backup_target]
  * @property {boolean} [backup_running]
  * @property {string | null} [backup_problem]
+ * @property {import("../../ui/node-messages.js").Coded | null} [backup_problem_coded]
  * @property {number | null} [backup_last_success_ms]
  * @property {number | null} [backup_next_ms]
  * @property {number | null} [last_backup_ms]
@@ -35,13 +36,15 @@ export default function () {
     const key = `${target} ${successMs}`, isListed = listed === key, mayList = target && canChange() && (!isRunning || isListed);
     listed = mayList ? key : "";
     if (!target) return card({}, noTarget(status));
+    const coded = status.backup_problem_coded ?? undefined;
+    const isRefused = [coded].flat().map(codeOf).some(code => code === "target-local" || code === "target-lost-backups");
     return [
       card({title: t("Scheduled backups"), icon: "archive", actions: canChange() && actions(Boolean(isRunning))},
         facts([
           [t("Target"), h("code", {}, target)], [t("Last backup"), successMs ? relativeTime(successMs) : t("None yet")],
           [t("Next backup"), isRunning ? h("span", {class: "waiting"}, t("Running now")) : nextMs ? relativeTime(nextMs) : "–"],
         ]),
-        problem && notice("bad", nodeMessage(problem), canChange() && problem.includes("--new") && commandButton(t("Accept this target"), ["backup", "now", "--new"], {
+        problem && notice("bad", nodeMessage(problem, coded), canChange() && isRefused && commandButton(t("Accept this target"), ["backup", "now", "--new"], {
           small: true, danger: true, description: t("Backs up to this target although it has no earlier backups. Check first that it is the right one, and that its disk is mounted."),
         }))),
       mayList && h("div", {"data-key": key}, !isListed && deferred(list(Boolean(successMs)))),
