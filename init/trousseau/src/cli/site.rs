@@ -261,11 +261,8 @@ fn set_password(data: &Path, target: &Target, may_create: bool) -> Result<Output
     let is_new = (may_create || application.is_some()) && target.create(data)?;
     let site = target.open(data)?;
     if is_new && application.is_none() {
-        match site.publish() {
-            // An S3 endpoint reveals an application only in this way.
-            Err(why) if why.contains("is the site of the application") => {}
-            published => published?,
-        }
+        // An S3 endpoint reveals an application only by this refusal.
+        let _refusal = site.publish()?;
     }
     site.set_password(Some(&Password::new(password.as_bytes(), runtime::random())))?;
     let mut text = format!(

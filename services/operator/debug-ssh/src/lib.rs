@@ -104,7 +104,8 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
             console: Console::new(bus),
             limits: Arc::new(ConnectionLimits::new(abuse)),
         });
-        supervisor.ready(format!("host key {fingerprint}, {keys}"))?;
+        runtime::info!("host key {fingerprint}, {keys}");
+        supervisor.ready(fingerprint)?;
         tokio::select! {
             ended = runtime::supervise(&supervisor, || true) => ended.map_err(Error::Runtime),
             ended = server::serve(listener, config, server) => ended.map_err(Error::Listener),

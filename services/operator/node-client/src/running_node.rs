@@ -151,10 +151,13 @@ fn wait(
     may_run_elsewhere: bool,
 ) -> Result<(), String> {
     if node.get(name).is_none() {
-        let about = |line: &String| line.contains(&format!("service {name} "));
-        let why = log(data, &["init"]).into_iter().rev().find(about);
-        let unknown = || format!("this node does not run {name}: see `trousseau logs init`");
-        return Err(why.unwrap_or_else(unknown));
+        let mut lines = log(data, &["init", "--lines", "15"]);
+        lines.retain(|line| line.contains(name));
+        lines.insert(
+            0,
+            format!("this node does not run {name}: see `trousseau logs init`"),
+        );
+        return Err(lines.join("\n"));
     }
     let outcome = poll_services(data, timeout, |rows| {
         let row = rows.get(name)?;

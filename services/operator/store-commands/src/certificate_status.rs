@@ -143,6 +143,8 @@ pub(crate) fn finding((entry, stored): &Certificate, now_ms: u64) -> Option<Find
 }
 
 /// Advice after a failed order, derived from the CA's error message.
+///
+/// Text of release 0.3: its nodes order certificates, too, and the shared record has only a text.
 pub(crate) fn advice(why: &str) -> Message {
     let why = why.to_ascii_lowercase();
     let mentions = |keywords: &[&str]| keywords.iter().any(|keyword| why.contains(keyword));

@@ -97,8 +97,14 @@ pub(crate) fn findings(tests: &[Test]) -> Vec<Finding> {
     for test in tests {
         for obstacle in &test.obstacles {
             let (message, remedy) = diagnose(&test.host, obstacle);
-            // The details after the colon change from one test to the next.
-            let subject = message.split(": ").next().unwrap_or_default().to_owned();
+            // The reasons change from one test to the next.
+            let subject = match obstacle {
+                Obstacle::NoAddress(_) => format!("no-address/{}", test.host),
+                Obstacle::NoPage(at, _) => format!("no-page/{}/{at}", test.host),
+                Obstacle::UpdatesStopped(_) => format!("records-stopped/{}", test.host),
+                Obstacle::UpdateFailed(_) => format!("records-failed/{}", test.host),
+                _ => message.to_string(),
+            };
             let finding = Finding {
                 kind: Kind::new("unreachable-from-outside"),
                 level: Level::Note,

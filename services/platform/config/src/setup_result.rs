@@ -101,8 +101,8 @@ impl Node<'_> {
     }
 }
 
-/// `ssh_ready` is the text with which debug-ssh has reported that it is ready.
-fn finish(session: &mut Session, name: &str, is_founder: bool, ssh_ready: &str) {
+/// `host_key` is the fingerprint with which debug-ssh has reported that it is ready.
+fn finish(session: &mut Session, name: &str, is_founder: bool, host_key: &str) {
     session.is_final = true;
     let address = session.addresses.first().map(ToString::to_string);
     let ssh = format!("ssh root@{}", address.as_deref().unwrap_or("ADDRESS"));
@@ -123,15 +123,10 @@ fn finish(session: &mut Session, name: &str, is_founder: bool, ssh_ready: &str) 
     session.stage = Stage::Done(Outcome {
         name: name.into(),
         addresses: session.addresses.clone(),
-        host_key: host_key(ssh_ready).unwrap_or_default().into(),
+        host_key: host_key.into(),
         recovery_key: session.recovery_key.clone(),
         next_steps,
     });
-}
-
-/// The fingerprint in `host key SHA256:…, 1 authorised key`.
-fn host_key(ready: &str) -> Option<&str> {
-    Some(ready.strip_prefix("host key ")?.split_once(", ")?.0)
 }
 
 fn last_problem(log: &[String]) -> Option<String> {

@@ -283,7 +283,8 @@ impl OrderScheduler {
         if !host.starts_with("*.") {
             let resolved = self.check_records(host).await;
             resolved.map_err(|why| {
-                // The addresses after the colon can change with each lookup.
+                // Text of release 0.3, which shares this record. The addresses after the colon can
+                // change with each lookup.
                 let is_same = |last: &&Failure| last.why.split(':').next() == why.split(':').next();
                 let same = stored.failure.as_ref().filter(is_same);
                 let waited_ms = same.map_or(0, |last| unix_ms().saturating_sub(last.at_ms));

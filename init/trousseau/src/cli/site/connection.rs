@@ -94,7 +94,7 @@ impl Target {
             ));
         }
         let (is_new, site) = (self.create(data)?, self.open(data)?);
-        if is_new && let Err(why) = site.publish() {
+        if is_new && let Err(why) = site.publish().flatten() {
             let _ = site.deploys.request(Method::DELETE, "", &[]);
             return Err(why);
         }
@@ -111,8 +111,8 @@ impl Connection<'_> {
         self.deploys.describe()
     }
 
-    /// Makes a new bucket a public web site.
-    pub(super) fn publish(&self) -> Result<()> {
+    /// Makes a new bucket a public web site. The inner error: an application has this site.
+    pub(super) fn publish(&self) -> Result<Result<()>> {
         let name = &self.name;
         let website = WebsiteConfiguration::Pages {
             index: "index.html".into(),
@@ -120,16 +120,19 @@ impl Connection<'_> {
             rules: Vec::new(),
         };
         // First, because it is refused if the host name has another owner.
-        self.deploys
-            .request(Method::PUT, "website", website.to_xml().as_bytes())?;
+        let (bucket, xml) = (&self.deploys.0, website.to_xml());
+        let stored = bucket.try_put_setting("website", xml.as_bytes(), "InvalidBucketState");
+        if let Err(why) = stored.map_err(without_prefix)? {
+            return Ok(Err(without_prefix(why)));
+        }
         notice(&format!("Creating bucket {name} as a public web site.\n"));
         if let Some((data, _)) = &self.local {
-            return query(data, &["bucket", "website", name, "--public"]).map(drop);
+            return query(data, &["bucket", "website", name, "--public"]).map(|_| Ok(()));
         }
         let policy = store_commands::public_policy(name).unwrap_or_default();
         self.deploys
             .request(Method::PUT, "policy", policy.as_bytes())
-            .map(drop)
+            .map(|_| Ok(()))
     }
 
     /// The names of the site's functions.

@@ -83,15 +83,18 @@ pub fn conflict<R: Rows>(rows: &R, operation: &Operation) -> Result<Option<Metad
             kind: SettingKind::Website | SettingKind::Site | SettingKind::Functions,
             document: Some(_),
             ..
-        }) => hidden_site(rows, name)?,
+        }) => return hidden_site(rows, name),
         Operation::DeleteBucket { name } => return lost_password(rows, name, None),
         Operation::Change(Change::RemoveAlias { name, alias }) => {
             return lost_password(rows, name, Some(alias));
         }
         _ => None,
     };
-    Ok(why
-        .map(|why| MetadataError::NameNotAllowed(format!("The name {why}. Choose another name."))))
+    Ok(why.map(name_taken).map(MetadataError::NameNotAllowed))
+}
+
+fn name_taken(why: String) -> String {
+    format!("The name {why}. Choose another name.")
 }
 
 /// Says that the system or an application has this name, if so.
@@ -127,13 +130,18 @@ fn endpoint_at<R: Rows>(rows: &R, name: &str) -> Result<Option<String>, Error> {
 }
 
 /// Says what visitors would get in place of this bucket's site, if anything.
-fn hidden_site<R: Rows>(rows: &R, name: &str) -> Result<Option<String>, Error> {
+fn hidden_site<R: Rows>(rows: &R, name: &str) -> Result<Option<MetadataError>, Error> {
     let Some(bucket) = find_bucket(rows, name)? else {
         return Ok(None);
     };
     match application_in(&reserved_names(rows)?.of_bucket(&bucket)) {
-        None if bucket.aliases.is_empty() => endpoint_at(rows, name),
-        application => Ok(application),
+        None if bucket.aliases.is_empty() => Ok(endpoint_at(rows, name)?
+            .map(name_taken)
+            .map(MetadataError::NameNotAllowed)),
+        // Such a bucket has a valid use: it holds the password of the application.
+        application => Ok(application
+            .map(name_taken)
+            .map(MetadataError::WrongBucketState)),
     }
 }
 

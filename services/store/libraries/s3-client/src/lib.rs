@@ -259,6 +259,19 @@ impl Bucket {
         }
     }
 
+    /// Stores a setting of the bucket. The inner error is a refusal with the S3 error code `code`.
+    pub fn try_put_setting(&self, query: &str, body: &[u8], code: &str) -> Result<Result<()>> {
+        let response = self.send(Method::PUT, None, query, HeaderMap::new(), body)?;
+        if response.status().is_success() {
+            return Ok(Ok(()));
+        }
+        let failure = self.error_of("", &response);
+        match text_of(response.body(), "Code").as_deref() == Some(code) {
+            true => Ok(Err(failure)),
+            false => Err(failure),
+        }
+    }
+
     /// Sends a request and retries it after temporary errors.
     fn send(
         &self,

@@ -166,6 +166,7 @@ impl Sweep {
             let barrier = AnyChange::Barrier { since };
             let why = match self.proposer.propose(group, barrier).await {
                 Ok(_) => return Ok(()),
+                // Text of release 0.3: a leader of that release refuses with these words.
                 Err(MetadataError::Refused(why)) if why.starts_with(ROLLBACK_MESSAGE) => {
                     self.record_rollback();
                     ROLLBACK_MESSAGE.into()
