@@ -12,7 +12,7 @@ from console import SITE
 STRING = r'"((?:\\.|[^"\\])*)"'
 TOKEN = re.compile(rf"//[^\n]*|'(?:\\.|[^'\\])'|{STRING}", re.DOTALL)
 MESSAGE = re.compile(rf'\bmessage!\(\s*"([^"]+)"(?:,\s*{STRING}| => [^,)]+([^)]*))', re.DOTALL)
-# The end of a sentence, as in `ui/uncoded-messages.js`. An adjacent value is a sentence, too.
+# The end of a sentence. An adjacent value is a sentence, too.
 BOUNDARY = re.compile(r"(?<=[.?])(?: +|(?=\{\}))|\s*\n\s*|^\{\} (?=[A-Z][a-z])")
 # What precedes the subject of an alert, a text that is searched for, or the example of a command.
 IDENTIFIER = re.compile(
@@ -57,7 +57,6 @@ def evaluate(expression: str, argument: object = None) -> Any:
     """The value of a JavaScript expression. It can use the imports below, and `argument`."""
     script = f"""
         import codes from "{SITE}/fr/node-messages.js";
-        import * as uncoded from "{SITE}/fr/uncoded-messages.js";
         import {{toFrench}} from "{SITE}/ui/node-messages.js";
         const argument = {json.dumps(argument)};
         console.log(JSON.stringify({expression}));"""

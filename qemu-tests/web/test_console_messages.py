@@ -25,8 +25,7 @@ IDENTIFIERS = {
     "node clock accept --downtime", "layout apply", "layout assign {}", "layout remove {}", "node revoke {}",
     "reallocated sectors", "unreadable sectors", "node {}", "this node",
 }
-PIECES_OF_COMPOSED = {"has {}", "reallocated sector", "unreadable sector"}
-NOT_SHOWN = ONLY_IN_TERMINALS | IDENTIFIERS | PIECES_OF_COMPOSED
+NOT_SHOWN = ONLY_IN_TERMINALS | IDENTIFIERS
 SOURCES = [
     file
     for folder in ("services", "protocol", "init")
@@ -48,7 +47,7 @@ def test_every_code_has_french_with_the_same_parameters():
     assert {code for code, _, _ in declared} == french.keys(), f"update {SITE}/fr/node-messages.js"
     for code, english, parameters in declared:
         assert texts.setdefault(code, english) == english, f"{code} has two texts"
-        assert set(re.findall(r"\{(.*?)\*?\}", french[code])) == parameters, code
+        assert set(re.findall(r"\{(.*?)\}", french[code])) == parameters, code
         assert english is None or commands(french[code]) == commands(english), code
 
 
@@ -60,22 +59,13 @@ def test_every_finding_has_a_code():
     files = list(filter(has_findings, SOURCES))
     assert len(list(messages(files))) > 250
     uncoded = {text for text in uncoded_sentences(files) if " " in text}
-    assert sorted(uncoded - NOT_SHOWN - evaluate("uncoded.LITERAL").keys()) == [], "use `message!`"
-
-
-def test_every_pattern_has_a_source_and_hides_no_other():
-    literal, composed = evaluate("[uncoded.LITERAL, uncoded.COMPOSED]")
-    assert sorted(literal.keys() - uncoded_sentences(SOURCES)) == []
-    entries = literal | composed
-    for english, french in entries.items():
-        assert (french.count("{"), commands(french)) == (english.count("{}"), commands(english)), english
-    expected = [re.sub(r"\{\*?\}", "7", french) for french in entries.values()]
-    assert translate([english.replace("{}", "7") for english in entries]) == expected
+    assert sorted(uncoded - NOT_SHOWN) == [], "use `message!`"
 
 
 def test_composed_messages_are_translated_and_names_are_kept():
     last_seen = phrase("last-seen", age=phrase("days", count="3"))
-    why = "node 2: the service is not running"
+    why = [phrase("about-node", node="2"), phrase("service-not-running")]
+    symptom = phrase("drive-unreadable-sectors", count="2")
     cases = {
         "data, dans la zone is too hot, ne répond pas, vu pour la dernière fois il y a 3 j "
         "(nœud 2 : le service ne tourne pas).":
@@ -83,10 +73,10 @@ def test_composed_messages_are_translated_and_names_are_kept():
         "La perte de la zone a ou b ferait perdre des données.":
             phrase("loss-loses-data", zones=["a", phrase("or"), "b"], noun=phrase("data")),
         "Le disque sda (Disk of Acme) de n1 a 2 secteurs illisibles.":
-            phrase("drive-health", drive="sda (Disk of Acme)", node="n1", symptom="has 2 unreadable sectors"),
+            phrase("drive-health", drive="sda (Disk of Acme)", node="n1", symptom=symptom),
         "le bucket $&{name} n\u2019existe pas ; consultez `trousseau bucket list`":
             phrase("no-such-bucket", name="$&{name}"),
-        "Something new. Améliorez son refroidissement.\nLe disque est en bon état.":
+        "Something new. Improve its cooling.\nLe disque est en bon état.":
             ["Something new. Improve its cooling.\n", phrase("disk-healthy")],
         None: [phrase("disk-healthy"), phrase("of-a-later-release")],
     }

@@ -82,6 +82,10 @@ impl Error {
             Self::TrialPending => message!("config-trial-pending" => self),
             Self::StillApplying => message!("config-applying" => self),
             Self::Stopping => message!("node-stopping" => self),
+            Self::InUse(address) => {
+                let address = address.to_string();
+                message!("address-in-use" => self, address)
+            }
             Self::NoTrial => message!("config-no-trial" => self),
             _ => protocol::text::os_error(self).into(),
         }

@@ -59,4 +59,6 @@ export default {
   "{} selected": "Sélection : {}",
   "{} so far…": "{} pour l’instant…",
   "{}: done": "{} : terminé",
+  "The file does not fit in the remaining quota. Older versions and snapshots count, too.":
+    "Le fichier ne tient pas dans le quota restant. Les anciennes versions et les instantanés comptent aussi.",
 };

@@ -77,8 +77,6 @@ export default {
   "The current version will be lost unless versioning is enabled.":
     "La version actuelle sera perdue, sauf si la gestion des versions est activée.",
   "The folder {} is reserved for sites.": "Le dossier {} est réservé aux sites.",
-  "The file does not fit in the remaining quota. Older versions and snapshots count, too.":
-    "Le fichier ne tient pas dans le quota restant. Les anciennes versions et les instantanés comptent aussi.",
   "The site serves the folder that was published on its Site tab. It does not serve the files below.":
     "Le site sert le dossier publié dans son onglet Site. Il ne sert pas les fichiers ci-dessous.",
   "These are the newest {} versions.": "Voici les {} versions les plus récentes.",

@@ -2,7 +2,7 @@
 
 import {fill, h} from "./dom.js";
 import {icon} from "./icons.js";
-import {translateMessage} from "./translation.js";
+import {t, translateMessage} from "./translation.js";
 
 /** @import {Child, Children} from "./dom.js" */
 /** @import {Coded} from "./node-messages.js" */
@@ -32,7 +32,8 @@ const codedOf = error => /** @type {{coded?: Coded} | undefined} */ (error)?.cod
 export const codeOf = coded => typeof coded === "object" && "code" in coded ? coded.code : undefined;
 
 /** @param {unknown} error */
-export const errorText = error => nodeMessage(messageOf(error), codedOf(error));
+export const errorText = error => error instanceof Error && "code" in error && error.code === "QuotaExceeded"
+  ? t("The file does not fit in the remaining quota. Older versions and snapshots count, too.") : nodeMessage(messageOf(error), codedOf(error));
 
 /** @param {unknown} error */
 export const errorToast = error => toast(translateMessage(messageOf(error), codedOf(error)), "bad");

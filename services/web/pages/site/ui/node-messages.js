@@ -1,7 +1,6 @@
 // Translates the messages of the node by their codes (protocol/src/message.rs).
 
 import catalogue from "../fr/node-messages.js";
-import {translateUncoded} from "./uncoded-messages.js";
 
 /** @typedef {{code: string, parameters?: {[name: string]: Coded}}} Phrase */
 /** @typedef {string | Phrase | (string | Phrase)[]} Coded */
@@ -12,13 +11,13 @@ import {translateUncoded} from "./uncoded-messages.js";
  */
 export function toFrench(message) {
   let isComplete = true;
-  /** @param {Coded} part @param {boolean} isProse False for a name, which must stay as it is. @returns {string} */
-  function render(part, isProse) {
-    if (typeof part === "string") return isProse ? translateUncoded(part) : part;
-    if (Array.isArray(part)) return part.map(item => render(item, isProse)).join("");
+  /** @param {Coded} part @returns {string} */
+  function render(part) {
+    if (typeof part === "string") return part;
+    if (Array.isArray(part)) return part.map(render).join("");
     isComplete &&= Object.hasOwn(catalogue, part.code);
-    return isComplete ? catalogue[part.code].replace(/\{(\w+)(\*?)\}/g, (_, name, star) => render(part.parameters?.[name] ?? "", Boolean(star))) : "";
+    return isComplete ? catalogue[part.code].replace(/\{(\w+)\}/g, (_, name) => render(part.parameters?.[name] ?? "")) : "";
   }
-  const text = render(message, true);
+  const text = render(message);
   return isComplete ? text : null;
 }

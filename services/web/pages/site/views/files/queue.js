@@ -1,7 +1,7 @@
 // The upload queue. Its panel stays on the screen while the user opens other views.
 
 import {S3Error} from "../../s3.js";
-import {button, currentParameters, fill, h, icon, messageOf, nodeMessage, plural, refresh, row, size, toast, translator} from "../../ui.js";
+import {button, currentParameters, errorText, fill, h, icon, plural, refresh, row, size, toast, translator} from "../../ui.js";
 import {forEachLimited} from "./listing.js";
 import {upload} from "./upload.js";
 
@@ -23,10 +23,6 @@ export function enqueue(bucket, prefix, files, replace = false) {
   addEventListener("beforeunload", confirmLeave);
   queue = queue.then(() => batch.run()).finally(() => removeEventListener("beforeunload", confirmLeave));
 }
-
-/** @param {unknown} error */
-const explanation = error => error instanceof S3Error && error.code === "QuotaExceeded"
-  ? t("The file does not fit in the remaining quota. Older versions and snapshots count, too.") : nodeMessage(messageOf(error));
 
 /** The files of one drop or one selection. */
 class Batch {
@@ -101,7 +97,7 @@ class Batch {
     const title = failed.length ? plural(failed.length, t("{} file was not uploaded"), t("{} files were not uploaded"))
       : plural(existing.length, t("{} file already exists"), t("{} files already exist"));
     const lines = failed.length
-      ? failed.slice(0, PROBLEMS_SHOWN).map(([[path], error]) => h("div", {}, path, h("br", {}), h("small", {}, explanation(error))))
+      ? failed.slice(0, PROBLEMS_SHOWN).map(([[path], error]) => h("div", {}, path, h("br", {}), h("small", {}, errorText(error))))
       : existing.slice(0, PROBLEMS_SHOWN).map(([path]) => h("div", {class: "batch-file"}, h("span", {}, path)));
     fill(this.element,
       h("div", {class: `batch-title ${failed.length ? "bad" : "warn"}`, role: "alert"}, icon("warning"), h("strong", {}, title)), lines,
