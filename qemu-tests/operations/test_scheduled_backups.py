@@ -166,7 +166,9 @@ def test_directory_on_the_same_disk_needs_confirmation(user):
         os.chown(target, node.directory.stat().st_uid, -1)
         node.arguments += configure(node.directory, target=str(target), keep=1)
         node.run()
-        assert "own file system" in wait_for_backup(node, "backup_problem")["backup_problem"]
+        status = wait_for_backup(node, "backup_problem")
+        assert "own file system" in status["backup_problem"] and "coded" not in node.trousseau("status").stdout
+        assert [part["code"] for part in status["backup_problem_coded"]] == ["cannot-back-up", "target-local"]
         node.run_json("backup", "now", "--new")
         name = node.run_json("backup", "now")["backup"]
         assert [file.name for file in (target / "backups").iterdir()] == [name]

@@ -66,6 +66,17 @@ def test_application_cannot_take_a_name_in_use(home, application, pages):
     assert [page(home, site) for site in ("blog", "news", "pad")] == ["files", "files", "application"]
 
 
+def test_password_over_s3_tells_an_application_from_the_host_of_s3(home, application):
+    def set_password(site):
+        words = [program(), "site", "password", "--site", site, "--create", "--endpoint", home.url]
+        return subprocess.run(words, env=os.environ | home.aws_variables, input="x\n", capture_output=True, text=True)
+
+    install(home, "remote", application, "--site", "afar")
+    assert set_password("afar").returncode == 0 and page(home, "afar") == 401
+    assert "host of S3" in set_password("files").stderr
+    home.run_json("bucket", "delete", "files")
+
+
 def test_bucket_cannot_take_the_site_of_an_application(home, pages):
     for client in member(home, "ben"), home.client(home.run_json("key", "create", "plain", "--create-buckets")):
         for name in "pad", "trousseau-images", "trousseau-servers", "trousseau-app-db-volume", "recovered-7":

@@ -3,7 +3,7 @@
 use super::*;
 use crate::DiskSettings;
 use protocol::block::DiskUsage;
-use protocol::disks::{DiskId, HANG_REASON};
+use protocol::disks::DiskId;
 use tempfile::TempDir;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -440,7 +440,7 @@ fn hung_disk_delays_only_its_own_requests_and_recovers() {
         assert_eq!(read, Err(BlockError::NoSuchBlock));
         let disks = report(&client).await;
         let failures = [1, 2].map(|disk| disks[disk].failure.as_deref());
-        assert_eq!(failures, [Some(HANG_REASON), None]);
+        assert_eq!(failures, [Some("it does not respond"), None]);
         assert_eq!(node.store.files.appears_intact(&on_first[0].id), Ok(false));
         assert_eq!(usage(&client).await.damaged, 0);
         thaw.send(Ok(())).unwrap();
@@ -475,7 +475,7 @@ fn hung_syncs_are_not_acknowledged_and_block_no_other_disk() {
         assert_eq!(machine.files(), [1 + stored.len(), 0, 0]);
         assert_eq!(
             report(&client).await[1].failure.as_deref(),
-            Some(HANG_REASON)
+            Some("it does not respond")
         );
     });
 }
