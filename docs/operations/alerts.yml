@@ -46,9 +46,9 @@ groups:
         expr: increase(trousseau_restarts_total[1h]) > 3
         for: 0m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} restarts {{ $labels.of }} again and again; see `trousseau services`"}
+        annotations: {summary: "{{ $labels.instance }} restarts {{ $labels.of }} again and again; see `trousseau service list`"}
       - alert: TrousseauSystemCallDenied
         expr: increase(trousseau_denied_system_calls_total[1h]) > 0
         for: 0m
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} has denied a system call of {{ $labels.of }}; see `trousseau services`"}
+        annotations: {summary: "{{ $labels.instance }} has denied a system call of {{ $labels.of }}; see `trousseau service list`"}

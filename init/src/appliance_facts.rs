@@ -38,7 +38,7 @@ pub(crate) fn key_hint(node: &NodeNotice, s3: &str) -> Option<String> {
     }
     let host = s3.rsplit_once(':').map_or(s3, |(host, _)| host);
     Some(match node.has_admin_key {
-        true => format!("trousseau: `ssh root@{host} first-key` shows the S3 access key"),
+        true => format!("trousseau: `ssh root@{host} key first` shows the S3 access key"),
         false => "trousseau: the S3 access key cannot be retrieved: add a public key (`admin` in [ssh]) or `access_key` and `secret_key` (in [s3]) to node.toml".into(),
     })
 }
@@ -156,7 +156,7 @@ mod tests {
         assert!(
             by_ssh
                 .unwrap()
-                .contains("`ssh root@192.168.1.20 first-key`")
+                .contains("`ssh root@192.168.1.20 key first`")
         );
         assert!(hint(false, false).unwrap().contains("cannot be retrieved"));
         assert_eq!(hint(false, true), None);

@@ -14,7 +14,7 @@ use system_service::{LOCKED, SystemService, UPGRADE_PENDING};
 
 /// The response to `reboot` on a host.
 const REBOOT_REFUSED: &str =
-    "`reboot` is only available on an appliance; use `poweroff` to stop this node";
+    "`node reboot` is only available on an appliance; use `node poweroff` to stop this node";
 
 /// The response to `restart --node` if the launcher starts several nodes.
 const IN_LOCAL_CLUSTER: &str =

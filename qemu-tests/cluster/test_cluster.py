@@ -146,7 +146,7 @@ def test_node_without_a_valid_token_cannot_join():
         cluster.add(zone="z1")
         used = cluster[1].arguments[cluster[1].arguments.index("--join") + 1]
         cases = [
-            (used, 1, "has used this token; create a new one with `trousseau invite`"),
+            (used, 1, "has used this token; create a new one with `trousseau node invite`"),
             (token[:40] + "A" * 10 + token[50:], 2, "invalid token"),
         ]
         for join, status, reason in cases:

@@ -70,7 +70,7 @@ def test_startup_output_shows_the_secret_key_only_once():
 
         (first, key), (second, same) = start_and_stop(), start_and_stop()
         assert key == same and key["access_key"] in first and key["access_key"] in second
-        assert key["secret_key"] in first and key["secret_key"] not in second and "first-key" in second
+        assert key["secret_key"] in first and key["secret_key"] not in second and "key first" in second
 
 
 def test_node_without_options_is_a_single_node():

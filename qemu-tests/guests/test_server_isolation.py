@@ -83,7 +83,7 @@ def test_server_from_release_0_2_keeps_loopback_but_not_secrets(node, tmp_path):
     assert source_seen_by_server(REMOTE, 8003) == "127.0.0.1"
     assert "folder has only" in node.trousseau("logs", "old").stdout
     for right in ("--loopback-clients", "--folder"):
-        assert f"`trousseau withdraw old {right}`" in findings(node)
+        assert f"`trousseau app withdraw old {right}`" in findings(node)
         node.run_json("withdraw", "old", right)
         assert f"withdraw old {right}" not in findings(node)
     assert (source_seen_by_server(REMOTE, 8003), source_seen_by_server("127.0.0.1", 8003)) == (REMOTE, "240.0.0.1")

@@ -394,7 +394,7 @@ def system():
 
 
 @pytest.mark.parametrize("damage, reason", [
-    pytest.param(lambda _: b"!<arch>" * 10_000, "`trousseau image --efi FILE`", id="archive"),
+    pytest.param(lambda _: b"!<arch>" * 10_000, "`trousseau node image --efi FILE`", id="archive"),
     pytest.param(truncated_with_a_flipped_bit, "its checksum is wrong", id="bit"),
     long(with_damaged_kernel, "its checksum is wrong", id="kernel"),
     long(lambda file: with_damaged_kernel(in_format_of_0_2(file)), "the checksum of its kernel is wrong", id="0.2"),
@@ -414,7 +414,7 @@ def test_upgrade_over_ssh_is_confirmed_or_rolled_back(machine, system, reinstall
     for content in [in_format_of_0_2(system), system] if reinstall else [system]:
         result = install(machine, content)
         assert result.returncode == 0 and "trusts no signing key" in result.stdout, result
-    assert "`trousseau upgrade` starts it" in run_json(machine, "status")["upgrade"]
+    assert "`trousseau cluster upgrade` starts it" in run_json(machine, "status")["upgrade"]
     assert machine.ssh(ssh_key(), "upgrade").returncode == 0
     machine.wait_until_ready_again()
     assert "the new system is confirmed" in machine.console()

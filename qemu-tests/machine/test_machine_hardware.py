@@ -65,7 +65,7 @@ def test_invalid_node_toml_is_reported_and_a_key_is_created(plain_image):
         assert result.returncode == 0, result
         wait_until(lambda: "root" in machine.ssh(ssh_key(), "key", "list").stdout, 120, "the machine creates a key")
         key = json.loads(machine.ssh(ssh_key(), "first-key", "--json").stdout)
-        assert "first-key` shows" in machine.console() and key["secret_key"] not in machine.console()
+        assert "key first` shows" in machine.console() and key["secret_key"] not in machine.console()
         machine._s3 = s3_client(f"http://127.0.0.1:{machine.port}", **key)
         check_simultaneous_uploads(machine)
 

@@ -134,7 +134,7 @@ def assert_only_trusted_systems_are_passed_on(first, second, system):
     trust(second, key)
     first.ssh(ssh_key(), "upgrade")
     second.wait_until_console("installed the system from n0")
-    assert "`trousseau upgrade` starts it" in status(second)["upgrade"]
+    assert "`trousseau cluster upgrade` starts it" in status(second)["upgrade"]
     # Two nodes cannot restart in turn, so the rollout ends here.
     wait_until(lambda: "No node was restarted" in status(first)["rollout"], BOOT_TIMEOUT, "the rollout ends")
     assert "n1 refuses" not in status(first)["rollout"]

@@ -58,7 +58,7 @@ def test_upgrade_starts_the_new_program_or_rolls_back(user):
 
         for _ in range(2):  # In the first upgrade, the original process becomes the supervisor of the new one.
             install(home, program())
-            assert "`trousseau upgrade` starts it" in home.run_json("status")["upgrade"]
+            assert "`trousseau cluster upgrade` starts it" in home.run_json("status")["upgrade"]
             with Writers(1, write):  # No client request may fail.
                 upgrade(home)
             assert "upgrade" not in home.run_json("status")

@@ -175,7 +175,7 @@ def test_clock_jump_is_reported_and_deletes_nothing():
         home.s3.put_bucket_lifecycle_configuration(Bucket="home", LifecycleConfiguration={"Rules": [rule]})
         wait_until(file.exists, 30, "the time is stored")
         finding = restart_after(30)
-        assert "30 d ahead" in finding["what"] and "`trousseau clock accept --downtime`" in finding["do"]
+        assert "30 d ahead" in finding["what"] and "`trousseau node clock accept --downtime`" in finding["do"]
         assert home.run_json("lifecycle")["removed"] == 0 and keys_of(home.s3.list_objects_v2(Bucket="home")) == ["k"]
         assert home.run_json("clock", "accept", "--downtime")["changed"] and not findings(home, "clock")
         assert home.run_json("lifecycle")["removed"] == 1

@@ -287,7 +287,7 @@ fn announce(options: &Options, nodes: &[Node], first: &Value, is_new: bool) {
     }
     let secret = match is_new {
         true => field(first, "secret_key"),
-        false => "see `trousseau first-key`",
+        false => "see `trousseau key first`",
     };
     text += &format!(
         "\n  access key  {}\n  secret key  {secret}\n\nCheck the cluster with `trousseau status`. Press Ctrl-C to stop all nodes.\n",

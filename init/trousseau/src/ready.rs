@@ -123,7 +123,7 @@ fn text_report(options: &Options, key: &Value, shows_secret: bool) -> String {
     row("access key", access);
     match shows_secret {
         true => row("secret key", secret),
-        false => row("secret key", "see `trousseau first-key`"),
+        false => row("secret key", "see `trousseau key first`"),
     }
     if let Some(console) = console(node) {
         row("web console", &(url(console) + " - log in with this key"));
@@ -140,7 +140,7 @@ fn text_report(options: &Options, key: &Value, shows_secret: bool) -> String {
         if node.https.http3_address().is_some() {
             row("", &format!("HTTP/3 on UDP port {}", at.port()));
         }
-        row("", "publish a site with `trousseau publish BUCKET`");
+        row("", "publish a site with `trousseau site publish BUCKET`");
         row(
             "",
             "get the local CA with `trousseau certificate authority`",

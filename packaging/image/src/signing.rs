@@ -82,7 +82,7 @@ impl Keys {
         let signed = tools::read(&signed)?;
         let checked = Database::of_certificate(der).check(&signed);
         checked.map_err(|why| {
-            Error::SecureBoot(format!("`install` would refuse the result: {why}"))
+            Error::SecureBoot(format!("`node install` would refuse the result: {why}"))
         })?;
         Ok(signed)
     }

@@ -228,13 +228,13 @@ pub enum AdmissionCall {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AdmissionError {
     /// No such invitation.
-    #[error("unknown token; create a new one with `trousseau invite`")]
+    #[error("unknown token; create a new one with `trousseau node invite`")]
     UnknownToken,
     /// Another node has used the token.
-    #[error("another node has used this token; create a new one with `trousseau invite`")]
+    #[error("another node has used this token; create a new one with `trousseau node invite`")]
     UsedToken,
     /// The token has expired.
-    #[error("the token has expired; create a new one with `trousseau invite`")]
+    #[error("the token has expired; create a new one with `trousseau node invite`")]
     ExpiredToken,
     /// The token belongs to another cluster.
     #[error("the token belongs to another cluster")]

@@ -46,7 +46,7 @@ pub struct Token {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// Truncated or mistyped.
-    #[error("invalid token; copy the complete token that `trousseau invite` printed")]
+    #[error("invalid token; copy the complete token that `trousseau node invite` printed")]
     Damaged,
     /// The token was created by a different version of the program.
     #[error(

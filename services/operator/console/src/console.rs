@@ -366,7 +366,7 @@ pub(crate) fn response<T>(
     result.map(|(answer, _)| answer).map_err(|error| {
         let advice = match error {
             CallError::Lost => "the change may have been applied; check before you retry",
-            _ => "see `trousseau services` and `trousseau logs`",
+            _ => "see `trousseau service list` and `trousseau logs`",
         };
         CommandError::Failed(format!("{service}: {error}; {advice}"))
     })

@@ -42,7 +42,7 @@ async fn replace(console: &Console) -> Answer {
         return Err(CommandError::Mismatch("init"));
     };
     let message = format!(
-        "{key}\nThis new recovery key is not valid yet. Store it away from the machine, then send it back: ssh root@HOST recovery-key confirm < FILE"
+        "{key}\nThis new recovery key is not valid yet. Store it away from the machine, then send it back: ssh root@HOST disk recovery-key confirm < FILE"
     );
     done(message, json!({"recovery_key": key}))
 }

@@ -26,7 +26,7 @@ fn not_admitted() -> Exclusion {
         ),
         todo: message!(
             "not-admitted-advice",
-            "`trousseau logs bus` on this node shows whether it reaches the cluster, and `trousseau logs membership` whether it was refused. `trousseau invite` on a node of the cluster creates a new invitation; from another home, it needs a public address (`--address`)."
+            "`trousseau logs bus` on this node shows whether it reaches the cluster, and `trousseau logs membership` whether it was refused. `trousseau node invite` on a node of the cluster creates a new invitation; from another home, it needs a public address (`--address`)."
         ),
     }
 }
@@ -39,7 +39,7 @@ fn removed() -> Exclusion {
         ),
         todo: message!(
             "removed-from-cluster-advice",
-            "To add it again, run `trousseau invite` on a node of the cluster, and start this node with the invitation and an empty data directory."
+            "To add it again, run `trousseau node invite` on a node of the cluster, and start this node with the invitation and an empty data directory."
         ),
     }
 }
@@ -52,7 +52,7 @@ fn unknown() -> Exclusion {
         ),
         todo: message!(
             "unknown-to-cluster-advice",
-            "If this lasts longer than a minute, run `trousseau invite` on a node of the cluster, and start this node with the invitation and an empty data directory."
+            "If this lasts longer than a minute, run `trousseau node invite` on a node of the cluster, and start this node with the invitation and an empty data directory."
         ),
     }
 }
@@ -65,7 +65,7 @@ fn locked() -> Exclusion {
         ),
         todo: message!(
             "disk-locked-advice",
-            "Start a member in another zone, or send the recovery key: `ssh root@HOST unlock < FILE`. No member unlocks a node that was revoked."
+            "Start a member in another zone, or send the recovery key: `ssh root@HOST disk unlock < FILE`. No member unlocks a node that was revoked."
         ),
     }
 }

@@ -50,7 +50,7 @@ pub(crate) async fn invite(console: &Console, options: InviteOptions) -> Answer 
     let advice = match addresses.iter().any(|at| is_public_address(at.ip())) {
         true => "",
         false => {
-            " That works only within this network. For a node in another home, start this node with --open-ports, or set up port forwarding and use `invite --address`."
+            " That works only within this network. For a node in another home, start this node with --open-ports, or set up port forwarding and use `node invite --address`."
         }
     };
     let token = token.to_text();

@@ -182,7 +182,9 @@ pub(crate) async fn status(console: &ReadOnlyConsole) -> Result<(Node, Value), C
 
 fn upgrade_status(upgrade: &Upgrade) -> String {
     match upgrade {
-        Upgrade::Waits => "another version is installed; `trousseau upgrade` starts it".into(),
+        Upgrade::Waits => {
+            "another version is installed; `trousseau cluster upgrade` starts it".into()
+        }
         Upgrade::Failed(why) => {
             format!("rolled back, because the installed version failed to start: {why}")
         }

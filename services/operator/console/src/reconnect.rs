@@ -76,7 +76,7 @@ async fn reconnect(console: &Console, addresses: &[(String, SocketAddr)]) -> Ans
     let unreachable = waiting.iter();
     let unreachable = unreachable.map(|one| format!("{} at {}", one.name, one.address));
     Err(CommandError::Failed(format!(
-        "no response from {}: check that the node runs with this address, and that its router and firewall let the port through; `trousseau members` shows the nodes that are connected",
+        "no response from {}: check that the node runs with this address, and that its router and firewall let the port through; `trousseau node list` shows the nodes that are connected",
         unreachable.collect::<Vec<_>>().join(", ")
     )))
 }
@@ -98,7 +98,7 @@ fn target<'a>(
 ) -> Result<Target<'a>, CommandError> {
     let mut current = members.iter().filter(|one| one.state != MemberState::Left);
     let member = current.find(|member| member.name == name).ok_or_else(|| {
-        CommandError::Failed(format!("unknown node {name:?}; see `trousseau members`"))
+        CommandError::Failed(format!("unknown node {name:?}; see `trousseau node list`"))
     })?;
     let key = member.key;
     Ok(Target { name, key, address })

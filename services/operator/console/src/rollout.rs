@@ -70,12 +70,12 @@ impl State {
                 Some(format!("sending the system to {node}: {percent} %"))
             }
             Self::Restarting(outcome) => Some(outcome.lines().join(" ")),
-            Self::Withdrawn => Some("the new system was withdrawn from this node, because the rolling restart has stopped; to try again, `install` it and run `upgrade`".into()),
+            Self::Withdrawn => Some("the new system was withdrawn from this node, because the rolling restart has stopped; to try again, repeat `node install` and `cluster upgrade`".into()),
             Self::Failed(why, installed) => {
                 let mut nodes = vec!["this node"];
                 nodes.extend(installed.iter().map(String::as_str));
                 Some(format!(
-                    "{why}. No node was restarted; run `upgrade` again to continue. The system stays installed for the next boot of: {}",
+                    "{why}. No node was restarted; run `cluster upgrade` again to continue. The system stays installed for the next boot of: {}",
                     nodes.join(", ")
                 ))
             }

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// which is when the operator most needs the rest of the output.
 const SCHEDULE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-const NOTHING_TO_UPGRADE: &str = "already running the installed version; install the new release first, on every host (on an appliance: `ssh root@ADDRESS install < BOOTX64.EFI`; to send its running system to other appliances, `install` that file again). Restart the nodes of `up --nodes` manually. See docs/operations/upgrade.md";
+const NOTHING_TO_UPGRADE: &str = "already running the installed version; install the new release first, on every host (on an appliance: `ssh root@ADDRESS node install < BOOTX64.EFI`; to send its running system to other appliances, install that file again). Restart the nodes of `up --nodes` manually. See docs/operations/upgrade.md";
 
 const NOTHING_SENT: &str = "This appliance has no new, signed system to send, so each node starts the version that is installed on it.";
 

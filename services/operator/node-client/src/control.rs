@@ -53,7 +53,7 @@ fn connect_to(path: &Path, data: &Path) -> Result<Channel, String> {
 }
 
 /// Adds `--data` to the commands that a response suggests, so that they can be pasted. `up` and
-/// `image` are left alone, because they refer to other nodes.
+/// `node image` are left alone, because they refer to other nodes.
 pub fn with_data(text: &str, data: &Path) -> String {
     const COMMAND: &str = "`trousseau ";
     if data == Path::new(DEFAULT_DATA) {
@@ -67,9 +67,11 @@ pub fn with_data(text: &str, data: &Path) -> String {
     };
     let mut parts = text.split(COMMAND);
     let first = parts.next().unwrap_or_default().to_owned();
-    parts.fold(first, |text, part| match part.split([' ', '`']).next() {
-        Some("up" | "image") => text + COMMAND + part,
-        _ => text + COMMAND + &option + part,
+    parts.fold(first, |text, part| {
+        match Vec::from_iter(part.split([' ', '`']).take(2)).as_slice() {
+            ["up" | "image", ..] | ["node", "image"] => text + COMMAND + part,
+            _ => text + COMMAND + &option + part,
+        }
     })
 }
 

@@ -139,7 +139,7 @@ pub(crate) async fn move_to(
         let mut all = console.read(request::Applications).await?.into_iter();
         all.find(|one| one.name == name).ok_or_else(|| {
             CommandError::Failed(format!(
-                "there is no replicated application {name:?}; see `trousseau apps`"
+                "there is no replicated application {name:?}; see `trousseau app list`"
             ))
         })
     };
@@ -158,7 +158,7 @@ pub(crate) async fn move_to(
     let until = Instant::now() + MOVE_TIMEOUT;
     while !find().await.is_ok_and(has_moved) {
         if Instant::now() > until {
-            let advice = format!("see `trousseau apps`, and `trousseau logs {name}` on {node}");
+            let advice = format!("see `trousseau app list`, and `trousseau logs {name}` on {node}");
             return Err(CommandError::Failed(format!(
                 "{name} has not started on {node} yet; {advice}"
             )));

@@ -31,7 +31,7 @@ pub(crate) fn overdue(times: Option<BackupTimes>, now_ms: u64) -> Option<Finding
         ),
         remedy: message!(
             "backup-overdue-advice",
-            "Check why backups have stopped (with [backup]: `trousseau status` on its node; with a systemd timer: `systemctl status trousseau-backup`), or run `trousseau backup TARGET`."
+            "Check why backups have stopped (with [backup]: `trousseau status` on its node; with a systemd timer: `systemctl status trousseau-backup`), or run `trousseau backup create TARGET`."
         ),
     })
 }

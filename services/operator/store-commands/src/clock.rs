@@ -123,13 +123,13 @@ fn jump(name: &str, clock: &ClockReport) -> (Message, Message) {
     let remedy = match is_ahead && clock.may_be_downtime {
         true => message!(
             "accept-downtime",
-            "If the clock is wrong, set it. If {name} was switched off for {offset}, run `trousseau clock accept --downtime` there: lifecycle rules then delete what has expired meanwhile. If the clock was wrong before, run `trousseau clock accept`.",
+            "If the clock is wrong, set it. If {name} was switched off for {offset}, run `trousseau node clock accept --downtime` there: lifecycle rules then delete what has expired meanwhile. If the clock was wrong before, run `trousseau node clock accept`.",
             name,
             offset
         ),
         false => message!(
             "accept-clock",
-            "If the clock is wrong, set it. If it is right, run `trousseau clock accept` on {name}.",
+            "If the clock is wrong, set it. If it is right, run `trousseau node clock accept` on {name}.",
             name
         ),
     };

@@ -74,7 +74,7 @@ fn without_helpers(tpm: &TpmUnlock) -> Option<(Message, Message)> {
             needs_key(),
             message!(
                 "tpm-off-advice",
-                "Add a member in another zone; a single node can use its TPM instead (`disk.tpm`). If you do not have the key, run `trousseau recovery-key replace` now."
+                "Add a member in another zone; a single node can use its TPM instead (`disk.tpm`). If you do not have the key, run `trousseau disk recovery-key replace` now."
             ),
         ),
         TpmUnlock::NotAlone => (
@@ -85,7 +85,7 @@ fn without_helpers(tpm: &TpmUnlock) -> Option<(Message, Message)> {
             ),
             message!(
                 "tpm-not-alone-advice",
-                "Add a member in another zone. If you do not have the key, run `trousseau recovery-key replace` now."
+                "Add a member in another zone. If you do not have the key, run `trousseau disk recovery-key replace` now."
             ),
         ),
         TpmUnlock::Failed(why) => (
@@ -97,7 +97,7 @@ fn without_helpers(tpm: &TpmUnlock) -> Option<(Message, Message)> {
             ),
             message!(
                 "tpm-failed-advice",
-                "Correct that, and reboot. If you do not have the key, run `trousseau recovery-key replace` first."
+                "Correct that, and reboot. If you do not have the key, run `trousseau disk recovery-key replace` first."
             ),
         ),
     })

@@ -196,7 +196,7 @@ async fn add(console: &Console, caller: &Caller, domain: &str, site: &str) -> An
         lines(format!("Create these DNS records for {domain}:")),
         Report::Table(&["type", "name", "value"], records),
         lines(format!(
-            "{advice}Then run `trousseau domain verify {domain}`."
+            "{advice}Then run `trousseau site domain verify {domain}`."
         )),
     ];
     Ok(Report::Page(page, json!(row)))
@@ -224,7 +224,9 @@ async fn remove(console: &Console, caller: &Caller, domain: &str) -> Answer {
     let sentence = match &detached {
         Some(site) => format!("Removed {domain} from site {site}. You can delete its DNS records."),
         None if claims.is_empty() => {
-            return fail(format!("no domain {domain}; see `trousseau domain list`"));
+            return fail(format!(
+                "no domain {domain}; see `trousseau site domain list`"
+            ));
         }
         None => format!("Removed {domain}, which was not attached to a site."),
     };

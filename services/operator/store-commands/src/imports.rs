@@ -44,7 +44,7 @@ pub(crate) async fn findings(console: &ReadOnlyConsole) -> Result<Vec<Finding>, 
             ),
             remedy: message!(
                 "import-unfinished-advice",
-                "When no client writes to the old store any more, run `trousseau import` with --finish."
+                "When no client writes to the old store any more, run `trousseau bucket import` with --finish."
             ),
         }
     };

@@ -68,7 +68,7 @@ async fn rotate(console: &Console, name: &str) -> Answer {
     let keys = console.read(request::KmsKeys).await?;
     let found = keys.into_iter().find(|key| key.has_name(name));
     let mut key = found.ok_or_else(|| {
-        CommandError::Failed(format!("no KMS key {name}; see `trousseau kms list`"))
+        CommandError::Failed(format!("no KMS key {name}; see `trousseau key kms list`"))
     })?;
     key.version += 1;
     put(console, key, "Rotated").await

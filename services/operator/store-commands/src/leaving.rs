@@ -24,7 +24,7 @@ pub(crate) async fn check(console: &Console, name: &str) -> Result<(), CommandEr
 
 /// Why the node called `name` should not leave yet, and what to do first. `None`: it may leave.
 pub(crate) fn blocking_reason(health: &Health, key: &NodeKey, name: &str) -> Option<String> {
-    let force_hint = format!("; `trousseau node leave {name} --force` removes it anyway");
+    let force_hint = format!("; `trousseau node remove {name} --force` removes it anyway");
     let has_other_members = health.roster.iter().any(|roster| {
         let mut members = roster.nodes.iter();
         members.any(|node| node.key != *key && node.standing == NodeStatus::Member)

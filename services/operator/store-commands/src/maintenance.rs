@@ -51,7 +51,7 @@ pub(crate) async fn sweep(console: &Console, is_recent: bool) -> Answer {
         let left_ms = swept.until_ms.saturating_sub(runtime::unix_ms());
         sentence.push_str(&format!(
             " Keeping {} for another {}, because a download or an upload may still be in progress. \
-             Run `trousseau sweep` again after that, or wait for the next automatic sweep.",
+             Run `trousseau cluster sweep` again after that, or wait for the next automatic sweep.",
             count(waiting, "unreferenced block"),
             format_duration(left_ms)
         ));

@@ -213,7 +213,7 @@ fn diagnose(host: &str, obstacle: &Obstacle) -> (Message, Message) {
             ),
             message!(
                 "records-stopped-advice",
-                "Correct [dns] in node.toml and restart the node. If you fix the cause at the provider instead, run `trousseau restart names` and `trousseau reach`."
+                "Correct [dns] in node.toml and restart the node. If you fix the cause at the provider instead, run `trousseau restart names` and `trousseau site reach`."
             ),
         ),
         Obstacle::UpdateFailed(why) => (
@@ -225,7 +225,7 @@ fn diagnose(host: &str, obstacle: &Obstacle) -> (Message, Message) {
             ),
             message!(
                 "records-failed-advice",
-                "Correct [dns] in node.toml; `trousseau reach` tries again."
+                "Correct [dns] in node.toml; `trousseau site reach` tries again."
             ),
         ),
     }

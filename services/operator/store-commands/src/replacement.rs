@@ -91,7 +91,7 @@ impl<'a> Plan<'a> {
             Some(node) if is_online(node) => {
                 return Err(CommandError::Coded(message!(
                     "replaced-node-online",
-                    "{old} is online. To retire it without risk: `trousseau layout remove {old}`, `trousseau layout apply`, and later `trousseau node leave {old}`.",
+                    "{old} is online. To retire it without risk: `trousseau layout remove {old}`, `trousseau layout apply`, and later `trousseau node remove {old}`.",
                     old
                 )));
             }
@@ -128,7 +128,7 @@ impl<'a> Plan<'a> {
             )),
             _ if stores(old) && !has_enough => Some(message!(
                 "replacement-needs-node",
-                "The cluster needs a new node first, because each copy needs a node of its own. Invite one: `trousseau invite`."
+                "The cluster needs a new node first, because each copy needs a node of its own. Invite one: `trousseau node invite`."
             )),
             _ if old.standing == NodeStatus::Member
                 && stores(old)

@@ -584,7 +584,7 @@ impl<'a> Assessor<'a> {
                 ),
                 message!(
                     "node-unused-advice",
-                    "To use it: `trousseau layout assign {first}`, `trousseau layout apply`; or remove it: `trousseau node leave {first}`.",
+                    "To use it: `trousseau layout assign {first}`, `trousseau layout apply`; or remove it: `trousseau node remove {first}`.",
                     first
                 ),
             );

@@ -149,14 +149,14 @@ impl Servers {
         };
         let mut remedy = message!(
             "back-up-server",
-            "Run this regularly on {node}: `trousseau backup --server {name}`.",
+            "Run this regularly on {node}: `trousseau app backup {name}`.",
             node,
             name
         );
         if self.is_standalone {
             remedy += message!(
                 "server-backup-is-local",
-                " It writes to the bucket {bucket} on the same node, so run `trousseau backup TARGET` after it.",
+                " It writes to the bucket {bucket} on the same node, so run `trousseau backup create TARGET` after it.",
                 bucket = BUCKET
             );
         }
@@ -196,7 +196,7 @@ fn isolation_findings(server: &Server) -> impl Iterator<Item = Finding> {
         ),
         remedy: message!(
             "server-loopback-advice",
-            "Make sure that the program admits its clients from other addresses, then run on {node}: `trousseau withdraw {name} --loopback-clients`.",
+            "Make sure that the program admits its clients from other addresses, then run on {node}: `trousseau app withdraw {name} --loopback-clients`.",
             node,
             name
         ),
@@ -214,7 +214,7 @@ fn isolation_findings(server: &Server) -> impl Iterator<Item = Finding> {
         ),
         remedy: message!(
             "server-folder-advice",
-            "If it has run with this folder, it may have read these secrets. Install it with another `--folder`, or run on {node}: `trousseau withdraw {name} --folder`.",
+            "If it has run with this folder, it may have read these secrets. Install it with another `--folder`, or run on {node}: `trousseau app withdraw {name} --folder`.",
             node,
             name
         ),
@@ -287,7 +287,7 @@ mod tests {
             let finding = assessment.findings.first().unwrap();
             assert_eq!((assessment.level, finding.level), (level, level));
             assert!(finding.message.contains(text), "{finding:?}");
-            assert!(finding.remedy.contains("`trousseau backup --server db`"));
+            assert!(finding.remedy.contains("`trousseau app backup db`"));
             assert_eq!(finding.subject.is_empty(), level == Level::Note, "alerts");
         }
     }

@@ -155,7 +155,7 @@ async fn find_snapshot(
     match snapshots.find(|snapshot| snapshot.name == name) {
         Some(snapshot) => Ok((bucket, snapshot)),
         None => Err(CommandError::Failed(format!(
-            "bucket {0} has no snapshot {name:?}; see `trousseau snapshot list {0}`",
+            "bucket {0} has no snapshot {name:?}; see `trousseau bucket snapshot list {0}`",
             bucket.name
         ))),
     }
@@ -222,7 +222,7 @@ async fn restore(
     let (bucket, snapshot) = find_snapshot(console, bucket, name).await?;
     if let Some(application) = protocol::volumes::application_of(&bucket.name) {
         return Err(CommandError::Failed(format!(
-            "this would damage the volume of {application}; use `trousseau restore {application} --at TIME`"
+            "this would damage the volume of {application}; use `trousseau app rollback {application} --at TIME`"
         )));
     }
     let before = format!("before-restore-{}", time_as_name());

@@ -172,7 +172,7 @@ impl Membership {
                 ),
                 remedy: message!(
                     "state-unknown-advice",
-                    "See `trousseau services` on this node."
+                    "See `trousseau service list` on this node."
                 ),
             }),
         }
@@ -344,7 +344,8 @@ pub(crate) async fn status(console: &ReadOnlyConsole, freshness: Freshness) -> A
             } else if node.is_ready() && disk.is_ok() && !node.members.is_empty() {
                 verdict.push("This node is ready, and no problem was found. It has no replicas, so keep backups.".into());
             } else {
-                verdict.push("This node is not fully working; see `trousseau services`.".into());
+                verdict
+                    .push("This node is not fully working; see `trousseau service list`.".into());
             }
             return Ok(node.report_after(vec![Report::Lines(verdict)], None));
         }
@@ -413,7 +414,7 @@ pub(crate) async fn read_safety(console: &ReadOnlyConsole) -> Result<Safety, Com
         Ok(safety) => Ok(*safety?),
         Err(_) => Err(CommandError::Coded(message!(
             "metadata-silent",
-            "metadata of this node does not answer; see `trousseau services` and `trousseau logs metadata`"
+            "metadata of this node does not answer; see `trousseau service list` and `trousseau logs metadata`"
         ))),
     }
 }

@@ -85,7 +85,8 @@ fn sweep_shows_how_many_blocks_are_kept_and_for_how_long() {
         let shown = text(&console, &["sweep"]).await;
         assert!(shown.starts_with("7 blocks checked, 1 removed. Keeping 2 unreferenced blocks"));
         assert!(
-            shown.contains("for another 59 s") && shown.contains("Run `trousseau sweep` again")
+            shown.contains("for another 59 s")
+                && shown.contains("Run `trousseau cluster sweep` again")
         );
         let facts = json(&console, &["sweep"]).await;
         assert_eq!((&facts["seen"], &facts["removed"]), (&7.into(), &1.into()));

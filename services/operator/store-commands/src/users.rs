@@ -234,7 +234,7 @@ async fn suspend(console: &Console, name: &str) -> Answer {
     }
     if !published.is_empty() {
         sentence += &format!(
-            "\nThe policies, ACLs and functions of these buckets stay in effect: {}. See `trousseau bucket info`.",
+            "\nThe policies, ACLs and functions of these buckets stay in effect: {}. See `trousseau bucket show`.",
             published.join(", ")
         );
     }

@@ -112,8 +112,8 @@ fn finish(session: &mut Session, name: &str, is_founder: bool, host_key: &str) {
     next_steps.push(format!("Check the node: `{ssh} status`"));
     next_steps.extend(match is_founder {
         true => [
-            format!("Get the access key for S3, on port 3900: `{ssh} first-key`"),
-            format!("Invite another machine: `{ssh} invite`"),
+            format!("Get the access key for S3, on port 3900: `{ssh} key first`"),
+            format!("Invite another machine: `{ssh} node invite`"),
         ],
         false => [
             format!("Give it a share of the data: `{ssh} layout assign {name}`"),

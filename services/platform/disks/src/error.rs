@@ -32,7 +32,7 @@ pub enum Error {
     #[error("wrong recovery key")]
     WrongKey,
     #[error(
-        "this is not the last key that `recovery-key replace` has shown since the boot; nothing changed"
+        "this is not the last key that `disk recovery-key replace` has shown since the boot; nothing changed"
     )]
     NotProposed,
     #[error(transparent)]

@@ -340,7 +340,9 @@ impl Disks {
         if self.init.board.node.has_admin_key {
             let addresses = self.init.addresses();
             let host = addresses.first().map_or("HOST".into(), ToString::to_string);
-            lines.push(format!("Or send it by ssh: ssh root@{host} unlock < FILE"));
+            lines.push(format!(
+                "Or send it by ssh: ssh root@{host} disk unlock < FILE"
+            ));
         }
         lines.push(format!("locked name={name} helpers={}", helpers.join(",")));
         for line in lines {

@@ -110,7 +110,7 @@ impl Netfilter {
         match self.list.borrow_mut().remove(address) {
             true => self.table.set(subscriber(address), 0),
             false => Err(format!(
-                "{address} is not blocked; see `trousseau ban list`"
+                "{address} is not blocked; see `trousseau node ban list`"
             )),
         }
     }

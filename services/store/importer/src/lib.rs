@@ -49,7 +49,7 @@ const COPY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The manifest that lets the service reach these `HOST:PORT` addresses.
 pub fn manifest_for(addresses: &[String]) -> String {
-    let why = "The operator has named these stores with `trousseau import --read-through`.";
+    let why = "The operator has named these stores with `trousseau bucket import --read-through`.";
     format!("{MANIFEST}\n[[dials]]\nkind = \"host\"\nto = {addresses:?}\nwhy = {why:?}\n")
 }
 
@@ -174,7 +174,8 @@ impl Importer {
                     true => SourceAnswer::Local,
                     false => {
                         return Err(Failure(
-                            "some versions cannot be copied; `trousseau import` lists them".into(),
+                            "some versions cannot be copied; `trousseau bucket import` lists them"
+                                .into(),
                         ));
                     }
                 }

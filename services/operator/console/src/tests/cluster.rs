@@ -86,7 +86,7 @@ fn upgrade_needs_another_program_and_reaches_all_nodes() {
         assert!(
             text(&console, &["status"])
                 .await
-                .contains("`trousseau upgrade` starts it")
+                .contains("`trousseau cluster upgrade` starts it")
         );
         text(&console, &["upgrade"]).await;
         assert_eq!((mock.restarts.get(), mock.changes.take()), (1, vec![]));

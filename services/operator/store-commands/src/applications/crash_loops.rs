@@ -77,7 +77,7 @@ impl CrashLoops {
             if crash_loop.has_kept_version {
                 remedy += message!(
                     "undo-update",
-                    " To undo its last update and all later changes of its data, run there: `trousseau restore {name} --at previous`.",
+                    " To undo its last update and all later changes of its data, run there: `trousseau app rollback {name} --at previous`.",
                     name
                 );
             }

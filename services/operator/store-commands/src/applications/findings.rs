@@ -153,7 +153,7 @@ impl Applications {
                 ),
                 message!(
                     "application-unplaced-advice",
-                    "If this persists, see `trousseau status` on the other nodes. After a restore from a backup, run `trousseau restore {name} --at latest`.",
+                    "If this persists, see `trousseau status` on the other nodes. After a restore from a backup, run `trousseau app rollback {name} --at latest`.",
                     name
                 ),
             ),

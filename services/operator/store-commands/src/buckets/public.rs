@@ -24,7 +24,7 @@ pub(super) async fn switch(console: &Console, name: &str, on: bool) -> Answer {
     if is_public(console, &bucket, kinds).await? {
         return Err(CommandError::Coded(message!(
             "bucket-still-public",
-            "bucket {name} is still public because of another statement of its policy: `trousseau explain {name}/KEY` names it, `aws s3api put-bucket-policy` changes it",
+            "bucket {name} is still public because of another statement of its policy: `trousseau bucket explain {name}/KEY` names it, `aws s3api put-bucket-policy` changes it",
             name
         )));
     }

@@ -81,7 +81,7 @@ impl<'a> Plan<'a> {
             (None, _) => "was not created".into(),
             (_, false) => "is unchanged".into(),
             (_, true) => format!(
-                "was already open to everybody who reaches this node; `trousseau unpublish {name}` ends that"
+                "was already open to everybody who reaches this node; `trousseau site unpublish {name}` ends that"
             ),
         };
         CommandError::Failed(format!(
@@ -125,7 +125,7 @@ impl<'a> Plan<'a> {
         Err(match undo.await {
             Ok(()) => self.unchanged(&error),
             Err(_) => CommandError::Failed(format!(
-                "{error}\nBucket {name} may be public now. Run the command again, or `trousseau unpublish {name}`."
+                "{error}\nBucket {name} may be public now. Run the command again, or `trousseau site unpublish {name}`."
             )),
         })
     }
@@ -154,7 +154,7 @@ pub(crate) async fn unpublish(console: &Console, name: &str) -> Answer {
     tokio::time::sleep(stored_sites::CACHE_TTL).await;
     let mut routes = Vec::new();
     if !is_public && policy.as_ref().is_some_and(Policy::may_allow_anonymous) {
-        routes.push(format!("Its policy admits some addresses without a key: `trousseau explain {name}/KEY` names the statement, `aws s3api put-bucket-policy` changes it."));
+        routes.push(format!("Its policy admits some addresses without a key: `trousseau bucket explain {name}/KEY` names the statement, `aws s3api put-bucket-policy` changes it."));
     }
     if kinds.has(SettingKind::Functions) {
         routes.push(format!("Everybody may call its functions, which can read its files: `trousseau function deny {name}` stops them."));
@@ -162,7 +162,7 @@ pub(crate) async fn unpublish(console: &Console, name: &str) -> Answer {
     if !kinds.has(SettingKind::SitePassword)
         && let Some(application) = application_at(console, name).await
     {
-        routes.push(format!("The application {application} serves this site: `trousseau withdraw {application} --site` stops that."));
+        routes.push(format!("The application {application} serves this site: `trousseau app withdraw {application} --site` stops that."));
     }
     if !routes.is_empty() {
         let text = [routes, lines].concat().join("\n");

@@ -66,7 +66,7 @@ pub(super) async fn verify(console: &Console, caller: &Caller, domain: &str) -> 
     let claim = match claims.as_slice() {
         [] => {
             return fail(format!(
-                "no domain {domain}; add it with `trousseau domain add {domain} --site BUCKET`"
+                "no domain {domain}; add it with `trousseau site domain add {domain} --site BUCKET`"
             ));
         }
         [claim] if is_attached(claim) => claim,
@@ -190,7 +190,8 @@ async fn request_certificate(
             site.name
         ));
     }
-    let ordering = "Its certificate is being ordered; `trousseau domain list` shows the result.";
+    let ordering =
+        "Its certificate is being ordered; `trousseau site domain list` shows the result.";
     Ok(match listing::certificate(console, domain).await?.state {
         CertificateState::Valid => "Its certificate is valid.".into(),
         _ if !publish::address().is_some_and(|address| address.has_authority) => {

@@ -94,7 +94,7 @@ fn partial_search() -> Finding {
         ),
         remedy: message!(
             "public-buckets-unchecked-advice",
-            "Each `trousseau overview` continues the check."
+            "Each `trousseau cluster overview` continues the check."
         ),
     }
 }

@@ -84,7 +84,7 @@ impl<'a> Advice<'a> {
         });
         message!(
             "add-replacement",
-            "add a node in its place, because each copy needs a node of its own: `trousseau invite` shows how; then `trousseau layout assign NEW-NODE`, {remove}{fewer}",
+            "add a node in its place, because each copy needs a node of its own: `trousseau node invite` shows how; then `trousseau layout assign NEW-NODE`, {remove}{fewer}",
             remove,
             fewer
         )
@@ -95,7 +95,7 @@ impl<'a> Advice<'a> {
         let copies = self.0.layout.as_ref().map_or(1, |one| one.placed.copies);
         let add = message!(
             "add-space",
-            "Delete objects, or add a node: `trousseau invite` shows how; then `trousseau layout assign NEW-NODE`, `trousseau layout apply`."
+            "Delete objects, or add a node: `trousseau node invite` shows how; then `trousseau layout assign NEW-NODE`, `trousseau layout apply`."
         );
         match self.holders().count() > usize::from(copies) {
             true => message!(
@@ -129,7 +129,7 @@ impl<'a> Advice<'a> {
             }
             _ => message!(
                 "add-zone-and-copy",
-                "Add a node in another zone: `trousseau invite` shows how; then `trousseau layout assign NEW-NODE`, `trousseau layout copies 2`, `trousseau layout apply`."
+                "Add a node in another zone: `trousseau node invite` shows how; then `trousseau layout assign NEW-NODE`, `trousseau layout copies 2`, `trousseau layout apply`."
             ),
         }
     }
@@ -149,7 +149,7 @@ impl<'a> Advice<'a> {
         match elsewhere.collect::<Vec<_>>().as_slice() {
             [] => message!(
                 "add-zone",
-                "Add a node in another zone: `trousseau invite` shows how; then `trousseau layout assign NEW-NODE`, `trousseau layout apply`."
+                "Add a node in another zone: `trousseau node invite` shows how; then `trousseau layout assign NEW-NODE`, `trousseau layout apply`."
             ),
             nodes => format!("{}, `trousseau layout apply`.", assign(nodes)).into(),
         }

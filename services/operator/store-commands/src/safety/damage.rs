@@ -74,7 +74,7 @@ impl Assessor<'_> {
             (false, _) => message!("bring-back", "Bring back {offline}.", offline),
             (true, false) => message!(
                 "upload-again",
-                "Upload them again, or delete them. `trousseau restore` repairs those that a backup contains. `trousseau logs block-store` shows the cause."
+                "Upload them again, or delete them. `trousseau backup restore` repairs those that a backup contains. `trousseau logs block-store` shows the cause."
             ),
             (true, true) => message!(
                 "see-block-store-log",

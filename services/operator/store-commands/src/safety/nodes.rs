@@ -138,7 +138,7 @@ impl<'a> Assessor<'a> {
                     ),
                     message!(
                         "block-store-down-advice",
-                        "See `trousseau services` and `trousseau logs block-store` on {name}.",
+                        "See `trousseau service list` and `trousseau logs block-store` on {name}.",
                         name
                     ),
                 );

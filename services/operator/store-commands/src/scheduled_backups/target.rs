@@ -122,7 +122,7 @@ fn result() -> Answer {
             "no restore has run since this node started".into(),
         )),
         Restore::Running(_) => done(
-            "The restore is still running. `trousseau backups result` shows its result.",
+            "The restore is still running. `trousseau backup result` shows its result.",
             json!({"running": true}),
         ),
         Restore::Ended(Ok(lines)) => {

@@ -64,7 +64,7 @@ pub(crate) fn with_group_name(name: &str, error: CommandError) -> CommandError {
         CommandError::Metadata(MetadataError::NoSuchGroup) => {
             message!(
                 "no-such-group",
-                "no group {name}; see `trousseau group list`",
+                "no group {name}; see `trousseau user group list`",
                 name
             )
         }
@@ -81,7 +81,7 @@ async fn create(console: &Console, name: &str) -> Answer {
         .await
         .map_err(|error| with_group_name(name, error))?;
     done(
-        format!("Created group {name}. To add users: `trousseau group add {name} USER`"),
+        format!("Created group {name}. To add users: `trousseau user group add {name} USER`"),
         json!({"created": name}),
     )
 }

@@ -19,7 +19,7 @@ pub enum Error {
     Program(String),
     /// No Trousseau disk appeared in time.
     #[error(
-        "no disk has a partition named {EFI_NAME}: check that the disk is connected and contains an image from `trousseau image`"
+        "no disk has a partition named {EFI_NAME}: check that the disk is connected and contains an image from `trousseau node image`"
     )]
     NoDisk,
     /// None of these disks can be identified as the boot disk.
@@ -34,7 +34,7 @@ pub enum Error {
     Installed(String),
     /// The disk has no data partition.
     #[error(
-        "{0} has no partition named {DATA_NAME}: write a new image from `trousseau image` to it"
+        "{0} has no partition named {DATA_NAME}: write a new image from `trousseau node image` to it"
     )]
     NoDataPartition(String),
     /// Reading or writing the partition table.

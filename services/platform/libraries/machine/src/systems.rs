@@ -181,7 +181,7 @@ impl Systems {
     pub fn running(&self) -> io::Result<Location> {
         if let Some(error) = &self.read_error {
             return Err(io::Error::other(format!(
-                "the running system could not be read at boot, so its signing key is unknown ({error}): run `reboot`, and try again"
+                "the running system could not be read at boot, so its signing key is unknown ({error}): run `node reboot`, and try again"
             )));
         }
         self.running.ok_or(io::Error::other(

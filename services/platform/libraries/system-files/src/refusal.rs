@@ -12,19 +12,19 @@ pub enum Refusal {
     #[error("the file is larger than {} MiB", SYSTEM_BYTES_MAX >> 20)]
     TooLarge,
     #[error(
-        "the file is incomplete, or was not created by `trousseau image --efi FILE` (release 0.2 or later)"
+        "the file is incomplete, or was not created by `trousseau node image --efi FILE` (release 0.2 or later)"
     )]
     NotASystem,
-    #[error("the file is damaged ({0}): recreate it with `trousseau image --efi FILE`")]
+    #[error("the file is damaged ({0}): recreate it with `trousseau node image --efi FILE`")]
     Damaged(Damage),
     #[error("the system is signed with the key {}, and the appliance trusts {}: add the key to `keys` in [upgrade] with `config set`", fingerprint(.signer), list(.trusted))]
     UnknownSigner {
         signer: SigningKey,
         trusted: Vec<SigningKey>,
     },
-    #[error("the system is not signed, and the appliance trusts {}: create it with `trousseau image --sign KEY --efi FILE`", list(.trusted))]
+    #[error("the system is not signed, and the appliance trusts {}: create it with `trousseau node image --sign KEY --efi FILE`", list(.trusted))]
     Unsigned { trusted: Vec<SigningKey> },
-    #[error("its version is earlier than {}: to go back, run `install` on each appliance", env!("CARGO_PKG_VERSION"))]
+    #[error("its version is earlier than {}: to go back, run `node install` on each appliance", env!("CARGO_PKG_VERSION"))]
     EarlierVersion,
 }
 

@@ -20,5 +20,4 @@ pub use serve::{Error, Init, Next, Service, or_refused, out_of_scope, serve};
 /// The response to most commands while the disk is locked.
 pub const LOCKED: &str = "the disk is locked; see `status`";
 /// The response to a restart that would be an upgrade which nobody has requested.
-pub const UPGRADE_PENDING: &str =
-    "another version is installed, so a restart would upgrade the node; use `trousseau upgrade`";
+pub const UPGRADE_PENDING: &str = "another version is installed, so a restart would upgrade the node; use `trousseau cluster upgrade`";

@@ -94,7 +94,7 @@ pub(crate) fn finish_backup(
     let (removed, freed) = cleanup.unwrap_or_default();
     if let Some(later) = repository.backups().into_iter().find(|other| other > name) {
         warnings.push(format!(
-            "Backup {later} has a later date, so `restore` prefers it. Correct the clock, or remove that backup with `trousseau backup delete`."
+            "Backup {later} has a later date, so `backup restore` prefers it. Correct the clock, or remove that backup with `trousseau backup delete`."
         ));
     }
     for damage in &repository.found_damage {

@@ -351,12 +351,11 @@ pub(super) fn close_bucket<R: Rows>(
         return Ok(Err(MetadataError::BucketNotEmpty));
     }
     if super::importing::is_unfinished(changes.rows, id)? {
-        let why = "The bucket is being imported. Its operator can end the import: trousseau import --finish or --abort";
+        let why = "The bucket is being imported. Its operator can end the import: trousseau bucket import --finish or --abort";
         return Ok(Err(MetadataError::WrongBucketState(why.into())));
     }
     if snapshots::has_any(changes.rows, id)? {
-        let why =
-            "The bucket has snapshots. Its operator can remove them: trousseau snapshot delete";
+        let why = "The bucket has snapshots. Its operator can remove them: trousseau bucket snapshot delete";
         return Ok(Err(MetadataError::WrongBucketState(why.into())));
     }
     changes.put(

@@ -256,7 +256,7 @@ impl BlockLayout {
     async fn current(&self) -> Result<Layout, Failure> {
         let read = self.proposer.read(self.proposer.registry()).await;
         metadata_state::layout(read?)?.ok_or_else(|| {
-            let why = "a single node has no layout; add nodes with `trousseau invite`";
+            let why = "a single node has no layout; add nodes with `trousseau node invite`";
             refused(why).into()
         })
     }

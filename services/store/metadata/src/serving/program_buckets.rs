@@ -40,7 +40,7 @@ impl Service {
         let (bucket, name) = (programs.id, programs.name);
         if !self.request(Snapshots { bucket }).await?.is_empty() {
             return Err(MetadataError::WrongBucketState(format!(
-                "The bucket {name} has snapshots. Its operator can remove them: trousseau snapshot delete"
+                "The bucket {name} has snapshots. Its operator can remove them: trousseau bucket snapshot delete"
             )));
         }
         self.buckets.close(source.id).await?;

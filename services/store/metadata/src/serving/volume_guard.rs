@@ -45,7 +45,7 @@ impl Service {
             // The installer of release 0.3 changes these buckets over S3.
             Some(application) if !self.proposer.has_member_before(release::V0_4) => {
                 let why = format!(
-                    "The bucket holds the volume of the application {application}, and is read-only. See `trousseau volume --help`."
+                    "The bucket holds the volume of the application {application}, and is read-only. See `trousseau app volume --help`."
                 );
                 Err(MetadataError::WrongBucketState(why).into())
             }

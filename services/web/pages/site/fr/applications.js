@@ -98,8 +98,8 @@ export default {
   "Take a snapshot": "Prendre un instantané",
   "Taken": "Date",
   "The application keeps running.": "L’application continue de fonctionner.",
-  "The console accepts Compose files of at most 28 KiB. Remove its comments, or use `trousseau install`.":
-    "La console accepte des fichiers Compose de 28 Kio au plus. Retirez ses commentaires, ou utilisez `trousseau install`.",
+  "The console accepts Compose files of at most 28 KiB. Remove its comments, or use `trousseau app install`.":
+    "La console accepte des fichiers Compose de 28 Kio au plus. Retirez ses commentaires, ou utilisez `trousseau app install`.",
   "The console may not install applications yet": "La console n’a pas encore le droit d’installer des applications",
   "The review lists everything that the application will be allowed to do.":
     "La vérification énumère tout ce que l’application aura le droit de faire.",

@@ -75,13 +75,13 @@ const actions = ({name, node, replicated, can_restart_on: standbys}) => [
   standbys.length > 0 && action(t("Move"), {
     icon: "arrow", description: t("Stops it, and starts it on another node with the same data. Its clients wait meanwhile."),
     fields: () => dropdown(t("Node"), "target", standbys.toSorted().map(one => [one, one])),
-    args: ({target}) => ["trousseau", "move", name, target, "--no-wait"],
+    args: ({target}) => ["trousseau", "app", "move", name, target, "--no-wait"],
   }),
   menu(t("More actions"), () => [
     node === me().node && commandButton(t("Restart"), ["restart", name], {icon: "refresh", description: t("Stops the application, and starts it again.")}),
     linkButton(t("Change"), viewUrl("install", {name}), {icon: "edit"}),
     button(t("Uninstall"), () => openJob(t("Uninstall"), {
-      danger: true, confirm: name, words: () => ["server", "uninstall", name], after: () => navigate("applications"),
+      danger: true, confirm: name, words: () => ["app", "uninstall", name], after: () => navigate("applications"),
       description: replicated ? t("Stops it on all nodes, and removes its files and rights. Its data is kept.") : t("Stops it, and removes its files and rights. Its data is kept."),
     }), {icon: "trash", kind: "danger"}),
   ], {icon: "more", iconOnly: true}),
@@ -91,7 +91,7 @@ const actions = ({name, node, replicated, can_restart_on: standbys}) => [
 const openUpdate = name => openJob(t("Update"), {
   description: t("Installs it again from its source. If the new version fails to start, the old one returns with its data."),
   fields: () => checkbox(t("Accept a change of its rights"), "yes", {value: "--yes", help: t("Otherwise, such an update stops and lists the new rights.")}),
-  words: ({yes}) => ["server", "update", name, yes],
+  words: ({yes}) => ["app", "update", name, yes],
 });
 
 /** Backups and restores also take temporary snapshots. @param {Snapshot} snapshot */
@@ -100,11 +100,11 @@ const isRestorable = ({name}) => /^(scheduled|before-change|manual)-/.test(name)
 /** @param {string} name @param {Snapshot[]} snapshots @param {boolean} isManaged */
 function snapshotCard(name, snapshots, isManaged) {
   const reason = (/** @type {string} */ text) => text.startsWith("scheduled") ? t("Scheduled") : text.startsWith("before") ? t("Before a change") : t("Manual");
-  const take = () => openJob(t("Take a snapshot"), {description: t("The application keeps running."), words: () => ["server", "backup", "--server", name]});
+  const take = () => openJob(t("Take a snapshot"), {description: t("The application keeps running."), words: () => ["app", "backup", name]});
   /** @param {Snapshot} snapshot */
   const restore = ({at_ms}) => button(t("Restore"), () => openJob(t("Restore"), {
     danger: true, description: t("Restarts {} with its data of {}. The current data is saved in a snapshot first.", name, date(at_ms)),
-    words: () => ["server", "restore", name, "--at", new Date(at_ms).toISOString(), "--yes"],
+    words: () => ["app", "rollback", name, "--at", new Date(at_ms).toISOString(), "--yes"],
   }));
   return card({title: t("Snapshots"), flush: true, actions: isManaged && button(t("Take a snapshot"), take, {icon: "camera", small: true})},
     table([t("Taken"), t("Reason"), t("Size"), t("Actions")], snapshots.toSorted((a, b) => b.at_ms - a.at_ms).slice(0, SNAPSHOTS_MAX).map(one =>
@@ -117,7 +117,7 @@ function backupCard(name) {
   const restore = () => openJob(t("Restore"), {
     danger: true, confirm: name, description: t("Replaces {} and its data with its last backup up to this time.", name),
     fields: () => field(t("Time (empty: now)"), "time", {type: "datetime-local", required: false}),
-    words: ({time}) => ["server", "restore", name, "--at", time ? new Date(time).toISOString() : "now", "--yes"],
+    words: ({time}) => ["app", "rollback", name, "--at", time ? new Date(time).toISOString() : "now", "--yes"],
   });
   return card({
     title: t("Backups"), icon: "archive", description: t("Its data is on this node only. A backup copies it into the store."),

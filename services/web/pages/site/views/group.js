@@ -7,7 +7,7 @@ const t = await translator("users");
 
 /** @param {string} name @param {() => unknown} [after] */
 export const deleteGroupButton = (name, after) => action(t("Delete group"), {
-  icon: "trash", danger: true, title: t("Delete {}", name), after, args: () => ["trousseau", "group", "delete", name],
+  icon: "trash", danger: true, title: t("Delete {}", name), after, args: () => ["trousseau", "user", "group", "delete", name],
   description: t("Its members lose the access that they have through this group. Their accounts stay."),
 });
 
@@ -15,7 +15,7 @@ export const deleteGroupButton = (name, after) => action(t("Delete group"), {
 export default async function ({name}) {
   const add = action(t("Add members"), {
     icon: "plus", kind: "primary", fields: () => field(t("Users"), "users", {}, t("Separate several names with spaces or commas.")),
-    args: ({users}) => ["trousseau", "group", "add", name, users.toLowerCase().split(/[\s,]+/)],
+    args: ({users}) => ["trousseau", "user", "group", "add", name, users.toLowerCase().split(/[\s,]+/)],
   });
   return [
     pageHeader(name, {
@@ -25,7 +25,7 @@ export default async function ({name}) {
     await userTable({
       group: name, empty: emptyState("users", t("No members yet")),
       actions: user => action(t("Remove from group"), {
-        icon: "close", danger: true, title: t("Remove {} from {}", user.name, name), args: () => ["trousseau", "group", "remove", name, user.name],
+        icon: "close", danger: true, title: t("Remove {} from {}", user.name, name), args: () => ["trousseau", "user", "group", "remove", name, user.name],
       }),
     }),
   ];

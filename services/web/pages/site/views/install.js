@@ -22,7 +22,7 @@ export default async function ({name}) {
   });
   if (!allows("applications")) {
     return [header, card({title: t("The console may not install applications yet"), icon: "lock", description: t("This protects the node if a key is stolen.")},
-      runInstead("trousseau install compose.yaml --site NAME"), howToAllow("applications"))];
+      runInstead("trousseau app install compose.yaml --site NAME"), howToAllow("applications"))];
   }
   const {copies, zones} = await command("placement"), review = h("div", {class: "stack", "aria-live": "polite", tabindex: -1});
   const reset = () => fill(review, emptyState("shield", t("Nothing is installed before you agree"), t("The review lists everything that the application will be allowed to do.")));
@@ -78,7 +78,7 @@ function options(values) {
 function run(values, flag) {
   if (isImage(values)) return command("server", "install", values.source, ...options(values), flag);
   if (new Blob([JSON.stringify(values)]).size > COMPOSE_BYTES_MAX) {
-    throw new Error(t("The console accepts Compose files of at most 28 KiB. Remove its comments, or use `trousseau install`."));
+    throw new Error(t("The console accepts Compose files of at most 28 KiB. Remove its comments, or use `trousseau app install`."));
   }
   return commandWithFile(`${values.source}\n`, "server", "install", ...options(values), flag);
 }
@@ -91,7 +91,7 @@ function confirmation({result: {name, permissions}, warnings = []}, values, sour
     hint(t("It cannot access other files, or other devices on your network.")),
     warnings.length > 0 && h("pre", {class: "output", lang: "en", tabindex: 0}, warnings.join("\n")),
     form(t("Install"), {
-      fields: progress, args: () => ["trousseau", "install", isImage(values) ? values.source : "compose.yaml", options(values)],
+      fields: progress, args: () => ["trousseau", "app", "install", isImage(values) ? values.source : "compose.yaml", options(values)],
       async run() {
         source.inert = true;
         return run(values, "--yes").then(started => follow(started, progress)).finally(() => { source.inert = false; });

@@ -37,7 +37,7 @@ const withKey = () => [
     run: ({key, secret, stay}) => logIn(key, secret.trim(), {stay: Boolean(stay)}),
     finish: refresh,
   }),
-  h("small", {}, t("The secret key never leaves this browser. Operators can get the first key with "), h("code", {}, "trousseau first-key")),
+  h("small", {}, t("The secret key never leaves this browser. Operators can get the first key with "), h("code", {}, "trousseau key first")),
 ];
 
 function reasonNotice() {

@@ -19,7 +19,7 @@ export default async function ({bucket}) {
       field(t("Name"), "name", {required: false, placeholder: "before-cleanup"}, t("The default is the current time.")),
       dropdown(t("Keep it"), "time", [["30d", t("For 30 days")], ["7d", t("For 7 days")], ["365d", t("For a year")], ["", t("Until I delete it")]]),
     ],
-    args: ({name, time}) => ["trousseau", "snapshot", "create", bucket, name && ["--name", name], time && ["--for", time]],
+    args: ({name, time}) => ["trousseau", "bucket", "snapshot", "create", bucket, name && ["--name", name], time && ["--for", time]],
   });
   return [
     bucketHeader(bucket, info, "snapshots", create),
@@ -43,10 +43,10 @@ const actions = (bucket, name) => [
     icon: "history", danger: true, kind: "plain", title: t("Restore “{}”", name),
     description: t("Changed files are reverted, and files that were added since are deleted. A new snapshot keeps the current state for 7 days."),
     fields: () => field(t("Only this folder"), "prefix", {required: false, placeholder: "2027/"}, t("Leave it empty for the whole bucket.")),
-    args: ({prefix}) => ["trousseau", "snapshot", "restore", bucket, name, prefix && `--prefix=${prefix.replace(/\/?$/, "/")}`],
+    args: ({prefix}) => ["trousseau", "bucket", "snapshot", "restore", bucket, name, prefix && `--prefix=${prefix.replace(/\/?$/, "/")}`],
   }),
   action(t("Delete"), {
     icon: "trash", danger: true, title: t("Delete “{}”", name), description: t("Files that only this snapshot has are lost."),
-    args: () => ["trousseau", "snapshot", "delete", bucket, name],
+    args: () => ["trousseau", "bucket", "snapshot", "delete", bucket, name],
   }),
 ];

@@ -39,7 +39,7 @@ const inviteButton = () => action(t("Invite a user"), {
 
 const newGroupButton = () => action(t("New group"), {
   icon: "plus", kind: "primary", submit: t("Create"), fields: () => newNameField(t("In lower case, such as board or choir.")),
-  args: ({name}) => ["trousseau", "group", "create", name], after: (_, {name}) => navigate("group", {name}),
+  args: ({name}) => ["trousseau", "user", "group", "create", name], after: (_, {name}) => navigate("group", {name}),
 });
 
 async function groupTable() {

@@ -44,12 +44,12 @@ impl ModelCluster {
     fn run(&mut self, command: &str) -> Result<(), String> {
         let args: Vec<&str> = command.split(' ').collect();
         match args.as_slice() {
-            ["trousseau", "invite"] => {
+            ["trousseau", "node", "invite"] => {
                 let mut new_node = self.members.values().next().unwrap().clone();
                 (new_node.key, new_node.zone) = (NodeKey([99; 32]), "new".into());
                 self.members.insert("NEW-NODE".into(), new_node);
             }
-            ["trousseau", "node", "revoke" | "leave", name] => {
+            ["trousseau", "node", "revoke" | "remove", name] => {
                 self.members.remove(*name).ok_or("no such node")?;
                 if self.members.is_empty() {
                     return Err("the last node cannot leave".into());
@@ -95,7 +95,8 @@ impl ModelCluster {
                 }
             }
             ["trousseau", "layout", "preview" | "revert"]
-            | ["trousseau", "layout" | "services" | "status"]
+            | ["trousseau", "layout" | "status"]
+            | ["trousseau", "service", "list"]
             | ["trousseau", "logs", ..] => {}
             _ => return Err("not a command".into()),
         }
@@ -122,7 +123,7 @@ fn follow(health: &Health, message: &str) -> usize {
     for node in members {
         let refusal = blocking_reason(health, &node.key, &node.name);
         let refusal = refusal.map(|why| {
-            why.split("; `trousseau node leave")
+            why.split("; `trousseau node remove")
                 .next()
                 .unwrap()
                 .to_owned()

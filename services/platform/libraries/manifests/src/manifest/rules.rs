@@ -103,7 +103,7 @@ impl Manifest {
             Some(own) if own.address.port() == 0 => "the port must be from 1 to 65535".into(),
             // Such a socket can send to any address.
             Some(own) if own.is_udp && self.tree.is_none() => {
-                "UDP is reserved for `trousseau install`".into()
+                "UDP is reserved for `trousseau app install`".into()
             }
             Some(_) => return None,
         };
@@ -160,7 +160,7 @@ impl Manifest {
                 .contains(&self.profile.as_str());
         if is_server && self.program.is_some() {
             return Some(
-                "`tree`, `folder`, `site` and the profile \"server\" are reserved for `trousseau install`"
+                "`tree`, `folder`, `site` and the profile \"server\" are reserved for `trousseau app install`"
                     .into(),
             );
         }

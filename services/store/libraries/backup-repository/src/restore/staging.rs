@@ -117,7 +117,7 @@ pub(crate) async fn stage(
         }
     }
     Err(Failure(format!(
-        "found no backup of the application {0}. If its data is on one node, a backup includes it only after `trousseau backup --server {0}`",
+        "found no backup of the application {0}. If its data is on one node, a backup includes it only after `trousseau app backup {0}`",
         wanted.name
     )))
 }
@@ -313,7 +313,7 @@ async fn restore_key(node: &Node, name: &str, saved: &VaultEntry) -> Result<()> 
             }
             if node.bucket(&bucket_of(name)).await?.is_some() {
                 return refuse(format!(
-                    "this one has its own volume of {name}; uninstall it, and run `trousseau volume delete {name}` first"
+                    "this one has its own volume of {name}; uninstall it, and run `trousseau app volume delete {name}` first"
                 ));
             }
             own.revision

@@ -162,7 +162,7 @@ async fn find_kms_key(request: KmsRequest, admission: &Admission) -> Result<KmsU
     let name = request.key.as_deref().unwrap_or(&default.name);
     let found = keys.iter().find(|key| key.has_name(name));
     let key = found.ok_or_else(|| {
-        let message = "The KMS key does not exist; see `trousseau kms list`";
+        let message = "The KMS key does not exist; see `trousseau key kms list`";
         S3Error::argument(message, KMS_KEY, name)
     })?;
     Ok(KmsUse {

@@ -11,9 +11,9 @@ const t = await translator("applications");
 
 /**
  * Waits for the end of a command, and shows its output meanwhile.
- * @param {Job} started @param {Element} progress @param {string} [group] The first word of the command.
+ * @param {Job} started @param {Element} progress @param {string} [group] The noun whose `result` reports on it.
  */
-export async function follow(started, progress, group = "server") {
+export async function follow(started, progress, group = "app") {
   let job = started;
   const output = h("pre", {class: "output", lang: "en", tabindex: 0, hidden: true});
   fill(progress, h("p", {class: "waiting", role: "status"}, t("Working… This continues if you leave the page.")), output);
@@ -42,7 +42,7 @@ export function openJob(label, {words, fields, ...options}) {
     ...options, fields: () => [fields?.(), progress], args: values => ["trousseau", words(values)],
     async run(values) {
       const all = flatten(words(values)).map(String);
-      return follow(await command(...all), progress, all[0]);
+      return follow(await command(...all), progress, all[0] === "app" ? "app" : "backup");
     },
   });
 }
@@ -50,5 +50,5 @@ export function openJob(label, {words, fields, ...options}) {
 /** @param {string} name */
 export const openBackup = name => openJob(t("Back up now"), {
   description: t("Copies {} with its data into the store. It is stopped while its data is copied.", name),
-  words: () => ["server", "backup", "--server", name],
+  words: () => ["app", "backup", name],
 });

@@ -119,7 +119,7 @@ async function list(hasSucceeded) {
   if (!backups.length) return null;
   return card({title: t("Restore"), description: t("A restore adds missing files to a bucket, and replaces nothing."), flush: true},
     table([t("Backup"), t("Buckets"), t("Files"), t("Size"), t("Actions")], backups.toSorted((a, b) => b.at_ms - a.at_ms).map(backupRow)),
-    hint(t("To restore everything, including keys and users, run this on a new node:"), " ", h("code", {}, "trousseau restore TARGET")));
+    hint(t("To restore everything, including keys and users, run this on a new node:"), " ", h("code", {}, "trousseau backup restore TARGET")));
 }
 
 /** @param {Backup} backup */
@@ -137,7 +137,7 @@ function openApplicationRestore({backup, at_ms, buckets}) {
   openJob(t("Restore an application"), {
     danger: true, description: t("Restarts it with its program and data of {}. Its current data is kept. If it is not installed, it gets the rights that it had then.", date(at_ms)),
     fields: () => field(t("Name"), "name", {pattern: "[a-z][a-z0-9\\-]*", placeholder: names.join(", ")}),
-    words: ({name}) => ["server", "app", "restore", name, "--backup", backup, "--yes"],
+    words: ({name}) => ["app", "restore", name, "--backup", backup, "--yes"],
   });
 }
 
@@ -145,5 +145,5 @@ function openApplicationRestore({backup, at_ms, buckets}) {
 const openRestore = ({backup, at_ms, buckets}) => openJob(t("Restore"), {
   description: t("Adds the files of {} that the bucket lacks. To get earlier contents of existing files, restore into a new bucket.", date(at_ms)),
   fields: () => [dropdown(t("Bucket"), "bucket", buckets.map(name => [name, name])), field(t("Into a new bucket (optional)"), "copy", OPTIONAL)],
-  words: ({bucket, copy}) => ["backups", "restore", bucket, "--backup", backup, copy && ["--as", copy]],
+  words: ({bucket, copy}) => ["bucket", "restore", bucket, "--backup", backup, copy && ["--as", copy]],
 });

@@ -65,7 +65,7 @@ function actions(node, stores, isDraining, isOwn) {
       isMember(node) && [
         isDraining ? commandButton(t("End maintenance"), ["node", "undrain", name], {icon: "play"})
           : commandButton(t("Start maintenance"), ["node", "drain", name], {icon: "pause", description: t("Moves its applications and its leadership to other nodes. Its data stays.")}),
-        !stores && commandButton(t("Remove"), ["node", "leave", name], {icon: "logOut", danger: true, description: t("The node leaves the cluster. It can join again with a new invitation.")}),
+        !stores && commandButton(t("Remove"), ["node", "remove", name], {icon: "logOut", danger: true, description: t("The node leaves the cluster. It can join again with a new invitation.")}),
         !isOwn && commandButton(t("Revoke"), ["node", "revoke", name], {
           icon: "trash", danger: true, confirm: name, description: t("Excludes this node immediately and permanently, for example because it was stolen."),
         }),

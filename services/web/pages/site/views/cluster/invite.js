@@ -41,7 +41,7 @@ export async function openInvitation() {
   openAction(t("Create the invitation"), {
     title: t("Invite a home"), description: t("A computer in another place keeps a copy of your data, and takes over if a home fails."),
     fields: () => [invitationFields(), dropdown(t("Valid for"), "time", [["2h", t("2 hours")], ["24h", t("1 day")], ["7d", t("1 week")]], "24h")],
-    args: ({time, address}) => ["trousseau", "invite", "--for", time, address && ["--address", address]],
+    args: ({time, address}) => ["trousseau", "node", "invite", "--for", time, address && ["--address", address]],
     result: (invitation, {zone}) => [instructions(invitation, zone), deferred(arrival())], after() {},
   });
 }

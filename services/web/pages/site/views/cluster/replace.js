@@ -51,7 +51,7 @@ function planner(name) {
 
 function invitation() {
   const box = h("div", {class: "stack", "data-key": "invitation"}, form(t("Create the invitation"), {
-    fields: invitationFields(), args: ({address}) => ["trousseau", "invite", address && ["--address", address]],
+    fields: invitationFields(), args: ({address}) => ["trousseau", "node", "invite", address && ["--address", address]],
     finish(result, {zone}) {
       fill(box, instructions(result, zone), h("p", {class: "waiting"}, t("Waiting for the new node. You can close this window.")));
       box.querySelector("input")?.focus();

@@ -24,7 +24,7 @@ export default function () {
           title: t("Start it"),
           content: [
             hint(standalone ? t("The node restarts. If the new release fails to start, the old one returns.") : t("The nodes restart one at a time, while the cluster stays available.")),
-            commandButton(t("Start the upgrade"), ["upgrade"], {description: t("Read the changelog, and make a backup first: an earlier release may refuse data that the new one has written.")}),
+            commandButton(t("Start the upgrade"), ["cluster", "upgrade"], {description: t("Read the changelog, and make a backup first: an earlier release may refuse data that the new one has written.")}),
           ],
         },
       ])),
@@ -37,7 +37,7 @@ export default function () {
 const restarts = isAlone => menu(t("More actions"), () => [
   commandButton(t("Restart this node"), ["restart", "--node"], {icon: "refresh", description: t("The node restarts, which takes a few seconds. Its clients wait."), after() {}}),
   !isAlone && commandButton(t("Restart all nodes"), ["restart", "--rolling"], {icon: "cluster", description: t("The nodes restart one at a time, while the cluster stays available.")}),
-  me().appliance && commandButton(t("Reboot"), ["reboot"], {icon: "server", danger: true, description: t("The appliance is unavailable until it has booted."), after() {}}),
+  me().appliance && commandButton(t("Reboot"), ["node", "reboot"], {icon: "server", danger: true, description: t("The appliance is unavailable until it has booted."), after() {}}),
 ]);
 
 /** @param {Status} status @param {boolean} isAlone */
@@ -47,7 +47,7 @@ function installation({upgrade_keys: keys}, isAlone) {
       codeBlock("sudo apt install ./trousseau_VERSION_amd64.deb")];
   }
   if (!keys?.length && !allows("host")) {
-    return [hint(t("The console installs only signed systems, and this appliance trusts no signing key yet.")), runInstead("ssh root@ADDRESS install < BOOTX64.EFI")];
+    return [hint(t("The console installs only signed systems, and this appliance trusts no signing key yet.")), runInstead("ssh root@ADDRESS node install < BOOTX64.EFI")];
   }
   const progress = h("progress", {hidden: true, "aria-label": t("Upload a system")}), chooser = field(t("System file"), "file", {type: "file"}, "BOOTX64.EFI");
   return action(t("Upload a system"), {

@@ -29,7 +29,7 @@ export function domainsCard(bucket, domains) {
   const add = action(t("Add a domain"), {
     icon: "plus", description: t("You need a domain of your own, and access to its DNS records."),
     fields: () => field(t("Domain"), "domain", {placeholder: "www.example.org"}),
-    args: ({domain}) => ["trousseau", "domain", "add", domain, "--site", bucket],
+    args: ({domain}) => ["trousseau", "site", "domain", "add", domain, "--site", bucket],
   });
   const list = h("div", {"aria-live": "polite"});
   /** Polls while a certificate is being ordered. @param {Domain[]} current */
@@ -56,10 +56,10 @@ function stateBadge({proof, certificate}) {
 function entry(bucket, listed) {
   const {domain, url, proof, certificate, certificate_until_ms, problem, records} = listed, isPending = proof === "pending";
   const remove = domain !== bucket && action(t("Remove"), {
-    danger: true, small: true, title: t("Remove {}", domain), args: () => ["trousseau", "domain", "remove", domain],
+    danger: true, small: true, title: t("Remove {}", domain), args: () => ["trousseau", "site", "domain", "remove", domain],
     description: t("The site will no longer be served under this name. Adding it again needs a new proof."),
   });
-  const verify = (/** @type {string} */ label) => form(label, {args: () => ["trousseau", "domain", "verify", domain], finish: refresh});
+  const verify = (/** @type {string} */ label) => form(label, {args: () => ["trousseau", "site", "domain", "verify", domain], finish: refresh});
   const validity = certificate_until_ms && t("The certificate is valid until {}.", date(certificate_until_ms).slice(0, 10));
   return h("div", {class: "domain stack"},
     h("div", {class: "domain-title"},
