@@ -165,7 +165,7 @@ def test_both_kinds_return_from_an_encrypted_scheduled_backup(node, tmp_path, mo
     install(node, "notes", node.directory / "wiki.tar", "--site", "notes", "--local")
     for name in "wiki", "notes":
         write(node, "saved", name)
-    assert "backup --server notes" in node.trousseau("backup", tmp_path / "early").stderr
+    assert "app backup notes" in node.trousseau("backup", tmp_path / "early").stderr
     node.run_json("backup", "--server", "notes")
     with Home.start() as store:
         store.s3.create_bucket(Bucket="vault")

@@ -1,10 +1,11 @@
-"""The French catalogue of the node's messages matches the node's sources."""
+"""The French catalogue of the node's messages matches the node's sources, and the commands that
+messages suggest exist."""
 
 import re
 
 from console import SITE
 from home import REPOSITORY
-from node_messages import evaluate, messages, translate, uncoded_sentences
+from node_messages import evaluate, messages, translate, uncoded_literals, uncoded_sentences
 
 ONLY_IN_TERMINALS = {
     "If zone {} ({}) is lost:", "It has no replicas, so keep backups", "Nothing changed", "Nothing was changed",
@@ -60,6 +61,29 @@ def test_every_finding_has_a_code():
     assert len(list(messages(files))) > 250
     uncoded = {text for text in uncoded_sentences(files) if " " in text}
     assert sorted(uncoded - NOT_SHOWN) == [], "use `message!`"
+
+
+def test_messages_suggest_only_listed_commands_and_their_options():
+    # A unit test compares this page with the definitions of the commands.
+    reference, _, table = (REPOSITORY / "docs/reference/command-line.md").read_text().partition("\n## Aliases")
+    listed = dict(re.findall(r"(?ms)^### `(.+?)`$(.*?)(?=^##|\Z)", reference))
+    aliases = set(re.findall(r"(?<= \| )`(.+?)`", table))
+
+    def is_listed(line):
+        if line.endswith("--help") or line.startswith(("help", "user {kind}")):
+            return True
+        options = set(re.findall(r" (--[a-z-]+)", line)) - {"--json"}
+        pages = [page for name, page in listed.items() if f"{line} ".startswith(f"{name} ")]
+        is_group = any(name.startswith(f"{line} ") for name in listed)
+        return is_group or any(options <= set(re.findall("--[a-z-]+", page)) for page in pages)
+
+    catalogue = list(evaluate("codes").values())
+    texts = catalogue + [text for file in SOURCES for text in uncoded_literals(file)]
+    hints = {line for text in texts for line in re.findall(r"`(?:trousseau|ssh root@\S+) (?:--data \S+ )?(.+?)`", text)}
+    assert len(hints) > 100 and {"members", "server install"} <= aliases
+    assert sorted(line for line in hints if not is_listed(line)) == []
+    bare = {line.strip("`") for text in catalogue for line in commands(text)}
+    assert [line for line in bare for alias in aliases if f"{line} ".startswith(f"{alias} ")] == []
 
 
 def test_composed_messages_are_translated_and_names_are_kept():

@@ -182,7 +182,7 @@ fn warn_of_local_servers(data: &Path) {
     {
         if state != State::Stopped && volume.is_none() && runtime.is_none() {
             warn(&format!(
-                "the data of {name} is on this node only; this backup has only the copies that `trousseau backup --server {name}` has made"
+                "the data of {name} is on this node only; this backup has only the copies that `trousseau app backup {name}` has made"
             ));
         }
     }

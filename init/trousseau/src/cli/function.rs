@@ -141,7 +141,7 @@ fn check_runtime(data: &Path, language: Language) -> Result<(), String> {
     match Catalog(data).readable().0.iter().any(is_runtime) {
         true => Ok(()),
         false => Err(format!(
-            "this node has no runtime for {name}; install one with `trousseau install IMAGE --runtime {name}`"
+            "this node has no runtime for {name}; install one with `trousseau app install IMAGE --runtime {name}`"
         )),
     }
 }

@@ -101,7 +101,7 @@ impl Options {
         let signer = system_file::describe(&efi).map(|system| fingerprint(&system.signer));
         if efi.len() as u64 > SYSTEM_BYTES_MAX {
             warnings.push(format!(
-                "`install` will refuse this system, because it is larger than {} MiB; use --no-firmware, or fewer services",
+                "`node install` will refuse this system, because it is larger than {} MiB; use --no-firmware, or fewer services",
                 SYSTEM_BYTES_MAX >> 20
             ));
         }

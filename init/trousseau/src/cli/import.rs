@@ -186,8 +186,9 @@ fn read_keys(path: &Path) -> Result<KeyList, String> {
 fn lock(data: &Path) -> Result<File, String> {
     let path = data.join(LOCK_FILE);
     let file = File::create(&path).map_err(with_context(path.display()))?;
-    file.try_lock()
-        .or(Err("another `trousseau import` is running on this node"))?;
+    file.try_lock().or(Err(
+        "another `trousseau bucket import` is running on this node",
+    ))?;
     Ok(file)
 }
 

@@ -61,8 +61,9 @@ fn new_service(name: &str, library: &str) -> Result<Output, String> {
         &format!("runtime = {dependency}{SERVICE_DEPENDENCIES}"),
         &files,
     )?;
-    let text =
-        format!("{build}  trousseau run {name}/manifest.toml\n  curl http://127.0.0.1:{port}/\n");
+    let text = format!(
+        "{build}  trousseau service run {name}/manifest.toml\n  curl http://127.0.0.1:{port}/\n"
+    );
     Ok((text, json!({"created": name, "port": port})))
 }
 

@@ -161,9 +161,9 @@ fn find(code: &Code) -> Result<(Appliance, State), String> {
     let (mut found, failed): (Vec<_>, Vec<_>) = attempts.partition(Result::is_ok);
     match (found.pop(), found.is_empty()) {
         (Some(only), true) => only,
-        (Some(_), false) => {
-            Err("several machines have this code; choose an address from `trousseau setup`".into())
-        }
+        (Some(_), false) => Err(
+            "several machines have this code; choose an address from `trousseau node setup`".into(),
+        ),
         (None, _) => Err(Vec::from_iter(failed.into_iter().filter_map(Result::err)).join("\n")),
     }
 }

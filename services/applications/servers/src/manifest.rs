@@ -23,7 +23,7 @@ const OPEN_FILES_MAX: u32 = 65_536;
 const STOP_TIMEOUT_S: u8 = 5;
 /// A start message carries at most 33 descriptors.
 const LISTENERS_MAX: usize = 24;
-pub(crate) const WHY: &str = "Granted by `trousseau install`.";
+pub(crate) const WHY: &str = "Granted by `trousseau app install`.";
 
 /// The name and the manifest of each server that runs. A folder that overlaps `secrets` is not
 /// granted.

@@ -65,7 +65,7 @@ impl StorageOptions {
         };
         match volume {
             None if wants_volume => Err(format!(
-                "the data of {name} is on this node only; `trousseau volume replicate {name}` moves it to a replicated volume"
+                "the data of {name} is on this node only; `trousseau app volume replicate {name}` moves it to a replicated volume"
             )),
             Some(_) if self.local && *state != State::Stopped => Err(format!(
                 "--local: {name} has a replicated volume; uninstall it first, and it starts with no data"

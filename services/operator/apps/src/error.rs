@@ -32,7 +32,7 @@ pub enum Error {
         "this node has no ssh; run the command without the word `server`, or for the web console run on the host: `trousseau config set console.allow+=host`"
     )]
     ServicesNotAllowed,
-    #[error("`volume import` and `volume export` need a shell on the node's host")]
+    #[error("`app volume import` and `app volume export` need a shell on the node's host")]
     VolumeCopyNeedsShell,
     #[error("--from needs a shell on the node's host; without it, the scheduled backups are used")]
     TargetNeedsShell,
@@ -62,7 +62,7 @@ pub enum Error {
     Source(String, io::Error),
     #[error("{0}: only the first argument can be a Compose file")]
     LateComposeFile(String),
-    #[error("the source of {0} was not recorded; run `trousseau install SOURCE --name {0}`")]
+    #[error("the source of {0} was not recorded; run `trousseau app install SOURCE --name {0}`")]
     UnknownSource(String),
     #[error("{0}: {1}")]
     Pull(String, fetcher::Error),
@@ -97,7 +97,7 @@ pub enum Error {
     #[error("--bucket {0}: {1}")]
     Bucket(String, String),
     #[error(
-        "{0} has lost its rights on the bucket {1}, which belongs to user {2}. Run `trousseau withdraw {0} --bucket {1}`, or grant them again with `install --bucket {1}`"
+        "{0} has lost its rights on the bucket {1}, which belongs to user {2}. Run `trousseau app withdraw {0} --bucket {1}`, or grant them again with `app install --bucket {1}`"
     )]
     BucketLost(String, String, String),
     #[error("--site must be a valid bucket name: {0}")]
@@ -111,7 +111,7 @@ pub enum Error {
     #[error("{0}\nNothing has changed.")]
     Undone(Box<Self>),
     #[error(
-        "{0}\nThe change may still take effect; see `trousseau apps`, and repeat the command if necessary."
+        "{0}\nThe change may still take effect; see `trousseau app list`, and repeat the command if necessary."
     )]
     Uncertain(Box<Self>),
     #[error("{0}\nIf it needs more time to start, use --wait SECONDS.")]
@@ -145,7 +145,7 @@ pub enum Error {
     #[error("this node does not have the current definition of {0}; see `trousseau status`")]
     Outdated(String),
     #[error(
-        "the cluster has a volume named {0}; use it with `trousseau restore {0} --at latest`, or delete it with `trousseau volume delete {0}`"
+        "the cluster has a volume named {0}; use it with `trousseau app rollback {0} --at latest`, or delete it with `trousseau app volume delete {0}`"
     )]
     VolumeExists(String),
     #[error("cannot store its files: {0}")]
@@ -195,20 +195,20 @@ pub enum Error {
     #[error("it uses {0}, which this node cannot run")]
     UsesMissing(String),
     #[error(
-        "it was installed on {0}, which this node does not trust. To allow that, run `trousseau trust {0}`"
+        "it was installed on {0}, which this node does not trust. To allow that, run `trousseau node trust {0}`"
     )]
     Untrusted(String),
     #[error(
-        "no member has signed it. After a restore from a backup, run `trousseau restore {0} --at latest`"
+        "no member has signed it. After a restore from a backup, run `trousseau app rollback {0} --at latest`"
     )]
     Unsigned(String),
 
     // `exec`.
-    #[error("{0} has no containers; `exec` works for images and Compose files")]
+    #[error("{0} has no containers; `app exec` works for images and Compose files")]
     NoContainers(String),
     #[error("choose a container of {0} with --service: {1}")]
     ChooseContainer(String, String),
-    #[error("{0} runs on {1}; run this command there, or use `trousseau move`")]
+    #[error("{0} runs on {1}; run this command there, or use `trousseau app move`")]
     Elsewhere(String, String),
     #[error("cannot run a command in {0}: {1}")]
     Exec(String, io::Error),
@@ -220,11 +220,11 @@ pub enum Error {
     ServiceExists(String, String),
     #[error("{0}: a built-in service has this name: choose another")]
     BuiltInName(String),
-    #[error("no service {0:?} was added to this node with `trousseau run`")]
+    #[error("no service {0:?} was added to this node with `trousseau service run`")]
     NoService(String),
     #[error("other services depend on it; stop them together:\n{0}")]
     HasDependents(ManifestError),
-    #[error("{0}\nThe node keeps retrying; `trousseau stop {1}` removes it")]
+    #[error("{0}\nThe node keeps retrying; `trousseau service stop {1}` removes it")]
     ServiceNotReady(String, String),
 
     // The job, and its connection to the command line.

@@ -28,7 +28,7 @@ pub enum Error {
     File(#[from] PathError),
     #[error("{0}: `program` is missing")]
     NoProgram(String),
-    #[error("{}: dynamically linked; the sandbox has no libraries, so link it statically, or use `trousseau install`", .0.display())]
+    #[error("{}: dynamically linked; the sandbox has no libraries, so link it statically, or use `trousseau app install`", .0.display())]
     DynamicallyLinked(PathBuf),
     #[error("{0}: unknown profile {1:?}; the profiles are {all}", all = profile_names())]
     UnknownProfile(String, String),

@@ -283,7 +283,7 @@ impl<'a> Installer<'a> {
             self.change.remove_files(&server)?;
             let bucket = protocol::volumes::bucket_of(name);
             let text = format!(
-                "Removed {name} from all nodes. Its data is kept in the bucket {bucket}; `trousseau volume delete {name}` deletes it.\n"
+                "Removed {name} from all nodes. Its data is kept in the bucket {bucket}; `trousseau app volume delete {name}` deletes it.\n"
             );
             return Ok((
                 text,

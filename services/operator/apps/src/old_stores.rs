@@ -19,7 +19,7 @@ fn read(data: &Path) -> (Vec<String>, Vec<String>) {
     let warning = |why: String| {
         let file = file.display();
         format!(
-            "{file}: {why}; a bucket may not reach its old store until you repeat its `trousseau import --read-through`"
+            "{file}: {why}; a bucket may not reach its old store until you repeat its `trousseau bucket import --read-through`"
         )
     };
     let bytes = match std::fs::read(&file) {

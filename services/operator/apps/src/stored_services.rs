@@ -206,7 +206,7 @@ fn name_of(manifest: &Path) -> String {
 
 fn skip_warning(name: &str, why: &str) -> String {
     format!(
-        "service {name} was not started: {why}; remove it with `trousseau stop {name}`, or with `uninstall` if it is a server"
+        "service {name} was not started: {why}; remove it with `trousseau service stop {name}`, or with `app uninstall` if it is a server"
     )
 }
 

@@ -20,7 +20,7 @@ use std::time::Duration;
 /// How long `server apps`, `server exec` and a dry run wait for their result.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(20);
 
-const USAGE: &str = "usage, from another computer: ssh root@ADDRESS install < BOOTX64.EFI; `trousseau image --efi BOOTX64.EFI` creates the file";
+const USAGE: &str = "usage, from another computer: ssh root@ADDRESS node install < BOOTX64.EFI; `trousseau node image --efi BOOTX64.EFI` creates the file";
 const NO_FILE: &str =
     "this command reads a file from standard input: ssh root@ADDRESS COMMAND < FILE";
 
@@ -67,7 +67,7 @@ fn installed(machine: Option<Machine>) -> Answer {
     };
     done(
         format!(
-            "Installed the system. `upgrade` starts it, in a cluster on one node at a time.\n{signature}"
+            "Installed the system. `cluster upgrade` starts it, in a cluster on one node at a time.\n{signature}"
         ),
         json!({"installed": true, "verified": is_verified}),
     )
@@ -231,7 +231,7 @@ async fn start(console: &Console, name: &str, arguments: Arguments, input: Optio
     }
     console.call_init(InspectCall::StartApps(request)).await?;
     done(
-        "Started. `server result` shows the result.",
+        "Started. `app result` shows the result.",
         json!({"running": true}),
     )
 }
@@ -289,7 +289,7 @@ fn describe(progress: Progress) -> Answer {
         State::Interrupted => return failed(apps::NO_RESULT.into()),
     };
     let text = match result {
-        None => "The command is still running. `server result` shows its result.".into(),
+        None => "The command is still running. `app result` shows its result.".into(),
         Some(_) => {
             output += "Done.";
             Vec::from_iter(output.lines()).join("\n")

@@ -11,7 +11,7 @@ pub const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const AT_NEXT_START: &str =
-    "The change takes effect when the node next starts, or with `trousseau reload`";
+    "The change takes effect when the node next starts, or with `trousseau service reload`";
 
 /// The processes of a node, as `services --json` shows them.
 pub struct ServiceList(Vec<Value>);
@@ -69,7 +69,7 @@ pub fn reload(data: &Path) -> Result<ServiceList, String> {
     let is_stopping = |row: &Value| field(row, "state") == STOPPING;
     let settled = |rows: ServiceList| (!rows.0.iter().any(is_stopping)).then_some(rows);
     poll_services(data, READY_TIMEOUT, settled)
-        .ok_or("a service did not stop; see `trousseau services`".into())
+        .ok_or("a service did not stop; see `trousseau service list`".into())
 }
 
 /// Enables the `web` service if the node does not run it yet. `notice` gets its address.

@@ -79,7 +79,7 @@ pub(crate) fn list(data: &Path) -> Result<Output> {
     let rows = Vec::from_iter(servers.iter().map(describe));
     let text = match rows.is_empty() {
         true => {
-            "No application is installed on this node; see `trousseau install --help`.\n".into()
+            "No application is installed on this node; see `trousseau app install --help`.\n".into()
         }
         false => Report::Table(COLUMNS, rows.clone()).render(false),
     };

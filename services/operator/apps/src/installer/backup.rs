@@ -111,7 +111,7 @@ impl Installer<'_> {
     ) -> Result<Output> {
         if options.storage.required_storage(self.previous(name))? == Storage::Replicated {
             return Err(format!(
-                "a backup of a directory must be restored with --local; you can then run `trousseau volume replicate {name}`"
+                "a backup of a directory must be restored with --local; you can then run `trousseau app volume replicate {name}`"
             ).into());
         }
         if time == PREVIOUS {

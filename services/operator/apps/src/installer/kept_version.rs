@@ -65,7 +65,7 @@ impl Installer<'_> {
             (false, _) => String::new(),
             (true, State::Stopped) => self.describe_data(old),
             (true, _) => format!(
-                "The previous version and its data are kept until the next update; `trousseau restore {} --at {PREVIOUS}` returns to them.\n",
+                "The previous version and its data are kept until the next update; `trousseau app rollback {} --at {PREVIOUS}` returns to them.\n",
                 old.name
             ),
         })

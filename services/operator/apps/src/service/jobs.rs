@@ -35,7 +35,7 @@ impl AppsJobs {
             return match kind {
                 Kind::List | Kind::Owner(_) => Ok(()),
                 _ => Err(io::Error::other(
-                    "another command is still running; see `server result`",
+                    "another command is still running; see `app result`",
                 )),
             };
         }

@@ -41,7 +41,7 @@ impl Installer<'_> {
             .is_some_and(|found| found.header.deployment != 0)
         {
             return Err(format!(
-                "the cluster has another volume named {name}; `trousseau volume delete {name}` deletes it"
+                "the cluster has another volume named {name}; `trousseau app volume delete {name}` deletes it"
             ).into());
         }
         let from = self.change.visible_data(&local);

@@ -42,7 +42,7 @@ impl Installer<'_> {
             // An installed application also keeps its previous program.
             let time = self.find(name).map_or(time.as_str(), |_| PREVIOUS);
             outcome.text += &format!(
-                "The previous data is kept as a snapshot; `trousseau restore {name} --at {time}` returns to it.\n"
+                "The previous data is kept as a snapshot; `trousseau app rollback {name} --at {time}` returns to it.\n"
             );
         }
         outcome.fields = json!({"former_snapshot": time});
@@ -119,7 +119,7 @@ impl Installer<'_> {
         };
         match Node::run(connect_for_backup(self.data)?, find_problem)? {
             Some(problem) => Err(format!(
-                "the volume of {name} {problem}. Run `trousseau app restore {name} --from TARGET`, or delete it with `trousseau volume delete {name}`"
+                "the volume of {name} {problem}. Run `trousseau app restore {name} --from TARGET`, or delete it with `trousseau app volume delete {name}`"
             ).into()),
             None => Ok(()),
         }

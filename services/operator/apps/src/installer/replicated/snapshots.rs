@@ -142,7 +142,7 @@ impl Installer<'_> {
         let time = snapshot.map(|one| iso8601(one.at_ms));
         if let Some(time) = &time {
             outcome.text += &format!(
-                "Restored its data from {time}. The previous data is kept as a snapshot; see `trousseau snapshot list {}`.\n",
+                "Restored its data from {time}. The previous data is kept as a snapshot; see `trousseau bucket snapshot list {}`.\n",
                 bucket_of(name)
             );
         }
@@ -160,7 +160,7 @@ impl Installer<'_> {
             .unwrap_or_default();
         if header.is_installed {
             return Err(
-                format!("{name} is installed; run `trousseau uninstall {name}` first").into(),
+                format!("{name} is installed; run `trousseau app uninstall {name}` first").into(),
             );
         }
         notice(&format!(

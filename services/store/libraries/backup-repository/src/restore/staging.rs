@@ -320,7 +320,7 @@ async fn restore_key(node: &Node, name: &str, saved: &VaultEntry) -> Result<()> 
         }
         _ => {
             return refuse(format!(
-                "{name} cannot get the same user IDs here. Restore it on a new node, and move its data with `volume export` and `volume import`"
+                "{name} cannot get the same user IDs here. Restore it on a new node, and move its data with `app volume export` and `app volume import`"
             ));
         }
     };
