@@ -203,6 +203,72 @@ pub enum Error {
     )]
     Unsigned(String),
 
+    // Backups and snapshots.
+    #[error("{0} is a runtime, and has no data; functions are part of the store's backup")]
+    RuntimeBackup(String),
+    #[error("this node does not know its key yet")]
+    KeyUnknown,
+    #[error(
+        "a backup of a directory must be restored with --local; you can then run `trousseau app volume replicate {0}`"
+    )]
+    LocalBackup(String),
+    #[error("backup {0}: {1}")]
+    BackupNote(String, serde_json::Error),
+    #[error("no backups: {0}")]
+    NoBackups(String),
+    #[error("--at {0}: expected now, 2027-01-15 or 2027-01-15T03:00, in UTC")]
+    InvalidTime(String),
+    #[error("this node makes no scheduled backups; name a target with --from")]
+    NoSchedule,
+    #[error("the bucket {0} does not exist")]
+    NoBucket(String),
+    #[error("a volume can have at most {0} manual snapshots; remove the oldest with --keep N")]
+    TooManySnapshots(usize),
+    #[error("cannot flush the volume of {0}: {1}")]
+    Flush(String, io::Error),
+    #[error("the snapshot from before the last update no longer exists")]
+    UndoSnapshotGone,
+    #[error("its definition has disappeared")]
+    RecordGone,
+    #[error("{0}: {1}")]
+    NotRestorable(String, Box<Self>),
+    #[error("no snapshot at or before {0}; available: {1}")]
+    NoSnapshot(String, String),
+
+    // The data of volumes.
+    #[error("{0} is installed; run `trousseau app uninstall {0}` first")]
+    StillInstalled(String),
+    #[error("nothing was deleted; --yes skips the confirmation")]
+    DeletionDeclined,
+    #[error(
+        "the volume of {0} {1}. Run `trousseau app restore {0} --from TARGET`, or delete it with `trousseau app volume delete {0}`"
+    )]
+    RestoredVolume(String, &'static str),
+    #[error("{0} already has a replicated volume")]
+    AlreadyReplicated(String),
+    #[error(
+        "the cluster has another volume named {0}; `trousseau app volume delete {0}` deletes it"
+    )]
+    OtherVolume(String),
+    #[error("nothing was changed; --yes skips the confirmation")]
+    ImportDeclined,
+    #[error("{0} already exists")]
+    Exists(PathBuf),
+    #[error("cannot copy the data of {0}: {1}")]
+    Export(String, io::Error),
+    #[error("{0} has no replicated volume; its data is in {1}")]
+    NotReplicated(String, PathBuf),
+    #[error("cannot copy {0}: {1}")]
+    Import(PathBuf, io::Error),
+    #[error("the volume was not mounted; see `trousseau logs {0}`")]
+    NotMounted(String),
+    #[error(
+        "the application failed over during the copy, and may not have the copied files; import them again"
+    )]
+    ImportUndone,
+    #[error("--path {0}: `..` is not allowed")]
+    ParentPath(PathBuf),
+
     // `exec`.
     #[error("{0} has no containers; `app exec` works for images and Compose files")]
     NoContainers(String),

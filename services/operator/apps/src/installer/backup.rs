@@ -29,10 +29,7 @@ impl Installer<'_> {
     pub(crate) fn back_up(&self, name: &str, retention: Retention) -> Result<Output> {
         let server = self.find(name)?;
         if server.runtime.is_some() {
-            return Err(format!(
-                "{name} is a runtime, and has no data; functions are part of the store's backup"
-            )
-            .into());
+            return Err(Error::RuntimeBackup(name.into()));
         }
         if server.volume.is_some() {
             return self.take_snapshot(&server, retention.keep.get());
@@ -42,7 +39,7 @@ impl Installer<'_> {
         let existing = origins(&backups);
         let members = query(self.data, &["members"])?;
         let Some([own, others @ ..]) = members.as_array().map(Vec::as_slice) else {
-            return Err(Error::Library("this node does not know its key yet".into()));
+            return Err(Error::KeyUnknown);
         };
         let others = others.iter().filter(|one| field(one, "state") != "left");
         let others: Vec<&str> = others.map(|one| field(one, "key")).collect();
@@ -110,9 +107,7 @@ impl Installer<'_> {
         options: Options,
     ) -> Result<Output> {
         if options.storage.required_storage(self.previous(name))? == Storage::Replicated {
-            return Err(format!(
-                "a backup of a directory must be restored with --local; you can then run `trousseau app volume replicate {name}`"
-            ).into());
+            return Err(Error::LocalBackup(name.into()));
         }
         if time == PREVIOUS {
             return self.restore_kept_version(name, options);
@@ -122,7 +117,7 @@ impl Installer<'_> {
         let mut backups = self.backups(&s3, folder, false)?;
         let (time, backup) = backups.at(&until)?;
         let note: Note = serde_json::from_str(&backup.note)
-            .map_err(|error| format!("backup {time}: {error}"))?;
+            .map_err(|error| Error::BackupNote(time.clone(), error))?;
         let options = options.restore(name, note.server, &self.servers)?;
         self.check_policy(&options.server)?;
         notice(&format!("This copy of {name} was made at {time}.\n"));
@@ -167,7 +162,7 @@ impl Installer<'_> {
         may_be_new: bool,
     ) -> Result<DirectoryBackups> {
         let bucket = s3.private_bucket(&format!("{BUCKET}/{folder}"), may_be_new);
-        let bucket = bucket.map_err(|why| format!("no backups: {why}"))?;
+        let bucket = bucket.map_err(Error::NoBackups)?;
         Ok(DirectoryBackups::open(bucket, may_be_new)?)
     }
 }
@@ -203,7 +198,5 @@ pub(super) fn parse_time_prefix(time: &str) -> Result<String> {
         .checked_sub("2027-01-15".len())
         .and_then(|at| "T00:00:00.000Z".get(at..));
     let parsed = rest.and_then(|rest| parse_iso8601(&format!("{text}{rest}")));
-    parsed
-        .map(|_| text)
-        .ok_or(format!("--at {time}: expected now, 2027-01-15 or 2027-01-15T03:00, in UTC").into())
+    parsed.map(|_| text).ok_or(Error::InvalidTime(time.into()))
 }

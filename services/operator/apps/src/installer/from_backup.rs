@@ -33,8 +33,7 @@ impl<'a> Installer<'a> {
             .any(|one| one.name == *name && catalog.has_local_data(one));
         // This can take hours, so other applications can still be changed meanwhile.
         if has_target {
-            let staged = context.host.request(Request::Stage(wanted.clone()));
-            staged.map_err(|error| error.to_string())?;
+            context.host.request(Request::Stage(wanted.clone()))?;
         } else {
             stage_scheduled(data, &wanted)?;
         }
@@ -79,9 +78,7 @@ impl<'a> Installer<'a> {
 /// Has `backup-writer` read the target, because only that service has its secrets.
 fn stage_scheduled(data: &Path, wanted: &StageApplication) -> Result<()> {
     if query(data, &["status"])?.get("backup_target").is_none() {
-        return Err(Error::Library(
-            "this node makes no scheduled backups; name a target with --from".into(),
-        ));
+        return Err(Error::NoSchedule);
     }
     let mut state = query(data, &["backups", "stage", &json!(wanted).to_string()])?;
     while state.get("running") == Some(&Value::Bool(true)) {

@@ -33,16 +33,14 @@ impl Installer<'_> {
     pub(crate) fn replicate(&self, name: &str, options: Options) -> Result<Output> {
         let local = self.find(name)?;
         if local.volume.is_some() {
-            return Err(format!("{name} already has a replicated volume").into());
+            return Err(Error::AlreadyReplicated(name.into()));
         }
         if self
             .records()
             .record(name)?
             .is_some_and(|found| found.header.deployment != 0)
         {
-            return Err(format!(
-                "the cluster has another volume named {name}; `trousseau app volume delete {name}` deletes it"
-            ).into());
+            return Err(Error::OtherVolume(name.into()));
         }
         let from = self.change.visible_data(&local);
         let import = from.exists().then(|| Import {
@@ -77,9 +75,7 @@ impl Installer<'_> {
             to.display()
         ));
         if !is_confirmed && !ask_yes_no("Replace it?") {
-            return Err(Error::Library(
-                "nothing was changed; --yes skips the confirmation".into(),
-            ));
+            return Err(Error::ImportDeclined);
         }
         let mut options = Options::default();
         options.yes = true;
@@ -92,7 +88,7 @@ impl Installer<'_> {
     pub(crate) fn export(&self, name: &str, from: &Path, to: &Path) -> Result<Output> {
         let (server, from) = (self.find_replicated(name)?, relative(from)?);
         if to.symlink_metadata().is_ok() {
-            return Err(format!("{} already exists", to.display()).into());
+            return Err(Error::Exists(to.into()));
         }
         notice(&format!(
             "{name} moves to this node, and is stopped during the copy.\n"
@@ -108,7 +104,7 @@ impl Installer<'_> {
             .and_then(|from| file_trees::copy(&from, to, owners));
         if let Err(error) = copied.and_then(|()| Ok(rustix::fs::syncfs(File::open(to)?)?)) {
             let _ = file_trees::remove(to);
-            return Err(format!("cannot copy the data of {name}: {error}").into());
+            return Err(Error::Export(name.into(), error));
         }
         Ok((
             format!("Copied the data of {name} to {}.\n", to.display()),
@@ -120,11 +116,10 @@ impl Installer<'_> {
         let server = self.find(name)?;
         match server.volume {
             Some(_) => Ok(server),
-            None => Err(format!(
-                "{name} has no replicated volume; its data is in {}",
-                self.change.visible_data(&server).display()
-            )
-            .into()),
+            None => Err(Error::NotReplicated(
+                name.into(),
+                self.change.visible_data(&server),
+            )),
         }
     }
 
@@ -147,7 +142,7 @@ impl Installer<'_> {
         self.replace(&installation, |server| {
             let tree = self.change.tree(server);
             file_trees::copy(&self.change.tree(current), &tree, server.owners())
-                .map_err(|error| error.to_string())?;
+                .map_err(Error::CopyFiles)?;
             servers::update_access_key(&tree, server)?;
             Ok(Prepared {
                 import,
@@ -186,7 +181,7 @@ impl Installer<'_> {
             rustix::fs::syncfs(&root)?;
             io::Result::Ok(root)
         };
-        fill().map_err(|error| format!("cannot copy {}: {error}", import.from.display()).into())
+        fill().map_err(|error| Error::Import(import.from.clone(), error))
     }
 
     fn wait_for_mount(&self, server: &Server) -> Result<PathBuf> {
@@ -197,11 +192,7 @@ impl Installer<'_> {
             }
             std::thread::sleep(POLL_INTERVAL);
         }
-        Err(format!(
-            "the volume was not mounted; see `trousseau logs {}`",
-            server.name
-        )
-        .into())
+        Err(Error::NotMounted(server.name.clone()))
     }
 }
 
@@ -211,13 +202,13 @@ pub(crate) fn confirm_import(root: File) -> Result<()> {
     let written = root
         .set_modified(SystemTime::now())
         .and_then(|()| root.sync_all());
-    written.map_err(|_| Error::Library("the application failed over during the copy, and may not have the copied files; import them again".into()))
+    written.map_err(|_| Error::ImportUndone)
 }
 
 /// A path inside the application's data. A leading slash is ignored.
 fn relative(path: &Path) -> Result<PathBuf> {
     match path.components().any(|part| part == Component::ParentDir) {
-        true => Err(format!("--path {}: `..` is not allowed", path.display()).into()),
+        true => Err(Error::ParentPath(path.into())),
         false => Ok(path
             .components()
             .filter(|part| matches!(part, Component::Normal(_)))

@@ -1,10 +1,10 @@
 //! Starts an application on restored data, and keeps other commands from erasing or using it.
 
 use super::records::SignedRecord;
-use crate::Result;
 use crate::installer::kept_version::PREVIOUS;
 use crate::installer::{Installer, Outcome, Prepared};
 use crate::progress::notice;
+use crate::{Error, Result};
 use backup_repository::{Node, StagedVolume};
 use node_client::control::connect_for_backup;
 use node_client::output::Output;
@@ -118,9 +118,7 @@ impl Installer<'_> {
             Ok((!is_leftover).then_some("has restored data, which a new installation would erase"))
         };
         match Node::run(connect_for_backup(self.data)?, find_problem)? {
-            Some(problem) => Err(format!(
-                "the volume of {name} {problem}. Run `trousseau app restore {name} --from TARGET`, or delete it with `trousseau app volume delete {name}`"
-            ).into()),
+            Some(problem) => Err(Error::RestoredVolume(name.into(), problem)),
             None => Ok(()),
         }
     }

@@ -34,7 +34,7 @@ impl Installer<'_> {
         let bucket = self
             .records()
             .bucket(name)?
-            .ok_or(format!("the bucket {} does not exist", bucket_of(name)))?;
+            .ok_or(Error::NoBucket(bucket_of(name)))?;
         Ok((bucket, self.records().call(Snapshots { bucket })?))
     }
 
@@ -44,14 +44,12 @@ impl Installer<'_> {
         let (bucket, mut manual) = self.snapshots(name)?;
         manual.retain(|one| one.name.starts_with(MANUAL_SNAPSHOT));
         if keep.min(manual.len() + 1) > MANUAL_SNAPSHOTS_MAX {
-            return Err(format!(
-                "a volume can have at most {MANUAL_SNAPSHOTS_MAX} manual snapshots; remove the oldest with --keep N"
-            ).into());
+            return Err(Error::TooManySnapshots(MANUAL_SNAPSHOTS_MAX));
         }
         // Also include the writes that the program has not synced.
         if let Some(path) = mounted_volume(self.data, server) {
             let flushed = File::open(path).and_then(|mount| Ok(rustix::fs::syncfs(mount)?));
-            flushed.map_err(|error| format!("cannot flush the volume of {name}: {error}"))?;
+            flushed.map_err(|error| Error::Flush(name.into(), error))?;
         }
         let lag_ms = server.volume.and_then(|volume| volume.lag_ms);
         std::thread::sleep(Duration::from_millis(lag_ms.unwrap_or(0).into()));
@@ -108,9 +106,7 @@ impl Installer<'_> {
         let found = all
             .into_iter()
             .find(|one| Some(&one.name) == kept.snapshot.as_ref());
-        let found = found.ok_or(Error::Library(
-            "the snapshot from before the last update no longer exists".into(),
-        ))?;
+        let found = found.ok_or(Error::UndoSnapshotGone)?;
         Ok((&kept.server, Some(found)))
     }
 
@@ -121,17 +117,17 @@ impl Installer<'_> {
         time: &str,
         options: Options,
     ) -> Result<Output> {
-        let stored = self
-            .records()
-            .record(name)?
-            .ok_or(Error::Library("its definition has disappeared".into()))?;
+        let stored = self.records().record(name)?.ok_or(Error::RecordGone)?;
         let trusted = self.records().exchange_trust()?;
         if !stored
             .signer()
             .is_some_and(|signer| trusted.contains(&signer))
         {
             if time != LATEST || self.find(name).is_ok() {
-                return Err(format!("{name}: {}", self.untrusted_reason(name, &stored)?).into());
+                return Err(Error::NotRestorable(
+                    name.into(),
+                    self.untrusted_reason(name, &stored)?.into(),
+                ));
             }
             warn_unsigned(name);
         }
@@ -159,18 +155,14 @@ impl Installer<'_> {
             .map(|found| found.header)
             .unwrap_or_default();
         if header.is_installed {
-            return Err(
-                format!("{name} is installed; run `trousseau app uninstall {name}` first").into(),
-            );
+            return Err(Error::StillInstalled(name.into()));
         }
         notice(&format!(
             "This deletes all data of {name} on all nodes, and its {}.\n",
             protocol::text::count(snapshots.len(), "snapshot")
         ));
         if !is_confirmed && !ask_yes_no("Delete it?") {
-            return Err(Error::Library(
-                "nothing was deleted; --yes skips the confirmation".into(),
-            ));
+            return Err(Error::DeletionDeclined);
         }
         // This fails if another node has installed it meanwhile.
         let user = self.records().claim_volume(name)?;
@@ -210,10 +202,6 @@ fn choose(mut all: Vec<Snapshot>, time: &str) -> Result<Snapshot> {
                 .map(|one| iso8601(one.at_ms))
                 .chain([LATEST.into()]),
         );
-        format!(
-            "no snapshot at or before {time}; available: {}",
-            times.join(", ")
-        )
-        .into()
+        Error::NoSnapshot(time.into(), times.join(", "))
     })
 }
