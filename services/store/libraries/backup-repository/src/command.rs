@@ -181,8 +181,7 @@ pub fn restore_from(arguments: &Arguments, data: &Path, connect: Connect) -> Res
 pub fn stage_from(arguments: &Arguments, wanted: &StageApplication, socket: Channel) -> Result<()> {
     let mut repository = open_for_reading(arguments)?;
     Node::run(socket, async |node| {
-        let staged = stage(node, &mut repository, wanted).await?;
-        staged.store(node, &wanted.name).await
+        stage(node, &mut repository, wanted).await.map(drop)
     })
 }
 

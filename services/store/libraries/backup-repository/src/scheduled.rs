@@ -70,9 +70,8 @@ impl ScheduledBackup {
             BackupCall::Stage(wanted) => {
                 let mut repository = open(storage)?;
                 Node::run_over(self.connections, async |node| {
-                    let staged = stage(node, &mut repository, &wanted).await?;
-                    let line = format!("Read {} from backup {}.", wanted.name, staged.backup);
-                    staged.store(node, &wanted.name).await?;
+                    let backup = stage(node, &mut repository, &wanted).await?;
+                    let line = format!("Read {} from backup {backup}.", wanted.name);
                     Ok(BackupAnswer::Restored(vec![line]))
                 })
             }

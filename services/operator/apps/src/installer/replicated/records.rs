@@ -71,6 +71,10 @@ impl SignedRecord {
         self.verify().map(|(signer, _)| signer)
     }
 
+    pub(super) fn is_signed_by(&self, nodes: &BTreeSet<NodeKey>) -> bool {
+        self.signer().is_some_and(|signer| nodes.contains(&signer))
+    }
+
     fn verify(&self) -> Option<(NodeKey, &[u8])> {
         verify(&format!("{RECORD_PREFIX}{}", self.name), &self.signed)
     }

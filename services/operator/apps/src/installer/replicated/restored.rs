@@ -26,10 +26,7 @@ impl Installer<'_> {
     ) -> Result<Output> {
         let stored = SignedRecord::from_backup(name, staged.header, staged.signed);
         let trusted = self.records().exchange_trust()?;
-        if !stored
-            .signer()
-            .is_some_and(|signer| trusted.contains(&signer))
-        {
+        if !stored.is_signed_by(&trusted) {
             warn_unsigned(name);
         }
         let saved = stored.open()?.server;

@@ -119,10 +119,7 @@ impl Installer<'_> {
     ) -> Result<Output> {
         let stored = self.records().record(name)?.ok_or(Error::RecordGone)?;
         let trusted = self.records().exchange_trust()?;
-        if !stored
-            .signer()
-            .is_some_and(|signer| trusted.contains(&signer))
-        {
+        if !stored.is_signed_by(&trusted) {
             if time != LATEST || self.find(name).is_ok() {
                 return Err(Error::NotRestorable(
                     name.into(),

@@ -77,10 +77,7 @@ impl Installer<'_> {
             return Ok(());
         };
         let is_current = (header.serial, header.deployment) == (serial, deployment);
-        if !stored
-            .signer()
-            .is_some_and(|signer| trusted.contains(&signer))
-        {
+        if !stored.is_signed_by(trusted) {
             return match running {
                 // Sign it again: its signer has left the cluster, and new nodes need a member's
                 // signature.

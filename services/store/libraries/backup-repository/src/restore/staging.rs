@@ -52,7 +52,7 @@ pub struct StagedVolume {
 }
 
 impl Staged {
-    pub(crate) async fn store(self, node: &Node, application: &str) -> Result<()> {
+    async fn store(self, node: &Node, application: &str) -> Result<()> {
         let name = format!("{ENTRY_PREFIX}{application}");
         let entry = VaultEntry {
             revision: node.vault_entry(&name).await?.map_or(0, |old| old.revision),
@@ -81,12 +81,13 @@ impl Staged {
     }
 }
 
-/// Stages the application from the newest matching backup that has it.
+/// Stages the application from the newest matching backup that has it, for [`Staged::take`].
+/// Returns the name of that backup.
 pub(crate) async fn stage(
     node: &Node,
     repository: &mut Repository,
     wanted: &StageApplication,
-) -> Result<Staged> {
+) -> Result<String> {
     let names = catalog::matching(repository, wanted.backup.as_deref());
     if let Some(name) = wanted.backup.as_ref().filter(|_| names.is_empty()) {
         return Err(Failure(catalog::unknown_backup_message(name)));
@@ -109,11 +110,12 @@ pub(crate) async fn stage(
             if !staging.repository.files.damage().is_empty() {
                 warnings.push("The target has damaged files; run `trousseau backup check`.".into());
             }
-            return Ok(Staged {
-                backup: name,
+            let staged = Staged {
+                backup: name.clone(),
                 volume,
                 warnings,
-            });
+            };
+            return staged.store(node, &wanted.name).await.map(|()| name);
         }
     }
     Err(Failure(format!(
