@@ -199,17 +199,17 @@ impl ServerCommand {
 async fn run_to_end(console: &Console, args: Vec<String>, hash: Option<&str>) -> Answer {
     let (is_quick, command) = (is_quick(&args), Command::parse_remote(args));
     let hash = hash.and_then(|word| FileHash::parse(word).ok());
-    let reserved = match &command {
-        Command::Invalid(why) => Err(CommandError::Usage(why.trim_end().into())),
-        _ if command.takes_upload() && hash.is_none() => Err(CommandError::Usage(NO_FILE.into())),
-        _ => apps::reserve(console).await,
-    };
-    match hash {
-        Some(hash) if reserved.is_ok() => keep_upload(console, hash).await?,
-        Some(hash) => upload::cancel(console, hash).await,
-        None => {}
+    if let Command::Invalid(why) = command {
+        return Err(CommandError::Usage(why));
     }
-    let (reserved, request) = (reserved?, Request::Command(json!(command).to_string()));
+    if command.takes_upload() && hash.is_none() {
+        return Err(CommandError::Usage(NO_FILE.into()));
+    }
+    let reserved = apps::reserve(console).await?;
+    if let Some(hash) = hash {
+        keep_upload(console, hash).await?;
+    }
+    let request = Request::Command(json!(command).to_string());
     console.call_init(InspectCall::StartApps(request)).await?;
     if !is_quick {
         let text = "Started. It continues if you disconnect; `app result` then shows the result.\n";

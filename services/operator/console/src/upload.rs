@@ -37,7 +37,7 @@ impl Upload {
 }
 
 /// The hash of a whole file, as its sender has computed it.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy)]
 pub(crate) enum FileHash {
     Blake3([u8; 32]),
     Sha256([u8; 32]),
@@ -98,14 +98,4 @@ pub(crate) async fn send_piece(
         console.upload.replace(Some(upload));
     }
     inspect_response(call.scope(), link.call(&call).await).map(drop)
-}
-
-/// Discards the upload with this hash, unless another has replaced it.
-pub(crate) async fn cancel(console: &Console, hash: FileHash) {
-    let is_same =
-        |upload: &mut Box<Upload>| hash == FileHash::Blake3(upload.blake3.finalize().into());
-    let upload = console.upload.borrow_mut().take_if(is_same);
-    if let Some(upload) = upload {
-        let _ = send_piece(console, upload.blake3.count(), Vec::new()).await;
-    }
 }

@@ -526,14 +526,18 @@ async fn run_with_file(
         output.show(1, "Reading the file from standard input.\n"),
         system_upload::send_file(&server.console, login, inputs)
     );
-    let hash = match file {
-        Ok((length, hash)) => (length > 0).then_some(hash),
+    let (length, hash) = match file {
+        Ok((length, hash)) => (length, (length > 0).then_some(hash)),
         Err(failure) => return output.show(failure.status, &failure.text).await,
     };
-    tokio::select! {
+    let status = tokio::select! {
         status = run_command(server, login, output, command, hash) => status,
         _ = departure => 1,
+    };
+    if status != 0 {
+        system_upload::cancel(&server.console, login, length).await;
     }
+    status
 }
 
 /// Rejects an authentication method and advertises `publickey` as the only alternative.

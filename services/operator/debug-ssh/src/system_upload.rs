@@ -55,11 +55,6 @@ pub(crate) async fn send_file(
     login: &Login,
     mut inputs: mpsc::Receiver<Input>,
 ) -> Result<(usize, String), Outcome> {
-    let send_chunk = async |offset: usize, chunk: Vec<u8>| {
-        let words = ["install", "piece", &offset.to_string()];
-        let input = Some(BASE64_STANDARD.encode(chunk));
-        send_command(console, login, words, false, input).await
-    };
     let (mut hash, mut sent, mut buffered) = (blake3::Hasher::new(), 0, Vec::new());
     let mut is_complete = false;
     while !is_complete {
@@ -68,27 +63,37 @@ pub(crate) async fn send_file(
             Some(Input::Columns(_)) => {}
             Some(Input::End) => is_complete = true,
             None => {
-                // An empty chunk cancels the upload, but at offset 0 it would end another client's.
-                if sent > 0 {
-                    send_chunk(sent, Vec::new()).await;
-                }
+                cancel(console, login, sent).await;
                 return Err(failure(
                     "the client disconnected before the end of the file",
                 ));
             }
         }
         while buffered.len() >= CHUNK_BYTES || is_complete && !buffered.is_empty() {
-            let length = buffered.len().min(CHUNK_BYTES);
-            let chunk: Vec<u8> = buffered.drain(..length).collect();
+            let chunk: Vec<u8> = buffered.drain(..buffered.len().min(CHUNK_BYTES)).collect();
             hash.update(&chunk);
-            let answer = send_chunk(sent, chunk).await;
+            let answer = send_chunk(console, login, sent, &chunk).await;
             if answer.status != 0 {
                 return Err(answer);
             }
-            sent += length;
+            sent += chunk.len();
         }
     }
     Ok((sent, BASE64_STANDARD.encode(hash.finalize().as_bytes())))
+}
+
+/// Discards the upload, if it is unfinished and has this length.
+pub(crate) async fn cancel(console: &Console, login: &Login, length: usize) {
+    // Offset 0 would end the upload of another client.
+    if length > 0 {
+        send_chunk(console, login, length, &[]).await;
+    }
+}
+
+async fn send_chunk(console: &Console, login: &Login, offset: usize, chunk: &[u8]) -> Outcome {
+    let words = ["install", "piece", &offset.to_string()];
+    let input = Some(BASE64_STANDARD.encode(chunk));
+    send_command(console, login, words, false, input).await
 }
 
 async fn send_command(
