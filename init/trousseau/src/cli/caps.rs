@@ -22,7 +22,7 @@ impl Options {
     pub(super) fn answer(&self, shared: &SharedOptions) -> Option<Result<ExitCode, Error>> {
         let (from, to) = self.of_node.question()?;
         let read = extra_services::read(&crate::roles::manifests(), &self.manifests)
-            .map_err(Error::Failed);
+            .map_err(|error| Error::Failed(error.into()));
         Some(read.map(|(mut services, mut policy)| {
             StoredServices::of(&shared.data).merge_into(
                 &crate::roles::manifests(),

@@ -159,7 +159,7 @@ impl Host for LocalNode<'_> {
     }
 
     fn allow(&self, addresses: &BTreeSet<String>) -> s3_client::Result<()> {
-        old_stores::allow(self.data, addresses).map_err(Failure)
+        old_stores::allow(self.data, addresses).map_err(|error| Failure(error.to_string()))
     }
 
     fn show_progress(&self, report: &Report) {

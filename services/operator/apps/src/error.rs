@@ -281,6 +281,10 @@ pub enum Error {
     #[error("the command exited with status {0}")]
     ExitStatus(u8),
 
+    // Imports from other stores.
+    #[error("{0:?} is not a valid HOST:PORT")]
+    InvalidAddress(String),
+
     // Custom services.
     #[error("{0}: this node already has a service named {1}; choose another name")]
     ServiceExists(String, String),

@@ -38,6 +38,10 @@ pub enum Error {
     TooMany(usize),
     #[error("the manifests have {0} bytes, but at most {EXTRA_MANIFESTS_BYTES_MAX} are allowed")]
     TooLarge(usize),
+    #[error("--service: {0}")]
+    InOption(Box<Self>),
+    #[error("{0}")]
+    Servers(String),
 }
 
 impl From<Error> for String {
@@ -84,10 +88,10 @@ impl Service {
 
 /// Reads the manifests of `--service`. Returns the services, and the policy of all manifests
 /// together.
-pub fn read(built_in: BuiltIn<'_>, paths: &[PathBuf]) -> Result<(Vec<Service>, Policy), String> {
+pub fn read(built_in: BuiltIn<'_>, paths: &[PathBuf]) -> Result<(Vec<Service>, Policy), Error> {
     let services = read_files(paths)?;
-    check_sizes(&services).map_err(|why| format!("--service: {why}"))?;
-    let policy = policy_with(built_in, &services).map_err(|error| error.to_string())?;
+    check_sizes(&services).map_err(|why| Error::InOption(why.into()))?;
+    let policy = policy_with(built_in, &services)?;
     Ok((services, policy))
 }
 
@@ -100,14 +104,15 @@ fn read_files(paths: &[PathBuf]) -> Result<Vec<Service>, Error> {
 pub(crate) fn from_servers(
     all: &[servers::Server],
     secrets: &servers::Secrets,
-) -> Result<Vec<Service>, String> {
+) -> Result<Vec<Service>, Error> {
     let service = |(name, manifest)| Service {
         file: format!("server {name}"),
         name,
         manifest,
         program: None,
     };
-    Ok(servers::manifests(all, secrets)?
+    Ok(servers::manifests(all, secrets)
+        .map_err(Error::Servers)?
         .into_iter()
         .map(service)
         .collect())

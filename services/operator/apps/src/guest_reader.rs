@@ -1,7 +1,8 @@
 //! Collects the guests of a node for `config`: at startup, and after each command that changes
 //! them.
 
-use crate::extra_services::{self, Service};
+use crate::extra_services::{self, Error, Service};
+use crate::host::PathError;
 use crate::stored_services::StoredServices;
 use manifests::{BuiltIn, ManifestError};
 use serde::{Deserialize, Serialize};
@@ -65,17 +66,18 @@ impl Catalogue for GuestReader {
 }
 
 /// Copies the service's program into a sealed memfd.
-pub fn seal(service: &Service) -> Result<OwnedFd, String> {
+pub fn seal(service: &Service) -> Result<OwnedFd, Error> {
     let (path, file) = (service.path()?, service.open()?);
     let sealed = sandbox_profiles::program(&service.name, file.as_fd());
-    sealed.map_err(|error| format!("{}: {error}", path.display()))
+    Ok(sealed.map_err(|error| PathError(path.into(), std::io::Error::other(error)))?)
 }
 
 fn seal_if_changed(
     service: &Service,
     earlier: Option<Version>,
-) -> Result<(Version, Option<OwnedFd>), String> {
-    let version = files::version(service.path()?).map_err(|error| error.to_string())?;
+) -> Result<(Version, Option<OwnedFd>), Error> {
+    let path = service.path()?;
+    let version = files::version(path).map_err(|error| PathError(path.into(), error))?;
     let program = (earlier != Some(version)).then(|| seal(service));
     Ok((version, program.transpose()?))
 }

@@ -56,12 +56,6 @@ pub(crate) trait Host {
 #[error("{}: {}", .0.display(), .1)]
 pub struct PathError(pub(crate) PathBuf, pub(crate) Error);
 
-impl From<PathError> for String {
-    fn from(error: PathError) -> Self {
-        error.to_string()
-    }
-}
-
 /// The file system of this process.
 pub(crate) struct OwnFiles<'a> {
     pub(crate) data: &'a Path,

@@ -2,6 +2,8 @@
 //! data directory, so only a local command can allow `importer` to connect to an address.
 
 use crate::extra_services::Service;
+use crate::host::PathError;
+use crate::{Error, Result};
 use manifests::Destination;
 use node_client::running_node::{READY_TIMEOUT, reload, wait_ready};
 use protocol::import::SERVICE;
@@ -52,7 +54,7 @@ pub(crate) fn service(data: &Path, warnings: &mut Vec<String>) -> Option<Service
 }
 
 /// Replaces the addresses, and starts or stops `importer` accordingly.
-pub fn allow(data: &Path, addresses: &BTreeSet<String>) -> Result<(), String> {
+pub fn allow(data: &Path, addresses: &BTreeSet<String>) -> Result<()> {
     if addresses.is_empty() && read(data) == (Vec::new(), Vec::new()) {
         return Ok(());
     }
@@ -60,18 +62,18 @@ pub fn allow(data: &Path, addresses: &BTreeSet<String>) -> Result<(), String> {
         .iter()
         .find(|one| Destination::parse(one).is_none())
     {
-        return Err(format!("{invalid:?} is not a valid HOST:PORT"));
+        return Err(Error::InvalidAddress(invalid.clone()));
     }
     let (file, text) = (
         data.join(FILE),
         String::from_iter(addresses.iter().map(|one| format!("{one}\n"))),
     );
     servers::replace(&file, |new| std::fs::write(new, text))
-        .map_err(|error| format!("{}: {error}", file.display()))?;
+        .map_err(|error| PathError(file, error))?;
     let services = reload(data)?;
     match addresses.is_empty() {
         true => Ok(()),
-        false => wait_ready(data, &services, SERVICE, READY_TIMEOUT),
+        false => Ok(wait_ready(data, &services, SERVICE, READY_TIMEOUT)?),
     }
 }
 
