@@ -149,16 +149,17 @@ def test_ssh_keys_roll_back_unless_they_are_confirmed(home, keys, file):
     assert home.ssh("status").returncode == 0
 
 
-def test_status_reports_a_change_until_it_is_confirmed_or_rolled_back(home):
+def test_status_reports_a_change_until_it_is_confirmed_or_rolled_back():
     def kinds():
         return [finding["kind"] for finding in home.run_json("status").get("findings", [])]
 
-    for end in "rollback", "confirm":
-        home.run_json("config", "set", "s3.other_regions=moon", "--confirm-within", "1h")
-        assert "config-unconfirmed" in kinds()
-        assert "is not confirmed, and rolls back in" in home.trousseau("status").stdout
-        home.run_json("config", end)
-        assert "config-unconfirmed" not in kinds()
+    with Home.start() as home:
+        for end in "rollback", "confirm":
+            home.run_json("config", "set", "s3.other_regions=moon", "--confirm-within", "1h")
+            assert "config-unconfirmed" in kinds()
+            assert "is not confirmed, and rolls back in" in home.trousseau("status").stdout
+            home.run_json("config", end)
+            assert "config-unconfirmed" not in kinds()
 
 
 def test_crash_rolls_back_and_edited_file_is_applied(home, file):
