@@ -1,7 +1,7 @@
 """A service in Python. It gets its listener and reports that it is ready, as under systemd:
 
-    trousseau app install packages/*.deb activated.tar --name hello --port 80 --listen 127.0.0.1:8000 \\
-        --activate --notify -- python3 /activated.py
+    trousseau app install packages/*.deb activated.tar --name hello --port 80 \\
+        --listen 127.0.0.1:8000 --activate --notify -- python3 /activated.py
 """
 
 import os
