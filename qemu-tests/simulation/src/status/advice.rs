@@ -28,7 +28,10 @@ fn is_suitable(seen: &Observation, finding: Finding<'_>, words: &[&str]) -> bool
     let subject = |name: &str| finding.node.filter(|node| node.name == name);
     let role = |node: &Node| seen.holder(node).filter(|holder| holder.stays);
     match *words {
-        ["invite" | "status" | "services" | "restore"]
+        ["status"]
+        | ["node", "invite"]
+        | ["service", "list"]
+        | ["backup", "restore"]
         | ["logs"]
         | ["logs", "block-store"]
         | ["layout", "apply" | "preview" | "revert"]
@@ -36,7 +39,7 @@ fn is_suitable(seen: &Observation, finding: Finding<'_>, words: &[&str]) -> bool
         ["node", "revoke" | "replace", name] => {
             subject(name).is_some_and(|node| !seen.has_answered(node))
         }
-        ["node", "leave", name] => subject(name).is_some_and(|node| role(node).is_none()),
+        ["node", "remove", name] => subject(name).is_some_and(|node| role(node).is_none()),
         ["layout", "remove", name] => {
             subject(name).is_some_and(|node| !seen.has_answered(node) && role(node).is_some())
         }
