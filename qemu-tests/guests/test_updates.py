@@ -52,7 +52,7 @@ def test_update_with_a_dying_back_end_is_rolled_back(node, tmp_path):
     wait_until(lambda: crash_loops(node) == ["shop"], 30, node.log)
     assert [row_of(node, "shop")[key] for key in ("state", "health")] == ["crashing", "back crashing"]
     status = node.trousseau("status").stdout
-    assert "shop is in a crash loop" in status and "restore shop --at previous" in status
+    assert "shop is in a crash loop" in status and "app rollback shop --at previous" in status
     node.run_json("restore", "shop", "--at", "previous", "--yes", "--watch", 0)
     assert (row_of(node, "shop")["state"], crash_loops(node)) == ("ready", [])
 

@@ -251,7 +251,7 @@ def test_restored_application_starts_only_on_command(cluster, tmp_path):
     first.run_json("backup", tmp_path / "backup")
     with Home.start(web_domains=[]) as new:
         new.run_json("restore", tmp_path / "backup")
-        wait_until(lambda: "restore diary --at latest" in new.trousseau("status").stdout, 60, new.log)
+        wait_until(lambda: "app rollback diary --at latest" in new.trousseau("status").stdout, 60, new.log)
         assert "diary" not in new.services()
         new.run_json("restore", "diary", "--at", "latest", "--yes", "--watch", 0)
         assert run_on_site(new, "diary", "cat /srv/entries") == "kept"
