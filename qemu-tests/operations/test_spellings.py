@@ -43,7 +43,7 @@ def test_every_spelling_has_the_same_output_everywhere(home, line, alias):
         over_ssh, in_browser = json.loads(home.ssh(*words, "--json").stdout), command(home, home.ready, *words)["done"]
         return texts, [home.run_json(*words), over_ssh, in_browser]
 
-    # A node that has just started still adds services to its row, so repeat if the state changes meanwhile.
+    # A new node still adds services to its row, so repeat if the state changes meanwhile.
     for _ in range(5):
         before, current, after = (outputs(words.split()) for words in (alias, line, alias))
         if before == after:
