@@ -186,6 +186,8 @@ def test_one_command_has_the_output_and_status_of_its_job(node, tmp_path):
     ran = node.ssh("app exec one -- busybox sh -c 'echo out; echo err >&2; exit 7'")
     assert (ran.returncode, ran.stdout) == (7, "out\n") and ran.stderr.startswith("err\n")
     assert node.ssh("app exec one -- busybox echo -n a").stdout == "a"
+    dump = node.ssh("app exec one -- busybox seq 500000")
+    assert (dump.returncode == 0) == (dump.stdout.count("\n") == 500_000), "success means that nothing is dropped"
     assert node.ssh("app uninstall one").stdout.startswith("Removed one.")
 
     manifest, port = counter_in(tmp_path)

@@ -15,6 +15,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a command waits for the previous one, whose job has ended, to read its result.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(10);
 
+const INCOMPLETE: &str =
+    "the command has run, but its output is incomplete; write it to a file in the container";
 pub(crate) const NO_RESULT: &str =
     "`apps` has ended without a result; see `trousseau logs installer`.";
 
@@ -68,7 +70,11 @@ pub(crate) async fn reserve(console: &Console) -> Result<MutexGuard<'_, ()>, Com
 
 /// Shows the client the events of the command that has just started, and returns its result. This
 /// continues without the client, so that the audit log gets the result.
-pub(crate) async fn follow(console: &Console, reserved: MutexGuard<'_, ()>) -> Answer {
+pub(crate) async fn follow(
+    console: &Console,
+    reserved: MutexGuard<'_, ()>,
+    needs_all_output: bool,
+) -> Answer {
     let call = InspectCall::AppsReport(Kind::Command);
     let (link, mut follower) = (console.system_service(&call), Follower::default());
     let last = loop {
@@ -83,6 +89,9 @@ pub(crate) async fn follow(console: &Console, reserved: MutexGuard<'_, ()>) -> A
     drop((reserved, link));
     follower.show(&last).await;
     match (Progress::from(last).state, follower.summary.trim_end()) {
+        (State::Succeeded(_), _) if needs_all_output && follower.has_dropped => {
+            Err(CommandError::Failed(INCOMPLETE.into()))
+        }
         (State::Succeeded(result), "") => Ok(Report::Page(Vec::new(), result)),
         (State::Succeeded(result), text) => done(text, result),
         (State::Failed(status, why), _) => Err(CommandError::Job(status, why)),
@@ -95,6 +104,7 @@ struct Follower {
     /// The number of the first event that the client has not seen.
     next: u64,
     summary: String,
+    has_dropped: bool,
 }
 
 impl Follower {
@@ -104,7 +114,7 @@ impl Follower {
         for (number, event) in Event::all_in(report).filter(|(number, _)| *number >= first) {
             if number > self.next {
                 show("trousseau: a part of the output was dropped\n", true).await;
-                self.next = number;
+                (self.next, self.has_dropped) = (number, true);
             }
             match event {
                 Event::Output(text) => show(&text, true).await,

@@ -5,7 +5,7 @@ use crate::console::{Console, Supervisor};
 use crate::report::{Answer, CommandError, Report, done};
 use crate::upload::{self, FileHash};
 use crate::{apps, node, sessions};
-use app_commands::{Command, Progress, State};
+use app_commands::{ApplicationCommand, Command, Progress, State};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::{Args, Subcommand};
@@ -215,7 +215,8 @@ async fn run_to_end(console: &Console, args: Vec<String>, hash: Option<&str>) ->
         let text = "Started. It continues if you disconnect; `app result` then shows the result.\n";
         sessions::show(text, true).await;
     }
-    apps::follow(console, reserved).await
+    let is_exec = matches!(command, Command::Application(ApplicationCommand::Exec(_)));
+    apps::follow(console, reserved, is_exec).await
 }
 
 async fn start(console: &Console, name: &str, arguments: Arguments, input: Option<&str>) -> Answer {
