@@ -104,8 +104,8 @@ def test_administrator_cannot_access_host_files(node, tmp_path):
     absent = f"127.0.0.1:{free_port()}/a:1"
     compose = json.dumps({"services": {"a": {"image": absent, "volumes": ["./link:/x"]}}}).encode()
     for command, files, error in [
-        (f"install {file} --name a --yes", None, "comes from `server upload`"),
-        (f"install --name a --yes {file}", {"x": b""}, "comes from `server upload`"),
+        (f"install {file} --name a --yes", None, "comes from an upload"),
+        (f"install --name a --yes {file}", {"x": b""}, "comes from an upload"),
         (f"install --name a --yes --folder {folder}", {"x": b""}, "only a command on the host"),
         (f"backup x --passphrase-file {file}", None, "does not apply"),
         ("install --name a --yes", {"compose.yaml": compose, "link": folder}, "link to something outside"),
@@ -114,7 +114,7 @@ def test_administrator_cannot_access_host_files(node, tmp_path):
         assert error in server_command(node.ssh, command, files and upload(tmp_path, files), fails=True), command
     install(node, "owners", file, "--folder", folder)
     node.run_json("backup", "--server", "owners")
-    assert "comes from `server upload`" in server_command(node.ssh, "update owners", fails=True)
+    assert "comes from an upload" in server_command(node.ssh, "update owners", fails=True)
     server_command(node.ssh, "uninstall owners")
     assert "only a command on the host" in server_command(node.ssh, "restore owners --at now --yes", fails=True)
 

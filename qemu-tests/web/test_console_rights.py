@@ -12,7 +12,7 @@ from console import SITE, command, console_options, fetch, scrape, send, sign
 from home import REPOSITORY, Home
 
 REFERENCE = (REPOSITORY / "docs/reference/command-line.md").read_text()  # generated from the definitions
-HIDDEN = ["findings", "signed", "help"]
+HIDDEN = ["findings", "signed", "help", "server upload"]
 ALIASES = re.findall(r"`([^`]+)` \|$", REFERENCE.partition("## Aliases")[2], re.MULTILINE)
 COMMANDS = [name.split() for name in re.findall(r"^### `(.+)`", REFERENCE, re.MULTILINE) + ALIASES + HIDDEN]
 

@@ -39,7 +39,7 @@ pub enum Error {
 
     // Sources.
     #[error(
-        "{0:?}: over ssh and in the web console, a server comes from `server upload`, or from an image with its tag, as in nginx:latest"
+        "{0:?}: over ssh and in the web console, an application comes from an upload (`app install --name NAME < FILE`), or from an image with its tag, as in nginx:latest"
     )]
     HostSource(String),
     #[error(

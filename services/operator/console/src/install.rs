@@ -257,7 +257,7 @@ async fn upload_compose_file(
     }
     if text.trim().is_empty() {
         let why = message!("compose-file-empty", "the Compose file is empty");
-        return Err(CommandError::Coded(why));
+        return Err(CommandError::Job(2, why));
     }
     upload::send_piece(console, 0, text.into()).await?;
     let hash = FileHash::Blake3(blake3::hash(text.as_bytes()).into());
