@@ -62,22 +62,20 @@ async fn follow_voters(data_dir: &DataDir, group: &Group) {
 /// Creates the records at the first start after release 0.3, as far as the damaged files tell. A
 /// lost entry may have added a voter; the node then stops although it could copy the shard.
 pub(super) fn record_from_files(data_dir: &DataDir, identity: &Identity) -> Result<(), Error> {
-    let shards = match shown_by_files(data_dir, identity) {
-        Err(error) if error.is_damage() => Vec::new(),
-        other => other?,
-    };
+    let shards = unless_damaged(shown_by_files(data_dir, identity))?;
     shards
         .into_iter()
+        .flatten()
         .try_for_each(|shard| data_dir.set_only_voter(shard, true))
 }
 
 /// Empty if the node shares the votes of any shard, because then the cluster has several copies.
 fn shown_by_files(data_dir: &DataDir, identity: &Identity) -> Result<Vec<u16>, Error> {
-    let tables = data_dir.open_tables()?;
+    let tables = unless_damaged(data_dir.open_tables())?;
     let salvaged = Log::read_damaged(&data_dir.log()?)?;
     let mut shards = Vec::new();
     for number in (0..identity.shards).filter_map(|number| u16::try_from(number).ok()) {
-        let voters = latest_voters(&tables, &salvaged, number)?;
+        let voters = latest_voters(tables.as_ref(), &salvaged, number)?;
         match (voters.contains(&identity.node), voters.len()) {
             (true, 1) => shards.push(number),
             (true, _) => return Ok(Vec::new()),
@@ -89,14 +87,14 @@ fn shown_by_files(data_dir: &DataDir, identity: &Identity) -> Result<Vec<u16>, E
 
 /// The voters of a shard, according to the tables and the readable entries after them.
 fn latest_voters(
-    tables: &Tables,
+    tables: Option<&Tables>,
     salvaged: &DamagedLog<OnDiskFile>,
     number: u16,
 ) -> Result<BTreeSet<u64>, Error> {
-    let key = bookkeeping_key(number, b'm');
-    let stored = encoding::read::<StoredMembership>(&tables.state, &key, "membership")?;
-    let mut voters = stored.unwrap_or_default().voter_ids().collect();
-    let next = data_dir::last_applied(tables, number)?.map_or(0, |applied| applied.index + 1);
+    let applied = tables
+        .map(|tables| applied_voters(tables, number))
+        .transpose();
+    let (mut voters, next) = unless_damaged(applied)?.flatten().unwrap_or_default();
     let indexes = salvaged.indexes.get(&number).into_iter();
     for index in indexes.flat_map(|indexes| indexes.range(next..)) {
         if let Some(entry) = salvaged.reader.entry(number, *index)?
@@ -107,4 +105,19 @@ fn latest_voters(
         }
     }
     Ok(voters)
+}
+
+/// The voters in the tables, and the index of the first entry that the tables lack.
+fn applied_voters(tables: &Tables, number: u16) -> Result<(BTreeSet<u64>, u64), Error> {
+    let key = bookkeeping_key(number, b'm');
+    let stored = encoding::read::<StoredMembership>(&tables.state, &key, "membership")?;
+    let next = data_dir::last_applied(tables, number)?.map_or(0, |applied| applied.index + 1);
+    Ok((stored.unwrap_or_default().voter_ids().collect(), next))
+}
+
+fn unless_damaged<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if error.is_damage() => Ok(None),
+        other => other.map(Some),
+    }
 }

@@ -217,6 +217,15 @@ fn only_voter_of_release_0_3_keeps_its_files_after_a_loss() {
 }
 
 #[test]
+fn only_voter_of_release_0_3_rebuilds_its_tables_from_the_log() {
+    let directory = tempfile::tempdir().unwrap();
+    fill(directory.path(), 10, true);
+    pretend_to_have_peers(directory.path());
+    fs::remove_dir_all(directory.path().join("db")).unwrap();
+    assert_eq!(count(directory.path(), "").unwrap(), 10);
+}
+
+#[test]
 fn unneeded_token_does_not_accept_a_later_loss() {
     let directory = tempfile::tempdir().unwrap();
     fill(directory.path(), 1, false);
