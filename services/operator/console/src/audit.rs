@@ -115,8 +115,8 @@ impl AuditLog {
             Ring::Denials => denials,
         };
         let next = known.get().unwrap_or_else(|| {
-            let read = |number| self.slots.read::<Entry>(ring.slot(number));
-            let entries = (0..ENTRIES_MAX.into()).filter_map(read);
+            let slots = (0..ENTRIES_MAX.into()).map(|number| ring.slot(number));
+            let entries = self.slots.scan::<Entry>(slots);
             entries.map(|entry| entry.number + 1).max().unwrap_or(0)
         });
         known.set(Some(next + step));

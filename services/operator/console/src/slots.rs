@@ -24,14 +24,28 @@ impl<const BYTES: usize> Slots<BYTES> {
 
     /// The value in a slot, if it has one.
     pub fn read<T: DeserializeOwned>(&self, slot: u64) -> Option<T> {
+        self.try_read(slot).ok()?
+    }
+
+    /// The values in these slots, which must ascend. It stops at the end of the file.
+    pub(crate) fn scan<T: DeserializeOwned>(
+        &self,
+        slots: impl Iterator<Item = u64>,
+    ) -> impl Iterator<Item = T> {
+        let is_end = |error: &io::Error| error.kind() == io::ErrorKind::UnexpectedEof;
+        slots
+            .map(|slot| self.try_read(slot))
+            .take_while(move |read| !read.as_ref().is_err_and(is_end))
+            .filter_map(|read| read.ok()?)
+    }
+
+    fn try_read<T: DeserializeOwned>(&self, slot: u64) -> io::Result<Option<T>> {
         let mut bytes = [0; BYTES];
-        self.0
-            .as_ref()?
-            .read_exact_at(&mut bytes, slot * BYTES as u64)
-            .ok()?;
+        self.file()?
+            .read_exact_at(&mut bytes, slot * BYTES as u64)?;
         let (hash, value) = bytes.split_at(HASH_BYTES);
         let is_whole = blake3::hash(value).as_bytes().starts_with(hash);
-        is_whole.then(|| postcard::from_bytes(value).ok())?
+        Ok(is_whole.then(|| postcard::from_bytes(value).ok()).flatten())
     }
 
     /// Replaces the value in a slot.
@@ -60,6 +74,15 @@ impl<const BYTES: usize> Slots<BYTES> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn scan_skips_empty_slots_and_stops_at_the_end() {
+        let slots = Slots::<32>::new(Some(tempfile::tempfile().unwrap().into()));
+        slots.write(2, &7_u8).unwrap();
+        let mut numbers = 0..1_000;
+        assert_eq!(Vec::from_iter(slots.scan::<u8>(&mut numbers)), [7]);
+        assert_eq!(numbers.start, 4);
+    }
 
     #[test]
     fn any_damaged_byte_empties_its_slot_and_no_other() {
