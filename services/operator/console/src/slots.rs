@@ -12,6 +12,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 
 const HASH_BYTES: usize = 8;
+const SLOTS_PER_READ: usize = 128;
 
 /// Slots of `BYTES` bytes.
 pub struct Slots<const BYTES: usize>(Option<File>);
@@ -24,7 +25,10 @@ impl<const BYTES: usize> Slots<BYTES> {
 
     /// The value in a slot, if it has one.
     pub fn read<T: DeserializeOwned>(&self, slot: u64) -> Option<T> {
-        self.try_read(slot).ok()?
+        let mut bytes = [0; BYTES];
+        let file = self.file().ok()?;
+        file.read_exact_at(&mut bytes, slot * BYTES as u64).ok()?;
+        decode(&bytes)
     }
 
     /// The values in these slots, which must ascend. It stops at the end of the file.
@@ -32,20 +36,19 @@ impl<const BYTES: usize> Slots<BYTES> {
         &self,
         slots: impl Iterator<Item = u64>,
     ) -> impl Iterator<Item = T> {
-        let is_end = |error: &io::Error| error.kind() == io::ErrorKind::UnexpectedEof;
-        slots
-            .map(|slot| self.try_read(slot))
-            .take_while(move |read| !read.as_ref().is_err_and(is_end))
-            .filter_map(|read| read.ok()?)
-    }
-
-    fn try_read<T: DeserializeOwned>(&self, slot: u64) -> io::Result<Option<T>> {
-        let mut bytes = [0; BYTES];
-        self.file()?
-            .read_exact_at(&mut bytes, slot * BYTES as u64)?;
-        let (hash, value) = bytes.split_at(HASH_BYTES);
-        let is_whole = blake3::hash(value).as_bytes().starts_with(hash);
-        Ok(is_whole.then(|| postcard::from_bytes(value).ok()).flatten())
+        let (mut buffer, mut loaded) = (vec![[0; BYTES]; SLOTS_PER_READ], 0..0);
+        let read = move |slot| {
+            if !loaded.contains(&slot) {
+                let file = self.file().ok()?;
+                let Ok(count) = file.read_at(buffer.as_flattened_mut(), slot * BYTES as u64) else {
+                    return Some(self.read(slot)); // The damaged sector may be another slot's.
+                };
+                loaded = slot..slot + (count / BYTES) as u64;
+            }
+            let bytes = buffer.get((slot - loaded.start) as usize)?;
+            loaded.contains(&slot).then(|| decode(bytes))
+        };
+        slots.map_while(read).flatten()
     }
 
     /// Replaces the value in a slot.
@@ -71,6 +74,12 @@ impl<const BYTES: usize> Slots<BYTES> {
     }
 }
 
+fn decode<T: DeserializeOwned>(slot: &[u8]) -> Option<T> {
+    let (hash, value) = slot.split_at(HASH_BYTES);
+    let is_whole = blake3::hash(value).as_bytes().starts_with(hash);
+    is_whole.then(|| postcard::from_bytes(value).ok())?
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -82,6 +91,10 @@ mod tests {
         let mut numbers = 0..1_000;
         assert_eq!(Vec::from_iter(slots.scan::<u8>(&mut numbers)), [7]);
         assert_eq!(numbers.start, 4);
+        for slot in [127_u64, 128, 700] {
+            slots.write(slot, &slot).unwrap();
+        }
+        assert!(slots.scan::<u64>(0..).eq([7, 127, 128, 700]));
     }
 
     #[test]
