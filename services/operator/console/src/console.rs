@@ -218,8 +218,7 @@ impl Console {
         scope: &'static str,
         call: &C::Call,
     ) -> Result<C::Answer, CommandError> {
-        let link = Link::<C>::in_scope(self.bus.clone(), service, scope);
-        response(service, link.repeat(call).await)
+        self.call_in_scope::<C>(service, scope, call).await
     }
 
     /// As [`Self::call`], but never retried.

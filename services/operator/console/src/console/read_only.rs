@@ -146,7 +146,16 @@ impl ReadOnlyConsole {
         service: &'static str,
         call: &C::Call,
     ) -> Result<C::Answer, CommandError> {
-        let link = Link::<C>::in_scope(self.bus.clone(), service, C::SCOPE);
+        self.call_in_scope::<C>(service, C::SCOPE, call).await
+    }
+
+    pub(super) async fn call_in_scope<C: Conversation>(
+        &self,
+        service: &'static str,
+        scope: &'static str,
+        call: &C::Call,
+    ) -> Result<C::Answer, CommandError> {
+        let link = Link::<C>::in_scope(self.bus.clone(), service, scope);
         response(service, link.repeat(call).await)
     }
 

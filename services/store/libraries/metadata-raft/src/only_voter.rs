@@ -22,11 +22,15 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Keeps the records up to date until the groups stop. A standalone node needs none.
 pub(super) async fn run(data_dir: &DataDir, groups: &[Rc<Group>], others: &OtherMembers) {
     others.wait().await;
-    while let Err(error) = record_all(data_dir, groups) {
+    retry(|| record_all(data_dir, groups)).await;
+    join_all(groups.iter().map(|group| follow_voters(data_dir, group))).await;
+}
+
+async fn retry(write: impl Fn() -> Result<(), Error>) {
+    while let Err(error) = write() {
         runtime::warn!("cannot record the voters: {error}");
         tokio::time::sleep(RETRY_DELAY).await;
     }
-    join_all(groups.iter().map(|group| follow_voters(data_dir, group))).await;
 }
 
 fn record_all(data_dir: &DataDir, groups: &[Rc<Group>]) -> Result<(), Error> {
@@ -48,12 +52,10 @@ fn record(data_dir: &DataDir, group: &Group) -> Result<(), Error> {
 }
 
 async fn follow_voters(data_dir: &DataDir, group: &Group) {
-    let (shard, mut metrics) = (group.number(), group.raft.server_metrics());
+    let mut metrics = group.raft.server_metrics();
     loop {
-        if let Err(error) = record(data_dir, group) {
-            runtime::warn!("shard {shard}: cannot record a change of the voters: {error}");
-            tokio::time::sleep(RETRY_DELAY).await;
-        } else if metrics.changed().await.is_err() {
+        retry(|| record(data_dir, group)).await;
+        if metrics.changed().await.is_err() {
             return;
         }
     }
