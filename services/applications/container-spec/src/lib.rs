@@ -35,6 +35,10 @@ pub struct Container {
     pub hostname: Option<String>,
     /// Further names by which the other containers reach it.
     pub aliases: BTreeSet<String>,
+    /// Its networks by name. Empty means [`DEFAULT_NETWORK`].
+    pub networks: BTreeMap<String, Attachment>,
+    /// Whose network interfaces it uses.
+    pub network_mode: NetworkMode,
     /// Its volumes and in-memory directories.
     pub mounts: Vec<Mount>,
     /// Whether its root file system is read-only.
@@ -57,6 +61,31 @@ pub struct Container {
     pub stop_signal: Option<String>,
     /// The time between the stop signal and SIGKILL.
     pub stop_timeout_ms: Option<u64>,
+}
+
+/// The network of a container that names none.
+pub const DEFAULT_NETWORK: &str = "default";
+
+/// A container's membership of one network. Containers reach each other only if they share one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Attachment {
+    /// Further names of the container in this network.
+    pub aliases: BTreeSet<String>,
+    /// Whether this network has no route out of the application.
+    pub is_internal: bool,
+}
+
+/// The network namespace of a container.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NetworkMode {
+    /// Its own, which is attached to its networks.
+    #[default]
+    Own,
+    /// That of this container, whose mode is not `Service`.
+    Service(String),
+    /// Its own, with only a loopback interface.
+    None,
 }
 
 /// A file or directory that is mounted in a container.
