@@ -14,6 +14,7 @@ mod listen;
 mod manifest;
 mod options;
 mod permissions;
+mod release;
 mod retention;
 mod script_runtime;
 mod server;

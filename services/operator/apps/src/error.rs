@@ -170,6 +170,15 @@ pub enum Error {
     Unprivileged,
     #[error("this node has no {0}")]
     NoDevice(&'static str),
+    #[error(
+        "{name} uses {feature}, which needs release 0.4 on all nodes, but {node} runs an earlier one. Upgrade that node, or {way_out}"
+    )]
+    OldMember {
+        name: String,
+        feature: &'static str,
+        node: String,
+        way_out: &'static str,
+    },
     #[error("its definition is damaged, or needs a newer release")]
     DamagedRecord,
     #[error("the options of {0} exceed {VAULT_SECRET_BYTES_MAX} bytes after compression")]

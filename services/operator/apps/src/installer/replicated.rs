@@ -84,9 +84,26 @@ impl Installer<'_> {
         }
     }
 
+    /// Refuses a replicated definition that a member would misread. It is checked before anything
+    /// is pulled, again when the images are known, and when it is published.
+    fn check_releases(&self, server: &Server) -> Result<()> {
+        if let Some((feature, way_out)) = server.volume.and(server.needs_newer_than_0_3())
+            && let Some(node) = self.records().member_before_0_4()?
+        {
+            return Err(Error::OldMember {
+                name: server.name.clone(),
+                feature,
+                node,
+                way_out,
+            });
+        }
+        Ok(())
+    }
+
     /// Makes `server` the next deployment of its volume, which is created if necessary. A new local
     /// server must not take the name of a replicated application.
     pub(super) fn begin_deployment(&self, server: &mut Server) -> Result<()> {
+        self.check_releases(server)?;
         let name = &server.name;
         let Some(volume) = &mut server.volume else {
             let find = || {
@@ -130,6 +147,7 @@ impl Installer<'_> {
 
     /// Copies the root filesystem of a new version into the store.
     pub(super) fn upload_files(&self, server: &mut Server) -> Result<()> {
+        self.check_releases(server)?;
         let tree = self.change.tree(server);
         servers::add_volume_mount_point(&tree, server)?;
         let s3 = LocalS3::open(self.data)?;
@@ -231,6 +249,11 @@ impl Installer<'_> {
         let Some(VolumeSpec { serial, .. }) = server.volume else {
             return Ok(());
         };
+        // A right can always be withdrawn, even if an old node has joined since the installation.
+        let before = self.previous(&server.name);
+        if is_installed && before.and_then(Server::needs_newer_than_0_3).is_none() {
+            self.check_releases(server)?;
+        }
         self.records().publish(
             &Record {
                 server: server.clone(),

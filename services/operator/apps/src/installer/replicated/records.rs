@@ -17,6 +17,7 @@ use protocol::cluster::NodeKey;
 use protocol::metadata::{
     BucketId, MetadataError, Request, VAULT_SECRET_BYTES_MAX, VaultEntry, VaultSecret, request,
 };
+use protocol::release;
 use protocol::volumes::{Header, RECORD_PREFIX, TRUST_PREFIX, VOLUME_PREFIX, bucket_of};
 use runtime::random;
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,10 @@ use std::time::Duration;
 /// The limit for a definition after decompression.
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
+/// Precedes the JSON of a definition that release 0.3 would misread. A node of that release which
+/// was offline, or joins later, then reports that it needs a newer release.
+const NEWER_THAN_0_3: &[u8] = b"0.4\n";
+
 /// The definition of an application.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Record {
@@ -36,6 +41,12 @@ pub(super) struct Record {
 }
 
 impl Record {
+    fn encode(&self) -> Vec<u8> {
+        let is_newer = self.is_installed && self.server.needs_newer_than_0_3().is_some();
+        let marker = if is_newer { NEWER_THAN_0_3 } else { &[] };
+        [marker, &serde_json::to_vec(self).unwrap_or_default()].concat()
+    }
+
     fn header(&self) -> Header {
         let volume = self.server.volume.unwrap_or_default();
         Header {
@@ -83,7 +94,8 @@ impl SignedRecord {
     pub(super) fn open(&self) -> Result<Record> {
         let record = self.verify().and_then(|(_, content)| {
             let json = zstd::bulk::decompress(content, RECORD_BYTES_MAX).ok()?;
-            serde_json::from_slice::<Record>(&json).ok()
+            let json = json.strip_prefix(NEWER_THAN_0_3).unwrap_or(&json);
+            serde_json::from_slice::<Record>(json).ok()
         });
         let is_valid = |record: &Record| {
             record.server.name == self.name
@@ -178,10 +190,7 @@ impl Records<'_> {
             &record.server.name,
             serde_json::to_vec(&record.header()).unwrap_or_default(),
         );
-        let (entry, json) = (
-            format!("{RECORD_PREFIX}{name}"),
-            serde_json::to_vec(record).unwrap_or_default(),
-        );
+        let (entry, json) = (format!("{RECORD_PREFIX}{name}"), record.encode());
         let content = zstd::bulk::compress(&json, 0)?;
         let signed = self.identity()?.sign(&entry, &content);
         if signed.len() > VAULT_SECRET_BYTES_MAX || json.len() > RECORD_BYTES_MAX {
@@ -213,6 +222,18 @@ impl Records<'_> {
         Ok(current
             .filter_map(|row| Some((field(row, "key").parse().ok()?, field(row, "name").into())))
             .collect())
+    }
+
+    /// The name of a member that is known to run a release before 0.4.
+    pub(super) fn member_before_0_4(self) -> Result<Option<String>> {
+        let rows = query(self.context.data, &["members"])?;
+        let old = rows.as_array().into_iter().flatten().find(|row| {
+            let version = field(row, "version");
+            field(row, "state") != "left"
+                && !version.is_empty()
+                && release::of_version(version) < release::V0_4
+        });
+        Ok(old.map(|row| field(row, "name").into()))
     }
 
     /// Publishes this node's list of trusted nodes, and returns all members that it trusts.

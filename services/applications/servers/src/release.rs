@@ -1,0 +1,26 @@
+//! The features of a server that release 0.3 does not know. That release ignores unknown fields, so
+//! it would run such a server with more rights or with other behaviour.
+
+use crate::Server;
+
+impl Server {
+    /// The first such feature, and how to do without it. They complete the sentence "NAME uses
+    /// FEATURE … Upgrade that node, or WAY OUT".
+    pub fn needs_newer_than_0_3(&self) -> Option<(&'static str, &'static str)> {
+        let features: &[(bool, &str, &str)] = &[
+            // Networks and outgoing connections.
+
+            // Incoming connections.
+
+            // Compose files.
+
+            // Images.
+
+            // Operation.
+
+            // Placement.
+        ];
+        let used = features.iter().find(|(is_used, ..)| *is_used);
+        used.map(|&(_, feature, way_out)| (feature, way_out))
+    }
+}
