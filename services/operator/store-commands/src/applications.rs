@@ -12,7 +12,7 @@ use protocol::applications::ApplicationStatus;
 use protocol::cluster::NodeKey;
 use protocol::inspect::InspectCall;
 use protocol::metadata::request;
-use protocol::volumes::VAULT_PREFIX;
+use protocol::volumes::{TRUST_PREFIX, VAULT_PREFIX};
 use serde_json::json;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -34,6 +34,8 @@ thread_local! {
     /// The sum of the vault entry revisions at the last sync, and when to retry that sync. The
     /// entries are never deleted, so each change raises the sum.
     static SYNCED: Cell<(u64, Option<Instant>)> = const { Cell::new((0, None)) };
+    /// Whether a sync is due although no entry has changed.
+    static IS_REQUESTED: Cell<bool> = const { Cell::new(false) };
     /// Why the last sync failed.
     static PROBLEM: RefCell<Option<String>> = const { RefCell::new(None) };
 }
@@ -80,18 +82,29 @@ async fn record_initial_trust(console: &Console) -> Option<()> {
         .map(drop)
 }
 
+fn request_sync() {
+    IS_REQUESTED.set(true);
+}
+
 async fn sync_if_changed(console: &Console) -> Result<(), CommandError> {
-    let mut sum = 0;
-    vault::each(console, VAULT_PREFIX, |entry| sum += entry.revision).await?;
+    let (mut sum, mut has_applications) = (0, false);
+    vault::each(console, VAULT_PREFIX, |entry| {
+        sum += entry.revision;
+        has_applications |= !entry.name.starts_with(TRUST_PREFIX);
+    })
+    .await?;
     let (synced, retry_at) = SYNCED.get();
-    if sum == 0 || (sum == synced && retry_at.is_none_or(|at| Instant::now() < at)) {
+    if !IS_REQUESTED.take() && sum == synced && retry_at.is_none_or(|at| Instant::now() < at) {
         return Ok(());
     }
-    let problem = console::apps::sync(console).await?;
+    let problem = console::apps::sync(console).await;
+    let problem = problem.inspect_err(|_| request_sync())?;
     SYNCED.set((
         sum,
         problem.as_ref().map(|_| Instant::now() + SYNC_RETRY_DELAY),
     ));
+    // An exchange of trust lists fails only without a majority, which `status` reports itself.
+    let problem = problem.filter(|_| has_applications);
     if let Some(why) = problem
         .as_ref()
         .filter(|_| PROBLEM.with_borrow(|last| *last != problem))
@@ -114,7 +127,7 @@ pub(crate) async fn trust_key(console: &Console, key: NodeKey) -> Result<(), Com
             is_initial: false,
         })
         .await?;
-    SYNCED.set((0, None));
+    request_sync();
     Ok(())
 }
 

@@ -168,9 +168,12 @@ impl Records<'_> {
         }
     }
 
-    /// The names of all applications, including uninstalled ones.
-    pub(super) fn names(self) -> Result<Vec<String>> {
-        Ok(self.list(RECORD_PREFIX)?.into_keys().collect())
+    /// All applications, including uninstalled ones. This node's copy of the vault answers, which
+    /// can lag behind for a moment.
+    pub(super) fn headers(self) -> Result<BTreeMap<String, Header>> {
+        let parse = |value: Vec<u8>| serde_json::from_slice(&value).unwrap_or_default();
+        let all = self.list(RECORD_PREFIX)?.into_iter();
+        Ok(all.map(|(name, value)| (name, parse(value))).collect())
     }
 
     pub(super) fn record(self, name: &str) -> Result<Option<SignedRecord>> {

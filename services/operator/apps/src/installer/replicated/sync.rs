@@ -13,20 +13,26 @@ use std::time::Duration;
 
 /// Applies the cluster's definitions, after one of them has changed.
 pub(crate) fn run(context: Context<'_>) -> Result<()> {
-    Installer::open_local(context)?.sync(CALL_TIMEOUT)
+    let (catalog, timeout) = (Catalog(context.data), CALL_TIMEOUT);
+    let records = Records { context, timeout };
+    let is_unused = !catalog.has_proposal()
+        && catalog.all()?.iter().all(|one| one.volume.is_none())
+        && records.headers()?.is_empty();
+    if is_unused {
+        // The node that vouches for the others may be revoked before the first installation.
+        let _lock = catalog.change()?;
+        return records.exchange_trust().map(drop);
+    }
+    Installer::open_local(context)?.sync(timeout)
 }
 
 impl Installer<'_> {
     /// Applies as many definitions as possible. The error lists why the others failed. `timeout`
     /// limits the first wait for a majority.
     pub(crate) fn sync(&mut self, timeout: Duration) -> Result<()> {
-        let mut names = BTreeSet::from_iter(
-            Records {
-                context: self.context,
-                timeout,
-            }
-            .names()?,
-        );
+        let context = self.context;
+        let headers = Records { context, timeout }.headers()?;
+        let mut names = BTreeSet::from_iter(headers.keys().cloned());
         names.extend(
             self.servers
                 .iter()
