@@ -22,7 +22,7 @@ pub enum Event {
     /// A problem that does not stop the command.
     Warning(String),
     /// The last event of a command that has succeeded, with its result as `--json` prints it.
-    Succeeded(Value),
+    Succeeded(#[serde(with = "large_value")] Value),
     /// The last event of a command that has failed, with its exit status and the reason.
     Failed(u8, Message),
 }
@@ -85,6 +85,30 @@ impl From<Report> for Progress {
             } else {
                 state
             },
+        }
+    }
+}
+
+/// Packs a result that would not leave room for the output, such as the list of 200 applications.
+mod large_value {
+    use super::{Deserialize, OUTPUT_BYTES_MAX, Serialize, Value};
+    use serde::de::Error;
+    use serde::{Deserializer, Serializer};
+
+    const FIELD: &str = "$packed";
+
+    pub(super) fn serialize<S: Serializer>(value: &Value, to: S) -> Result<S::Ok, S::Error> {
+        match value.to_string().len() {
+            ..=OUTPUT_BYTES_MAX => value.serialize(to),
+            _ => serde_json::json!({FIELD: packed_text::pack(value)}).serialize(to),
+        }
+    }
+
+    pub(super) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Value, D::Error> {
+        let value = Value::deserialize(from)?;
+        match value.get(FIELD).and_then(Value::as_str) {
+            Some(text) => packed_text::unpack(text).map_err(D::Error::custom),
+            None => Ok(value),
         }
     }
 }

@@ -8,12 +8,13 @@ use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-/// The maximum number of services besides the built-in ones. The orchestrator gets all their
+/// The maximum number of custom services. The orchestrator gets all their
 /// programs in its start message, together with two edges, the static program, two directories and
 /// at most four cgroup directories.
 const EXTRA_SERVICES_MAX: usize = protocol::channel::DESCRIPTORS_MAX - 9;
-/// The maximum total size of the manifests of those services. The manifests travel in the same
-/// start message.
+/// The maximum number of installed servers of a node, including all replicated ones.
+const SERVERS_MAX: usize = 256;
+/// The maximum size of all guests' manifests after packing. They travel in one start message.
 const EXTRA_MANIFESTS_BYTES_MAX: usize = protocol::wire::MESSAGE_BYTES_MAX / 2;
 
 /// Why services cannot run. The first field of a variant is usually the path of the manifest.
@@ -36,7 +37,11 @@ pub enum Error {
     DeniedCalls(String, Vec<String>),
     #[error("{0} manifests, but at most {EXTRA_SERVICES_MAX} are allowed")]
     TooMany(usize),
-    #[error("the manifests have {0} bytes, but at most {EXTRA_MANIFESTS_BYTES_MAX} are allowed")]
+    #[error("a node can have at most {SERVERS_MAX} applications, including all replicated ones")]
+    TooManyServers,
+    #[error(
+        "the manifests have {0} bytes, but at most {EXTRA_MANIFESTS_BYTES_MAX} are allowed after compression"
+    )]
     TooLarge(usize),
     #[error("--service: {0}")]
     InOption(Box<Self>),
@@ -127,13 +132,24 @@ pub fn policy_with(built_in: BuiltIn<'_>, services: &[Service]) -> Result<Policy
 
 /// Checks that all `services` fit into one start message.
 pub(crate) fn check_sizes(services: &[Service]) -> Result<(), Error> {
-    if services.len() > EXTRA_SERVICES_MAX {
-        return Err(Error::TooMany(services.len()));
+    let custom = services.iter().filter(|one| one.program.is_some()).count();
+    if custom > EXTRA_SERVICES_MAX {
+        return Err(Error::TooMany(custom));
     }
-    let texts = services.iter();
-    let bytes: usize = texts
-        .map(|service| service.file.len() + service.manifest.len())
-        .sum();
+    if services.len() - custom > SERVERS_MAX {
+        return Err(Error::TooManyServers);
+    }
+    let texts = Vec::from_iter(
+        services
+            .iter()
+            .map(|one| (one.file.clone(), one.manifest.clone())),
+    );
+    let bytes = match serde_json::to_vec(&texts).unwrap_or_default().len() {
+        // Compression needs memory, and a few manifests always fit.
+        bytes if bytes < EXTRA_MANIFESTS_BYTES_MAX / 2 => bytes,
+        ..=packed_text::UNPACKED_BYTES_MAX => packed_text::pack(&texts).len(),
+        bytes => bytes,
+    };
     match bytes {
         ..=EXTRA_MANIFESTS_BYTES_MAX => Ok(()),
         _ => Err(Error::TooLarge(bytes)),

@@ -143,8 +143,11 @@ pub(crate) fn finish(result: Result<Output, Error>) {
     match result {
         Ok((text, facts)) => {
             record_output(Event::Summary, &text);
-            let fits = facts.to_string().len() <= RESULT_BYTES_MAX;
-            record(Event::Succeeded(if fits { facts } else { Value::Null }));
+            let whole = Event::Succeeded(facts);
+            record(match json!(whole).to_string().len() {
+                ..=RESULT_BYTES_MAX => whole,
+                _ => Event::Succeeded(Value::Null),
+            });
         }
         Err(error) => {
             let coded = error.message();

@@ -17,6 +17,8 @@ use std::path::Path;
 const FILE: &str = "trusted.nodes";
 /// In the same format. It is a separate file because the installer writes it, and not the service.
 const VOUCHED_FILE: &str = "vouched.nodes";
+/// In the same format. See [`last_signers`].
+const SIGNERS_FILE: &str = "servers.d/signers.nodes";
 
 /// A prefix for domain separation: the node's key also signs TLS handshakes, whose messages never
 /// begin with it.
@@ -36,9 +38,23 @@ pub(crate) fn add_vouched(data: &Path, nodes: &[NodeKey]) -> io::Result<()> {
     extend(&data.join(VOUCHED_FILE), nodes)
 }
 
+/// The trusted members at the time when the signatures of all definitions were last checked.
+pub(crate) fn last_signers(data: &Path) -> BTreeSet<NodeKey> {
+    read(&data.join(SIGNERS_FILE)).unwrap_or_default()
+}
+
+/// The caller must hold the installer's lock.
+pub(crate) fn set_last_signers(data: &Path, nodes: &BTreeSet<NodeKey>) -> io::Result<()> {
+    write(&data.join(SIGNERS_FILE), nodes)
+}
+
 fn extend(file: &Path, nodes: &[NodeKey]) -> io::Result<()> {
     let mut all = read(file)?;
     all.extend(nodes);
+    write(file, &all)
+}
+
+fn write(file: &Path, all: &BTreeSet<NodeKey>) -> io::Result<()> {
     let text = String::from_iter(all.iter().map(|key| format!("{key}\n")));
     let mut options = File::options();
     options.write(true).create(true).truncate(true).mode(0o600);

@@ -152,6 +152,9 @@ pub fn run(
 
 /// The policy of the built-in manifests and of the guests' manifests in `given`.
 pub fn policy_of(given: &mut Given, built_in: BuiltIn<'_>) -> Result<Policy, Error> {
-    let guests = given.settings_named(manifests::SETTING_PREFIX);
+    let guests = match given.parsed_with(manifests::GUEST_MANIFESTS, packed_text::unpack) {
+        Err(runtime::Error::Missing(_)) => Vec::new(),
+        other => other.map_err(Error::Runtime)?,
+    };
     Policy::with_extra(built_in, &guests).map_err(Error::Manifest)
 }

@@ -9,7 +9,7 @@ use crate::remote_services::RemoteServices;
 use crate::sockets::Sockets;
 use crate::supply::{Starter, Supplies};
 use crate::{Error, LISTENER, Settings};
-use manifests::{BuiltIn, ENCODED_SETTINGS, Kind, Policy, SETTING_PREFIX, UNAVAILABLE_PREFIX};
+use manifests::{BuiltIn, ENCODED_SETTINGS, Kind, Policy, UNAVAILABLE_PREFIX};
 use protocol::Channel;
 use protocol::bus::{
     Accept, BusError, CONNECTIONS_MAX, Connect, ConnectAnswer, ConnectCall, Door, Origin,
@@ -187,8 +187,7 @@ impl Broker {
     /// Applies a changed guest list. A removed guest keeps its connections until it exits.
     fn update(&mut self, mut given: Given, built_in: BuiltIn<'_>) -> Result<(), Error> {
         let settings: Settings = serde_json::from_str(&given.setting(ENCODED_SETTINGS)?)?;
-        let policy = Policy::with_extra(built_in, &given.settings_named(SETTING_PREFIX));
-        self.policy = policy.map_err(Error::Manifest)?;
+        self.policy = crate::policy_of(&mut given, built_in)?;
         self.sockets.outside = settings.destinations;
         let unavailable = given.settings_named(UNAVAILABLE_PREFIX);
         self.sockets.apply_policy(&self.policy, unavailable);

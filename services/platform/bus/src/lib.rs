@@ -133,10 +133,10 @@ pub fn run(mut given: Given, settings: Settings, built_in: BuiltIn<'_>) -> Resul
         .filter_map(|(name, listener)| Some((name.strip_prefix(LISTENER)?.to_owned(), listener)));
     let inherited = inherited.collect();
     let routes = given.descriptors_named(ROUTES).into_iter().next();
-    let policy = Policy::with_extra(built_in, &given.settings_named(manifests::SETTING_PREFIX));
+    let policy = policy_of(&mut given, built_in);
     let supervisor = given.finish()?;
 
-    let ready = policy.map_err(Error::Manifest).and_then(|policy| {
+    let ready = policy.and_then(|policy| {
         let mut sockets = Sockets::open(settings, "", inherited)?;
         sockets.router = routes.map(|(_, socket)| Router::new(socket));
         sockets.apply_policy(&policy, unavailable);
@@ -191,4 +191,13 @@ fn identity(seed: &OwnedFd) -> Result<Identity, Error> {
         return Err(Error::Identity(Errno::NODATA));
     }
     Identity::from_seed(&bytes).map_err(|_| Error::Identity(Errno::INVAL))
+}
+
+/// The policy of the built-in manifests and of the guests' manifests in `given`.
+fn policy_of(given: &mut Given, built_in: BuiltIn<'_>) -> Result<Policy, Error> {
+    let packed = given
+        .setting(manifests::GUEST_MANIFESTS)
+        .unwrap_or_default();
+    let guests: Vec<_> = packed_text::unpack(&packed)?;
+    Policy::with_extra(built_in, &guests).map_err(Error::Manifest)
 }

@@ -77,8 +77,10 @@ impl Broker {
             let manifest = policy.get(service);
             manifest.is_some_and(|manifest| manifest.placement.is_some())
         };
-        let each = services.into_iter().take(PLACED_MAX);
-        let each = each.filter(|(service, _)| is_placed(service));
+        let each = services.into_iter();
+        let each = each
+            .filter(|(service, _)| is_placed(service))
+            .take(PLACED_MAX);
         let remote = |nodes| RemoteService {
             nodes,
             cursor: 0,

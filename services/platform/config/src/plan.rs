@@ -1,7 +1,7 @@
 //! Derives what init runs from the configuration, the guests and the disks.
 
 use crate::{Facts, Failure, NameFiles, Node, fatal, listeners, state};
-use manifests::{APP_SPAWNER, ENCODED_SETTINGS, Endpoint, Manifest, SETTING_PREFIX};
+use manifests::{APP_SPAWNER, ENCODED_SETTINGS, Endpoint, GUEST_MANIFESTS, Manifest};
 use node_config::{NodeConfig, Platform};
 use protocol::config::Restarts;
 use protocol::encryption::DiskEncryption;
@@ -192,11 +192,9 @@ impl Node<'_> {
             _ => (self.program.settings_of)(daemon, facts),
         };
         let mut settings = Vec::from_iter(encoded.map(|text| (ENCODED_SETTINGS.into(), text)));
-        if matches!(daemon, "bus" | "orchestrator" | APP_SPAWNER) {
-            let manifests = self.state.applied.manifests.iter();
-            settings.extend(
-                manifests.map(|(file, text)| (format!("{SETTING_PREFIX}{file}"), text.clone())),
-            );
+        let guests = &self.state.applied.manifests;
+        if matches!(daemon, "bus" | "orchestrator" | APP_SPAWNER) && !guests.is_empty() {
+            settings.push((GUEST_MANIFESTS.into(), packed_text::pack(guests)));
         }
         settings
     }

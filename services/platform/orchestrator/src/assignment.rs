@@ -2,14 +2,13 @@
 //! removes a guest.
 
 use crate::{Error, Settings};
-use manifests::{BuiltIn, ENCODED_SETTINGS, Manifest, Policy};
+use manifests::{BuiltIn, ENCODED_SETTINGS, GUEST_MANIFESTS, Manifest, Policy};
 use runtime::Given;
 use rustix::fs::{AtFlags, statat};
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-/// A manifest's setting with this value is replaced by one setting `manifest:<file>` for each
-/// manifest that is not built in.
+/// A manifest's setting with this value is replaced by [`GUEST_MANIFESTS`].
 const MANIFESTS: &str = "$manifests";
 
 /// The policy, and the services to run with their programs and settings.
@@ -23,8 +22,8 @@ pub(crate) struct Assignment {
     variables: BTreeMap<String, String>,
     /// See [`Settings::disk_directories`].
     pub(crate) disk_directories: Vec<String>,
-    /// The texts of the manifests that are not built in, as `manifest:<file>`.
-    manifests: Vec<(String, String)>,
+    /// See [`GUEST_MANIFESTS`].
+    manifests: String,
 }
 
 /// Everything that determines the process of one service.
@@ -43,7 +42,7 @@ impl Definition {
         let all = self.settings.iter();
         let all = all.filter_map(|(name, value)| match name.as_str() {
             ENCODED_SETTINGS => Some((name.as_str(), startup_fields(&self.manifest, value))),
-            name if is_live && name.starts_with(manifests::SETTING_PREFIX) => None,
+            GUEST_MANIFESTS if is_live => None,
             name => Some((name, value.clone())),
         });
         all.collect()
@@ -67,9 +66,10 @@ impl Assignment {
         settings: Settings,
         built_in: BuiltIn<'_>,
     ) -> Result<Self, Error> {
-        let manifests = given.settings_named(manifests::SETTING_PREFIX);
+        let manifests = given.setting(GUEST_MANIFESTS).unwrap_or_default();
+        let guests: Vec<_> = packed_text::unpack(&manifests)?;
         Ok(Self {
-            policy: Policy::with_extra(built_in, &manifests).map_err(Error::Manifest)?,
+            policy: Policy::with_extra(built_in, &guests).map_err(Error::Manifest)?,
             programs: given.descriptors_named("program:"),
             services: settings.services,
             variables: settings.variables,
@@ -116,7 +116,7 @@ impl Assignment {
         let mut settings = Vec::from_iter(encoded.map(|text| (ENCODED_SETTINGS.into(), text)));
         for (name, value) in &manifest.settings {
             if value == MANIFESTS {
-                settings.extend_from_slice(&self.manifests);
+                settings.push((GUEST_MANIFESTS.into(), self.manifests.clone()));
                 continue;
             }
             let value = match value.strip_prefix('$') {

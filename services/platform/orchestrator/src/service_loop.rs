@@ -20,8 +20,11 @@ use protocol::schedule::Schedule;
 use protocol::start::{HEARTBEAT_MS, SupervisorMessage};
 use runtime::{PollServer, Supervisor};
 use std::os::fd::{AsFd, OwnedFd};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use supervision::{Isolation, Sandbox, StartOptions};
+
+/// Further starts wait for the next iteration, so that leases are renewed while many services start.
+const START_TIME_MAX: Duration = Duration::from_millis(200);
 
 /// The state of the loop.
 pub(crate) struct ServiceLoop<'a> {
@@ -199,6 +202,9 @@ impl ServiceLoop<'_> {
         for service in all {
             let is_idle = service.process.is_idle();
             if !is_idle && !service.process.due(now) {
+                continue;
+            }
+            if now.elapsed() > START_TIME_MAX && !is_idle {
                 continue;
             }
             match service.next_step() {

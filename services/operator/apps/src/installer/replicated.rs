@@ -36,6 +36,9 @@ use std::time::{Duration, Instant};
 /// The number of copies and zones that an application needs to survive the loss of a zone.
 const ZONES_MIN: u64 = 3;
 
+/// The number of applications that a node of release 0.3 can have.
+const APPLICATIONS_MAX_0_3: usize = 24;
+
 /// How long a command waits for a majority.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -87,7 +90,15 @@ impl Installer<'_> {
     /// Refuses a replicated definition that a member would misread. It is checked before anything
     /// is pulled, again when the images are known, and when it is published.
     fn check_releases(&self, server: &Server) -> Result<()> {
-        if let Some((feature, way_out)) = server.volume.and(server.needs_newer_than_0_3())
+        let others = self.servers.iter().filter(|one| {
+            one.volume.is_some() && one.state == State::Serves && one.name != server.name
+        });
+        let excess = (others.count() >= APPLICATIONS_MAX_0_3).then_some((
+            "the cluster's 25th replicated volume",
+            "install it with --local",
+        ));
+        if let Some((feature, way_out)) =
+            server.volume.and(server.needs_newer_than_0_3().or(excess))
             && let Some(node) = self.records().member_before_0_4()?
         {
             return Err(Error::OldMember {

@@ -29,6 +29,6 @@ pub use outside::{
     Destination, Destinations, OWN_S3, Outside, WEB_PORTS, port_of, port_of_any_host,
 };
 pub use policy::{
-    APP_SPAWNER, BuiltIn, ELSEWHERE, ENCODED_SETTINGS, Policy, Reach, SERVICE_RANK_MIN,
-    SETTING_PREFIX, STRANGER, UNAVAILABLE_PREFIX, VOLUME_MOUNT,
+    APP_SPAWNER, BuiltIn, ELSEWHERE, ENCODED_SETTINGS, GUEST_MANIFESTS, Policy, Reach,
+    SERVICE_RANK_MIN, STRANGER, UNAVAILABLE_PREFIX, VOLUME_MOUNT,
 };

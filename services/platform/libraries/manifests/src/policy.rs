@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 /// The built-in manifests as (name, text) pairs, from the program's role table.
 pub type BuiltIn<'a> = &'a [(&'a str, &'a str)];
 
-/// Manifests that are not built in are passed to the bus and the orchestrator as settings with this
-/// name prefix.
-pub const SETTING_PREFIX: &str = "manifest:";
+/// The setting with the manifests that are not built in: a list of file names and texts, packed by
+/// `packed-text`. A node without guests does not have it.
+pub const GUEST_MANIFESTS: &str = "manifests";
 
 /// The setting in which a built-in service gets its encoded `Settings` struct.
 pub const ENCODED_SETTINGS: &str = "settings";
@@ -223,16 +223,12 @@ impl Policy {
         all.filter_map(|one| Some((one.name.as_str(), one.tls_site.as_deref()?)))
     }
 
-    /// The policy of the built-in manifests and the `extra` ones. Each extra one is a setting: its
-    /// name is [`SETTING_PREFIX`] plus the file name, and its value is the manifest text.
+    /// The policy of the built-in manifests and the `extra` ones. See [`GUEST_MANIFESTS`].
     pub fn with_extra(
         built_in: BuiltIn<'_>,
         extra: &[(String, String)],
     ) -> Result<Self, ManifestError> {
-        let extra = extra.iter().map(|(name, text)| {
-            let file = name.strip_prefix(SETTING_PREFIX).unwrap_or(name);
-            (file, text.as_str())
-        });
+        let extra = extra.iter().map(|(file, text)| (&**file, &**text));
         Self::with_guests(built_in, extra)
     }
 

@@ -82,7 +82,9 @@ pub use registry::{
 pub use restoring::revert_times;
 pub use roster::{ClusterChange, is_invited, roster};
 pub use rows::format_of_row;
-pub use schedule::{ABORT_REASON_BYTES_MAX, RollingRestart, Schedule, ScheduleChange, schedule};
+pub use schedule::{
+    ABORT_REASON_BYTES_MAX, RollingRestart, SCHEDULED_MAX, Schedule, ScheduleChange, schedule,
+};
 pub use settings::{buckets_with_lifecycle, lifecycle_of};
 pub use snapshots::changed_since;
 pub use store::{MemoryStore, Rows, Store};
@@ -282,6 +284,7 @@ impl AnyChange {
                 change: UserChange::RestoreGroup { .. },
                 ..
             } => FORMAT_0_4,
+            Self::Schedule(change) if change.next.needs_release_0_4() => FORMAT_0_4,
             Self::CountUploads { .. }
             | Self::Counted { .. }
             | Self::Users { .. }

@@ -20,12 +20,16 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The maximum length of the reason for aborting a rolling restart, in bytes.
 pub const ABORT_REASON_BYTES_MAX: usize = 512;
 
+/// The maximum number of placed services and replicated applications together. A replica of release
+/// 0.3 refuses a schedule with more than [`PLACED_MAX`].
+pub const SCHEDULED_MAX: usize = PLACED_MAX + 256;
+
 /// The stored schedule.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
     /// Incremented by each change; 0 before the first.
     pub version: u64,
-    /// The nodes on which each placed service must run. At most [`PLACED_MAX`] services.
+    /// The nodes on which each placed service must run. At most [`SCHEDULED_MAX`] services.
     pub services: BTreeMap<String, BTreeSet<NodeKey>>,
     /// The nodes that are being drained. They run no placed service and hand off shard leadership
     /// where possible.
@@ -59,6 +63,11 @@ pub struct ScheduleChange {
 }
 
 impl Schedule {
+    /// Whether it is too large for earlier releases.
+    pub fn needs_release_0_4(&self) -> bool {
+        self.services.len() > PLACED_MAX
+    }
+
     /// The nodes that should give up shard leadership: draining nodes and the restarting node.
     pub fn excluded_leaders(&self) -> BTreeSet<NodeKey> {
         let restarting = self.rolling.iter().filter_map(|rolling| rolling.now);
@@ -73,7 +82,7 @@ impl Schedule {
 
     fn is_valid(&self) -> bool {
         let is_bounded = |nodes: &BTreeSet<NodeKey>| nodes.len() <= NODES_MAX;
-        self.services.len() <= PLACED_MAX
+        self.services.len() <= SCHEDULED_MAX
             && self
                 .services
                 .keys()

@@ -17,7 +17,9 @@ use crate::cluster::service_plan;
 use crate::proposer::{Failure, Leader, Proposer};
 use metadata_raft::Error;
 use metadata_raft::{Consensus, Group, raft_id_of};
-use metadata_state::{ABORT_REASON_BYTES_MAX, AnyChange, RollingRestart, ScheduleChange};
+use metadata_state::{
+    ABORT_REASON_BYTES_MAX, AnyChange, RollingRestart, SCHEDULED_MAX, ScheduleChange,
+};
 use node_table::NodeTable;
 use orchestrator::Orchestrator;
 use protocol::applications::{Assignment, LocalApplications};
@@ -26,8 +28,8 @@ use protocol::cluster::{NodeKey, Roster};
 use protocol::metadata::{MetadataError, Reply};
 use protocol::peers::PeersAnswer;
 use protocol::schedule::{
-    LEASE_MS, LedShard, LocalServices, REPORT_INTERVAL_MS, Report, RollingReport, ScheduleReport,
-    ServiceAssignment,
+    LEASE_MS, LedShard, LocalServices, PLACED_MAX, REPORT_INTERVAL_MS, Report, RollingReport,
+    ScheduleReport, ServiceAssignment,
 };
 use runtime::Link;
 use std::cell::{Cell, RefCell};
@@ -341,7 +343,21 @@ impl ServiceSchedule {
             let planned = service_plan::next(&stored.services, &nodes);
             next.services = service_plan::postpone_replacements(&stored.services, planned);
             let leaving = stored.rolling.as_ref().and_then(|rolling| rolling.now);
-            node_table.plan_applications(&stored.services, &nodes, leaving, &mut next.services);
+            // The release of a new member is unknown for a moment, which must not stop anything.
+            let is_supported =
+                stored.needs_release_0_4() || self.proposer.all_support(protocol::release::V0_4);
+            let count_max = if is_supported {
+                SCHEDULED_MAX
+            } else {
+                PLACED_MAX
+            };
+            node_table.plan_applications(
+                &stored.services,
+                &nodes,
+                leaving,
+                &mut next.services,
+                count_max,
+            );
         }
         let Some(rolling) = &stored.rolling else {
             node_table.record_wait(None, "");

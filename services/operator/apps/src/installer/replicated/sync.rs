@@ -3,13 +3,18 @@
 use super::records::{Record, Records, SignedRecord};
 use super::{CALL_TIMEOUT, check_node};
 use crate::installer::Installer;
-use crate::{Context, Error, Result};
+use crate::{Context, Error, Result, trust};
 use node_client::running_node::{enable_web, reload};
 use protocol::applications::VolumeSpec;
 use protocol::cluster::NodeKey;
+use protocol::volumes::Header;
 use servers::{Catalog, Server, State};
 use std::collections::BTreeSet;
 use std::time::Duration;
+
+/// Reading a definition takes a round trip to the leader. With more applications than this, a sync
+/// reads only those that have changed, unless the trusted members have changed, too.
+const FULL_SYNC_MAX: usize = 16;
 
 /// Applies the cluster's definitions, after one of them has changed.
 pub(crate) fn run(context: Context<'_>) -> Result<()> {
@@ -43,6 +48,15 @@ impl Installer<'_> {
             return Ok(());
         }
         let trusted = self.records().exchange_trust()?;
+        let is_large = names.len() > FULL_SYNC_MAX;
+        let is_incremental = is_large && trust::last_signers(self.data) == trusted;
+        if is_incremental {
+            names.retain(|name| {
+                !headers
+                    .get(name)
+                    .is_some_and(|one| self.has_applied(name, one))
+            });
+        }
         // An application can be installed only after its dependencies.
         let problems = loop {
             let (count, mut problems) = (names.len(), Vec::new());
@@ -57,13 +71,29 @@ impl Installer<'_> {
                 break problems;
             }
         };
+        let is_unverified = |(name, _): &(String, Error)| {
+            headers
+                .get(name)
+                .is_some_and(|one| self.has_applied(name, one))
+        };
+        if is_large && !is_incremental && !problems.iter().any(is_unverified) {
+            trust::set_last_signers(self.data, &trusted).map_err(Error::StoreTrust)?;
+        }
         match problems.is_empty() {
             true => Ok(()),
             false => Err(Error::Sync(problems)),
         }
     }
 
-    fn sync_one(&self, name: &str, trusted: &BTreeSet<NodeKey>) -> Result<()> {
+    fn has_applied(&self, name: &str, header: &Header) -> bool {
+        self.previous(name).is_some_and(|local| {
+            let volume = local.volume.unwrap_or_default();
+            (volume.serial, volume.deployment) == (header.serial, header.deployment)
+                && (!header.is_installed || self.change.tree(local).exists())
+        })
+    }
+
+    pub(super) fn sync_one(&self, name: &str, trusted: &BTreeSet<NodeKey>) -> Result<()> {
         let (stored, local) = (self.records().record(name)?, self.previous(name));
         let running = local.filter(|one| one.volume.is_some() && one.state == State::Serves);
         let VolumeSpec {

@@ -1,8 +1,8 @@
 //! The schedule of services: a change replaces exactly the version that its proposer has read.
 
 use super::*;
+use crate::SCHEDULED_MAX;
 use protocol::cluster::NodeKey;
-use protocol::schedule::PLACED_MAX;
 use std::collections::BTreeSet;
 
 fn put(store: &mut MemoryStore, next: Schedule) -> Outcome {
@@ -44,13 +44,13 @@ fn schedule_out_of_bounds_is_refused() {
         stopped: Some("x".repeat(ABORT_REASON_BYTES_MAX + 1)),
         ..Schedule::default()
     };
-    for invalid in [of(PLACED_MAX + 1), stopped] {
+    for invalid in [of(SCHEDULED_MAX + 1), stopped] {
         assert!(matches!(
             put(&mut store, invalid),
             Err(MetadataError::Refused(_))
         ));
     }
-    put(&mut store, of(PLACED_MAX)).unwrap();
+    put(&mut store, of(SCHEDULED_MAX)).unwrap();
 }
 
 #[test]

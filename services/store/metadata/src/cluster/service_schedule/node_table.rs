@@ -7,7 +7,7 @@ use crate::cluster::service_plan::{Node, Services, postpone_replacements};
 use metadata_state::RollingRestart;
 use protocol::applications::{Activity, ApplicationStatus, LocalApplications};
 use protocol::cluster::{NodeEntry, NodeKey, Roster};
-use protocol::schedule::{LEASE_MS, MARGIN_PERCENT, PLACED_MAX, Report};
+use protocol::schedule::{LEASE_MS, MARGIN_PERCENT, Report};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -163,6 +163,7 @@ impl NodeTable {
         nodes: &[Node],
         leaving: Option<NodeKey>,
         next: &mut Services,
+        count_max: usize,
     ) {
         let requests = self
             .moves
@@ -187,7 +188,7 @@ impl NodeTable {
                 self.failovers
                     .insert(name.clone(), (*lost, runtime::unix_ms()));
             }
-            if next.len() < PLACED_MAX {
+            if next.len() < count_max {
                 next.entry(name).or_insert(chosen);
             }
         }
