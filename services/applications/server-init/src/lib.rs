@@ -128,7 +128,10 @@ pub fn run(mut given: Given) -> Result<(), Error> {
             let _listeners = network.serve_listeners(listeners);
             let follow =
                 |mut update: Given| update.setting(RUNS_ON).map(|node| proxy.set_node(node));
-            return Ok(runtime::supervise_with_updates(&supervisor, || true, follow).await?);
+            return tokio::select! {
+                stopped = runtime::supervise_with_updates(&supervisor, || true, follow) => Ok(stopped?),
+                () = proxy.wait_idle(&network, idle_s) => Ok(()),
+            };
         }
         network.open_egress().await?;
         let start = async {

@@ -3,10 +3,12 @@
 
 use crate::POLL_INTERVAL;
 use crate::datagrams::Flow;
+use crate::network::Network;
 use crate::tunnel_socket::Socket;
 use protocol::Conversation;
 use protocol::tunnel::{Client, Tunnel, TunnelAnswer, TunnelCall};
 use runtime::{AsyncChannel, Bus, CALLS_MAX};
+use std::cell::Cell;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
@@ -22,12 +24,16 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(40);
 /// progress: a read, a write and a close.
 const STREAMS_PER_LINK_MAX: usize = CALLS_MAX / 3;
 
+/// The proxy exits after this time without a client, or after a shorter `--idle`.
+const IDLE_TIMEOUT_S: u64 = 60;
+
 pub(crate) struct Proxy {
     bus: Bus,
     service: String,
     /// The node that runs the application; empty while there is none.
     node: watch::Sender<String>,
     links: Mutex<Vec<Rc<Link>>>,
+    has_new_client: Cell<bool>,
 }
 
 /// A connection to the application's init. Each stream holds a reference.
@@ -51,7 +57,21 @@ impl Proxy {
             service,
             node: watch::Sender::new(node),
             links: Mutex::default(),
+            has_new_client: Cell::new(false),
         }
+    }
+
+    /// Returns when this process should exit. Its supervisor starts it again for the next client.
+    pub(crate) async fn wait_idle(&self, network: &Network, idle_s: u64) {
+        let seconds = match idle_s {
+            1..IDLE_TIMEOUT_S => idle_s,
+            _ => IDLE_TIMEOUT_S,
+        };
+        // Each stream follows `node`, from its first attempt to connect.
+        let is_busy = || self.has_new_client.take() || self.node.receiver_count() > 0;
+        network
+            .wait_idle(Duration::from_secs(seconds), is_busy)
+            .await;
     }
 
     /// Updates the node on which the application runs.
@@ -84,6 +104,7 @@ impl Proxy {
 
     /// Retries until the application accepts the stream.
     async fn open(&self, call: TunnelCall) -> Stream {
+        self.has_new_client.set(true);
         let mut node = self.node.subscribe();
         loop {
             let name = node.borrow_and_update().clone();

@@ -105,7 +105,7 @@ impl ManagedService {
                 let is_same_placement = definition.manifest.placement == self.manifest().placement;
                 let mut previous = std::mem::replace(self, Self::new(definition));
                 if self.replica.is_some() && previous.replica.is_some() {
-                    self.replica = previous.replica.take();
+                    self.replica = previous.replica.take().map(Replica::for_new_version);
                 }
                 if is_same_placement && previous.runs_locally() {
                     self.lease = previous.lease;
@@ -132,6 +132,11 @@ impl ManagedService {
         self.replica.as_ref()?.volume.as_ref()
     }
 
+    /// Whether its process only forwards clients to another node.
+    pub(crate) fn is_proxy(&self) -> bool {
+        self.replica.is_some() && self.volume().is_none()
+    }
+
     /// Whether its process runs, or its volume is still attached.
     pub(crate) fn is_active(&self) -> bool {
         self.process.is_running() || self.volume().is_some()
@@ -147,6 +152,15 @@ impl ManagedService {
     fn wake_descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         let reserved = self.reserved.iter().filter(|_| self.process.is_idle());
         reserved.flatten().map(|(_, one)| one.as_fd())
+    }
+
+    /// Drops the reserved descriptors of an idle application if a listener is missing among them.
+    /// Its address was in use, and init may have opened it since.
+    pub(crate) fn retry_missing_listeners(&mut self) {
+        let count = self.manifest().grants.len();
+        if self.replica.is_some() && self.process.is_idle() {
+            self.reserved.take_if(|all| all.len() < count);
+        }
     }
 
     /// Whether the service should run on this node now.
@@ -238,6 +252,7 @@ impl ManagedService {
                 // Only the orchestrator may announce a restart of all services.
                 Event::Renew(_) | Event::Share(_) => {}
                 Event::Ended(Reason::Stopped) => runtime::info!("{name} has stopped"),
+                Event::Ended(Reason::Idle) if self.is_proxy() => self.disk = None,
                 Event::Ended(Reason::Idle) => {
                     self.disk = None;
                     runtime::info!("{name} is idle; its next client starts it");
@@ -291,6 +306,9 @@ impl ManagedService {
         } else if let Some(replica) = &self.replica {
             if !replica.is_local() {
                 service.crash_loops.clear();
+                if self.process.is_idle() {
+                    service.last_reason.clear();
+                }
             }
             match (&replica.node, replica.is_local()) {
                 (_, true) if replica.volume.is_none() && self.process.is_running() => {

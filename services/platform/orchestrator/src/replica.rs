@@ -1,8 +1,8 @@
 //! This node's part of a replicated application.
 //!
 //! With the lease, the node attaches the volume and runs the application on it. Without the lease,
-//! it runs the same init process as a proxy to the node that holds the lease. Switching between the
-//! two roles restarts that process.
+//! it runs the same init process as a proxy to the node that holds the lease. The proxy exists only
+//! while it has clients.
 
 use crate::attached_volume::{AttachedVolume, Stage};
 use manifests::Manifest;
@@ -27,6 +27,8 @@ pub(crate) struct Replica {
     pub(crate) volume: Option<AttachedVolume>,
     /// The running process was asked to stop, in order to switch roles or to grow the volume.
     is_switching: bool,
+    /// The process has been made to wait for a client since the application was last here.
+    is_on_demand: bool,
     failed_at: Option<Instant>,
 }
 
@@ -48,6 +50,7 @@ impl Replica {
             .and_then(|(_, nodes)| nodes.first().cloned());
         if is_assigned && !self.is_assigned {
             self.failed_at = None;
+            process.wake();
         }
         (self.is_assigned, self.until_ms) = (is_assigned, self.until_ms.max(assignment.until_ms));
         if node != self.node {
@@ -131,9 +134,19 @@ impl Replica {
             self.is_switching = true;
             process.restart(process.stop_timeout());
         }
-        if !self.is_assigned {
-            // The idle application has moved to another node, so its proxy must run here.
-            process.wake();
+        if self.is_local() {
+            self.is_on_demand = false;
+        } else if !self.is_on_demand && !process.is_running() && !process.is_stopped() {
+            self.is_on_demand = true;
+            process.wait_for_client();
+        }
+    }
+
+    /// The same lease, for a new version of the application.
+    pub(crate) fn for_new_version(self) -> Self {
+        Self {
+            is_on_demand: false,
+            ..self
         }
     }
 

@@ -11,7 +11,7 @@ use crate::managed_service::ManagedService;
 use crate::node_resources::NodeResources;
 use crate::replica::NextStep;
 use crate::services::Services;
-use manifests::BuiltIn;
+use manifests::{BuiltIn, Manifest};
 use protocol::applications::{self, Applications, LocalApplications};
 use protocol::channel::ReceiveBuffer;
 use protocol::inspect::{Inspect, InspectAnswer, InspectCall};
@@ -62,6 +62,8 @@ impl ServiceLoop<'_> {
             if heartbeat <= now {
                 supervisor.alive()?;
                 heartbeat = Instant::now() + runtime::until_tick(HEARTBEAT_MS);
+                let services = self.services.all.iter_mut();
+                services.for_each(ManagedService::retry_missing_listeners);
             }
             self.start_due(now)?;
             self.wait(supervisor, heartbeat, stopping)?;
@@ -293,7 +295,10 @@ fn start(
     resources: &NodeResources,
     assignment: &Assignment,
 ) {
-    let manifest = &service.definition.manifest;
+    let manifest = &Manifest {
+        stops_when_idle: service.manifest().stops_when_idle || service.is_proxy(),
+        ..service.manifest().clone()
+    };
     let program = assignment.program_of(manifest);
     if manifest.program.is_some() && program.is_none() {
         service
