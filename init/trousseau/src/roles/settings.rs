@@ -95,8 +95,11 @@ fn supervisor_of(facts: &Facts<'_>, is_own: fn(&&Manifest) -> bool) -> orchestra
         .iter()
         .filter(|disk| disk.entry.problem.is_none());
     let (restarted, refused) = facts.renewal.numbers();
+    let (node, zone) = (&facts.identity.name, &facts.identity.zone);
+    let excluded = own().filter(|one| !servers::Places::of(one).allows(node, zone));
     orchestrator::Settings {
         services: own().map(with_settings).collect(),
+        excluded: excluded.map(|one| one.name.clone()).collect(),
         variables: variables.collect(),
         first_user: facts.first_user,
         disk: facts.disk.map(str::to_owned),

@@ -103,6 +103,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     let (service, runs_on) = (given.service().to_owned(), given.setting(RUNS_ON).ok());
     let is_replicated = given.parsed("replicated")?;
     let _ = given.setting("kept_version"); // `status` reads it from the manifest
+    let _ = given.setting("places"); // `config` reads it from the manifest
     let supervisor = given.finish()?;
     let flusher = Flusher::new(supervisor.clone(), has_images, is_replicated);
     fcntl_setfd(supervisor.as_fd(), FdFlags::CLOEXEC)?;

@@ -229,6 +229,8 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
             // The size limit for one file. A running process keeps its limit when its volume grows.
             "disk_mb": server.volume.map_or(server.disk_mb, |_| VOLUME_MB_MAX).to_string(),
             "containers": containers.is_some().to_string(),
+            // A trial runs on the node that has started it.
+            crate::Places::SETTING: server.places.setting().filter(|_| server.state != State::OnTrial),
             "replicated": server.volume.is_some().to_string(),
             "trial": (server.state == State::OnTrial).to_string(),
             "loopback_clients": server.loopback_mode().as_str(),

@@ -16,6 +16,7 @@ pub enum Permission {
     RunContainers { names: Vec<String>, memory_mb: u32 },
     LocalData { disk_mb: u32 },
     ReplicatedData { disk_mb: u32 },
+    PlacedData { disk_mb: u32, names: Vec<String> },
     Listen { addresses: Vec<String> },
     Site { site: String },
     Tls { site: String },
@@ -52,7 +53,11 @@ impl Server {
             }),
             Some(match self.volume {
                 None => Permission::LocalData { disk_mb },
-                Some(_) => Permission::ReplicatedData { disk_mb },
+                Some(_) if self.places.is_anywhere() => Permission::ReplicatedData { disk_mb },
+                Some(_) => Permission::PlacedData {
+                    disk_mb,
+                    names: [&self.places.on_nodes[..], &self.places.in_zones].concat(),
+                },
             }),
             (!addresses.is_empty()).then_some(Permission::Listen { addresses }),
             self.site.clone().map(|site| Permission::Site { site }),
@@ -117,6 +122,12 @@ impl fmt::Display for Permission {
                 size(memory_mb)
             ),
             Self::LocalData { disk_mb } => write!(f, "store {} of data", size(disk_mb)),
+            Self::PlacedData { disk_mb, names } => write!(
+                f,
+                "store {} of data in a replicated volume, and run only on these nodes or zones: {}",
+                size(disk_mb),
+                names.join(", ")
+            ),
             Self::ReplicatedData { disk_mb } => write!(
                 f,
                 "store {} of data in a replicated volume, and run on any node",

@@ -19,6 +19,11 @@ impl Server {
             // Operation.
 
             // Placement.
+            (
+                !self.places.is_anywhere(),
+                "--on-node or --in-zone",
+                "use --anywhere",
+            ),
         ];
         let used = features.iter().find(|(is_used, ..)| *is_used);
         used.map(|&(_, feature, way_out)| (feature, way_out))

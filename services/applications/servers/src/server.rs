@@ -78,6 +78,9 @@ pub struct Server {
     /// Set if its data is a replicated volume, so that any node can run it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<VolumeSpec>,
+    /// With a replicated volume: the nodes that may run it.
+    #[serde(default, skip_serializing_if = "crate::Places::is_anywhere")]
+    pub places: crate::Places,
     /// With a replicated volume: the hash of its root filesystem in the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files_hash: Option<String>,

@@ -1,6 +1,6 @@
 //! The options that choose where a server's data is stored.
 
-use crate::{Server, State};
+use crate::{Places, Server, State};
 use clap::Args;
 use protocol::applications::VOLUME_MB_MAX;
 use serde::{Deserialize, Serialize};
@@ -30,6 +30,13 @@ pub struct StorageOptions {
     /// The default is 1d.
     #[arg(long, value_name = "DURATION", value_parser = crate::options::seconds_or_never)]
     snapshots: Option<u32>,
+    #[command(flatten)]
+    #[serde(default)]
+    places: Places,
+    /// Let every node run it again, after --on-node or --in-zone.
+    #[arg(long)]
+    #[serde(default)]
+    anywhere: bool,
 }
 
 /// The kind of storage that an installation needs.
@@ -49,7 +56,10 @@ impl StorageOptions {
     /// # Errors
     /// The options contradict the previous version.
     pub fn required_storage(&self, previous: Option<&Server>) -> Result<Storage, String> {
-        let wants_volume = self.replicated || self.write_lag.is_some() || self.snapshots.is_some();
+        let wants_volume = self.replicated
+            || self.write_lag.is_some()
+            || self.snapshots.is_some()
+            || !self.places.is_anywhere();
         let Some(Server {
             name,
             volume,
@@ -97,6 +107,9 @@ impl StorageOptions {
             .snapshots
             .map_or(volume.snapshot_interval_ms, |s| u64::from(s) * 1_000);
         volume.restore_from = None;
+        if self.anywhere || !self.places.is_anywhere() {
+            server.places = self.places.clone();
+        }
         Ok(())
     }
 }

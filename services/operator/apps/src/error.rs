@@ -156,6 +156,8 @@ pub enum Error {
     GrowthPending(String),
     #[error("{0} cannot have a replicated volume: {1}")]
     NotReplicable(String, Box<Self>),
+    #[error("the cluster has no {0} {1:?}; see `trousseau node list`, or use --anywhere")]
+    UnknownPlace(&'static str, String),
     #[error("this node is not part of a cluster")]
     Standalone,
     #[error("the layout does not have three copies in three zones")]

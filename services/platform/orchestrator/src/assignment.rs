@@ -18,6 +18,8 @@ pub(crate) struct Assignment {
     programs: Vec<(String, OwnedFd)>,
     /// See [`Settings::services`].
     services: BTreeMap<String, Option<String>>,
+    /// See [`Settings::excluded`].
+    pub(crate) excluded: Vec<String>,
     /// See [`Settings::variables`].
     variables: BTreeMap<String, String>,
     /// See [`Settings::disk_directories`].
@@ -72,6 +74,7 @@ impl Assignment {
             policy: Policy::with_extra(built_in, &guests).map_err(Error::Manifest)?,
             programs: given.descriptors_named("program:"),
             services: settings.services,
+            excluded: settings.excluded,
             variables: settings.variables,
             disk_directories: settings.disk_directories,
             manifests,

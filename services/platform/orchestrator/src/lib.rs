@@ -74,6 +74,8 @@ pub enum Error {
 pub struct Settings {
     /// The services that this process starts. Built-in services map to their encoded settings.
     pub services: BTreeMap<String, Option<String>>,
+    /// The replicated applications among them that must run on other nodes.
+    pub excluded: Vec<String>,
     /// The values of the `$NAME` references in their manifests.
     pub variables: BTreeMap<String, String>,
     /// The first user id of the range for services (user number 0).

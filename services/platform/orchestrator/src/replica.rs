@@ -164,7 +164,7 @@ impl Replica {
         &self,
         manifest: &Manifest,
         process: &SupervisedProcess,
-        is_stopping: bool,
+        must_leave: bool,
     ) -> ApplicationOffer {
         let is_serving = (process.is_ready()
             && self
@@ -186,7 +186,7 @@ impl Replica {
                 true => Activity::Changing,
                 false => Activity::Standby,
             },
-            is_fit: !is_stopping
+            is_fit: !must_leave
                 && self
                     .failed_at
                     .is_none_or(|at| at.elapsed() > FAILURE_COOLDOWN),

@@ -133,7 +133,7 @@ impl ServiceLoop<'_> {
     fn serve_applications(&mut self, buffer: &mut ReceiveBuffer, stopping: bool) {
         let services = &mut self.services.all;
         self.server.answer::<Applications>(buffer, |_, call, _| {
-            answer_applications(services, call, stopping)
+            answer_applications(services, &self.services.assignment.excluded, call, stopping)
         });
         services
             .iter_mut()
@@ -259,6 +259,7 @@ fn attach_volume(
 
 fn answer_applications(
     services: &mut [ManagedService],
+    excluded: &[String],
     call: Option<applications::Assignment>,
     stopping: bool,
 ) -> LocalApplications {
@@ -283,7 +284,12 @@ fn answer_applications(
         };
         call.iter()
             .for_each(|assignment| replica.assign(process, assignment));
-        here.offers.push(replica.offer(manifest, process, stopping));
+        // After its trial, an excluded application runs here until an allowed node can take over.
+        let is_excluded = excluded.contains(&manifest.name);
+        if !is_excluded || replica.is_local() {
+            here.offers
+                .push(replica.offer(manifest, process, stopping || is_excluded));
+        }
     }
     here
 }

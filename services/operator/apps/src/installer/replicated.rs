@@ -6,6 +6,7 @@
 
 mod data_transfer;
 mod files;
+mod places;
 mod records;
 mod restored;
 mod snapshots;
@@ -46,6 +47,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// nodes, which may be offline.
 const STANDBY_TIMEOUT: Duration = Duration::from_secs(20);
 const OTHER_STANDBYS_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The time for the leader to learn what this node can run.
+const OFFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -115,6 +119,7 @@ impl Installer<'_> {
     /// server must not take the name of a replicated application.
     pub(super) fn begin_deployment(&self, server: &mut Server) -> Result<()> {
         self.check_releases(server)?;
+        self.check_places(server)?;
         let name = &server.name;
         let Some(volume) = &mut server.volume else {
             let find = || {
@@ -233,7 +238,14 @@ impl Installer<'_> {
         }
         let members = query(self.data, &["members"])?;
         let own = members.get(0).map_or("", |own| field(own, "name"));
-        query(self.data, &["move", name, own, "--no-wait"])?;
+        // A node that its places exclude offers it only for a trial, with its next report.
+        let until = Instant::now() + OFFER_TIMEOUT;
+        while let Err(why) = query(self.data, &["move", name, own, "--no-wait"]) {
+            if until < Instant::now() {
+                return Err(why.into());
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
         Ok(())
     }
 
@@ -260,6 +272,7 @@ impl Installer<'_> {
         let Some(VolumeSpec { serial, .. }) = server.volume else {
             return Ok(());
         };
+        self.check_places(server)?;
         // A right can always be withdrawn, even if an old node has joined since the installation.
         let before = self.previous(&server.name);
         if is_installed && before.and_then(Server::needs_newer_than_0_3).is_none() {
@@ -300,7 +313,11 @@ impl Installer<'_> {
 
     /// Waits until the other nodes can run the application and forward its clients, and reports
     /// which of them can.
-    pub(super) fn wait_for_standbys(&self, name: &str) -> String {
+    pub(super) fn wait_for_standbys(&self, server: &Server) -> String {
+        let name = &server.name;
+        if !server.places.is_anywhere() {
+            return self.wait_until_placed(server);
+        }
         let others = self
             .records()
             .members()

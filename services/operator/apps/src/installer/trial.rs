@@ -196,7 +196,7 @@ impl Installer<'_> {
             text += &format!("Its site is {}\n", field(&found, "url"));
         }
         if server.volume.is_some() {
-            text += &self.wait_for_standbys(&server.name);
+            text += &self.wait_for_standbys(server);
         }
         if server.idle_s > 0 {
             let time = protocol::text::count(server.idle_s as usize, "second");

@@ -12,7 +12,7 @@ use protocol::message::Message;
 use protocol::metadata::request;
 use protocol::volumes::{Header, RECORD_PREFIX};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A failover is reported for this long.
 const FAILOVER_REPORT_MS: u64 = 24 * 3_600_000;
@@ -23,6 +23,8 @@ pub(crate) struct Applications {
     all: Vec<(ApplicationStatus, Header)>,
     /// The zone of each node.
     zones: BTreeMap<String, String>,
+    /// The applications that the operator has confined to one zone.
+    confined: Vec<String>,
 }
 
 impl Applications {
@@ -50,10 +52,23 @@ impl Applications {
                 };
                 Some((found.unwrap_or(unplaced), header))
             });
-            let members = console::status::members(console).await.into_iter();
+            let members = console::status::members(console).await;
+            let grants = console.grants();
+            let confined = grants.policy.all().into_iter().filter(|manifest| {
+                let places = servers::Places::of(manifest);
+                let allowed = members
+                    .iter()
+                    .filter(|one| places.allows(&one.name, &one.zone));
+                !places.is_anywhere()
+                    && BTreeSet::from_iter(allowed.map(|one| &one.zone)).len() == 1
+            });
             Ok(Self {
                 all: installed.collect(),
-                zones: members.map(|one| (one.name, one.zone)).collect(),
+                confined: confined.map(|one| one.name.clone()).collect(),
+                zones: members
+                    .into_iter()
+                    .map(|one| (one.name, one.zone))
+                    .collect(),
             })
         };
         optional_with_timeout(QUERY_TIMEOUT, read)
@@ -176,7 +191,7 @@ impl Applications {
             ),
             Some(node) if standbys.is_empty() => finding(
                 "application-no-standby",
-                if self.zones.len() > 1 {
+                if self.zones.len() > 1 && !self.confined.contains(name) {
                     Level::Degraded
                 } else {
                     Level::Note

@@ -82,9 +82,12 @@ impl<'a> Plan<'a> {
         let alive = || hosts.iter().filter(|host| host.node.alive);
         let requested = alive().find(|host| Some(&host.node.key) == request);
         if let Some(current) = hosts.iter().find(|host| self.is_assigned(host)) {
+            // A node with an older definition could not open the volume.
+            let can_take_over =
+                |host: &Host<'_>| self.is_fit(host) && host.offer.serial >= current.offer.serial;
             let stays = match requested {
                 Some(requested) => requested.node.key == current.node.key,
-                None => self.is_fit(current) || !alive().any(|host| self.is_fit(host)),
+                None => self.is_fit(current) || !alive().any(can_take_over),
             };
             if stays {
                 return Some(current.node.key);

@@ -123,6 +123,8 @@ export default {
   "store {} of data": "stocker {} de données",
   "store {} of data in a replicated volume, and run on any node":
     "stocker {} de données dans un volume répliqué, et tourner sur n’importe quel nœud",
+  "store {} of data in a replicated volume, and run only on these nodes or zones: {}":
+    "stocker {} de données dans un volume répliqué, et tourner seulement sur ces nœuds ou zones : {}",
   "listen on {}": "écouter sur {}",
   "serve the web site {} to all visitors": "servir le site web {} à tous les visiteurs",
   "accept TLS connections for the host names of the site {}":

@@ -99,3 +99,13 @@ fn drained_node_keeps_applications_that_no_other_node_can_run() {
     }
     assert_eq!(cluster.plan(), [None, Some(0)]);
 }
+
+#[test]
+fn unfit_node_waits_for_a_node_with_its_definition() {
+    let mut cluster = Cluster::new();
+    let offer = &mut cluster.nodes[0].1.offers[0];
+    (offer.serial, offer.is_fit) = (2, false);
+    assert_eq!(cluster.plan(), [Some(0); 2]);
+    cluster.nodes[2].1.offers[0].serial = 2;
+    assert_eq!(cluster.plan(), [None, Some(0)]);
+}

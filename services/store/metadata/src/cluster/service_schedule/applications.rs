@@ -117,7 +117,7 @@ impl ServiceSchedule {
         }
         match self.node_table.borrow_mut().request_move(name, key) {
             true => Ok(Reply::Done),
-            false => Err(refused("the node does not respond, or has not installed this application; see `trousseau status` there").into()),
+            false => Err(refused("the node does not respond, has not installed this application, or is excluded by its --on-node or --in-zone; see `trousseau status` there").into()),
         }
     }
 }

@@ -77,6 +77,8 @@ const PERMISSIONS = {
     t("run its containers ({}) and use {} of memory", names.join(", "), mebibytes(memory_mb))],
   "local-data": ["disk", "neutral", ({disk_mb}) =>
     t("store {} of data", mebibytes(disk_mb))],
+  "placed-data": ["disk", "neutral", ({disk_mb, names}) =>
+    t("store {} of data in a replicated volume, and run only on these nodes or zones: {}", mebibytes(disk_mb), names.join(", "))],
   "replicated-data": ["disk", "neutral", ({disk_mb}) =>
     t("store {} of data in a replicated volume, and run on any node", mebibytes(disk_mb))],
   "listen": ["globe", "info", ({addresses}) =>
