@@ -158,7 +158,7 @@ impl Change<'_> {
     }
 
     /// Replaces a file that this version's init reads.
-    fn write_control_file(
+    pub fn write_control_file(
         &self,
         server: &Server,
         name: &str,

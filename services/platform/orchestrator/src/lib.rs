@@ -24,6 +24,7 @@ mod replica;
 mod rolling_restart;
 mod service_loop;
 mod services;
+mod start_attempts;
 
 pub use assignment::startup_fields;
 

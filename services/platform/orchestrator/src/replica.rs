@@ -5,6 +5,7 @@
 //! while it has clients.
 
 use crate::attached_volume::{AttachedVolume, Stage};
+use crate::start_attempts::StartAttempts;
 use manifests::Manifest;
 use protocol::applications::{Activity, ApplicationOffer, Assignment};
 use protocol::channel::ReceiveBuffer;
@@ -30,6 +31,7 @@ pub(crate) struct Replica {
     /// The process has been made to wait for a client since the application was last here.
     is_on_demand: bool,
     failed_at: Option<Instant>,
+    pub(crate) attempts: StartAttempts,
 }
 
 /// The next action when the application's process is due to start.
@@ -49,7 +51,7 @@ impl Replica {
             .find(|(one, _)| one == name)
             .and_then(|(_, nodes)| nodes.first().cloned());
         if is_assigned && !self.is_assigned {
-            self.failed_at = None;
+            (self.failed_at, self.attempts) = Default::default();
             process.wake();
         }
         (self.is_assigned, self.until_ms) = (is_assigned, self.until_ms.max(assignment.until_ms));
@@ -134,6 +136,9 @@ impl Replica {
             self.is_switching = true;
             process.restart(process.stop_timeout());
         }
+        if process.is_ready() && self.volume.is_some() {
+            self.attempts = StartAttempts::default();
+        }
         if self.is_local() {
             self.is_on_demand = false;
         } else if !self.is_on_demand && !process.is_running() && !process.is_stopped() {
@@ -146,6 +151,7 @@ impl Replica {
     pub(crate) fn for_new_version(self) -> Self {
         Self {
             is_on_demand: false,
+            attempts: StartAttempts::default(),
             ..self
         }
     }
@@ -187,6 +193,7 @@ impl Replica {
                 false => Activity::Standby,
             },
             is_fit: !must_leave
+                && !self.attempts.has_given_up(Instant::now())
                 && self
                     .failed_at
                     .is_none_or(|at| at.elapsed() > FAILURE_COOLDOWN),

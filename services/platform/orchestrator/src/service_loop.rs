@@ -301,6 +301,9 @@ fn start(
     resources: &NodeResources,
     assignment: &Assignment,
 ) {
+    if let Some(replica) = service.replica.as_mut().filter(|one| one.volume.is_some()) {
+        replica.attempts.record(Instant::now());
+    }
     let manifest = &Manifest {
         stops_when_idle: service.manifest().stops_when_idle || service.is_proxy(),
         ..service.manifest().clone()

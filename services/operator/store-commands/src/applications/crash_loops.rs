@@ -109,6 +109,10 @@ pub(crate) async fn publish(console: Rc<Console>) {
         if let Some(own) = own(&console).await
             && published.as_ref() != Some(&own)
         {
+            // A sync verifies the files of these applications.
+            if own.iter().any(|one| one.is_replicated) {
+                super::request_sync();
+            }
             published = store(&console, &own).await.map(|()| own);
         }
     }

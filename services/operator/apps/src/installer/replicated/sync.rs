@@ -28,7 +28,9 @@ pub(crate) fn run(context: Context<'_>) -> Result<()> {
         let _lock = catalog.change()?;
         return records.exchange_trust().map(drop);
     }
-    Installer::open_local(context)?.sync(timeout)
+    let mut installer = Installer::open_local(context)?;
+    let synced = installer.sync(timeout);
+    synced.and(installer.repair_crashing())
 }
 
 impl Installer<'_> {
