@@ -56,12 +56,15 @@ impl Init<'_> {
                 refused(LOCKED)
             }
             InspectCall::Node => InspectAnswer::Node(self.describe_node().into()),
-            InspectCall::Processes { with_descriptors } => {
+            InspectCall::Processes {
+                with_descriptors,
+                from_pid,
+            } => {
                 let mut all = self.processes.all();
                 if with_descriptors {
                     self.processes.add_descriptors(&mut all);
                 }
-                InspectAnswer::Processes(all)
+                page_of(all, from_pid)
             }
             InspectCall::Services => InspectAnswer::Services(self.describe_children()),
             InspectCall::Logs { service, lines } => {
@@ -140,4 +143,18 @@ impl Init<'_> {
             .map(describe)
             .collect()
     }
+}
+
+/// The processes from `from_pid` on that fit into one answer.
+fn page_of(mut all: Vec<protocol::inspect::Process>, from_pid: u32) -> InspectAnswer {
+    all.retain(|one| one.host_pid >= from_pid);
+    let mut bytes = Vec::new();
+    let fitting = all.iter().take_while(|one| {
+        protocol::wire::append(one, &mut bytes).is_ok()
+            && bytes.len() < protocol::inspect::TEXT_BYTES_MAX
+    });
+    let count = fitting.count().max(1);
+    let next = all.get(count).map(|one| one.host_pid);
+    all.truncate(count);
+    InspectAnswer::Processes(all, next)
 }

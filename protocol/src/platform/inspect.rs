@@ -174,6 +174,8 @@ pub enum InspectCall {
     Processes {
         /// Whether to list their descriptors and sockets, which reads all sockets of the host.
         with_descriptors: bool,
+        /// The lowest [`Process::host_pid`] to list.
+        from_pid: u32,
     },
     /// To `init`: the state of the node → [`InspectAnswer::Node`].
     Node,
@@ -324,8 +326,8 @@ pub enum Power {
 /// An answer to the `console` service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InspectAnswer {
-    /// At most [`LIST_MAX`].
-    Processes(Vec<Process>),
+    /// As many as fit into a message, and the `from_pid` of the others.
+    Processes(Vec<Process>, Option<u32>),
     /// See [`Node`].
     Node(Box<Node>),
     /// At most [`LIST_MAX`].

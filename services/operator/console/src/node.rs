@@ -37,11 +37,19 @@ async fn list_processes(
     console: &ReadOnlyConsole,
     with_descriptors: bool,
 ) -> Result<Vec<Process>, CommandError> {
-    let call = InspectCall::Processes { with_descriptors };
-    match console.query_init(call).await? {
-        InspectAnswer::Processes(processes) => Ok(processes),
-        _ => Err(CommandError::Mismatch("init")),
+    let (mut all, mut next) = (Vec::new(), Some(0));
+    while let Some(from_pid) = next {
+        let call = InspectCall::Processes {
+            with_descriptors,
+            from_pid,
+        };
+        let InspectAnswer::Processes(page, rest) = console.query_init(call).await? else {
+            return Err(CommandError::Mismatch("init"));
+        };
+        all.extend(page);
+        next = rest;
     }
+    Ok(all)
 }
 
 /// All supervised processes: the daemons, then the services.

@@ -383,7 +383,7 @@ impl MockNode {
             })),
             (true, InspectCall::Processes { .. }) => {
                 let names = [(1, "init"), (2, "bus")];
-                InspectAnswer::Processes(names.map(|(pid, name)| process(pid, name)).into())
+                InspectAnswer::Processes(names.map(|(pid, name)| process(pid, name)).into(), None)
             }
             (true, InspectCall::Services) => {
                 InspectAnswer::Services(self.services.borrow().clone())
