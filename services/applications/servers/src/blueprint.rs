@@ -166,6 +166,8 @@ impl Blueprint {
                 image: image.into(),
                 files: Vec::new(),
                 name_in_file: None,
+                kept: None,
+                is_pulled: false,
                 number,
                 directory: tree.join(IMAGES).join(number.to_string()),
                 first_id: server.first_id(),

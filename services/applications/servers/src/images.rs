@@ -1,5 +1,6 @@
 //! Unpacks one image for the containers that use it, and applies its configuration to them.
 
+use crate::KeptImage;
 use container_spec::{Container, HealthCheck, Mount, Source};
 use containers::{Account, Installed};
 use std::collections::BTreeMap;
@@ -11,7 +12,6 @@ use unpacker::{Image, ImageConfig, PATH, Purpose, Unpacked, signal};
 const NOT_PERSISTED: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/tmp"];
 
 /// An image, and the containers that use it.
-#[derive(Debug)]
 pub struct ImageJob {
     /// The image, as the operator wrote it.
     pub image: String,
@@ -19,6 +19,10 @@ pub struct ImageJob {
     pub files: Vec<PathBuf>,
     /// The name of the image in an archive that has several. Set by the caller.
     pub name_in_file: Option<String>,
+    /// An unpacked copy, which takes the place of `files`. Set by the caller.
+    pub kept: Option<KeptImage>,
+    /// Whether it comes from a registry. Set by the caller.
+    pub is_pulled: bool,
     pub(crate) number: usize,
     pub(crate) directory: PathBuf,
     /// The host user id that root in the containers maps to.
@@ -32,7 +36,8 @@ impl ImageJob {
     ///
     /// # Errors
     /// A file cannot be unpacked, or the image lacks a container's user or command.
-    pub fn run(&self) -> Result<BTreeMap<String, Installed>, String> {
+    pub fn run(mut self) -> Result<BTreeMap<String, Installed>, String> {
+        let kept = self.kept.take();
         let containers = || self.containers.values();
         let mounts = containers().flat_map(|one| &one.mounts);
         let image = Image {
@@ -42,7 +47,10 @@ impl ImageJob {
             mount_targets: mounts.map(|mount| mount.target.clone()).collect(),
         };
         let context = |why: String| format!("{}: {why}", self.image);
-        let unpacked = unpacker::unpack(&self.files, &self.directory, Purpose::Image(image));
+        let unpacked = match kept {
+            Some(kept) => kept.copy(&self.directory, image),
+            None => unpacker::unpack(&self.files, &self.directory, Purpose::Image(image)),
+        };
         let unpacked = unpacked.map_err(|error| match error {
             unpacker::Error::Content(why) => context(why.to_string()),
             other => other.to_string(),
@@ -52,6 +60,7 @@ impl ImageJob {
             let installed = self.complete(name, container.clone(), account.clone(), &unpacked);
             all.insert(name.clone(), installed.map_err(context)?);
         }
+        KeptImage::record(&self, unpacked).map_err(|error| context(error.to_string()))?;
         Ok(all)
     }
 

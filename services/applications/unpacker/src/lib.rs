@@ -14,7 +14,7 @@ mod unpacking;
 pub use config::{ImageConfig, PATH, below_root, signal};
 pub use program::{Program, add_mount_points};
 pub use reader::{Contents, describe};
-pub use unpacking::{Image, MANIFEST, Purpose, Unpacked, run, unpack};
+pub use unpacking::{Image, MANIFEST, Purpose, Unpacked, inspect, run, unpack};
 
 use serde::{Deserialize, Serialize};
 use std::fs::File;

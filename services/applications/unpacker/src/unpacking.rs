@@ -63,6 +63,8 @@ impl Unpacked {
 struct Unpack {
     file_count: usize,
     purpose: Purpose,
+    /// The configuration of an image that is already in the directory.
+    config: Option<ImageConfig>,
 }
 
 impl Task for Unpack {
@@ -77,6 +79,28 @@ impl Calling for Unpack {
 
 /// Unpacks `files` in this order into the new `directory`. After an error, the caller removes it.
 pub fn unpack(files: &[PathBuf], directory: &Path, purpose: Purpose) -> Result<Unpacked, Error> {
+    create(directory).map_err(|error| Error::Path(directory.into(), error))?;
+    run_job(files, directory, purpose, None)
+}
+
+/// Looks up other users and mount targets in a copy of an image that was unpacked `earlier`.
+pub fn inspect(directory: &Path, image: Image, mut earlier: Unpacked) -> Result<Unpacked, Error> {
+    let found = run_job(
+        &[],
+        directory,
+        Purpose::Image(image),
+        earlier.config.clone(),
+    )?;
+    (earlier.accounts, earlier.directories) = (found.accounts, found.directories);
+    Ok(earlier)
+}
+
+fn run_job(
+    files: &[PathBuf],
+    directory: &Path,
+    purpose: Purpose,
+    config: Option<ImageConfig>,
+) -> Result<Unpacked, Error> {
     let failed = |error| Error::Path(directory.into(), error);
     let owner = || {
         directory
@@ -84,10 +108,11 @@ pub fn unpack(files: &[PathBuf], directory: &Path, purpose: Purpose) -> Result<U
             .map(|found| found.uid())
             .map_err(failed)
     };
-    let (root, caller) = (create(directory).map_err(failed)?, owner()?);
+    let (root, caller) = (File::open(directory).map_err(failed)?, owner()?);
     let task = Unpack {
         file_count: files.len(),
         purpose,
+        config,
     };
     let grants = Grants {
         directory: Some(root.as_fd()),
@@ -113,10 +138,9 @@ pub fn unpack(files: &[PathBuf], directory: &Path, purpose: Purpose) -> Result<U
     Ok(unpacked)
 }
 
-fn create(directory: &Path) -> io::Result<File> {
+fn create(directory: &Path) -> io::Result<()> {
     fs::create_dir(directory)?;
-    fs::set_permissions(directory, Permissions::from_mode(0o755))?;
-    File::open(directory)
+    fs::set_permissions(directory, Permissions::from_mode(0o755))
 }
 
 /// The entry point of the job.
@@ -149,7 +173,9 @@ impl Unpack {
         match self.purpose {
             Purpose::Project => {}
             Purpose::Program(program) => program.complete(&config)?,
-            Purpose::Image(image) => image.resolve(&config, &mut unpacked)?,
+            Purpose::Image(image) => {
+                image.resolve(&self.config.unwrap_or(config), &mut unpacked)?
+            }
         }
         Ok(unpacked)
     }

@@ -64,6 +64,8 @@ pub enum Error {
     LateComposeFile(String),
     #[error("the source of {0} was not recorded; run `trousseau app install SOURCE --name {0}`")]
     UnknownSource(String),
+    #[error("this needs the original files of {0}; run `trousseau app install SOURCE --name {0}`")]
+    SourcesNotKept(String),
     #[error("{0}: {1}")]
     Pull(String, fetcher::Error),
     #[error("image {0:?}: {1}")]
@@ -124,6 +126,16 @@ pub enum Error {
         "{0} failed to start: a container does not stay up\n{1}\nIf it exits only until another one is ready, use a longer --watch SECONDS."
     )]
     Unstable(String, String),
+    #[error("on {0}: {1}")]
+    RemoteTrial(String, String),
+    #[error("{0} runs it, and has not begun the update; see `trousseau status` there")]
+    TrialNotBegun(String),
+    #[error("{0} has not reported the result of the update")]
+    TrialLost(String),
+    #[error("the update was interrupted")]
+    TrialInterrupted,
+    #[error("the request has expired, or the clocks of the nodes differ")]
+    TrialExpired,
     #[error("it exited after it was ready")]
     ExitedAfterReady,
     #[error("its containers do not respond: {0}")]

@@ -3,6 +3,8 @@
 mod backup;
 mod buckets;
 mod from_backup;
+mod image_sources;
+mod kept_sources;
 mod kept_version;
 mod plan;
 mod pull;
@@ -12,6 +14,7 @@ mod sources;
 mod trial;
 mod watch;
 
+pub(crate) use kept_sources::Refresh;
 pub(crate) use plan::Plan;
 pub(crate) use sources::{Sources, is_image_name};
 
@@ -19,14 +22,15 @@ use crate::host::Request;
 use crate::progress::{ask_yes_no, notice};
 use crate::stored_services::StoredServices;
 use crate::{Context, Error, Result, extra_services};
+use image_sources::find_images;
 use node_client::output::Output;
 use node_client::running_node::{self, READY_TIMEOUT, ServiceList, query, reload};
 use pull::Downloads;
 use serde_json::json;
-use servers::{Blueprint, Catalog, Change, Installation, Listen, Secrets, Server, State};
+use servers::{Catalog, Change, Installation, KeptSources, Listen, Secrets, Server, State};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 use trial::{Outcome, Prepared};
 
@@ -39,9 +43,6 @@ pub(crate) const APPLICATION_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// How long a command waits for the cluster's definitions before it falls back to the local ones.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// For each image: its files, and its name within a multi-image archive.
-type ImageFiles = BTreeMap<String, (Vec<PathBuf>, Option<String>)>;
 
 /// A running node whose servers this process may change.
 pub(crate) struct Installer<'a> {
@@ -88,6 +89,7 @@ impl<'a> Installer<'a> {
             mut installation,
             sources,
             storage,
+            stays_in_place,
         } = plan;
         self.choose_storage(&mut installation, storage)?;
         self.confirm(&installation)?;
@@ -105,26 +107,38 @@ impl<'a> Installer<'a> {
             .map(|image| downloads.pull(image));
         let files = Vec::from_iter(pulled.transpose()?.into_iter().chain(sources.files.clone()));
         let images = match &blueprint {
-            Some(blueprint) => find_images(blueprint, &sources, &files, &mut downloads)?,
-            None => ImageFiles::new(),
+            Some(blueprint) => find_images(
+                &installation.server.name,
+                blueprint,
+                &sources,
+                &files,
+                &mut downloads,
+            )?,
+            None => BTreeMap::new(),
         };
         let previous = self.previous(&installation.server.name);
-        let mut outcome = self.replace(&installation, |server| {
+        let make = |server: &mut Server| {
             let (tree, mut is_slow) = (self.change.tree(server), sources.compose.is_some());
             match blueprint {
-                None => *server = servers::unpack(&files, &tree, server.clone(), notice)?,
+                None => match &sources.kept {
+                    Some(kept) => self.copy_program(kept, server)?,
+                    None => *server = servers::unpack(&files, &tree, server.clone(), notice)?,
+                },
                 Some(blueprint) => {
                     is_slow |= blueprint.build(&tree, server, notice, |mut job| {
-                        (job.files, job.name_in_file) =
-                            images.get(&job.image).cloned().unwrap_or_default();
+                        sources.fill(images.get(&job.image).cloned(), &mut job);
                         job.run()
                     })?;
                 }
+            }
+            if let Some(file) = &sources.compose {
+                KeptSources(tree).set_compose_file(&file.path.local)?;
             }
             drop(downloads);
             self.check_policy(server)?;
             Ok(Prepared {
                 import: None,
+                is_uploaded: false,
                 is_update: true,
                 watch: match previous.map(|previous| previous.state) {
                     Some(State::Serves) => watch::PERIOD,
@@ -140,7 +154,11 @@ impl<'a> Installer<'a> {
                     _ => READY_TIMEOUT,
                 },
             })
-        })?;
+        };
+        let mut outcome = match stays_in_place {
+            true => self.replace_in_place(&installation, make)?,
+            false => self.replace(&installation, make)?,
+        };
         let kept = previous.map(|previous| self.retire(previous, &installation.server));
         outcome.text += &kept.transpose()?.unwrap_or_default();
         outcome.into_output()
@@ -331,30 +349,4 @@ impl<'a> Installer<'a> {
             false => Ok(running_node::stop_process(self.data, &server.name)?),
         }
     }
-}
-
-/// Finds the images of a Compose file in the operator's files, and pulls the others. A single image
-/// consists of all `files`.
-fn find_images(
-    blueprint: &Blueprint,
-    sources: &Sources,
-    files: &[PathBuf],
-    downloads: &mut Downloads<'_>,
-) -> Result<ImageFiles> {
-    let mut find = |image: &str| {
-        if sources.compose.is_none() {
-            return Ok((files.to_vec(), None));
-        }
-        let reference = image
-            .parse()
-            .map_err(|error| Error::ComposeImage(image.into(), error))?;
-        Ok::<_, Error>(match sources.file_with(&reference) {
-            Some((file, name)) => (vec![file.into()], Some(name)),
-            None => (vec![downloads.pull(&reference)?], None),
-        })
-    };
-    let images = blueprint.images().into_iter();
-    images
-        .map(|image| Ok((image.to_owned(), find(image)?)))
-        .collect()
 }

@@ -100,6 +100,14 @@ pub(super) fn copy_files(
         };
         directory.get(path).cloned().map_or(Ok(()), copy)?;
     }
+    // Files such as `.env`, so that the project can be read again from this copy.
+    for (path, source) in directory.iter().filter(|(_, source)| source.is_file()) {
+        if crate::KeptSources(tree.into()).project_file(path).is_none() {
+            let copied = prepare_destination(&copies, path)
+                .and_then(|to| file_trees::copy(source, &to, server.owners()));
+            copied.map_err(at(source))?;
+        }
+    }
     for (path, text) in &project.inline_files {
         let write = |to: PathBuf| {
             fs::write(&to, text)?;

@@ -1,7 +1,7 @@
 //! `trousseau install`, `update` and `withdraw`.
 
-use crate::installer::{Installer, Plan, Sources};
-use crate::{Context, Error, Result};
+use crate::installer::{Installer, Plan, Refresh, Sources};
+use crate::{Context, Result};
 use app_commands::{InstallOptions, Right, UpdateOptions, WithdrawOptions};
 use node_client::output::Output;
 use serde_json::json;
@@ -37,24 +37,10 @@ pub(super) fn install(context: Context<'_>, mut options: InstallOptions) -> Resu
 }
 
 pub(super) fn update(context: Context<'_>, options: UpdateOptions) -> Result<Output> {
-    let installer = Installer::open(context)?;
-    let server = installer.find(&options.name)?;
-    if server.sources.is_empty() {
-        return Err(Error::UnknownSource(options.name));
-    }
     let mut chosen = servers::Options::default();
     (chosen.wait, chosen.watch, chosen.yes) = (options.wait, options.watch, options.yes);
-    let sources = Sources::parse(context.host, &server.sources)?;
-    let mut plan = Plan::new(
-        context,
-        sources,
-        Some(options.name),
-        chosen,
-        &installer.servers,
-    )?;
-    plan.installation.is_confirmed |=
-        plan.installation.server.permissions() == server.permissions();
-    installer.install(plan, &options.registry_storage)
+    let refresh = Refresh::Sources(&options.registry_storage);
+    Installer::open(context)?.reinstall(&options.name, chosen, refresh)
 }
 
 pub(super) fn withdraw(context: Context<'_>, options: &WithdrawOptions) -> Result<Output> {

@@ -33,9 +33,9 @@ impl Installer<'_> {
     }
 
     /// Creates an access key for this version, so that a failed update leaves no permissions
-    /// behind.
+    /// behind. A version that another node has built has its key already.
     pub(super) fn create_key(&self, server: &mut Server) -> Result<()> {
-        if server.buckets.is_empty() {
+        if server.buckets.is_empty() || server.key.is_some() {
             return Ok(());
         }
         let name = format!("server-{}-{}", server.name, runtime::unix_ms());

@@ -13,6 +13,8 @@ pub(crate) struct Plan {
     pub(crate) installation: Installation,
     pub(super) sources: Sources,
     pub(super) storage: Storage,
+    /// Whether the trial runs on the node that has the application, instead of this node.
+    pub(super) stays_in_place: bool,
 }
 
 impl Plan {
@@ -49,6 +51,7 @@ impl Plan {
             installation,
             sources,
             storage,
+            stays_in_place: false,
         };
         if let Some(blueprint) = blueprint(context, &plan.sources, &mut plan.installation.server)? {
             blueprint.warnings().iter().for_each(|text| warn(text));

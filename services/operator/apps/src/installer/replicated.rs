@@ -8,6 +8,7 @@ mod data_transfer;
 mod files;
 mod places;
 mod records;
+mod remote_trial;
 mod repair;
 mod restored;
 mod snapshots;

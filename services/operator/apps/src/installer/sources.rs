@@ -3,6 +3,7 @@
 use crate::host::{Host, HostPath, Request};
 use crate::{Error, Result};
 use fetcher::Reference;
+use servers::KeptSources;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -12,6 +13,7 @@ const FILE_EXTENSIONS: [&str; 8] = [
 ];
 
 /// The sources of a server installation.
+#[derive(Default)]
 pub(crate) struct Sources {
     pub(super) compose: Option<ComposeFile>,
     /// An image in a registry, which is unpacked before `files`.
@@ -21,16 +23,37 @@ pub(crate) struct Sources {
     contents: Vec<unpacker::Contents>,
     /// All sources, in a form that is independent of the working directory.
     pub(crate) recorded: Vec<String>,
+    /// The installed version, which stands in for the archives that are not among `files`.
+    pub(super) kept: Option<KeptSources>,
+    /// Whether it also stands in for registries.
+    pub(super) is_frozen: bool,
 }
 
 pub(super) struct ComposeFile {
     argument: PathBuf,
     pub(super) path: HostPath,
+    /// Set if the file and its directory are copies.
+    kept: Option<KeptSources>,
 }
 
 impl ComposeFile {
+    /// The copy of the file that was installed from the path `name`.
+    pub(super) fn copy_in(kept: &KeptSources, name: &str) -> Option<Self> {
+        Some(Self {
+            argument: name.into(),
+            path: HostPath {
+                name: name.into(),
+                local: kept.compose_file()?,
+            },
+            kept: Some(kept.clone()),
+        })
+    }
+
     /// The path with which this process opens an entry of the file's directory, if it exists.
     pub(super) fn find(&self, host: &dyn Host, path: &str) -> io::Result<Option<PathBuf>> {
+        if let Some(kept) = &self.kept {
+            return Ok(kept.project_file(path));
+        }
         let (compose, path) = (self.argument.clone(), path.into());
         let found = host.request(Request::ProjectFile { compose, path })?;
         Ok(found.map(|found| found.local))
@@ -39,13 +62,7 @@ impl ComposeFile {
 
 impl Sources {
     pub(crate) fn parse(host: &dyn Host, arguments: &[String]) -> Result<Self> {
-        let mut all = Self {
-            compose: None,
-            reference: None,
-            files: Vec::new(),
-            contents: Vec::new(),
-            recorded: Vec::new(),
-        };
+        let mut all = Self::default();
         for (index, argument) in arguments.iter().cloned().enumerate() {
             let found = host.find(Request::File((&argument).into()));
             let name = found.as_ref().map(|path| path.name.display().to_string());
@@ -59,7 +76,11 @@ impl Sources {
                 (Ok(path), _) if !is_compose_file(&path.name) => all.files.push(path.local),
                 (Ok(path), 0) => {
                     let argument = argument.into();
-                    all.compose = Some(ComposeFile { argument, path });
+                    all.compose = Some(ComposeFile {
+                        argument,
+                        path,
+                        kept: None,
+                    });
                 }
                 (Ok(_), _) => return Err(Error::LateComposeFile(argument)),
             }
@@ -110,7 +131,7 @@ pub(crate) fn is_image_name(argument: &str) -> bool {
             .any(|suffix| argument.ends_with(suffix))
 }
 
-fn is_compose_file(path: &Path) -> bool {
+pub(super) fn is_compose_file(path: &Path) -> bool {
     let suffix = path.extension().unwrap_or_default();
     suffix.eq_ignore_ascii_case("yaml") || suffix.eq_ignore_ascii_case("yml")
 }

@@ -25,6 +25,8 @@ pub(super) struct Prepared {
     pub(super) is_restore: bool,
     /// Whether it brings another program, so that the version that it replaces is kept.
     pub(super) is_update: bool,
+    /// Whether another node has stored its files already.
+    pub(super) is_uploaded: bool,
     /// Files for its replicated volume.
     pub(super) import: Option<Import>,
 }
@@ -38,6 +40,7 @@ impl Prepared {
             watch: Duration::ZERO,
             is_restore: false,
             is_update: false,
+            is_uploaded: false,
             import: None,
         }
     }
@@ -56,7 +59,7 @@ impl Prepared {
 pub(super) struct Outcome {
     pub(super) text: String,
     pub(super) fields: Value,
-    has_crashed: bool,
+    pub(super) has_crashed: bool,
 }
 
 impl Outcome {
@@ -142,7 +145,7 @@ impl Installer<'_> {
         prepared: &Prepared,
         timeout: Duration,
     ) -> Result<Option<File>> {
-        if server.volume.is_some() {
+        if server.volume.is_some() && !prepared.is_uploaded {
             self.upload_files(server)?;
         }
         let pause = prepared
@@ -181,7 +184,7 @@ impl Installer<'_> {
     }
 
     /// Describes a version that has been installed.
-    fn report(&self, server: &Server) -> Output {
+    pub(super) fn report(&self, server: &Server) -> Output {
         if server.runtime.is_some() {
             let text = format!(
                 "Installed the runtime. `trousseau function deploy` now accepts {} scripts.\n",

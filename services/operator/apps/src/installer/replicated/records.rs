@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The limit for a definition after decompression.
-const RECORD_BYTES_MAX: usize = 1 << 20;
+pub(super) const RECORD_BYTES_MAX: usize = 1 << 20;
 
 /// Precedes the JSON of a definition that release 0.3 would misread. A node of that release which
 /// was offline, or joins later, then reports that it needs a newer release.
@@ -121,7 +121,7 @@ impl Records<'_> {
     }
 
     /// The values of the entries with this prefix, keyed by the rest of their names.
-    fn list(self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>> {
+    pub(super) fn list(self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>> {
         let (mut all, mut after) = (BTreeMap::new(), None);
         loop {
             let page = self.call(request::ListVault {
@@ -141,7 +141,7 @@ impl Records<'_> {
     }
 
     /// The revision, the value and the secret of an entry.
-    fn get(self, name: String) -> Result<Option<(u64, Vec<u8>, Vec<u8>)>> {
+    pub(super) fn get(self, name: String) -> Result<Option<(u64, Vec<u8>, Vec<u8>)>> {
         Ok(self
             .call(request::VaultEntry { name })?
             .map(|entry| match entry.secret {
@@ -151,7 +151,13 @@ impl Records<'_> {
     }
 
     /// Returns whether the entry now has this content. False if `revision` was outdated.
-    fn put(self, name: String, revision: u64, value: Vec<u8>, secret: Vec<u8>) -> Result<bool> {
+    pub(super) fn put(
+        self,
+        name: String,
+        revision: u64,
+        value: Vec<u8>,
+        secret: Vec<u8>,
+    ) -> Result<bool> {
         let entry = VaultEntry {
             name: name.clone(),
             revision,
@@ -208,7 +214,7 @@ impl Records<'_> {
         }
     }
 
-    fn identity(self) -> Result<Identity> {
+    pub(super) fn identity(self) -> Result<Identity> {
         (self.context.signing_key)()
             .and_then(|key| Identity::read(self.context.data, &key))
             .map_err(Error::NodeKey)

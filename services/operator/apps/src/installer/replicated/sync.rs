@@ -30,7 +30,9 @@ pub(crate) fn run(context: Context<'_>) -> Result<()> {
     }
     let mut installer = Installer::open_local(context)?;
     let synced = installer.sync(timeout);
-    synced.and(installer.repair_crashing())
+    synced
+        .and(installer.run_requested_trials())
+        .and(installer.repair_crashing())
 }
 
 impl Installer<'_> {

@@ -1,0 +1,304 @@
+//! Updates an application on the node that runs it, for a command on another node.
+//!
+//! The operator's node builds and uploads the new version, and puts a signed [`Order`] into the
+//! vault. The running node's next sync tries that version, and publishes it or records the failure.
+
+use super::records::RECORD_BYTES_MAX;
+use super::{POLL_INTERVAL, Placement};
+use crate::installer::{Installer, Outcome, Prepared};
+use crate::progress::{block_signals, notice};
+use crate::{Error, Result, trust};
+use node_client::running_node::enable_web;
+use protocol::metadata::VAULT_SECRET_BYTES_MAX;
+use serde::{Deserialize, Serialize};
+use servers::{Catalog, Installation, Options, Server};
+use std::time::{Duration, Instant};
+
+/// Followed by the application's name. The value is a [`Progress`] in JSON, and the secret is the
+/// signed [`Order`], until it is taken.
+const PREFIX: &str = "applications/trials/";
+/// How long the other node may take to begin. Another command may be running there.
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long it may take to fetch the files.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(1_800);
+/// An order that its node finds later than this is void, because no operator is waiting for it.
+const ORDER_LIFETIME_MS: u64 = 900_000;
+const REASON_BYTES_MAX: usize = 6_000;
+
+#[derive(Serialize, Deserialize)]
+struct Order {
+    server: Server,
+    timeout: Duration,
+    watch: Duration,
+    until_ms: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Progress {
+    node: String,
+    deployment: u64,
+    stage: Stage,
+    #[serde(skip)]
+    revision: u64,
+}
+
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+enum Stage {
+    Requested,
+    Running,
+    Committed,
+    Failed(String),
+}
+
+impl Installer<'_> {
+    /// Like [`Installer::replace`], but leaves an application on the node that runs it.
+    pub(in crate::installer) fn replace_in_place(
+        &self,
+        options: &Installation,
+        make: impl FnOnce(&mut Server) -> Result<Prepared>,
+    ) -> Result<Outcome> {
+        let mut server = options.server.clone();
+        let Some(node) = self.other_runner(&server)? else {
+            return self.replace(options, make);
+        };
+        block_signals();
+        self.change.discard(&server)?;
+        let built = self
+            .create_key(&mut server)
+            .and_then(|()| make(&mut server));
+        let uploaded = built.and_then(|built| self.upload_files(&mut server).map(|()| built));
+        self.change.discard(&server)?;
+        let prepared = uploaded.map_err(|why| self.abandon(&server, why))?;
+        let order = Order {
+            server,
+            timeout: options.wait.unwrap_or(prepared.timeout),
+            watch: options.watch.unwrap_or(prepared.watch),
+            until_ms: runtime::unix_ms() + ORDER_LIFETIME_MS,
+        };
+        let name = &order.server.name;
+        notice(&format!("Starting the new version on {node}.\n"));
+        self.send_order(&node, &order)?;
+        self.wait_for_commit(&node, &order)?;
+        // The other node has added the kept version to the definition.
+        self.sync_one(name, &self.records().exchange_trust()?)?;
+        let (text, fields) = self.report(&order.server);
+        Ok(Outcome {
+            text,
+            fields,
+            has_crashed: false,
+        })
+    }
+
+    /// The other node that has the application, if it understands an order.
+    fn other_runner(&self, server: &Server) -> Result<Option<String>> {
+        if server.volume.is_none() || self.records().member_before_0_4()?.is_some() {
+            return Ok(None);
+        }
+        let own = self.own_name()?;
+        Ok(self.runner(&server.name)?.filter(|node| *node != own))
+    }
+
+    fn runner(&self, name: &str) -> Result<Option<String>> {
+        Ok(Placement::fetch(self.data)?
+            .of(name)
+            .and_then(|one| one.node.clone()))
+    }
+
+    fn own_name(&self) -> Result<String> {
+        Ok(self
+            .names_and_zones()?
+            .into_iter()
+            .next()
+            .unwrap_or_default()
+            .0)
+    }
+
+    /// Removes the key and the stored files of a version that no node will run.
+    fn abandon(&self, server: &Server, why: Error) -> Error {
+        self.delete_files(server, |_, is_own| is_own);
+        match self.delete_key(server) {
+            Ok(()) => Error::Undone(why.into()),
+            Err(second) => Error::UndoFailed(why.into(), second.into()),
+        }
+    }
+
+    fn send_order(&self, node: &str, order: &Order) -> Result<()> {
+        let name = &order.server.name;
+        let content = zstd::bulk::compress(&serde_json::to_vec(order)?, 0)?;
+        let signed = self
+            .records()
+            .identity()?
+            .sign(&format!("{PREFIX}{name}"), &content);
+        if signed.len() > VAULT_SECRET_BYTES_MAX {
+            return Err(self.abandon(&order.server, Error::RecordTooLarge(name.clone())));
+        }
+        let progress = Progress {
+            node: node.into(),
+            deployment: deployment_of(&order.server),
+            stage: Stage::Requested,
+            revision: self.progress(name)?.map_or(0, |(last, _)| last.revision),
+        };
+        match self.set_progress(name, &progress, signed) {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(self.abandon(&order.server, Error::Conflict(name.clone()))),
+            Err(why) => Err(Error::Uncertain(why.into())),
+        }
+    }
+
+    fn wait_for_commit(&self, node: &str, order: &Order) -> Result<()> {
+        let (name, deployment) = (&order.server.name, deployment_of(&order.server));
+        let uncertain = |why: Error| Error::Uncertain(why.into());
+        let (begin, limit) = (
+            Instant::now(),
+            FETCH_TIMEOUT + 2 * (order.timeout + order.watch),
+        );
+        loop {
+            std::thread::sleep(POLL_INTERVAL);
+            // In this order, because new places can move the application right after the commit.
+            let has_left = self
+                .runner(name)
+                .is_ok_and(|now| now.as_deref() != Some(node));
+            let record = self.records().record(name).map_err(uncertain)?;
+            if record.is_some_and(|one| one.header.deployment == deployment) {
+                return Ok(());
+            }
+            let found = self.progress(name).map_err(uncertain)?;
+            let own = found.filter(|(one, _)| one.deployment == deployment);
+            let (mut progress, _) = own.ok_or(uncertain(Error::Conflict(name.clone())))?;
+            match progress.stage {
+                Stage::Committed => return Ok(()),
+                Stage::Failed(why) => return Err(Error::RemoteTrial(node.into(), why)),
+                Stage::Requested if has_left || begin.elapsed() > BEGIN_TIMEOUT => {
+                    let why = Error::TrialNotBegun(node.into());
+                    progress.stage = Stage::Failed(why.to_string());
+                    if self
+                        .set_progress(name, &progress, Vec::new())
+                        .map_err(uncertain)?
+                    {
+                        return Err(self.abandon(&order.server, why));
+                    }
+                }
+                Stage::Running if has_left || begin.elapsed() > limit => {
+                    return Err(uncertain(Error::TrialLost(node.into())));
+                }
+                Stage::Requested | Stage::Running => {}
+            }
+        }
+    }
+
+    /// Tries the versions that other nodes have built for the applications of this node.
+    pub(super) fn run_requested_trials(&mut self) -> Result<()> {
+        let own = self.own_name()?;
+        let is_open = |one: &Progress| {
+            one.node == own && matches!(one.stage, Stage::Requested | Stage::Running)
+        };
+        for (name, value) in self.records().list(PREFIX)? {
+            if serde_json::from_slice(&value).is_ok_and(|one| is_open(&one))
+                && let Some((progress, signed)) = self.progress(&name)?
+                && is_open(&progress)
+            {
+                self.take_order(&name, progress, &signed)?;
+                self.servers = Catalog(self.data).all()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn take_order(&self, name: &str, mut progress: Progress, signed: &[u8]) -> Result<()> {
+        let result = match std::mem::replace(&mut progress.stage, Stage::Running) {
+            // This process holds the lock, so the one that ran the trial has exited.
+            Stage::Running => Err(Error::Uncertain(Error::TrialInterrupted.into())),
+            _ if !self.set_progress(name, &progress, Vec::new())? => return Ok(()),
+            _ => self
+                .open_order(name, signed)
+                .and_then(|order| self.run_order(order)),
+        };
+        let found = self.progress(name)?;
+        let Some((mut last, _)) = found.filter(|(one, _)| one.deployment == progress.deployment)
+        else {
+            return Ok(());
+        };
+        last.stage = result.err().map_or(Stage::Committed, |why| {
+            let mut text = why.to_string();
+            text.truncate(text.floor_char_boundary(REASON_BYTES_MAX));
+            Stage::Failed(text)
+        });
+        self.set_progress(name, &last, Vec::new()).map(drop)
+    }
+
+    /// Accepts only a trusted member's order for the version after the installed one.
+    fn open_order(&self, name: &str, signed: &[u8]) -> Result<Order> {
+        let (signer, content) =
+            trust::verify(&format!("{PREFIX}{name}"), signed).ok_or(Error::DamagedRecord)?;
+        if !self.records().exchange_trust()?.contains(&signer) {
+            let node = self.records().members()?.remove(&signer);
+            return Err(Error::Untrusted(node.unwrap_or(signer.to_string())));
+        }
+        let order: Order =
+            serde_json::from_slice(&zstd::bulk::decompress(content, RECORD_BYTES_MAX)?)?;
+        let identify = |one: &Server| {
+            (
+                one.name.clone(),
+                one.user,
+                one.version,
+                one.volume.map(|volume| volume.serial),
+            )
+        };
+        if identify(&order.server) != identify(&self.find(name)?.next().revised())
+            || !order.server.is_replicable()
+        {
+            return Err(Error::Conflict(name.into()));
+        }
+        match runtime::unix_ms() < order.until_ms {
+            true => Ok(order),
+            false => Err(Error::TrialExpired),
+        }
+    }
+
+    fn run_order(&self, order: Order) -> Result<()> {
+        let previous = self.find(&order.server.name)?;
+        let mut installation = Options::default().install(&previous.name, &self.servers)?;
+        installation.server = order.server;
+        self.replace(&installation, |server| {
+            self.check_policy(server)?;
+            self.download_files(server, "", &self.change.tree(server))?;
+            if server.site.is_some() {
+                enable_web(self.data, notice)?;
+            }
+            Ok(Prepared {
+                timeout: order.timeout,
+                watch: order.watch,
+                is_update: true,
+                is_uploaded: true,
+                ..Prepared::slow()
+            })
+        })?;
+        self.retire(&previous, &installation.server).map(drop)
+    }
+
+    /// With the signed order.
+    fn progress(&self, name: &str) -> Result<Option<(Progress, Vec<u8>)>> {
+        let Some((revision, value, signed)) = self.records().get(format!("{PREFIX}{name}"))? else {
+            return Ok(None);
+        };
+        let progress = serde_json::from_slice(&value)?;
+        Ok(Some((
+            Progress {
+                revision,
+                ..progress
+            },
+            signed,
+        )))
+    }
+
+    /// Returns false if the entry has changed since `progress` was read.
+    fn set_progress(&self, name: &str, progress: &Progress, signed: Vec<u8>) -> Result<bool> {
+        let value = serde_json::to_vec(progress)?;
+        self.records()
+            .put(format!("{PREFIX}{name}"), progress.revision, value, signed)
+    }
+}
+
+fn deployment_of(server: &Server) -> u64 {
+    server.volume.unwrap_or_default().deployment
+}
