@@ -1,0 +1,122 @@
+"""Where replicated applications run: updates in place, places, proxies, and nodes that cannot start
+them."""
+
+import os
+import shutil
+
+import pytest
+
+from cluster import Cluster
+from guests import install
+from home import Home, wait_until
+from replicated import output, owner, shell_image, state_of
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a volume")
+
+COMPOSE = """services:
+  web:
+    image: shell:1
+    init: true
+    environment: {WORD: $WORD}
+    volumes: ["pages:/srv", "./start:/start:ro"]
+volumes:
+  pages:
+"""
+
+
+class Sites(Cluster):
+    def new_home(self):
+        return Home(web_domains=[])
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Sites.of(3) as cluster:
+        yield cluster
+
+
+def run(home, name, script):
+    return output(f"127.0.0.1:{home.web_port}", script, host=f"{name}.localhost")
+
+
+def install_project(home, name, directory):
+    """Its container runs the file `start` first."""
+    directory.mkdir()
+    for file, text in {"compose.yaml": COMPOSE, ".env": "WORD=kept", "start": "echo $WORD >>/srv/starts"}.items():
+        (directory / file).write_text(text)
+    image = shell_image(directory / "shell.tar", ". /start", name="shell:1")
+    install(home, name, directory / "compose.yaml", image, "--site", name, "--disk", 128)
+
+
+def test_update_needs_no_original_files_and_does_not_move(cluster, tmp_path):
+    first, second, third = cluster
+    install_project(first, "blog", tmp_path / "blog")
+    assert owner(cluster, "blog") == 0
+    shutil.rmtree(tmp_path / "blog")
+    second.run_json("app", "update", "blog", "--watch", 0)
+    assert owner(cluster, "blog") == 0
+    assert [home.services()["blog"]["pid"] for home in (second, third)] == [None, None]
+    assert run(third, "blog", "cat /srv/starts").split() == ["kept", "kept"]
+    assert [row["version"] for home in cluster for row in home.run_json("app", "list")] == [2, 2, 2]
+
+
+@pytest.mark.long
+def test_failed_update_from_another_node_is_undone(cluster, tmp_path):
+    install_project(cluster[0], "shop", tmp_path / "shop")
+    owner(cluster, "shop")
+    (tmp_path / "shop/shell.tar").unlink()
+    (tmp_path / "shop/start").write_text("echo damaged >/srv/starts; sync; echo no licence; exit 1")
+    failed = cluster[1].trousseau("app", "update", "shop", within=300)
+    assert failed.returncode == 1 and "no licence" in failed.stderr and "Nothing has changed" in failed.stderr
+    assert set(run(cluster[1], "shop", "cat /srv/starts").split()) == {"kept"}
+    assert owner(cluster, "shop") == 0
+
+
+def test_application_runs_only_in_its_places(cluster, tmp_path):
+    first = cluster[0]
+    options = [shell_image(tmp_path / "mail.tar"), "--site", "mail", "--disk", 128, "--single-user"]
+    assert 'no zone "z9"' in install(first, "mail", *options, "--in-zone", "z9", fails=True)
+    install(first, "mail", *options, "--in-zone", "z2")
+    assert (owner(cluster, "mail", 0), state_of(first, "mail")["can_restart_on"]) == (2, [])
+    assert run(first, "mail", "echo here") == "here"
+    assert "--in-zone" in first.trousseau("app", "move", "mail", "n1").stderr
+
+
+@pytest.mark.long
+def test_proxy_exits_when_idle_and_starts_again(cluster, tmp_path):
+    first, second, _ = cluster
+    install(first, "rare", shell_image(tmp_path / "rare.tar"), "--site", "rare", "--disk", 128, "--idle", "2s")
+    owner(cluster, "rare")
+    for count in "12":
+        assert run(second, "rare", "echo >>/srv/requests; sleep 4; wc -l </srv/requests") == count
+        wait_until(lambda: second.services()["rare"]["pid"] is None, 60, second.log)
+    assert second.services()["rare"]["crashes"] == 0
+
+
+@pytest.mark.long
+def test_damaged_files_are_repaired_or_the_application_moves(cluster, tmp_path):
+    first, second, third = cluster
+    install(first, "wiki", shell_image(tmp_path / "wiki.tar", "test -e /fault && exit 1"), "--site", "wiki", "--disk", 128)
+    owner(cluster, "wiki")
+    (second.data / "servers.d/wiki.1/images/0/bin/busybox").write_text("damaged")
+    first.run_json("app", "move", "wiki", "n1", "--no-wait")
+    wait_until(lambda: "repaired 1 damaged file of wiki" in second.log(), 120, second.log)
+    assert owner(cluster, "wiki") == 1
+
+    (third.data / "servers.d/wiki.1/images/0/fault").touch()
+    first.run_json("app", "move", "wiki", "n2", "--no-wait")
+    wait_until(lambda: "the files of wiki are intact" in third.log(), 120, third.log)
+    assert owner(cluster, "wiki") != 2
+
+
+@pytest.mark.long
+def test_trust_outlasts_a_first_node_that_installed_nothing(tmp_path):
+    with Sites.of(3) as cluster:
+        first, second, third = cluster
+        key = third.run_json("node", "list")[0]["key"]
+        wait_until(lambda: any(key in file.read_text() for file in second.data.glob("*.nodes")), 60, second.log)
+        first.kill_tree()
+        wait_until(lambda: third.trousseau("node", "revoke", "n0").returncode == 0, 120, third.log)
+        third.wait_until_serving(120)
+        install(third, "late", shell_image(tmp_path / "late.tar"), "--replicated", "--disk", 128)
+        assert owner(cluster, "late", standbys=1) == 2
