@@ -3,7 +3,7 @@
 use crate::error::Outcome;
 use crate::reader::Reader;
 use crate::yaml::Value;
-use crate::{mounts, ports, service};
+use crate::{mounts, networks, ports, service};
 use Action::{Each, Ignore, NeedsHostAccess, Raw, Unsupported, Warn, Whole};
 
 pub(crate) type Handler = fn(&mut Reader<'_>, &Value) -> Outcome;
@@ -46,10 +46,10 @@ pub(crate) const KEYS: &[(&str, Action)] = &[
     ("healthcheck", Whole(service::health_check)),
     ("depends_on", Each(service::depends_on)),
     ("pid ipc uts cgroup userns_mode", Whole(service::namespace)),
-    ("network_mode", Whole(ports::network_mode)),
-    ("container_name", Whole(ports::alias)),
-    ("networks", Each(ports::networks)),
-    ("links", Each(ports::link)),
+    ("network_mode", Whole(networks::network_mode)),
+    ("container_name", Whole(networks::alias)),
+    ("networks", Each(networks::networks)),
+    ("links", Each(networks::link)),
     ("ports", Each(ports::publish)),
     ("expose", Each(ports::expose)),
     ("volumes", Raw(mounts::volume)),

@@ -6,6 +6,7 @@ mod error;
 mod generated;
 mod keys;
 mod mounts;
+mod networks;
 mod ports;
 mod reader;
 mod scalars;

@@ -5,7 +5,7 @@ use crate::keys::{Action, Handler, KEYS};
 use crate::scalars::{self, HOST_NAME_BYTES_MAX, NAME_BYTES_MAX};
 use crate::variables::{DEFAULT_URL, Environment, Variables};
 use crate::yaml::{self, Node, Value, is_listed};
-use crate::{Error, Problem, Project, ProjectContext, SERVICES_MAX, mounts, ports};
+use crate::{Error, Problem, Project, ProjectContext, SERVICES_MAX, mounts, networks, ports};
 use container_spec::{Condition, Container};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -98,7 +98,7 @@ impl<'a> Reader<'a> {
                     reader.project.name = Some(scalars::name(name.text()?, NAME_BYTES_MAX)?);
                     Ok(())
                 }),
-                "networks" => Action::Whole(ports::declared_networks),
+                "networks" => Action::Whole(networks::declared_networks),
                 "include" => Action::Unsupported("copy the services into this file"),
                 "models" => Action::Unsupported("it needs a Docker engine"),
                 _ => Action::Ignore,
