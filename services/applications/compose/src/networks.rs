@@ -1,12 +1,43 @@
 //! The networks of the services, and their names in them.
 
-use crate::error::{Outcome, needs_host_access, unsupported};
+use crate::Project;
+use crate::error::{Outcome, invalid, needs_host_access, unsupported};
 use crate::reader::Reader;
 use crate::scalars::{self, NAME_BYTES_MAX};
 use crate::service::start_after;
 use crate::yaml::{Value, is_listed};
+use container_spec::{Attachment, DEFAULT_NETWORK, NetworkMode};
+use std::collections::BTreeMap;
+use std::mem::take;
 
+/// The maximum number of top-level networks.
+const NETWORKS_MAX: usize = 64;
 const NO_HOST_NETWORK: &str = "a container has no access to the host's network; use `ports`";
+
+impl Project {
+    /// Puts all containers into one network namespace, and warns about the consequences.
+    pub fn share_network(&mut self) {
+        let (mut owners, mut has_isolation) = (BTreeMap::new(), false);
+        for (name, container) in &mut self.containers {
+            has_isolation |= take(&mut container.network_mode) == NetworkMode::None;
+            for (network, attachment) in take(&mut container.networks) {
+                has_isolation |= network != DEFAULT_NETWORK || attachment.is_internal;
+                container.aliases.extend(attachment.aliases);
+            }
+            let mut conflict = None;
+            for port in &container.ports {
+                conflict = conflict.or(owners.insert(*port, name).map(|other| (other, port)));
+            }
+            self.warnings.extend(conflict.map(|(other, port)| {
+                format!(
+                    "{other} and {name} both declare port {port}, but only one can listen on it"
+                )
+            }));
+        }
+        let warning = "networks: no isolation: all containers of the application share one network";
+        self.warnings.extend(has_isolation.then(|| warning.into()));
+    }
+}
 
 pub(crate) fn alias(reader: &mut Reader<'_>, value: &Value) -> Outcome {
     let alias = scalars::name(value.text()?, NAME_BYTES_MAX)?;
@@ -26,7 +57,7 @@ pub(crate) fn link(reader: &mut Reader<'_>, item: &Value) -> Outcome {
 }
 
 pub(crate) fn networks(reader: &mut Reader<'_>, item: &Value) -> Outcome {
-    for (_, options) in item.named()? {
+    for (name, options) in item.named()? {
         options.allow_keys(
             "aliases driver_opts gw_priority interface_name ipv4_address ipv6_address \
              link_local_ips mac_address priority",
@@ -38,17 +69,36 @@ pub(crate) fn networks(reader: &mut Reader<'_>, item: &Value) -> Outcome {
         {
             reader.warn("a fixed address has no effect: use the name of the service");
         }
-        for name in options.get("aliases").map_or(&[][..], Value::items) {
-            alias(reader, name)?;
+        let attachment = attach(reader, name)?;
+        for alias in options.get("aliases").map_or(&[][..], Value::items) {
+            let alias = scalars::name(alias.text()?, NAME_BYTES_MAX)?;
+            attachment.aliases.insert(alias);
         }
     }
     Ok(())
 }
 
+fn attach<'a>(reader: &'a mut Reader<'_>, name: &str) -> Outcome<&'a mut Attachment> {
+    let declared = reader.is_network_internal.get(name).copied();
+    let is_internal = declared
+        .or((name == DEFAULT_NETWORK).then_some(false))
+        .ok_or_else(|| invalid(format!("`{name}` is not in the top-level `networks`")))?;
+    let networks = &mut reader.service.container.networks;
+    let attachment = networks.entry(name.to_owned()).or_default();
+    attachment.is_internal = is_internal;
+    Ok(attachment)
+}
+
 /// The top-level `networks`.
 pub(crate) fn declared_networks(reader: &mut Reader<'_>, value: &Value) -> Outcome {
-    if value.entries()?.len() > 1 {
-        reader.warn("no isolation: all containers of the application share one network");
+    if value.entries()?.len() > NETWORKS_MAX {
+        return Err(unsupported(format!("more than {NETWORKS_MAX} networks")));
+    }
+    // All names first, so that a refused network does not make the later ones undefined.
+    for (name, network) in value.entries()? {
+        let name = scalars::name(name, NAME_BYTES_MAX)?;
+        let is_internal = network.flag_at("internal", false)?;
+        reader.is_network_internal.insert(name, is_internal);
     }
     for (name, network) in value.entries()? {
         network.allow_keys(
@@ -59,6 +109,11 @@ pub(crate) fn declared_networks(reader: &mut Reader<'_>, value: &Value) -> Outco
         if is_listed(driver, "host macvlan ipvlan") || network.text_at("name")? == Some("host") {
             return Err(needs_host_access(format!("`{name}`: {NO_HOST_NETWORK}")));
         }
+        if network.get("ipam").is_some_and(|ipam| !ipam.is_off()) {
+            reader.warn(&format!(
+                "`ipam` of `{name}` has no effect: the node chooses the addresses"
+            ));
+        }
         if network.get("external").is_some_and(|flag| !flag.is_off()) {
             reader.warn(&format!("`{name}` is not shared with other applications"));
         }
@@ -68,12 +123,39 @@ pub(crate) fn declared_networks(reader: &mut Reader<'_>, value: &Value) -> Outco
 
 pub(crate) fn network_mode(reader: &mut Reader<'_>, value: &Value) -> Outcome {
     let mode = value.text()?;
-    match mode.split_once(':').unwrap_or((mode, "")) {
-        ("bridge" | "default", "") => {}
-        ("none", "") => reader.warn("no effect: all containers share one network"),
-        ("service", name) => start_after(reader, name),
+    reader.service.container.network_mode = match mode.split_once(':').unwrap_or((mode, "")) {
+        ("bridge" | "default", "") => NetworkMode::Own,
+        ("none", "") => NetworkMode::None,
+        ("service", name) => {
+            start_after(reader, name);
+            reader.service.optional.remove(name);
+            NetworkMode::Service(name.to_owned())
+        }
         ("host", "") => return Err(needs_host_access(NO_HOST_NETWORK)),
         _ => return Err(unsupported(format!("`{mode}` is outside the application"))),
+    };
+    Ok(())
+}
+
+/// Resolves a chain of `service:` modes, and applies the options of the default network. The
+/// service's dependencies must be in the project.
+pub(crate) fn finish(reader: &mut Reader<'_>) -> Outcome {
+    let container = &mut reader.service.container;
+    match (&container.network_mode, container.networks.is_empty()) {
+        (NetworkMode::Service(_) | NetworkMode::None, false) => {
+            return Err(invalid("it cannot be combined with `networks`"));
+        }
+        (NetworkMode::Service(name), true) => {
+            if let Some(other) = reader.project.containers.get(name)
+                && matches!(other.network_mode, NetworkMode::Service(_))
+            {
+                container.network_mode = other.network_mode.clone();
+            }
+        }
+        (NetworkMode::Own, true) if reader.is_network_internal.contains_key(DEFAULT_NETWORK) => {
+            attach(reader, DEFAULT_NETWORK)?;
+        }
+        _ => {}
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use crate::reader::Reader;
 use crate::scalars::{self, NAME_BYTES_MAX};
 use crate::yaml::Value;
 use container_spec::{Port, PublishedPort};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 
@@ -107,7 +107,7 @@ pub(crate) fn umbrel_proxy(reader: &mut Reader<'_>, environment: &Value) -> Outc
     Ok(())
 }
 
-/// Chooses the web port, and warns about ports that two services declare.
+/// Chooses the web port.
 pub(crate) fn finish(reader: &mut Reader<'_>) {
     let web_ports = &reader.variables.web_ports;
     reader.project.web_port = reader.project.web_port.or(web_ports.first().copied());
@@ -120,16 +120,6 @@ pub(crate) fn finish(reader: &mut Reader<'_>) {
             "the file has web interfaces on the ports {all:?}; the site forwards only to {port}, or \
              to `--port`"
         ));
-    }
-    let mut owners = BTreeMap::new();
-    for (name, container) in &reader.project.containers {
-        for port in &container.ports {
-            warnings.extend(owners.insert(port, name).map(|other| {
-                format!(
-                    "{other} and {name} both declare port {port}, but only one can listen on it"
-                )
-            }));
-        }
     }
     warnings.iter().for_each(|warning| reader.warn(warning));
 }

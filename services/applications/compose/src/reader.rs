@@ -18,6 +18,8 @@ pub(crate) struct Reader<'a> {
     pub(crate) root: &'a Value,
     pub(crate) variables: Variables<'a>,
     pub(crate) project: Project,
+    /// The `internal` flag of each top-level network.
+    pub(crate) is_network_internal: BTreeMap<String, bool>,
     /// The service and the key that are being read.
     pub(crate) service: Service,
     pub(crate) key: &'a str,
@@ -49,6 +51,7 @@ pub(crate) fn read(
         root: &file.value,
         variables: Variables::new(context, generated),
         project: Project::default(),
+        is_network_internal: BTreeMap::new(),
         service: Service::default(),
         key: "",
         problems: Vec::new(),
@@ -259,13 +262,14 @@ impl<'a> Reader<'a> {
                 names.contains(name)
             });
         }
-        // Dependencies first, so that `volumes_from` finds complete mounts.
+        // Dependencies first, so that `volumes_from` and `network_mode` find complete containers.
         while let Some(ready) = services.iter().position(|service| {
             let mut dependencies = service.container.depends_on.keys();
             dependencies.all(|name| self.project.containers.contains_key(name))
         }) {
             self.service = services.remove(ready);
             self.step("volumes_from", mounts::finish);
+            self.step("network_mode", networks::finish);
             let mut service = take(&mut self.service);
             if service.is_unmonitored && !health_dependencies.contains(&service.name) {
                 service.container.health_check.command = Some(Vec::new());

@@ -2,7 +2,7 @@
 
 use crate::scalars::{self, HOST_NAME_BYTES_MAX, normalised, target_path};
 use crate::{PUBLISHED_PORTS_MAX, Project, SERVICES_MAX};
-use container_spec::{Container, Mount, Source};
+use container_spec::{Container, Mount, NetworkMode, Source};
 
 impl Project {
     /// Whether its names, paths, dependencies and counts are valid, as in each result of
@@ -12,12 +12,21 @@ impl Project {
             let mut dependencies = one.depends_on.keys();
             scalars::name(name, HOST_NAME_BYTES_MAX).is_ok()
                 && one.mounts.iter().all(is_mount)
+                && self.has_namespace(&one.network_mode)
                 && dependencies.all(|name| self.containers.contains_key(name))
         };
         (1..=SERVICES_MAX).contains(&self.containers.len())
             && self.published.len() <= PUBLISHED_PORTS_MAX
             && self.containers.iter().all(is_container)
             && self.inline_files.keys().all(|path| is_project_path(path))
+    }
+
+    fn has_namespace(&self, mode: &NetworkMode) -> bool {
+        let NetworkMode::Service(name) = mode else {
+            return true;
+        };
+        let owner = self.containers.get(name);
+        owner.is_some_and(|owner| !matches!(owner.network_mode, NetworkMode::Service(_)))
     }
 }
 

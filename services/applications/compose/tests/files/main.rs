@@ -6,6 +6,7 @@
 )]
 
 mod hostile;
+mod networks;
 mod services;
 mod tags;
 mod variables;

@@ -144,8 +144,9 @@ fn configs_secrets_and_inline_files_are_mounted() {
 
 #[test]
 fn services_refer_to_each_other() {
-    let project = project(
+    let mut project = project(
         "name: shop
+networks: {back: }
 services:
   app:
     image: app
@@ -166,6 +167,8 @@ services:
     networks: {back: {aliases: [store]}}
     volumes: ['data:/data']",
     );
+    assert_eq!(project.warnings.len(), 1);
+    project.share_network();
     assert_eq!(project.name.as_deref(), Some("shop"));
     let [app, db, job] = ["app", "db", "job"].map(|name| &project.containers[name]);
     let conditions = [
@@ -183,6 +186,7 @@ services:
     let warnings = [
         "services.debug.profiles: the service is left out; `--env COMPOSE_PROFILES=tools` includes it",
         "app and job both declare port 80, but only one can listen on it",
+        "networks: no isolation: all containers of the application share one network",
     ];
     assert_eq!(project.warnings, warnings);
 }
