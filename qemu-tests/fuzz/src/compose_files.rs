@@ -29,8 +29,8 @@ volumes:
 struct Files<'a>(&'a str);
 
 impl ProjectContext for Files<'_> {
-    fn variable(&self, _: &str) -> Option<String> {
-        None
+    fn settings(&self) -> compose::Settings {
+        compose::Settings::default()
     }
 
     fn read(&self, path: &str) -> Result<Option<String>, String> {

@@ -3,7 +3,7 @@
 //! It has no file system, and asks its starter for each file that the Compose file refers to.
 #![forbid(unsafe_code)]
 
-use compose::{FILE_BYTES_MAX, Project, ProjectContext};
+use compose::{FILE_BYTES_MAX, Project, ProjectContext, Settings};
 use jobs::standalone::{self, Calling, Starter};
 use jobs::{Grants, Task};
 use ring::rand::{SecureRandom, SystemRandom};
@@ -21,8 +21,8 @@ pub const MANIFEST: &str = include_str!("../manifest.toml");
 pub struct Input {
     /// From [`read_text`].
     pub text: String,
-    /// The variables that the operator has set.
-    pub variables: BTreeMap<String, String>,
+    /// The choices of the operator.
+    pub settings: Settings,
     /// The values that an earlier installation has generated.
     pub generated: BTreeMap<String, String>,
     /// The URL of the application's web site.
@@ -90,8 +90,8 @@ struct Context {
 }
 
 impl ProjectContext for Context {
-    fn variable(&self, name: &str) -> Option<String> {
-        self.input.variables.get(name).cloned()
+    fn settings(&self) -> Settings {
+        self.input.settings.clone()
     }
 
     fn read(&self, path: &str) -> Result<Option<String>, String> {

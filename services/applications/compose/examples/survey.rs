@@ -1,7 +1,7 @@
 //! Counts how many Compose files below a directory are accepted: `survey DIRECTORY [--warnings]`.
 #![allow(clippy::print_stdout, reason = "a report for the terminal")]
 
-use compose::{Error, Project, ProjectContext, Reason};
+use compose::{Error, Project, ProjectContext, Reason, Settings};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -13,8 +13,13 @@ struct SurveyContext<'a> {
 }
 
 impl ProjectContext for SurveyContext<'_> {
-    fn variable(&self, name: &str) -> Option<String> {
-        self.required.contains(name).then(|| "1".to_owned())
+    fn settings(&self) -> Settings {
+        let variables = self.required.iter().map(|name| (name.clone(), "1".into()));
+        let file_name = self.file.file_name().unwrap_or_default();
+        Settings {
+            file_name: file_name.to_string_lossy().into(),
+            variables: variables.collect(),
+        }
     }
 
     fn read(&self, path: &str) -> Result<Option<String>, String> {

@@ -1,10 +1,12 @@
 //! Reads a Compose file: its services become containers of one application.
 #![forbid(unsafe_code)]
 
+mod documents;
 mod dotenv;
 mod error;
 mod generated;
 mod keys;
+mod merge;
 mod mounts;
 mod networks;
 mod ports;
@@ -30,10 +32,19 @@ pub const SERVICES_MAX: usize = 32;
 /// The maximum number of published ports in one application.
 pub const PUBLISHED_PORTS_MAX: usize = 24;
 
+/// The choices of the operator for one installation.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Settings {
+    /// The name of the Compose file, without its directory. It selects the override file.
+    pub file_name: String,
+    /// `--env`. These variables override `.env`.
+    pub variables: BTreeMap<String, String>,
+}
+
 /// Access to the variables and files that a Compose file refers to. This crate does no I/O itself.
 pub trait ProjectContext {
-    /// A variable that the operator has set for this installation. It overrides `.env`.
-    fn variable(&self, name: &str) -> Option<String>;
+    /// The choices of the operator.
+    fn settings(&self) -> Settings;
     /// The text of a file next to the Compose file; `None` if there is none. `path` is relative,
     /// and has no `.` or `..`.
     ///
@@ -76,13 +87,10 @@ pub struct Project {
 /// # Errors
 /// The file is invalid, or requests something that applications are not allowed to do.
 pub fn parse(text: &str, context: &impl ProjectContext) -> Result<Project, Error> {
-    let root = yaml::parse(text).map_err(|reason| Error {
-        problems: vec![Problem::new("", "", reason)],
-    })?;
-    let project = reader::read(&root, context, BTreeMap::new())?;
+    let project = reader::read(text, context, BTreeMap::new())?;
     if project.generated.is_empty() {
         return Ok(project);
     }
     // `${PASSWORD:-default}` can precede `${PASSWORD}`, and both must have the same value.
-    reader::read(&root, context, project.generated)
+    reader::read(text, context, project.generated)
 }

@@ -4,18 +4,21 @@ use crate::error::{Outcome, Reason, invalid, needs_host_access, unsupported, wit
 use crate::keys::{Action, Handler, KEYS};
 use crate::scalars::{self, HOST_NAME_BYTES_MAX, NAME_BYTES_MAX};
 use crate::variables::{DEFAULT_URL, Environment, Variables};
-use crate::yaml::{self, Node, Value, is_listed};
-use crate::{Error, Problem, Project, ProjectContext, SERVICES_MAX, mounts, networks, ports};
+use crate::yaml::{Value, is_listed};
+use crate::{
+    Error, Problem, Project, ProjectContext, SERVICES_MAX, Settings, documents, mounts, networks,
+    ports,
+};
 use container_spec::{Condition, Container};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
-const EXTENDS_DEPTH_MAX: usize = 8;
 /// The maximum number of problems, and of warnings. No real file comes close.
 const MESSAGES_MAX: usize = 1000;
 
 pub(crate) struct Reader<'a> {
     pub(crate) root: &'a Value,
+    pub(crate) settings: &'a Settings,
     pub(crate) variables: Variables<'a>,
     pub(crate) project: Project,
     /// The `internal` flag of each top-level network.
@@ -43,13 +46,15 @@ pub(crate) struct Service {
 }
 
 pub(crate) fn read(
-    file: &Node,
+    text: &str,
     context: &dyn ProjectContext,
     generated: Environment,
 ) -> Result<Project, Error> {
+    let (settings, mut root) = (context.settings(), None);
     let mut reader = Reader {
-        root: &file.value,
-        variables: Variables::new(context, generated),
+        root: &Value::Null,
+        settings: &settings,
+        variables: Variables::new(context, &settings, generated),
         project: Project::default(),
         is_network_internal: BTreeMap::new(),
         service: Service::default(),
@@ -57,14 +62,21 @@ pub(crate) fn read(
         problems: Vec::new(),
     };
     reader.step(".env", |reader| reader.variables.load_dotenv());
-    reader.top_level();
-    reader.step("services", |reader| reader.services(file));
+    reader.step("", |reader| {
+        root = Some(documents::load(reader, text)?);
+        Ok(())
+    });
+    if let Some(root) = &root {
+        reader.root = root;
+        reader.top_level();
+        reader.step("services", Reader::services);
+    }
     reader.finish()
 }
 
 impl<'a> Reader<'a> {
     /// Runs `action`, and records its problems under `key`.
-    fn step(&mut self, key: &'a str, action: impl FnOnce(&mut Self) -> Outcome) {
+    pub(crate) fn step(&mut self, key: &'a str, action: impl FnOnce(&mut Self) -> Outcome) {
         let outer = std::mem::replace(&mut self.key, key);
         let mut error = action(self).err();
         let last_unset = self.variables.last_unset.take();
@@ -110,7 +122,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn services(&mut self, file: &Node) -> Outcome {
+    fn services(&mut self) -> Outcome {
         let definitions = self.root.get("services").unwrap_or(&Value::Null);
         let mut services = Vec::new();
         let mut proxy = None;
@@ -120,7 +132,7 @@ impl<'a> Reader<'a> {
                 proxy = definition.get("environment");
                 self.service.is_skipped = true;
             } else {
-                self.step("", |reader| reader.read_service(file, name, definition));
+                self.step("", |reader| reader.read_service(definition));
             }
             services.extend(Some(take(&mut self.service)).filter(|s| !s.is_skipped));
             if services.len() > SERVICES_MAX {
@@ -138,13 +150,9 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn read_service(&mut self, file: &Node, name: &str, definition: &Value) -> Outcome {
+    fn read_service(&mut self, definition: &Value) -> Outcome {
         definition.entries()?;
-        let mut layers = vec![definition.clone()];
-        self.step("extends", |reader| {
-            reader.add_bases(&mut layers, file, name)
-        });
-        if let Some(profiles) = layers.iter().find_map(|layer| layer.get("profiles")) {
+        if let Some(profiles) = definition.get("profiles") {
             self.apply("profiles", Action::Whole(select_by_profile), profiles);
         }
         if self.service.is_skipped {
@@ -152,58 +160,18 @@ impl<'a> Reader<'a> {
         }
         for (keys, action) in KEYS {
             for key in keys.split(' ') {
-                for value in layers.iter().rev().filter_map(|layer| layer.get(key)) {
+                if let Some(value) = definition.get(key) {
                     self.apply(key, *action, value);
                 }
             }
         }
         let known: Vec<_> = KEYS.iter().map(|(keys, _)| *keys).collect();
-        for layer in &layers {
-            self.step("", |_| layer.allow_keys(&known.join(" ")));
-        }
-        let has = |key| layers.iter().any(|layer| layer.get(key).is_some());
+        self.step("", |_| definition.allow_keys(&known.join(" ")));
+        let has = |key| definition.get(key).is_some();
         if !has("image") && !has("build") {
             self.step("image", |_| Err(invalid("it is missing")));
         }
         scalars::name(&self.service.name, HOST_NAME_BYTES_MAX).map(drop)
-    }
-
-    /// Appends the definitions that the last of `layers` extends, without the keys that it resets
-    /// or overrides. That layer is the service `name` of `file`.
-    fn add_bases(&mut self, layers: &mut Vec<Value>, file: &Node, name: &str) -> Outcome {
-        let Some(extends) = layers.last().and_then(|layer| layer.get("extends")) else {
-            return Ok(());
-        };
-        let depth = layers.len();
-        if depth > EXTENDS_DEPTH_MAX {
-            let message = format!("it has a cycle, or more than {EXTENDS_DEPTH_MAX} levels");
-            return Err(invalid(message));
-        }
-        let extends = self.variables.interpolate(extends);
-        let mut other_file = None;
-        if let Some(path) = extends.text_at("file")? {
-            let path = scalars::project_path(path)?;
-            if path.contains('/') {
-                return Err(unsupported("a file in another directory"));
-            }
-            let text = self.variables.file(&path)?;
-            let text = text.ok_or_else(|| invalid(format!("`{path}` does not exist")))?;
-            other_file = Some(yaml::parse(&text)?);
-        }
-        let base_name = extends.text().or_else(|_| extends.required("service"))?;
-        let base_file = other_file.as_ref().unwrap_or(file);
-        let services = base_file.value.get("services");
-        let base = services.and_then(|services| services.get(base_name));
-        let base = base.ok_or_else(|| invalid(format!("there is no service `{base_name}`")))?;
-        self.variables.charge(base.bytes())?;
-        layers.push(base.clone());
-        self.add_bases(layers, base_file, base_name)?;
-        if let Some(replaced) = file.replaced.of_service(name) {
-            for base in layers.iter_mut().skip(depth) {
-                replaced.remove_from(base);
-            }
-        }
-        Ok(())
     }
 
     fn apply(&mut self, key: &'a str, action: Action, value: &Value) {

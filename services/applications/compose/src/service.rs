@@ -319,9 +319,10 @@ pub(crate) fn depends_on(reader: &mut Reader<'_>, item: &Value) -> Outcome {
             .container
             .depends_on
             .insert(name.to_owned(), condition);
-        if !options.flag_at("required", true)? {
-            service.optional.insert(name.to_owned());
-        }
+        match options.flag_at("required", true)? {
+            true => service.optional.remove(name),
+            false => service.optional.insert(name.to_owned()),
+        };
     }
     Ok(())
 }

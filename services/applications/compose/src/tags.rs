@@ -1,12 +1,12 @@
 //! The YAML tags `!reset` and `!override`, which keep a definition from inheriting a key.
 
+use crate::error::{Outcome, invalid};
 use crate::yaml::{Value, is_listed};
-use serde_saphyr::Tagged;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The tags of YAML itself, such as `!!str`, which the parser applies.
+/// The tags of YAML itself, such as `!!str`.
 const STANDARD_PREFIX: &str = "tag:yaml.org,2002:";
-const STANDARD_TYPES: &str = "str int float bool null seq map binary timestamp";
+const STANDARD_TYPES: &str = "int float bool null seq map timestamp";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tag {
@@ -14,6 +14,10 @@ pub(crate) enum Tag {
     Reset,
     /// The value replaces the inherited one, instead of being merged with it.
     Override,
+    /// The scalar is not a number, a boolean or null.
+    String,
+    /// The scalar is in Base64.
+    Binary,
 }
 
 /// The tagged keys of a mapping, at any depth.
@@ -24,15 +28,16 @@ pub(crate) struct Replaced {
 }
 
 impl Tag {
-    /// `None` without a tag, and for a standard one.
-    pub(crate) fn parse(tag: Option<String>) -> Result<Option<Self>, String> {
-        let is_standard = |name| is_listed(name, STANDARD_TYPES);
-        match tag.as_deref() {
-            None | Some("!") => Ok(None),
-            Some("!reset") => Ok(Some(Self::Reset)),
-            Some("!override") => Ok(Some(Self::Override)),
-            Some(tag) if tag.strip_prefix(STANDARD_PREFIX).is_some_and(is_standard) => Ok(None),
-            Some(tag) => Err(format!("unknown tag `{tag}`")),
+    /// `None` without a tag, and for a standard one that changes nothing.
+    pub(crate) fn parse(tag: Option<String>) -> Outcome<Option<Self>> {
+        let Some(tag) = tag else { return Ok(None) };
+        match (tag.as_str(), tag.strip_prefix(STANDARD_PREFIX)) {
+            ("!reset", _) => Ok(Some(Self::Reset)),
+            ("!override", _) => Ok(Some(Self::Override)),
+            ("!", _) | (_, Some("str")) => Ok(Some(Self::String)),
+            (_, Some("binary")) => Ok(Some(Self::Binary)),
+            (_, Some(name)) if is_listed(name, STANDARD_TYPES) => Ok(None),
+            _ => Err(invalid(format!("unknown tag `{tag}`"))),
         }
     }
 }
@@ -43,6 +48,15 @@ impl Replaced {
         below.is_tagged = tag.is_some();
         if below.is_tagged || !below.keys.is_empty() {
             self.keys.insert(key.into(), below);
+        }
+    }
+
+    /// Adds the tags of a mapping that `<<` includes, except for those of `own_keys`.
+    pub(crate) fn inherit(&mut self, other: Self, own_keys: &BTreeSet<String>) {
+        for (key, below) in other.keys {
+            if !own_keys.contains(&key) {
+                self.keys.entry(key).or_insert(below);
+            }
         }
     }
 
@@ -62,21 +76,12 @@ impl Replaced {
                 is_kept(key)
             }),
             // The short form of a mapping, such as `[NAME=value]` or `[db]`.
-            Value::List(items) => items.retain(|item| {
+            Value::List(items) => items.retain_mut(|item| {
+                self.remove_from(item);
                 let key = item.text().ok().and_then(|text| text.split('=').next());
                 key.is_none_or(is_kept)
             }),
             Value::Null | Value::Text(_) => {}
-        }
-    }
-}
-
-/// Unwraps a key, a list item or a whole file, where a tag would remove nothing from a base.
-pub(crate) fn untagged<T>(Tagged(value, tag): Tagged<T>) -> Result<T, String> {
-    match Tag::parse(tag)? {
-        None => Ok(value),
-        Some(_) => {
-            Err("`!reset` and `!override` must follow a key, as in `ports: !reset []`".into())
         }
     }
 }

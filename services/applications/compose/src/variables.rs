@@ -2,7 +2,7 @@
 
 use crate::error::{Outcome, Reason, invalid, unsupported};
 use crate::yaml::Value;
-use crate::{FILE_BYTES_MAX, ProjectContext, dotenv, generated};
+use crate::{FILE_BYTES_MAX, ProjectContext, Settings, dotenv, generated};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
@@ -18,6 +18,7 @@ pub(crate) type Environment = BTreeMap<String, String>;
 
 pub(crate) struct Variables<'a> {
     context: &'a dyn ProjectContext,
+    settings: &'a Settings,
     dotenv: Option<Environment>,
     /// The earlier lines of the environment file that is being read.
     earlier_lines: Environment,
@@ -35,9 +36,14 @@ pub(crate) struct Variables<'a> {
 }
 
 impl<'a> Variables<'a> {
-    pub(crate) fn new(context: &'a dyn ProjectContext, generated: Environment) -> Self {
+    pub(crate) fn new(
+        context: &'a dyn ProjectContext,
+        settings: &'a Settings,
+        generated: Environment,
+    ) -> Self {
         Self {
             context,
+            settings,
             dotenv: None,
             earlier_lines: Environment::new(),
             expanded_bytes: 0,
@@ -83,7 +89,12 @@ impl<'a> Variables<'a> {
         for (name, template) in assignments {
             // A container that gets `.env` as its `env_file` must see the same password as one
             // that gets it by interpolation.
-            let overridden = self.context.variable(name).filter(|_| path == ".env");
+            let overridden = self
+                .settings
+                .variables
+                .get(name)
+                .cloned()
+                .filter(|_| path == ".env");
             let value = overridden.or_else(|| match template {
                 Some(template) => Some(self.expand(&template, 0)),
                 None => self.value(name),
@@ -96,7 +107,7 @@ impl<'a> Variables<'a> {
 
     /// The value of a variable that is set, or that has been generated before.
     pub(crate) fn value(&mut self, name: &str) -> Option<String> {
-        let value = self.context.variable(name);
+        let value = self.settings.variables.get(name).cloned();
         let value = value.or_else(|| self.dotenv.as_ref()?.get(name).cloned());
         let value = value.or_else(|| self.earlier_lines.get(name).cloned());
         let value = value.or_else(|| self.site(name));

@@ -1,16 +1,12 @@
 //! YAML as a tree of strings, with aliases and merge keys resolved.
 
-use crate::FILE_BYTES_MAX;
-use crate::error::{Outcome, invalid, unsupported};
-use crate::tags::{Replaced, Tag, untagged};
-use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
-use serde_saphyr::Tagged;
-use std::fmt;
+mod plain;
+mod tree;
 
-/// These limits count an alias each time that it is expanded.
-const NODES_MAX: usize = 50_000;
-const SCALAR_BYTES_MAX: usize = 4 * FILE_BYTES_MAX;
-const DEPTH_MAX: usize = 24;
+pub(crate) use tree::parse;
+
+use crate::error::{Outcome, invalid};
+use crate::tags::Replaced;
 
 /// A YAML value. Numbers and booleans are stored as strings, because any of them can come from a
 /// variable.
@@ -26,28 +22,6 @@ pub(crate) enum Value {
 pub(crate) struct Node {
     pub(crate) value: Value,
     pub(crate) replaced: Replaced,
-}
-
-pub(crate) fn parse(text: &str) -> Outcome<Node> {
-    if text.len() > FILE_BYTES_MAX {
-        let message = format!("a file of more than {FILE_BYTES_MAX} bytes");
-        return Err(unsupported(message));
-    }
-    let options = serde_saphyr::options! {
-        budget: serde_saphyr::budget! {
-            max_nodes: NODES_MAX,
-            max_total_scalar_bytes: SCALAR_BYTES_MAX,
-            max_depth: DEPTH_MAX,
-            enforce_alias_anchor_ratio: false,
-        },
-        strict_booleans: true,
-        leading_zero_numbers_as_strings: true,
-        with_snippet: false,
-    };
-    serde_saphyr::from_str_with_options(text, options)
-        .map_err(|error| error.to_string())
-        .and_then(untagged)
-        .map_err(|error| invalid(format!("invalid YAML: {error}")))
 }
 
 impl Value {
@@ -158,59 +132,5 @@ impl From<Value> for Node {
     fn from(value: Value) -> Self {
         let replaced = Replaced::default();
         Self { value, replaced }
-    }
-}
-
-impl<'de> Deserialize<'de> for Node {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(NodeVisitor)
-    }
-}
-
-struct NodeVisitor;
-
-macro_rules! visit_as_text {
-    ($($method:ident($type:ty)),*) => {$(
-        fn $method<E>(self, scalar: $type) -> Result<Node, E> {
-            Ok(Value::Text(scalar.to_string()).into())
-        }
-    )*};
-}
-
-impl<'de> Visitor<'de> for NodeVisitor {
-    type Value = Node;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a YAML value")
-    }
-
-    visit_as_text!(visit_str(&str), visit_bool(bool), visit_f64(f64));
-    visit_as_text!(visit_i64(i64), visit_i128(i128));
-    visit_as_text!(visit_u64(u64), visit_u128(u128));
-
-    fn visit_unit<E>(self) -> Result<Node, E> {
-        Ok(Value::Null.into())
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Node, A::Error> {
-        let mut items = Vec::new();
-        while let Some(item) = list.next_element::<Tagged<Node>>()? {
-            items.push(untagged(item).map_err(A::Error::custom)?.value);
-        }
-        Ok(Value::List(items).into())
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Node, A::Error> {
-        let (mut entries, mut replaced) = (Vec::new(), Replaced::default());
-        while let Some((key, Tagged(node, tag))) = map.next_entry::<_, Tagged<Node>>()? {
-            let key: String = untagged(key).map_err(A::Error::custom)?;
-            let tag = Tag::parse(tag).map_err(A::Error::custom)?;
-            replaced.insert(&key, tag, node.replaced);
-            if tag != Some(Tag::Reset) {
-                entries.push((key, node.value));
-            }
-        }
-        let value = Value::Map(entries);
-        Ok(Node { value, replaced })
     }
 }

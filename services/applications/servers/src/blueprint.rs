@@ -57,17 +57,18 @@ impl Blueprint {
     }
 
     /// Reads a Compose file, and adds the generated passwords to `server`. `find` returns a
-    /// readable path for the result of [`project_file`].
+    /// readable path for the result of [`project_file`]. `name` is the operator's path of `file`.
     ///
     /// # Errors
     /// The file is invalid, or needs access to the host.
     pub fn of_compose(
         file: &Path,
+        name: &Path,
         server: &mut Server,
         site_url: Option<String>,
         find: &dyn Fn(&str) -> std::io::Result<Option<PathBuf>>,
     ) -> Result<Self, String> {
-        let (project, files) = project::read(file, server, site_url, find)?;
+        let (project, files) = project::read(file, name, server, site_url, find)?;
         if let Some(containers) = &mut server.containers {
             containers.generated.extend(project.generated.clone());
             containers.files = files.keys().cloned().collect();

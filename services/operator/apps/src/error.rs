@@ -60,7 +60,9 @@ pub enum Error {
     Reference(String, ReferenceError),
     #[error("{0}: {1} (an image in a registry comes first, and needs its tag, as in nginx:latest)")]
     Source(String, io::Error),
-    #[error("{0}: only the first argument can be a Compose file")]
+    #[error(
+        "{0}: only the first argument can be a Compose file; merge files with --env COMPOSE_FILE=FIRST:SECOND"
+    )]
     LateComposeFile(String),
     #[error("the source of {0} was not recorded; run `trousseau app install SOURCE --name {0}`")]
     UnknownSource(String),

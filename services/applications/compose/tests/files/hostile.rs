@@ -20,6 +20,8 @@ fn oversized_files_are_refused() {
             "x-0: &a0 x\n".to_owned() + &String::from_iter(aliases),
             "invalid YAML",
         ),
+        ("a: &a [*a]".into(), "invalid YAML"),
+        ("---\n".repeat(17), "more than 16 files"),
         (wide, "invalid YAML"),
         ("[".repeat(10_000), "invalid YAML"),
         (

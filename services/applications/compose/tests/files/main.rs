@@ -7,11 +7,12 @@
 
 mod hostile;
 mod networks;
+mod overrides;
 mod services;
 mod tags;
 mod variables;
 
-use compose::{Project, ProjectContext};
+use compose::{Project, ProjectContext, Settings};
 use container_spec::Container;
 use std::cell::Cell;
 
@@ -32,8 +33,17 @@ fn find(pairs: Pairs<'_>, name: &str) -> Option<String> {
 }
 
 impl ProjectContext for Given<'_> {
-    fn variable(&self, name: &str) -> Option<String> {
-        find(self.variables, name)
+    fn settings(&self) -> Settings {
+        let map = |pairs: Pairs<'_>| {
+            pairs
+                .iter()
+                .map(|(k, v)| ((*k).into(), (*v).into()))
+                .collect()
+        };
+        Settings {
+            file_name: "compose.yaml".into(),
+            variables: map(self.variables),
+        }
     }
 
     fn read(&self, path: &str) -> Result<Option<String>, String> {

@@ -14,9 +14,10 @@ use std::path::{Path, PathBuf};
 /// The project paths that the application can access, and where this process can read each.
 pub(super) type Directory = BTreeMap<String, PathBuf>;
 
-/// Parses a Compose file. `find` is as for [`super::Blueprint::of_compose`].
+/// Parses a Compose file. The arguments are as for [`super::Blueprint::of_compose`].
 pub(super) fn read(
     file: &Path,
+    name: &Path,
     server: &Server,
     site_url: Option<String>,
     find: &dyn Fn(&str) -> io::Result<Option<PathBuf>>,
@@ -25,7 +26,14 @@ pub(super) fn read(
     let generated = server.containers.as_ref().map(|all| all.generated.clone());
     let input = compose_reader::Input {
         text: text.map_err(at(file))?,
-        variables: server.start.environment.clone(),
+        settings: compose::Settings {
+            file_name: name
+                .file_name()
+                .unwrap_or_default()
+                .to_string_lossy()
+                .into(),
+            variables: server.start.environment.clone(),
+        },
         generated: generated.unwrap_or_default(),
         site_url,
     };
@@ -37,7 +45,7 @@ pub(super) fn read(
         io::Result::Ok(found)
     };
     let project = compose_reader::parse(&input, |path| request(path)?.map(File::open).transpose());
-    let project = project.map_err(|error| format!("{}:\n{error}", file.display()))?;
+    let project = project.map_err(|error| format!("{}:\n{error}", name.display()))?;
     for path in mounted_paths(&project) {
         request(path).map_err(|error| error.to_string())?;
     }

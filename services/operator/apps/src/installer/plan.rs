@@ -1,7 +1,7 @@
 //! Plans an installation before anything is pulled or changed.
 
 use super::replicated::choose_storage;
-use super::sources::{ComposeFile, Sources};
+use super::sources::Sources;
 use crate::progress::warn;
 use crate::{Context, Error, Result};
 use node_client::running_node::{ServiceList, field, query};
@@ -37,9 +37,6 @@ impl Plan {
         let warning =
             installation.choose_sandbox(has_image, is_compose, node_runs_as_root(context.data))?;
         warning.into_iter().for_each(warn);
-        if let Some(file) = &sources.compose {
-            warn_of_override_files(context, file);
-        }
         let previous = installed.iter().find(|one| one.name == name);
         let storage = installation.storage.required_storage(previous)?;
         if storage == Storage::Replicated {
@@ -93,22 +90,10 @@ pub(super) fn blueprint(
         }
     });
     let find = |path: &str| file.find(context.host, path);
-    Ok(Blueprint::of_compose(&file.path.local, server, site_url, &find).map(Some)?)
-}
-
-/// Docker Compose would merge such a file, which may close a port.
-fn warn_of_override_files(context: Context<'_>, compose: &ComposeFile) {
-    let files = ["override.yaml", "override.yml"].map(|end| compose.path.name.with_extension(end));
-    let exists = |file: &Path| {
-        let name = file.file_name().unwrap_or_default().to_string_lossy();
-        !matches!(compose.find(context.host, &name), Ok(None))
-    };
-    for file in files.iter().filter(|file| exists(file)) {
-        warn(&format!(
-            "{} is not read; move its settings into the Compose file",
-            file.display()
-        ));
-    }
+    Ok(
+        Blueprint::of_compose(&file.path.local, &file.path.name, server, site_url, &find)
+            .map(Some)?,
+    )
 }
 
 /// Infers the server's name, and fails if an unrelated server already has it.
