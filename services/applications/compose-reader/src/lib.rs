@@ -76,6 +76,14 @@ pub fn read_text(file: File) -> io::Result<String> {
     io::read_to_string(file.take(FILE_BYTES_MAX as u64 + 1))
 }
 
+/// The comments of an environment file may be in any encoding.
+fn read_lossily(file: File) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    file.take(FILE_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into())
+}
+
 /// The entry point of the job.
 pub fn run(given: Given) -> Result<(), jobs::Error> {
     standalone::serve(given, |input, starter| {
@@ -96,7 +104,7 @@ impl ProjectContext for Context {
 
     fn read(&self, path: &str) -> Result<Option<String>, String> {
         let file = self.starter.call(&path.into());
-        let text = file.and_then(|file| file.map(File::from).map(read_text).transpose());
+        let text = file.and_then(|file| file.map(File::from).map(read_lossily).transpose());
         text.map_err(|error| error.to_string())
     }
 

@@ -18,6 +18,7 @@ impl ProjectContext for SurveyContext<'_> {
         let file_name = self.file.file_name().unwrap_or_default();
         Settings {
             file_name: file_name.to_string_lossy().into(),
+            application: "app".into(),
             variables: variables.collect(),
         }
     }

@@ -1,12 +1,12 @@
 //! The syntax of `.env` and of the files that `env_file` names.
 
 /// A name, and its value as a template for interpolation. A bare name has no value.
-pub(crate) type Assignment<'a> = (&'a str, Option<String>);
+pub(crate) type Assignment = (String, Option<String>);
 
 /// Parses `text`, which must not contain CRLF. `is_raw` takes each value literally.
 ///
 /// The error is the number of the malformed line, not its text, which may contain a secret.
-pub(crate) fn parse(text: &str, is_raw: bool) -> Result<Vec<Assignment<'_>>, usize> {
+pub(crate) fn parse(text: &str, is_raw: bool) -> Result<Vec<Assignment>, usize> {
     let mut assignments = Vec::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
@@ -23,12 +23,15 @@ pub(crate) fn parse(text: &str, is_raw: bool) -> Result<Vec<Assignment<'_>>, usi
     Ok(assignments)
 }
 
-fn assignment(text: &str, is_raw: bool) -> Option<(Assignment<'_>, &str)> {
-    let text = text.strip_prefix("export ").map_or(text, skip_blanks);
+fn assignment(text: &str, is_raw: bool) -> Option<(Assignment, &str)> {
+    let exported = text.strip_prefix("export");
+    let text = exported
+        .filter(|rest| rest.starts_with([' ', '\t']))
+        .map_or(text, skip_blanks);
     let rest = text.trim_start_matches(|c: char| c.is_alphanumeric() || "_.-[]".contains(c));
     let name = text.strip_suffix(rest).filter(|name| !name.is_empty())?;
     let Some(rest) = skip_blanks(rest).strip_prefix(['=', ':']) else {
-        return Some(((name, None), end_of_line(rest)?));
+        return Some(((name.into(), None), end_of_line(rest)?));
     };
     let (line, tail) = split_line(rest);
     let (value, tail) = if is_raw {
@@ -36,10 +39,10 @@ fn assignment(text: &str, is_raw: bool) -> Option<(Assignment<'_>, &str)> {
     } else if skip_blanks(rest).starts_with(['"', '\'']) {
         quoted(skip_blanks(rest))?
     } else {
-        let value = line.split(" #").next()?.split("\t#").next()?;
+        let value = skip_blanks(line).split(" #").next()?;
         (value.trim().to_owned(), tail)
     };
-    Some(((name, Some(value)), tail))
+    Some(((name.into(), Some(value)), tail))
 }
 
 /// A quoted value, which can span lines.
@@ -53,6 +56,11 @@ fn quoted(text: &str) -> Option<(String, &str)> {
             '$' if quote == '\'' => value.push_str("$$"),
             '\\' => match (quote, characters.next()?) {
                 (_, c) if c == quote => value.push(c),
+                ('"', 'a') => value.push('\x07'),
+                ('"', 'b') => value.push('\x08'),
+                ('"', 'f') => value.push('\x0c'),
+                ('"', 'v') => value.push('\x0b'),
+                ('"', '0') => value.push(octal(&mut characters).unwrap_or('\\')),
                 ('"', 'n') => value.push('\n'),
                 ('"', 'r') => value.push('\r'),
                 ('"', 't') => value.push('\t'),
@@ -64,6 +72,16 @@ fn quoted(text: &str) -> Option<(String, &str)> {
             c => value.push(c),
         }
     }
+}
+
+/// Takes the three digits of an octal escape.
+fn octal(characters: &mut std::str::Chars<'_>) -> Option<char> {
+    let (digits, rest) = characters.as_str().split_at_checked(3)?;
+    let code = u8::from_str_radix(digits, 8)
+        .ok()
+        .filter(|_| !digits.starts_with('+'))?;
+    *characters = rest.chars();
+    Some(code.into())
 }
 
 /// Skips to the next line; `None` if anything but a comment remains on this one.

@@ -31,8 +31,9 @@ pub(crate) const KEYS: &[(&str, Action)] = &[
     ("build", Whole(service::build)),
     ("platform", Whole(service::platform)),
     ("entrypoint command", Whole(service::arguments)),
-    ("env_file", Each(service::env_file)),
     ("environment", Each(service::environment)),
+    // An exception: it can refer to `environment`, but does not override it.
+    ("env_file", Each(service::env_file)),
     (
         "user working_dir hostname init read_only shm_size mem_limit stop_signal \
          stop_grace_period restart scale runtime exclude_from_hc",

@@ -37,6 +37,8 @@ pub const PUBLISHED_PORTS_MAX: usize = 24;
 pub struct Settings {
     /// The name of the Compose file, without its directory. It selects the override file.
     pub file_name: String,
+    /// The name of the application.
+    pub application: String,
     /// `--env`. These variables override `.env`.
     pub variables: BTreeMap<String, String>,
 }
@@ -46,7 +48,7 @@ pub trait ProjectContext {
     /// The choices of the operator.
     fn settings(&self) -> Settings;
     /// The text of a file next to the Compose file; `None` if there is none. `path` is relative,
-    /// and has no `.` or `..`.
+    /// and has no `.` or `..`. U+FFFD stands for bytes that are not UTF-8.
     ///
     /// # Errors
     /// The file exists, but cannot be read.

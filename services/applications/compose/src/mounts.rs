@@ -83,7 +83,6 @@ fn interpolate_source(reader: &mut Reader<'_>, text: &str) -> Value {
     };
     let text = match variable.filter(|(name, _)| reader.variables.value(name).is_none()) {
         None => text.to_owned(),
-        Some(("PWD", rest)) => format!(".{rest}"),
         // Umbrel fills this directory with the files next to the Compose file.
         Some(("APP_DATA_DIR", rest)) if rest.starts_with('/') && !rest.starts_with("/:") => {
             format!(".{rest}")
@@ -190,7 +189,7 @@ pub(crate) fn config(reader: &mut Reader<'_>, item: &Value) -> Outcome {
     let mut path = format!("{INLINE_DIRECTORY}/{kind}/{name}");
     if let Some(file) = declaration.text_at("file")? {
         path = project_path(file)?;
-        // A missing file would become an empty directory. Read errors are ignored, because a binary
+        // A missing file would become an empty directory. Read errors are ignored, because a large
         // file cannot be read here.
         if reader.variables.file(&path) == Ok(None) {
             return Err(invalid(format!("`{path}` does not exist")));

@@ -34,6 +34,8 @@ pub(crate) struct Reader<'a> {
 pub(crate) struct Service {
     pub(crate) name: String,
     pub(crate) container: Container,
+    /// The variables that `environment` names.
+    pub(crate) fixed_variables: BTreeSet<String>,
     /// The dependencies that may be absent.
     pub(crate) optional: BTreeSet<String>,
     /// Maps each alias to the service that it refers to.
@@ -110,7 +112,9 @@ impl<'a> Reader<'a> {
         for (key, value) in root.entries().unwrap_or_default() {
             let action = match key.as_str() {
                 "name" => Action::Whole(|reader, name| {
-                    reader.project.name = Some(scalars::name(name.text()?, NAME_BYTES_MAX)?);
+                    let name = scalars::name(name.text()?, NAME_BYTES_MAX)?;
+                    reader.variables.project_name = name.to_ascii_lowercase();
+                    reader.project.name = Some(name);
                     Ok(())
                 }),
                 "networks" => Action::Whole(networks::declared_networks),
@@ -274,6 +278,20 @@ impl<'a> Reader<'a> {
             self.warn(&format!(
                 "these variables are not set, and are empty: {names}"
             ));
+        }
+        for name in take(&mut self.variables.unused) {
+            self.warn(&format!(
+                "`--env {name}` has no effect: no setting refers to ${{{name}}}; to pass it to a \
+                 container, list {name} in its `environment`"
+            ));
+        }
+        for name in take(&mut self.variables.assigned) {
+            if self.variables.generated.contains_key(&name) {
+                self.warn(&format!(
+                    "${{{name}}} is a generated password, not the value in an `env_file`; to choose \
+                     it, set it in `.env`"
+                ));
+            }
         }
         self.project.generated = self.variables.generated;
         Ok(self.project)

@@ -79,12 +79,10 @@ pub(crate) fn env_file(reader: &mut Reader<'_>, item: &Value) -> Outcome {
         Some("raw") => true,
         Some(other) => return Err(invalid(format!("unknown format `{other}`"))),
     };
-    match reader.variables.environment_file(&path, is_raw)? {
-        Some(variables) => reader.service.container.environment.extend(variables),
-        None if item.flag_at("required", true)? => {
-            return Err(invalid(format!("`{path}` does not exist")));
-        }
-        None => {}
+    let service = &mut reader.service;
+    let (all, fixed) = (&mut service.container.environment, &service.fixed_variables);
+    if !reader.variables.apply_file(&path, is_raw, all, fixed)? && item.flag_at("required", true)? {
+        return Err(invalid(format!("`{path}` does not exist")));
     }
     Ok(())
 }
@@ -116,6 +114,7 @@ fn set_variable(reader: &mut Reader<'_>, name: &str, value: Option<&str>) -> Out
         }
         Some(value) => Some(value.to_owned()),
     };
+    reader.service.fixed_variables.insert(name.to_owned());
     let container = &mut reader.service.container;
     let is_udp = false;
     container

@@ -1,8 +1,9 @@
 //! The values of variables, and their interpolation.
 
+use crate::dotenv::{self, Assignment};
 use crate::error::{Outcome, Reason, invalid, unsupported};
 use crate::yaml::Value;
-use crate::{FILE_BYTES_MAX, ProjectContext, Settings, dotenv, generated};
+use crate::{FILE_BYTES_MAX, ProjectContext, Settings, generated};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
@@ -19,9 +20,15 @@ pub(crate) type Environment = BTreeMap<String, String>;
 pub(crate) struct Variables<'a> {
     context: &'a dyn ProjectContext,
     settings: &'a Settings,
-    dotenv: Option<Environment>,
-    /// The earlier lines of the environment file that is being read.
-    earlier_lines: Environment,
+    dotenv: Environment,
+    /// While an environment file is read: the variables that its service has so far.
+    scope: Environment,
+    /// The default of `COMPOSE_PROJECT_NAME`.
+    pub(crate) project_name: String,
+    /// The variables of `--env` that nothing has referred to.
+    pub(crate) unused: BTreeSet<String>,
+    /// The variables that a line of an `env_file` sets.
+    pub(crate) assigned: BTreeSet<String>,
     expanded_bytes: usize,
     pub(crate) generated: Environment,
     /// The variables that were unset and expanded to an empty string.
@@ -44,8 +51,11 @@ impl<'a> Variables<'a> {
         Self {
             context,
             settings,
-            dotenv: None,
-            earlier_lines: Environment::new(),
+            dotenv: Environment::new(),
+            scope: Environment::new(),
+            project_name: settings.application.clone(),
+            unused: settings.variables.keys().cloned().collect(),
+            assigned: BTreeSet::new(),
             expanded_bytes: 0,
             generated,
             unset: BTreeSet::new(),
@@ -57,7 +67,14 @@ impl<'a> Variables<'a> {
     }
 
     pub(crate) fn load_dotenv(&mut self) -> Outcome {
-        self.dotenv = self.environment_file(".env", false)?;
+        for (name, template) in self.assignments(".env", false)?.unwrap_or_default() {
+            if let Some(template) = template
+                && !self.settings.variables.contains_key(&name)
+            {
+                let value = self.expand(&template, 0);
+                self.dotenv.insert(name, value);
+            }
+        }
         Ok(())
     }
 
@@ -76,40 +93,64 @@ impl<'a> Variables<'a> {
         Ok(Some(text.replace("\r\n", "\n")))
     }
 
-    pub(crate) fn environment_file(
-        &mut self,
-        path: &str,
-        is_raw: bool,
-    ) -> Outcome<Option<Environment>> {
+    fn assignments(&mut self, path: &str, is_raw: bool) -> Outcome<Option<Vec<Assignment>>> {
         let Some(text) = self.file(path)? else {
             return Ok(None);
         };
         let assignments = dotenv::parse(&text, is_raw)
             .map_err(|line| invalid(format!("line {line} of `{path}` is not NAME=VALUE")))?;
+        let is_damaged = |value: &String| value.contains(char::REPLACEMENT_CHARACTER);
+        match assignments
+            .iter()
+            .find(|(_, value)| value.iter().any(is_damaged))
+        {
+            Some((name, _)) => Err(invalid(format!("{name} in `{path}` is not in UTF-8"))),
+            None => Ok(Some(assignments)),
+        }
+    }
+
+    /// Adds the lines of an `env_file` to a service's `environment`, which they can refer to.
+    /// The variables in `fixed` stay as they are. Returns whether the file exists.
+    pub(crate) fn apply_file(
+        &mut self,
+        path: &str,
+        is_raw: bool,
+        environment: &mut Environment,
+        fixed: &BTreeSet<String>,
+    ) -> Outcome<bool> {
+        let Some(assignments) = self.assignments(path, is_raw)? else {
+            return Ok(false);
+        };
+        self.scope = take(environment);
         for (name, template) in assignments {
+            self.assigned
+                .extend(template.as_ref().map(|_| name.clone()));
+            if fixed.contains(&name) {
+                continue;
+            }
             // A container that gets `.env` as its `env_file` must see the same password as one
             // that gets it by interpolation.
-            let overridden = self
-                .settings
-                .variables
-                .get(name)
-                .cloned()
-                .filter(|_| path == ".env");
-            let value = overridden.or_else(|| match template {
-                Some(template) => Some(self.expand(&template, 0)),
-                None => self.value(name),
-            });
-            let entry = value.map(|value| (name.to_owned(), value));
-            self.earlier_lines.extend(entry);
+            let is_overridden = path == ".env" && self.settings.variables.contains_key(&name);
+            let value = match template {
+                Some(template) if !is_overridden => Some(self.expand(&template, 0)),
+                _ => self.value(&name),
+            };
+            self.scope.extend(value.map(|value| (name, value)));
         }
-        Ok(Some(take(&mut self.earlier_lines)))
+        *environment = take(&mut self.scope);
+        Ok(true)
     }
 
     /// The value of a variable that is set, or that has been generated before.
     pub(crate) fn value(&mut self, name: &str) -> Option<String> {
-        let value = self.settings.variables.get(name).cloned();
-        let value = value.or_else(|| self.dotenv.as_ref()?.get(name).cloned());
-        let value = value.or_else(|| self.earlier_lines.get(name).cloned());
+        self.unused.remove(name);
+        let sources = [&self.settings.variables, &self.dotenv, &self.scope];
+        let value = sources.iter().find_map(|all| all.get(name)).cloned();
+        let value = value.or_else(|| match name {
+            "COMPOSE_PROJECT_NAME" => Some(self.project_name.clone()),
+            "PWD" => Some(".".into()),
+            _ => None,
+        });
         let value = value.or_else(|| self.site(name));
         let value = value.or_else(|| self.generated.get(name).cloned());
         let value = value.or_else(|| self.keep(name, self.context.previously_generated(name)?));
@@ -281,4 +322,6 @@ fn split_at_closing_brace(text: &str) -> Option<(&str, &str)> {
         depth += i32::from(c == '{') - i32::from(c == '}');
         depth == 0
     })
+    // As in `${NAME:-{}`.
+    .or_else(|| text.rsplit_once('}'))
 }

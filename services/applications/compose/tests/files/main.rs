@@ -42,6 +42,7 @@ impl ProjectContext for Given<'_> {
         };
         Settings {
             file_name: "compose.yaml".into(),
+            application: "wiki".into(),
             variables: map(self.variables),
         }
     }

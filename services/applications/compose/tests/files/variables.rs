@@ -140,3 +140,43 @@ fn template_variables_are_generated_or_name_the_site() {
     assert_eq!(project.generated.len(), 4);
     assert_contains(&crate::project(&text).warnings[0], "without `--site`");
 }
+
+#[test]
+fn environment_file_refers_to_earlier_variables() {
+    let given = with_files(&[
+        ("a", "DB_PASSWORD=chosen\nHOST=a"),
+        ("b", "URL=$DB_PASSWORD@$HOST"),
+    ]);
+    let text = file("environment: {HOST: db}, env_file: [a, b]");
+    let project = compose::parse(&text, &given).unwrap();
+    assert_eq!(project.containers["app"].environment["URL"], "chosen@db");
+    assert_eq!((project.generated.len(), project.warnings.len()), (0, 0));
+    let project = compose::parse(&(text + "  b: {image: b, env_file: b}"), &given).unwrap();
+    assert_contains(&project.warnings.concat(), "${DB_PASSWORD} is a generated");
+}
+
+#[test]
+fn unused_variable_gives_a_warning() {
+    let given = Given {
+        variables: &[("A", "1")],
+        ..with_files(&[(".env", "A=2"), ("other", "A=3")])
+    };
+    for (keys, is_used) in [
+        ("user: $A", true),
+        ("environment: [A]", true),
+        ("env_file: .env", true),
+        ("env_file: other", false),
+        ("env_file: .env, environment: [A=4]", false),
+    ] {
+        let warnings = compose::parse(&file(keys), &given).unwrap().warnings;
+        assert_ne!(warnings.concat().contains("`--env A`"), is_used, "{keys}");
+    }
+}
+
+#[test]
+fn only_comments_may_have_another_encoding() {
+    let parse = |text| compose::parse(&file(""), &with_files(&[(".env", text)]));
+    assert!(parse("A=1 # r\u{fffd}glage").is_ok());
+    let error = parse("A=\u{fffd}").unwrap_err();
+    assert_contains(&error.to_string(), "A in `.env` is not in UTF-8");
+}

@@ -32,6 +32,7 @@ pub(super) fn read(
                 .unwrap_or_default()
                 .to_string_lossy()
                 .into(),
+            application: server.name.clone(),
             variables: server.start.environment.clone(),
         },
         generated: generated.unwrap_or_default(),
@@ -39,15 +40,18 @@ pub(super) fn read(
     };
     let mut files = Directory::new();
     // Records a path that the application can access, if it exists.
-    let mut request = |path: &str| {
-        let found = find(path)?;
+    let mut request = |path: &str, is_mounted: bool| {
+        // A directory `.env` is usually a virtual environment of Python.
+        let found = find(path)?.filter(|found| is_mounted || path != ".env" || !found.is_dir());
         files.extend(found.clone().map(|found| (path.to_owned(), found)));
         io::Result::Ok(found)
     };
-    let project = compose_reader::parse(&input, |path| request(path)?.map(File::open).transpose());
+    let project = compose_reader::parse(&input, |path| {
+        request(path, false)?.map(File::open).transpose()
+    });
     let project = project.map_err(|error| format!("{}:\n{error}", name.display()))?;
     for path in mounted_paths(&project) {
-        request(path).map_err(|error| error.to_string())?;
+        request(path, true).map_err(|error| error.to_string())?;
     }
     Ok((project, files))
 }
