@@ -16,6 +16,7 @@ mod service;
 mod tags;
 mod variables;
 mod well_formed;
+mod words;
 mod yaml;
 
 pub use error::{Error, Problem, Reason};

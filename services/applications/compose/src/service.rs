@@ -50,7 +50,15 @@ pub(crate) fn platform(_: &mut Reader<'_>, value: &Value) -> Outcome {
 /// `entrypoint` and `command`.
 pub(crate) fn arguments(reader: &mut Reader<'_>, value: &Value) -> Outcome {
     let arguments = match value {
-        Value::Text(line) => shlex::split(line).ok_or_else(|| invalid("a quote is not closed"))?,
+        Value::Text(line) => {
+            let (words, operator) = crate::words::split(line)?;
+            if let Some(operator) = operator {
+                reader.warn(&format!(
+                    "no shell runs, so it ends before the `{operator}`; use `sh -c '…'`"
+                ));
+            }
+            words
+        }
         list => strings(list.items())?,
     };
     let container = &mut reader.service.container;

@@ -295,6 +295,7 @@ fn surprising_keys_without_effect_give_a_warning() {
         "cap_drop: [ALL]",
         "extra_hosts: ['a:1.2.3.4']",
         "build: .",
+        "command: a && b",
     ] {
         let warnings = project(&file(keys)).warnings.concat();
         assert_contains(&warnings, keys.split(':').next().unwrap());
