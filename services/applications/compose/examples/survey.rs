@@ -19,6 +19,7 @@ impl ProjectContext for SurveyContext<'_> {
         Settings {
             file_name: file_name.to_string_lossy().into(),
             application: "app".into(),
+            mapped_paths: BTreeMap::new(),
             variables: variables.collect(),
         }
     }

@@ -5,6 +5,7 @@ mod documents;
 mod dotenv;
 mod error;
 mod generated;
+mod host_paths;
 mod keys;
 mod merge;
 mod mounts;
@@ -20,6 +21,7 @@ mod words;
 mod yaml;
 
 pub use error::{Error, Problem, Reason};
+pub use host_paths::path_mapping;
 pub use well_formed::is_project_path;
 
 use container_spec::{Container, PublishedPort};
@@ -40,6 +42,8 @@ pub struct Settings {
     pub file_name: String,
     /// The name of the application.
     pub application: String,
+    /// `--map-path`: the replacement for each path of the host.
+    pub mapped_paths: BTreeMap<String, String>,
     /// `--env`. These variables override `.env`.
     pub variables: BTreeMap<String, String>,
 }

@@ -1,6 +1,7 @@
 //! Volumes, in-memory directories, configs and secrets.
 
 use crate::error::{Outcome, invalid, needs_host_access, unsupported};
+use crate::host_paths::{self, is_host_path};
 use crate::reader::Reader;
 use crate::scalars::{self, NAME_BYTES_MAX, project_path, target_path};
 use crate::service::start_after;
@@ -152,12 +153,7 @@ fn bind(reader: &mut Reader<'_>, path: &str, target: &str) -> Outcome<Option<Sou
             reader.warn(&format!("{path} is not mounted; set the time zone with TZ"));
             Ok(None)
         }
-        _ if path.starts_with(['/', '~']) || path.split('/').any(|part| part == "..") => {
-            Err(needs_host_access(format!(
-                "`{path}` is a path of the host; use a named volume, or the source `/folder` with \
-                 `--folder`"
-            )))
-        }
+        _ if is_host_path(path) => host_paths::resolve(reader, path).map(Some),
         _ => Ok(Some(Source::Project(project_path(path)?))),
     }
 }

@@ -23,6 +23,8 @@ pub(crate) struct Reader<'a> {
     pub(crate) project: Project,
     /// The `internal` flag of each top-level network.
     pub(crate) is_network_internal: BTreeMap<String, bool>,
+    /// The paths of `--map-path` that no mount has used.
+    pub(crate) unused_mappings: BTreeSet<String>,
     /// The service and the key that are being read.
     pub(crate) service: Service,
     pub(crate) key: &'a str,
@@ -59,6 +61,7 @@ pub(crate) fn read(
         variables: Variables::new(context, &settings, generated),
         project: Project::default(),
         is_network_internal: BTreeMap::new(),
+        unused_mappings: settings.mapped_paths.keys().cloned().collect(),
         service: Service::default(),
         key: "",
         problems: Vec::new(),
@@ -277,6 +280,11 @@ impl<'a> Reader<'a> {
         for names in unset.chunks(8).map(|names| names.join(", ")) {
             self.warn(&format!(
                 "these variables are not set, and are empty: {names}"
+            ));
+        }
+        for path in take(&mut self.unused_mappings) {
+            self.warn(&format!(
+                "`--map-path {path}` has no effect: no service mounts this path"
             ));
         }
         for name in take(&mut self.variables.unused) {

@@ -1,6 +1,7 @@
 //! Names, paths, sizes and durations, in Compose file syntax.
 
 use crate::error::{Outcome, invalid, needs_host_access};
+use crate::host_paths::is_host_path;
 
 /// The maximum length of a DNS label, which is below the kernel's limit for a host name.
 pub(crate) const HOST_NAME_BYTES_MAX: usize = 63;
@@ -25,7 +26,7 @@ pub(crate) fn name(text: &str, bytes_max: usize) -> Outcome<String> {
 
 /// A path below the directory of the Compose file, without `.` and empty components.
 pub(crate) fn project_path(text: &str) -> Outcome<String> {
-    if text.starts_with(['/', '~']) || text.split('/').any(|part| part == "..") {
+    if is_host_path(text) {
         return Err(needs_host_access(format!(
             "`{text}` is a path of the host; use a path below the directory of the Compose file"
         )));

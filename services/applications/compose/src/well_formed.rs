@@ -37,7 +37,10 @@ pub fn is_project_path(path: &str) -> bool {
 
 fn is_mount(mount: &Mount) -> bool {
     let has_source = match &mount.source {
-        Source::Volume(name) => scalars::name(name, usize::MAX).is_ok(),
+        Source::Volume(path) => {
+            let name = path.split('/').next().unwrap_or_default();
+            scalars::name(name, usize::MAX).is_ok() && is_project_path(path)
+        }
         Source::Project(path) => is_project_path(path),
         Source::Memory(_) | Source::Folder => true,
     };

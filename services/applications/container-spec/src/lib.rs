@@ -102,7 +102,7 @@ pub struct Mount {
 /// The content of a [`Mount`]. Names and paths are relative, and have no `.` or `..`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Source {
-    /// A persistent directory with this name, which has no slash. A new volume is seeded with the
+    /// A persistent directory with this name, or a path below one. A new volume is seeded with the
     /// image's content at the target.
     Volume(String),
     /// A file or directory that was copied from the Compose project directory, by relative path.

@@ -58,6 +58,10 @@ pub struct Options {
     /// Make this directory writable and persistent. The default is the image's volumes.
     #[arg(long, value_name = "DIRECTORY", value_parser = |text: &str| below_root(text).ok_or("expected an absolute path"))]
     keep: Vec<PathBuf>,
+    /// Where a Compose file mounts this path of the host, or one below it, use this volume instead.
+    /// `PATH=./FILE` uses a file or directory beside the Compose file.
+    #[arg(long, value_name = "PATH=VOLUME", value_parser = compose::path_mapping)]
+    map_path: Vec<(String, String)>,
     /// Set an environment variable, or a variable of a Compose file.
     #[arg(long, value_name = VARIABLE, value_parser = variable)]
     env: Vec<(String, String)>,
@@ -138,6 +142,8 @@ pub struct Installation {
     pub(crate) has_listen: bool,
     /// Whether an option requires single-user mode.
     pub(crate) needs_single_user: bool,
+    /// `--map-path`.
+    pub(crate) mapped_paths: Vec<(String, String)>,
     /// `--user`.
     pub(crate) user: Option<String>,
 }
@@ -158,6 +164,9 @@ impl Installation {
         let wants_containers = is_compose || (has_image && !self.needs_single_user);
         if is_compose && server.runtime.is_some() {
             return Err("a runtime comes from an image, packages or archives".into());
+        }
+        if !is_compose && !self.mapped_paths.is_empty() {
+            return Err("--map-path applies only to a Compose file".into());
         }
         if is_compose && !is_root {
             return Err("a Compose file needs a node that runs as root, because only root can give containers a range of user ids".into());
@@ -186,6 +195,7 @@ impl Installation {
             }
             Some(containers) => {
                 containers.user = self.user.take().or(containers.user.take());
+                containers.mapped_paths.extend(self.mapped_paths.drain(..));
                 containers.chosen.memory |= self.chosen.memory;
                 containers.chosen.processes |= self.chosen.processes;
                 containers.chosen.port |= self.chosen.port;
@@ -249,7 +259,7 @@ impl Options {
                 ..saved.next()
             },
         };
-        let is_start_changed = self.user.is_some() || self.single_user;
+        let is_start_changed = self.user.is_some() || self.single_user || !self.map_path.is_empty();
         let installation = self.apply(server, installed)?;
         match installation.server.start == start && !is_start_changed {
             true => Ok(installation),
@@ -334,6 +344,7 @@ impl Options {
                 || self.activate
                 || self.notify
                 || server.runtime.is_some(),
+            mapped_paths: self.map_path,
             user: self.user,
             server,
             is_confirmed: self.yes,

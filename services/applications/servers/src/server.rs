@@ -108,6 +108,9 @@ pub(crate) struct Containers {
     pub(crate) names: Vec<String>,
     /// `--user`.
     pub(crate) user: Option<String>,
+    /// `--map-path`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) mapped_paths: BTreeMap<String, String>,
     /// The passwords generated for its Compose file, by variable name.
     pub(crate) generated: BTreeMap<String, String>,
     /// The Compose file's `ports`. An update opens only newly added ports.
@@ -313,6 +316,7 @@ impl Server {
             containers: self.containers.map(|former| Containers {
                 is_compose: former.is_compose,
                 generated: former.generated,
+                mapped_paths: former.mapped_paths,
                 ..Containers::default()
             }),
             kept_version: self.kept_version.map(|kept| {

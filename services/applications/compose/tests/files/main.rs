@@ -5,6 +5,7 @@
     reason = "tests: a panic is the failure"
 )]
 
+mod host_paths;
 mod hostile;
 mod networks;
 mod overrides;
@@ -21,6 +22,7 @@ type Pairs<'a> = &'a [(&'a str, &'a str)];
 #[derive(Default)]
 struct Given<'a> {
     variables: Pairs<'a>,
+    mapped_paths: Pairs<'a>,
     files: Pairs<'a>,
     kept: Pairs<'a>,
     site_url: Option<&'a str>,
@@ -43,6 +45,7 @@ impl ProjectContext for Given<'_> {
         Settings {
             file_name: "compose.yaml".into(),
             application: "wiki".into(),
+            mapped_paths: map(self.mapped_paths),
             variables: map(self.variables),
         }
     }

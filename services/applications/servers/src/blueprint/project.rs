@@ -23,7 +23,7 @@ pub(super) fn read(
     find: &dyn Fn(&str) -> io::Result<Option<PathBuf>>,
 ) -> Result<(Project, Directory), String> {
     let text = File::open(file).and_then(compose_reader::read_text);
-    let generated = server.containers.as_ref().map(|all| all.generated.clone());
+    let containers = server.containers.clone().unwrap_or_default();
     let input = compose_reader::Input {
         text: text.map_err(at(file))?,
         settings: compose::Settings {
@@ -33,9 +33,10 @@ pub(super) fn read(
                 .to_string_lossy()
                 .into(),
             application: server.name.clone(),
+            mapped_paths: containers.mapped_paths,
             variables: server.start.environment.clone(),
         },
-        generated: generated.unwrap_or_default(),
+        generated: containers.generated,
         site_url,
     };
     let mut files = Directory::new();
