@@ -32,7 +32,7 @@ pub use accounts::Account;
 pub use launch::{LAUNCH, launch};
 pub use program::{INITIAL, START_FILE, Start};
 pub use supervisor::{State, Supervisor};
-pub use volumes::volumes;
+pub use volumes::{is_copied_once, volumes};
 
 use container_spec::Container;
 use serde::{Deserialize, Serialize};

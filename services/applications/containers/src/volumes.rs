@@ -1,5 +1,9 @@
 //! Creates the persistent directories of an application before its containers start.
 
+mod edits;
+
+pub use edits::is_copied_once;
+
 use crate::{Account, Application, Installed, PROJECT, VOLUMES, context};
 use container_spec::{Mount, Source};
 use file_trees::Owners;
@@ -15,6 +19,8 @@ const OWNERS: Owners = Owners::InRange(0);
 const COPIES: &str = ".project";
 /// The subdirectory that holds each project file as it was when it was copied.
 const ORIGINALS: &str = ".originals";
+/// The subdirectory that holds the [baseline](edits) of each writable project directory.
+const BASELINES: &str = ".baselines";
 /// A new volume is filled here, so that it can be renamed into place atomically.
 const STAGING: &str = "unfinished";
 
@@ -89,7 +95,10 @@ pub(crate) fn prepare(application: &Application) -> io::Result<()> {
             (Source::Project(path), Some(file)) if file.is_file() => {
                 refresh(&file, &destination, path)
             }
-            _ if destination.symlink_metadata().is_ok() => Ok(()),
+            (Source::Project(path), content) => {
+                create(&destination, content.as_deref(), &installed.account)
+                    .and_then(|()| refresh_directory(content.as_deref(), &destination, path))
+            }
             (_, content) => create(&destination, content.as_deref(), &installed.account),
         };
         created.map_err(context(format!(
@@ -124,7 +133,32 @@ fn refresh(file: &Path, copy: &Path, path: &str) -> io::Result<()> {
     })
 }
 
+/// Applies the edits of a directory to its copy. `source` is `None` if the project lacks it.
+fn refresh_directory(source: Option<&Path>, copy: &Path, path: &str) -> io::Result<()> {
+    let file = volumes().join(format!("{BASELINES}/{:016x}", edits::hash(path.as_bytes())));
+    let stored = fs::read(&file).ok();
+    let stored = stored.and_then(|json| serde_json::from_slice::<Vec<_>>(&json).ok());
+    let baseline = stored.map(edits::Listing::from_iter);
+    let current = match source.map(edits::list).transpose()? {
+        Some(Some(listing)) => listing,
+        // Without a baseline, nothing is deleted if the operator later empties the directory.
+        Some(None) => return file_trees::remove(&file),
+        None => baseline.clone().unwrap_or_default(),
+    };
+    match (baseline, source) {
+        (Some(baseline), _) if baseline == current => return Ok(()),
+        (Some(baseline), Some(source)) => edits::apply(source, copy, &baseline, &current)?,
+        _ => {}
+    }
+    let json = serde_json::to_vec(&Vec::from_iter(current))?;
+    create_atomically(&file, |new| fs::write(new, json))
+}
+
+/// Creates a volume, unless it exists.
 fn create(destination: &Path, content: Option<&Path>, owner: &Account) -> io::Result<()> {
+    if destination.symlink_metadata().is_ok() {
+        return Ok(());
+    }
     create_atomically(destination, |new| match content {
         Some(content) => file_trees::copy(content, new, OWNERS),
         None => fs::create_dir(new).and_then(|()| chown(new, Some(owner.user), Some(owner.group))),
@@ -138,13 +172,20 @@ fn create_atomically(
     let staging = &storage().join(STAGING);
     file_trees::remove(staging)?;
     make(staging)?;
-    let parent = destination.parent().unwrap_or(destination);
-    fs::create_dir_all(parent)?;
-    refuse_links(parent)?;
+    create_parent(destination)?;
     let data = fs::File::open(storage())?;
     rustix::fs::syncfs(&data)?;
     fs::rename(staging, destination)?;
     Ok(rustix::fs::syncfs(&data)?)
+}
+
+fn create_parent(path: &Path) -> io::Result<()> {
+    let parent = path.parent().unwrap_or(path);
+    let existing = parent
+        .ancestors()
+        .find(|one| one.symlink_metadata().is_ok());
+    refuse_links(existing.unwrap_or(parent))?;
+    fs::create_dir_all(parent)
 }
 
 /// Rejects a path with symlinks: a container that mounts a parent volume can replace a nested

@@ -50,11 +50,25 @@ pub(super) fn read(
     let project = compose_reader::parse(&input, |path| {
         request(path, false)?.map(File::open).transpose()
     });
-    let project = project.map_err(|error| format!("{}:\n{error}", name.display()))?;
+    let mut project = project.map_err(|error| format!("{}:\n{error}", name.display()))?;
     for path in mounted_paths(&project) {
         request(path, true).map_err(|error| error.to_string())?;
     }
+    for (path, found) in &files {
+        if is_writable(&project, path) && containers::is_copied_once(found) {
+            project.warnings.push(format!(
+                "./{path} is large and writable, so only the first installation copies it; mount \
+                 it with `:ro` if updates must apply your edits"
+            ));
+        }
+    }
     Ok((project, files))
+}
+
+fn is_writable(project: &Project, path: &str) -> bool {
+    let source = Source::Project(path.into());
+    let mut mounts = project.containers.values().flat_map(|one| &one.mounts);
+    mounts.any(|mount| mount.source == source && !mount.is_read_only)
 }
 
 /// Sorted, so that a directory comes before the files in it.
