@@ -8,21 +8,20 @@ use crate::service::start_after;
 use crate::yaml::{Value, is_listed};
 use container_spec::{Attachment, DEFAULT_NETWORK, NetworkMode};
 use std::collections::BTreeMap;
-use std::mem::take;
 
 /// The maximum number of top-level networks.
 const NETWORKS_MAX: usize = 64;
 const NO_HOST_NETWORK: &str = "a container has no access to the host's network; use `ports`";
 
 impl Project {
-    /// Puts all containers into one network namespace, and warns about the consequences.
+    /// Prepares the containers for one network namespace, and warns about the consequences.
     pub fn share_network(&mut self) {
         let (mut owners, mut has_isolation) = (BTreeMap::new(), false);
         for (name, container) in &mut self.containers {
-            has_isolation |= take(&mut container.network_mode) == NetworkMode::None;
-            for (network, attachment) in take(&mut container.networks) {
+            has_isolation |= container.network_mode == NetworkMode::None;
+            for (network, attachment) in &container.networks {
                 has_isolation |= network != DEFAULT_NETWORK || attachment.is_internal;
-                container.aliases.extend(attachment.aliases);
+                container.aliases.extend(attachment.aliases.clone());
             }
             let mut conflict = None;
             for port in &container.ports {

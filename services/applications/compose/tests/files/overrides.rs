@@ -52,7 +52,7 @@ fn override_removes_a_service() {
 #[test]
 fn files_are_chosen_as_by_docker_compose() {
     let [a, b, c] = ["user: a", "user: b", "user: c"].map(file);
-    let parse = |dotenv| {
+    let parse = |dotenv: &str| {
         let files = [
             (".env", dotenv),
             ("compose.override.yaml", &a),
