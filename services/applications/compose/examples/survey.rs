@@ -1,4 +1,6 @@
 //! Counts how many Compose files below a directory are accepted: `survey DIRECTORY [--warnings]`.
+//!
+//! `survey FILE` prints the project as JSON, for a comparison with `docker-compose config`.
 #![allow(clippy::print_stdout, reason = "a report for the terminal")]
 
 use compose::{Error, Project, ProjectContext, Reason, Settings};
@@ -45,11 +47,19 @@ impl ProjectContext for SurveyContext<'_> {
 }
 
 fn main() -> io::Result<()> {
-    let directory = std::env::args().nth(1);
-    let directory = directory.ok_or_else(|| io::Error::other("usage: survey DIRECTORY"))?;
+    let path = std::env::args().nth(1);
+    let path = path.ok_or_else(|| io::Error::other("usage: survey DIRECTORY"))?;
+    if Path::new(&path).is_file() {
+        let (result, _) = parse(path.as_ref(), &fs::read_to_string(&path)?);
+        println!(
+            "{}",
+            serde_json::to_string(&result.map_err(io::Error::other)?)?
+        );
+        return Ok(());
+    }
     let shows_warnings = std::env::args().any(|argument| argument == "--warnings");
     let mut files = BTreeSet::new();
-    find(Path::new(&directory), &mut files)?;
+    find(Path::new(&path), &mut files)?;
     let mut counts = BTreeMap::<_, usize>::new();
     for file in &files {
         let text = fs::read_to_string(file)?;
