@@ -41,7 +41,7 @@ pub enum Source {
     DnsIpv4,
 }
 
-/// The conversation in which an installed server's init looks up records other than addresses.
+/// The conversation in which an installed server's init looks up records.
 pub enum Lookups {}
 
 impl Conversation for Lookups {
@@ -72,6 +72,12 @@ pub enum RecordKind {
     Srv,
     /// Text records, as used by SPF and DKIM.
     Txt,
+    /// IPv4 addresses. The host's `/etc/hosts` comes first.
+    A,
+    /// IPv6 addresses, likewise.
+    Aaaa,
+    /// The names of an address.
+    Ptr,
 }
 
 /// The label in front of a domain under which its owner publishes a proof, as a TXT record.

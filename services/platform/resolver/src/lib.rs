@@ -107,7 +107,17 @@ impl Serve<Lookups> for Resolver {
             RecordKind::Mx => TYPE::MX,
             RecordKind::Srv => TYPE::SRV,
             RecordKind::Txt => TYPE::TXT,
+            RecordKind::A => TYPE::A,
+            RecordKind::Aaaa => TYPE::AAAA,
+            RecordKind::Ptr => TYPE::PTR,
         };
+        let listed = listed_addresses(&self.hosts, &call.name);
+        if !listed.is_empty() && [TYPE::A, TYPE::AAAA].contains(&kind) {
+            return (
+                question::address_records(&call.name, kind, listed),
+                Vec::new(),
+            );
+        }
         let found = self.look_up(&call.name, kind, |question, bytes| question.records(bytes));
         (found.await, Vec::new())
     }

@@ -2,7 +2,9 @@
 
 use protocol::resolver::{ADDRESSES_MAX, PROOFS_MAX};
 use simple_dns::rdata::RData;
-use simple_dns::{CLASS, Name, Packet, PacketFlag, Question as DnsQuestion, RCODE, TYPE};
+use simple_dns::{
+    CLASS, Name, Packet, PacketFlag, Question as DnsQuestion, RCODE, ResourceRecord, TYPE,
+};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The error after which a query is retried over TCP.
@@ -107,6 +109,20 @@ impl Question<'_> {
                 .ok_or("sent too many records".into())
         }))
     }
+}
+
+/// Like [`Question::records`], for addresses that are known without a query.
+pub(crate) fn address_records(host: &str, kind: TYPE, addresses: Vec<IpAddr>) -> Answer<Vec<u8>> {
+    let all = addresses.into_iter().map(|address| match address {
+        IpAddr::V4(v4) => RData::A(v4.into()),
+        IpAddr::V6(v6) => RData::AAAA(v6.into()),
+    });
+    let record = |data| ResourceRecord::new(Name::new_unchecked(host), CLASS::IN, 0, data);
+    let mut message = Packet::new_reply(0);
+    message
+        .answers
+        .extend(all.filter(|data| data.type_code() == kind).map(record));
+    message.build_bytes_vec().map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
