@@ -234,7 +234,7 @@ fn only_holders_of_udp_sockets_send_to_any_address() {
 #[test]
 fn importer_reaches_only_explicitly_allowed_addresses() {
     let hosts = |policy: &Policy| {
-        let hosts = policy.get("importer").unwrap().hosts();
+        let hosts = policy.get("importer").unwrap().hosts(false);
         Vec::from_iter(hosts.map(|host| host.to_string()))
     };
     assert_eq!(hosts(&built_in()), [""; 0]);

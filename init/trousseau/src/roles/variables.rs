@@ -6,7 +6,7 @@
 
 use super::settings::{self, lowercase};
 use config::Facts;
-use manifests::{Manifest, Outside};
+use manifests::Outside;
 use node_config::{AcmeDirectory, Authorities, Backup};
 use std::fmt::Display;
 
@@ -80,7 +80,7 @@ pub(super) fn value(name: &str, facts: &Facts<'_>) -> Option<String> {
                 .policy
                 .get(protocol::import::SERVICE)
                 .into_iter()
-                .flat_map(Manifest::hosts),
+                .flat_map(|one| one.hosts(false)),
         ),
 
         "webhooks" => node.webhooks.addresses(),

@@ -12,9 +12,11 @@ const CHANGED_BY: &str = "the node's owner, or of an admin if the node has ssh";
 #[derive(clap::Args)]
 pub struct CapsOptions {
     /// Answer whether A can ever reach B, and by which path, from the manifests alone. A is a
-    /// service, or `stranger` (an unknown node). B is a service, a scope (`metadata:keys`),
+    /// service, a container (`blog/db`), or `stranger` (an unknown node). B is a service, a
+    /// container, a scope (`metadata:keys`),
     /// `elsewhere:SERVICE` (on another node), or a resource: `directory:NAME`, `folder:PATH`,
-    /// `listener:NAME`, `file:NAME`, `record:NAME`, `datagram:NAME`, `outside:webhook`,
+    /// `listener:NAME`, `file:NAME`, `record:NAME`, `datagram:NAME`, `outside:internet`,
+    /// `outside:webhook`,
     /// `outside:any-udp` (UDP to any address), `interfaces`, `network` (any socket), `spawn` (any
     /// process).
     #[arg(long, num_args = 2, value_names = ["A", "B"], action = clap::ArgAction::Set)]

@@ -110,7 +110,7 @@ fn may_have_peer(
         SocketEnd::EmptyNetwork | SocketEnd::Unknown => true,
         // The bus opens all network sockets; membership gets the gossip socket.
         SocketEnd::Inet { .. } if matches!(name, "bus" | "membership") => true,
-        SocketEnd::Inet { peer, .. } => {
+        SocketEnd::Inet { own, peer } => {
             let (mut grants, mut dials) = (manifest.grants.iter(), manifest.dials.iter());
             let peer: Option<SocketAddr> = peer.as_ref().and_then(|peer| peer.parse().ok());
             // With kernel TLS, services hold node-to-node connections directly; otherwise the relay
@@ -124,11 +124,7 @@ fn may_have_peer(
             grants.any(|grant| grant.kind == Kind::Datagram)
                 || (peer.is_some() && gets_connections(manifest))
                 || has_network_listener(manifest)
-                || peer.is_some_and(|at| {
-                    is_public_address(at.ip()) && manifest.has_public_port(at.port())
-                })
-                || peer
-                    .is_some_and(|peer| manifest.hosts().any(|at| matches_destination(&at, peer)))
+                || peer.is_some_and(|peer| is_destination(manifest, own, peer))
                 || peer.is_some_and(|peer| {
                     dials.any(|dial| matches_kind(known.named, dial.kind, peer))
                 })
@@ -173,6 +169,22 @@ fn job_may_call(policy: &Policy, name: &str, service: &Manifest) -> bool {
     jobs.any(|job| {
         service.has_containers() || job.calls.iter().any(|call| call.service == service.name)
     })
+}
+
+/// Whether a socket can lead to one of the manifest's own destinations.
+fn is_destination(manifest: &Manifest, own: &str, peer: SocketAddr) -> bool {
+    let has = |is_udp| {
+        (is_public_address(peer.ip()) && manifest.has_public_port(peer.port(), is_udp))
+            || manifest
+                .hosts(is_udp)
+                .any(|at| matches_destination(&at, peer))
+    };
+    // The bus connects a server to this host instead of a public address of the cluster.
+    let is_this_host = own
+        .parse()
+        .is_ok_and(|at: SocketAddr| at.ip() == peer.ip() && !at.ip().is_loopback());
+    let leaves = manifest.dials.iter().any(|one| one.kind != Outside::S3);
+    has(false) || has(true) || (manifest.tree.is_some() && leaves && is_this_host)
 }
 
 /// Whether `peer` can be a configured address. For a host given by name, the `console` service

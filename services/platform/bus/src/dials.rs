@@ -3,12 +3,23 @@
 use crate::broker::{Broker, system_error};
 use crate::datagrams::{Access, Forwarder};
 use crate::sockets::{self, Dialled};
-use manifests::{Destination, Manifest, Outside, WEB_PORTS};
+use manifests::{Destination, Manifest, Outside, WEB_PORTS, split_udp};
 use protocol::addresses::{is_public_address, is_same_home};
 use protocol::bus::{BusError, ConnectAnswer};
 use rustix::io::Errno;
+use rustix::net::getsockname;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
+
+/// An allowed request for a connection, whose address may not be known yet.
+pub(crate) struct Dial {
+    pub(crate) client: String,
+    pub(crate) id: u32,
+    port: u16,
+    is_udp: bool,
+    /// Whether the operator has named the host. Otherwise it must be on the internet.
+    is_named: bool,
+}
 
 impl Broker {
     /// Dials an address outside the node if the manifest allows its kind.
@@ -31,32 +42,8 @@ impl Broker {
                 router.and_then(|router| router.dial(name))
             }
             Outside::PublicWeb => sockets::dial_public_web(name),
-            Outside::Internet => match Destination::parse(name) {
-                Some(Destination::Host { name, port }) if WEB_PORTS.contains(&port) => {
-                    return self.dial_host(client, id, outside, name, port);
-                }
-                _ => return Err(BusError::Denied),
-            },
-            Outside::Host => {
-                let destination = Destination::parse(name).ok_or(BusError::Denied)?;
-                let own = self.policy.get(client).ok_or(BusError::Denied)?;
-                let is_declared = own.hosts().any(|one| one == destination);
-                match destination {
-                    Destination::Address(address) if is_declared => {
-                        sockets::dial(address).map(Dialled::Tcp)
-                    }
-                    Destination::Host { name, port }
-                        if is_declared || own.has_public_port(port) =>
-                    {
-                        let kind = if is_declared {
-                            outside
-                        } else {
-                            Outside::Internet
-                        };
-                        return self.dial_host(client, id, kind, name, port);
-                    }
-                    _ => return Err(BusError::Denied),
-                }
+            Outside::Internet | Outside::Host => {
+                return self.dial_destination(client, id, outside, name);
             }
             _ => {
                 let over_tcp = name.strip_prefix("tcp:");
@@ -67,7 +54,14 @@ impl Broker {
                         .map(|socket| Dialled::Udp(socket, Access::SendAndReceive)),
                     Destination::Address(address) => sockets::dial(address).map(Dialled::Tcp),
                     Destination::Host { name, port } => {
-                        return self.dial_host(client, id, outside, name, port);
+                        let dial = Dial {
+                            client: client.into(),
+                            id,
+                            port,
+                            is_udp: false,
+                            is_named: true,
+                        };
+                        return self.dial_host(dial, name);
                     }
                 }
             }
@@ -89,6 +83,60 @@ impl Broker {
         }
     }
 
+    /// Dials `HOST:PORT` or `HOST:PORT/udp`.
+    fn dial_destination(
+        &mut self,
+        client: &str,
+        id: u32,
+        kind: Outside,
+        name: &str,
+    ) -> Result<(), BusError> {
+        let (name, is_udp) = split_udp(name);
+        let destination = Destination::parse(name).ok_or(BusError::Denied)?;
+        let (own, port) = (
+            self.policy.get(client).ok_or(BusError::Denied)?,
+            destination.port(),
+        );
+        let is_named = kind == Outside::Host && own.hosts(is_udp).any(|one| one == destination);
+        let is_allowed = match kind {
+            Outside::Internet => !is_udp && WEB_PORTS.contains(&port),
+            _ => is_named || own.has_public_port(port, is_udp),
+        };
+        let dial = Dial {
+            client: client.into(),
+            id,
+            port,
+            is_udp,
+            is_named,
+        };
+        match destination {
+            _ if !is_allowed => Err(BusError::Denied),
+            Destination::Address(address) => self.dial_first(&dial, &[address.ip()]),
+            Destination::Host { name, .. } => self.dial_host(dial, name),
+        }
+    }
+
+    /// Connects the client to the first allowed address to which the kernel has a route.
+    pub(crate) fn dial_first(&mut self, dial: &Dial, ips: &[IpAddr]) -> Result<(), BusError> {
+        let connect = if dial.is_udp {
+            sockets::dial_datagram
+        } else {
+            sockets::dial
+        };
+        let mut error = BusError::Denied;
+        for ip in ips {
+            match self
+                .route(dial, SocketAddr::new(ip.to_canonical(), dial.port))
+                .map(connect)
+            {
+                Some(Ok(socket)) => return self.answer_dial(&dial.client, dial.id, socket),
+                Some(Err(errno)) => error = system_error(errno),
+                None => {}
+            }
+        }
+        Err(error)
+    }
+
     /// Keeps a UDP socket, and sends its client a packet socket instead.
     fn answer_udp(
         &mut self,
@@ -97,33 +145,69 @@ impl Broker {
         socket: OwnedFd,
         access: Access,
     ) -> Result<(), Errno> {
-        let answer = ConnectAnswer::OpenedFrom(rustix::net::getsockname(&socket)?.try_into()?);
+        let answer = ConnectAnswer::OpenedFrom(getsockname(&socket)?.try_into()?);
         let (forwarder, end) = Forwarder::new(socket, access)?;
         self.connections.keep_forwarder(client, forwarder);
         self.answer(client, id, Ok(answer), Some(&end.into()));
         Ok(())
     }
 
-    /// Whether an address is public, and outside the local networks of this host and of every
-    /// member.
-    pub(crate) fn is_internet(&self, address: SocketAddr) -> bool {
-        let nodes = self.remote_nodes.iter();
-        let mut members = nodes.flat_map(|nodes| nodes.mesh.member_addresses());
-        let is_other_network = |own: IpAddr| !is_same_home(own, address.ip());
-        is_public_address(address.ip())
-            && members.all(is_other_network)
-            && sockets::source_for(address).is_some_and(is_other_network)
+    /// Where a connection to `address` goes, if it is allowed. The internet excludes the local
+    /// networks of this host and of every member.
+    fn route(&self, dial: &Dial, address: SocketAddr) -> Option<SocketAddr> {
+        if dial.is_named {
+            return Some(address);
+        }
+        let ip = Some(address.ip()).filter(|ip| is_public_address(*ip))?;
+        let source = sockets::source_for(address)?;
+        let members = self
+            .remote_nodes
+            .iter()
+            .flat_map(|nodes| nodes.mesh.member_addresses());
+        let own = Vec::from_iter(members.map(|ip| ip.to_canonical()).chain([source]));
+        match own.contains(&ip) {
+            true => self.own_listener(dial, source, ip == source),
+            false => own
+                .iter()
+                .all(|own| !is_same_home(*own, ip))
+                .then_some(address),
+        }
     }
 
-    /// Sends a dialled socket to its client, and keeps a duplicate.
-    pub(crate) fn answer_dial(
-        &mut self,
-        client: &str,
-        id: u32,
-        socket: OwnedFd,
-    ) -> Result<(), BusError> {
-        let kept = self.connections.keep(client, socket.as_fd());
-        kept.map_err(system_error)?;
+    /// A public address of the cluster leads to this node's web sites, or to the client's own
+    /// listener. It is never dialled, because a router may show its settings there to its LAN.
+    fn own_listener(&self, dial: &Dial, source: IpAddr, is_this_host: bool) -> Option<SocketAddr> {
+        let client = self
+            .policy
+            .get(&dial.client)
+            .filter(|one| one.tree.is_some())?;
+        let own = client.own_addresses().filter(|one| {
+            (one.address.port(), one.is_udp) == (dial.port, dial.is_udp)
+                && (is_this_host || client.volume.is_some())
+                && self.sockets.service_listener(*one).is_ok()
+        });
+        let sites = [("https", 443), ("http", 80), ("web", 80)]
+            .into_iter()
+            .filter_map(|(name, port)| {
+                let at =
+                    SocketAddr::try_from(getsockname(self.sockets.listener(name)?).ok()?).ok()?;
+                (!dial.is_udp && [port, at.port()].contains(&dial.port)).then_some(at)
+            });
+        // The client must not appear at a loopback address, which servers trust.
+        let accepts = |at: &SocketAddr| {
+            at.ip() == source || (at.ip().is_unspecified() && (at.is_ipv6() || source.is_ipv4()))
+        };
+        let found = own.map(|one| one.address).chain(sites).find(accepts)?;
+        Some((source, found.port()).into())
+    }
+
+    /// Sends a dialled socket to its client, and keeps a duplicate. The init of an installed server
+    /// limits and closes its connections itself, because it can have thousands.
+    fn answer_dial(&mut self, client: &str, id: u32, socket: OwnedFd) -> Result<(), BusError> {
+        if self.policy.get(client).is_none_or(|one| one.tree.is_none()) {
+            let kept = self.connections.keep(client, socket.as_fd());
+            kept.map_err(system_error)?;
+        }
         self.answer(client, id, Ok(ConnectAnswer::Opened), Some(&socket.into()));
         Ok(())
     }

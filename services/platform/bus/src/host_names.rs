@@ -1,9 +1,8 @@
 //! Connections to hosts that the operator has configured. The resolver looks up their addresses;
 //! the bus waits for its response before it connects a service.
 
-use crate::broker::{Broker, system_error};
-use crate::sockets;
-use manifests::Outside;
+use crate::broker::Broker;
+use crate::dials::Dial;
 use protocol::Channel;
 use protocol::bus::{BusError, REASON_BYTES_MAX};
 use protocol::channel::ReceiveBuffer;
@@ -11,8 +10,7 @@ use protocol::resolver::{Names, Resolve, Source};
 use protocol::wire::{Conversation, Numbered};
 use rustix::net::{RecvFlags, SendFlags};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
-use std::os::fd::OwnedFd;
+use std::net::IpAddr;
 
 /// The service that resolves host names.
 pub(crate) const RESOLVER: &str = "resolver";
@@ -22,15 +20,8 @@ pub(crate) const RESOLVER: &str = "resolver";
 pub(crate) struct HostNames {
     pub(crate) resolver: Option<Channel>,
     /// The calls that wait for addresses, by query id.
-    waiting: BTreeMap<u32, WaitingDial>,
+    waiting: BTreeMap<u32, Dial>,
     next: u32,
-}
-
-struct WaitingDial {
-    client: String,
-    id: u32,
-    kind: Outside,
-    port: u16,
 }
 
 impl HostNames {
@@ -54,14 +45,7 @@ impl Broker {
     }
 
     /// Connects a client to `host` once its address is known.
-    pub(crate) fn dial_host(
-        &mut self,
-        client: &str,
-        id: u32,
-        kind: Outside,
-        host: String,
-        port: u16,
-    ) -> Result<(), BusError> {
+    pub(crate) fn dial_host(&mut self, dial: Dial, host: String) -> Result<(), BusError> {
         let names = &mut self.host_names;
         let query = Numbered {
             id: names.next,
@@ -74,12 +58,6 @@ impl Broker {
         let sent = resolver.send_message::<Names>(&query, &[], SendFlags::DONTWAIT);
         sent.map_err(|_| no_resolver())?;
         names.next = query.id.wrapping_add(1);
-        let dial = WaitingDial {
-            client: client.into(),
-            id,
-            kind,
-            port,
-        };
         names.waiting.insert(query.id, dial);
         Ok(())
     }
@@ -108,23 +86,9 @@ impl Broker {
             why.truncate(why.floor_char_boundary(REASON_BYTES_MAX));
             BusError::Unreachable(why)
         });
-        let socket = found.and_then(|addresses| self.dial_first(&dial, addresses));
-        if let Err(error) = socket.and_then(|end| self.answer_dial(&dial.client, dial.id, end)) {
+        if let Err(error) = found.and_then(|addresses| self.dial_first(&dial, &addresses)) {
             self.refuse(&dial.client, dial.id, error);
         }
-    }
-
-    /// Dials the first allowed address to which the kernel has a route.
-    fn dial_first(&self, dial: &WaitingDial, ips: Vec<IpAddr>) -> Result<OwnedFd, BusError> {
-        let addresses = ips.into_iter().map(|ip| SocketAddr::new(ip, dial.port));
-        let mut error = BusError::Denied;
-        for at in addresses.filter(|at| dial.kind != Outside::Internet || self.is_internet(*at)) {
-            match sockets::dial(at) {
-                Ok(socket) => return Ok(socket),
-                Err(errno) => error = system_error(errno),
-            }
-        }
-        Err(error)
     }
 
     fn reset_resolver(&mut self) {

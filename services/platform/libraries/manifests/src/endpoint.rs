@@ -4,9 +4,16 @@ use std::fmt;
 use std::net::{AddrParseError, SocketAddr};
 use std::str::FromStr;
 
-const UDP_SUFFIX: &str = "/udp";
+/// Marks an address as UDP.
+pub const UDP_SUFFIX: &str = "/udp";
 /// The only listener of the node that is a UDP socket.
 pub(crate) const UDP_LISTENER: &str = "http3";
+
+/// An address without its [`UDP_SUFFIX`], and whether it had one.
+pub fn split_udp(text: &str) -> (&str, bool) {
+    text.strip_suffix(UDP_SUFFIX)
+        .map_or((text, false), |address| (address, true))
+}
 
 /// `IP:PORT`, or `IP:PORT/udp`.
 #[derive(
@@ -31,10 +38,10 @@ impl FromStr for Endpoint {
     type Err = AddrParseError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let udp = text.strip_suffix(UDP_SUFFIX);
+        let (address, is_udp) = split_udp(text);
         Ok(Self {
-            address: udp.unwrap_or(text).parse()?,
-            is_udp: udp.is_some(),
+            address: address.parse()?,
+            is_udp,
         })
     }
 }

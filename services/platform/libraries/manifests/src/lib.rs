@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+mod container;
 mod endpoint;
 mod envelope;
 mod host_directory;
@@ -17,7 +18,8 @@ mod policy;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
-pub use endpoint::Endpoint;
+pub use container::{Connections, ContainerRights};
+pub use endpoint::{Endpoint, UDP_SUFFIX, split_udp};
 pub use envelope::{FIRST_SERVER_RANK, FIRST_SERVER_USER};
 pub use host_directory::HostDirectory;
 pub use job::{Isolation, Job, TASK_FILE};

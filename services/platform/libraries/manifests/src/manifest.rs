@@ -95,6 +95,9 @@ pub struct Manifest {
     /// `trousseau install` writes such manifests.
     #[serde(default)]
     pub tree: Option<String>,
+    /// With `tree`: its containers, unless they share one network and so all of its rights.
+    #[serde(default)]
+    pub containers: BTreeMap<String, crate::ContainerRights>,
     /// With `tree`: a directory of the host that the server may read.
     #[serde(default)]
     pub folder: Option<String>,
@@ -324,7 +327,8 @@ pub struct Call {
 pub struct Dial {
     /// The kind of the addresses.
     pub kind: Outside,
-    /// For [`Outside::Host`]: the destinations, each as `HOST:PORT` or `*:PORT`.
+    /// For [`Outside::Host`]: the destinations, each as `HOST:PORT` or `*:PORT`. Those for UDP end
+    /// in `/udp`.
     #[serde(default)]
     pub to: Vec<String>,
     /// The service runs even if no address is configured.
@@ -453,15 +457,20 @@ impl Manifest {
     }
 
     /// The destinations listed in the manifest itself.
-    pub fn hosts(&self) -> impl Iterator<Item = Destination> {
-        let named = self.dials.iter().flat_map(|dial| &dial.to);
-        named.filter_map(|text| Destination::parse(text))
+    pub fn hosts(&self, is_udp: bool) -> impl Iterator<Item = Destination> {
+        self.destinations(is_udp).filter_map(Destination::parse)
     }
 
     /// Whether it may connect to this port of any host on the internet.
-    pub fn has_public_port(&self, port: u16) -> bool {
-        let mut named = self.dials.iter().flat_map(|dial| &dial.to);
-        named.any(|text| crate::port_of_any_host(text) == Some(port))
+    pub fn has_public_port(&self, port: u16, is_udp: bool) -> bool {
+        self.destinations(is_udp)
+            .any(|text| crate::port_of_any_host(text) == Some(port))
+    }
+
+    pub(crate) fn destinations(&self, is_udp: bool) -> impl Iterator<Item = &str> {
+        let named = self.dials.iter().flat_map(|dial| &dial.to);
+        let split = named.map(|text| crate::split_udp(text));
+        split.filter_map(move |(text, has_suffix)| (has_suffix == is_udp).then_some(text))
     }
 
     /// Whether this manifest declares a call to `conversation` of `service` on the same node.

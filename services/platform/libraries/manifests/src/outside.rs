@@ -28,8 +28,7 @@ pub enum Outside {
     IdentityProvider,
     /// The [`WEB_PORTS`] on any public address.
     PublicWeb,
-    /// The same ports on any host name that resolves to a public address outside the members' home
-    /// networks.
+    /// The same ports on any public address outside the members' home networks, also by host name.
     Internet,
     /// The destinations that the manifest names, whatever they resolve to.
     Host,
@@ -43,8 +42,9 @@ pub fn port_of_any_host(destination: &str) -> Option<u16> {
     destination.strip_prefix("*:")?.parse().ok()
 }
 
-/// The port of a destination in a manifest, which is `HOST:PORT` or `*:PORT`.
+/// The port of a destination in [`crate::Dial::to`].
 pub fn port_of(destination: &str) -> Option<u16> {
+    let (destination, _) = crate::split_udp(destination);
     port_of_any_host(destination).or_else(|| Some(Destination::parse(destination)?.port()))
 }
 

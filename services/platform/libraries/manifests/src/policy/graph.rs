@@ -2,7 +2,7 @@
 
 use super::{BUS, ELSEWHERE, Policy, STRANGER};
 use crate::endpoint::UDP_LISTENER;
-use crate::{Grant, Isolation, Kind, Manifest, Outside, Serve};
+use crate::{ContainerRights, Dial, Grant, Isolation, Kind, Manifest, Outside, Serve};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
@@ -25,6 +25,8 @@ impl Policy {
     ///   reach.
     /// - `<service>:<conversation>`: one of its conversations. For a contained conversation this is
     ///   the only step.
+    /// - `<server>/<container>`: a container with a network of its own. A path ends at its ports,
+    ///   as at a contained conversation.
     /// - `elsewhere:<service>`: a service on another node. All nodes have the same policy, so its
     ///   own steps have the same names as here.
     /// - `directory:<root>`, `listener:<name>`, `file:<name>`: granted descriptors.
@@ -39,6 +41,9 @@ impl Policy {
     fn steps(&self, from: &str, is_origin: bool) -> Vec<(String, String)> {
         if from == STRANGER {
             return self.public_steps();
+        }
+        if let Some((server, rights)) = self.container(from).filter(|_| is_origin) {
+            return self.container_steps(server, rights, from);
         }
         let Some(manifest) = self.of_process(from.strip_prefix(ELSEWHERE).unwrap_or(from)) else {
             return Vec::new();
@@ -58,16 +63,10 @@ impl Policy {
             let directories = self.manifests.values().flat_map(directories);
             steps.extend(directories.map(|name| (name, how.clone())));
         }
-        for dial in &manifest.dials {
-            let kind = dial.kind.as_str();
-            let to = match dial.kind {
-                Outside::S3 => "this node's S3 endpoint, as an ordinary client",
-                Outside::PublicWeb | Outside::Internet => "ports 443 and 80 of any public address",
-                Outside::Host => &dial.to.join(", "),
-                _ => &format!("each configured {kind}"),
-            };
-            let how = format!("{from} may connect to {to}: {}", dial.why);
-            steps.push((format!("outside:{kind}"), how));
+        steps.extend(manifest.dials.iter().map(|dial| dial_step(dial, from)));
+        for container in manifest.containers.keys() {
+            let how = format!("{from} runs the container {container}");
+            steps.push((format!("{}/{container}", manifest.name), how));
         }
         if let Some(root) = &manifest.root {
             let how = format!("{from} has the directory {root} as its whole file system");
@@ -148,6 +147,51 @@ impl Policy {
         steps
     }
 
+    fn container(&self, name: &str) -> Option<(&Manifest, &ContainerRights)> {
+        let (server, container) = name.split_once('/')?;
+        let server = self.get(server)?;
+        Some((server, server.containers.get(container)?))
+    }
+
+    /// The steps of the server that apply to one container. It holds none of the descriptors.
+    fn container_steps(
+        &self,
+        server: &Manifest,
+        rights: &ContainerRights,
+        from: &str,
+    ) -> Vec<(String, String)> {
+        let (mut own, granted) = (server.clone(), &rights.connections);
+        own.calls.retain(|call| {
+            granted.servers.contains(&call.service)
+                || (call.service == "resolver" && granted.leave_the_cluster())
+        });
+        own.dials.retain_mut(|dial| {
+            dial.to.retain(|host| granted.hosts.contains(host));
+            match dial.kind {
+                Outside::S3 => granted.has_s3,
+                Outside::Internet => granted.has_internet,
+                _ => !dial.to.is_empty(),
+            }
+        });
+        let mut steps = self.call_steps(&own, from);
+        steps.extend(own.dials.iter().map(|dial| dial_step(dial, from)));
+        steps.extend(rights.peers.iter().map(|peer| {
+            (
+                format!("{}/{peer}", server.name),
+                format!("{from} shares a network with {peer}"),
+            )
+        }));
+        // The manifest does not say which container has a mount or a listener, so each may have.
+        let shared = self.steps(&server.name, false).into_iter();
+        steps.extend(shared.filter(|(target, _)| {
+            matches!(
+                target.split_once(':'),
+                Some(("directory" | "filesystem" | "folder" | "listener", _))
+            )
+        }));
+        steps
+    }
+
     /// The jobs that `manifest` starts, and what it is given if it is a job itself.
     fn job_steps(&self, manifest: &Manifest, from: &str) -> Vec<(String, String)> {
         let starts = |one: &&Manifest| {
@@ -198,7 +242,7 @@ impl Policy {
     /// A path through a service does not give `from` the descriptors of that service: it shows what
     /// `from` may cause by its calls. Without a path, `from` cannot affect `to` at all.
     pub fn can(&self, from: &str, to: &str) -> Reach {
-        if self.of_process(from).is_none() && from != STRANGER {
+        if self.of_process(from).is_none() && self.container(from).is_none() && from != STRANGER {
             return Reach::Unknown(from.into());
         }
         let mut names = self.manifests.keys().chain(self.jobs.keys());
@@ -236,6 +280,20 @@ impl Policy {
     }
 }
 
+fn dial_step(dial: &Dial, from: &str) -> (String, String) {
+    let kind = dial.kind.as_str();
+    let to = match dial.kind {
+        Outside::S3 => "this node's S3 endpoint, as an ordinary client",
+        Outside::PublicWeb | Outside::Internet => "ports 443 and 80 of any public address",
+        Outside::Host => &dial.to.join(", "),
+        _ => &format!("each configured {kind}"),
+    };
+    (
+        format!("outside:{kind}"),
+        format!("{from} may connect to {to}: {}", dial.why),
+    )
+}
+
 /// The names of a service's directories in the graph.
 fn directories(manifest: &Manifest) -> impl Iterator<Item = String> {
     let on_host = manifest
@@ -253,13 +311,14 @@ fn has_udp_socket(manifest: &Manifest) -> bool {
     let is_udp = |grant: &Grant| {
         grant.kind == Kind::Datagram || grant.listen.as_deref() == Some(UDP_LISTENER)
     };
-    let dials_udp = |dial: &crate::Dial| matches!(dial.kind, Outside::Nameserver | Outside::Router);
+    let dials_udp = |dial: &Dial| matches!(dial.kind, Outside::Nameserver | Outside::Router);
     let isolation = manifest.job.as_ref().map(|job| &job.isolation);
     // Membership gets the gossip socket from the bus, without a grant.
     [BUS, "membership"].contains(&manifest.name.as_str())
         || manifest.grants.iter().any(is_udp)
         || manifest.own_addresses().any(|address| address.is_udp)
         || (!manifest.is_built_in() && manifest.dials.iter().any(dials_udp))
+        || manifest.destinations(true).next().is_some()
         || manifest.creates_sockets()
         || matches!(isolation, Some(Isolation::HostNetwork))
 }
