@@ -34,8 +34,6 @@ pub const IDS_PER_RANGE: u32 = 1 << 16;
 /// IPv4 address for callers that pass `AI_ADDRCONFIG`.
 const OWN_ADDRESS: [u8; 4] = [10, 88, 0, 1];
 const LOOPBACK_INDEX: u32 = 1;
-/// Higher than the indexes of the tunnel interfaces that some kernels add to each namespace.
-const ETHERNET_INDEX: u32 = 100;
 
 /// Detached mounts for [`SERVER_DIRECTORIES`] and [`SERVER_DEVICES`], in that order, and the
 /// optional ones for [`SERVER_FOLDER`] and [`SERVER_VOLUME`].
@@ -127,13 +125,10 @@ pub(crate) fn enter_network(own_proc: BorrowedFd<'_>, has_containers: bool) -> R
     sys::namespaces::unshare(UnshareFlags::NEWNET)?;
     enable("lo")?;
     set(c"../sys/net/ipv4/ip_unprivileged_port_start", b"0")?;
-    // Most containers also work on a host without veth.
-    let has_ethernet = has_containers && add_ethernet().is_ok();
-    add_own_address(if has_ethernet {
-        ETHERNET_INDEX
-    } else {
-        LOOPBACK_INDEX
-    })?;
+    // The init of containers configures their interfaces itself.
+    if !has_containers {
+        add_own_address()?;
+    }
     add_local_default_route(libc::AF_INET as u8)?;
     // IPv6 comes last, because the host may lack it. The server's init then uses IPv4 for all
     // clients.
@@ -147,26 +142,10 @@ fn enable(interface: &str) -> Result<(), Errno> {
     sys::namespaces::enable_interface(socket.as_fd(), interface)
 }
 
-/// Like `ip link add type veth`, with both ends in this network namespace. It carries no traffic,
-/// but programs such as coturn refuse to start with only a loopback interface.
-fn add_ethernet() -> Result<(), Errno> {
-    // ifinfomsg, with only the index.
-    let [a, b, c, d] = ETHERNET_INDEX.to_ne_bytes();
-    let link = [0, 0, 0, 0, a, b, c, d, 0, 0, 0, 0, 0, 0, 0, 0];
-    // A nested attribute of 8 bytes: IFLA_INFO_KIND.
-    create(
-        libc::RTM_NEWLINK,
-        &link,
-        libc::IFLA_LINKINFO,
-        b"\x08\0\x01\0veth",
-    )?;
-    enable("veth0").and_then(|()| enable("veth1"))
-}
-
-/// Like `ip address add OWN_ADDRESS/32 dev INTERFACE`.
-fn add_own_address(interface: u32) -> Result<(), Errno> {
+/// Like `ip address add OWN_ADDRESS/32 dev lo`.
+fn add_own_address() -> Result<(), Errno> {
     // ifaddrmsg: the prefix length, no flags, the global scope, and the interface.
-    let [a, b, c, d] = interface.to_ne_bytes();
+    let [a, b, c, d] = LOOPBACK_INDEX.to_ne_bytes();
     let address = [
         libc::AF_INET as u8,
         32,

@@ -113,7 +113,11 @@ fn spellings_resolve_to_the_released_words() {
         ),
         (Place::Host, "node install", "node install"),
         (Place::Node, "node install", "install"),
-        (Place::Node, "app install", "server install"),
+        (
+            Place::Node,
+            "app install x -- y",
+            "server install x --current-defaults -- y",
+        ),
         (Place::Node, "cluster restart", "restart --rolling"),
         (
             Place::Node,

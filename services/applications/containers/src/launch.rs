@@ -108,7 +108,7 @@ fn enter(application: &Application, pid: u32, exec: &Exec) -> io::Result<ExitCod
     let installed = find(application, &exec.container)?;
     // All namespaces are opened first, because the container's /proc shows different PIDs.
     let namespaces =
-        ["uts", "cgroup", "mnt"].map(|kind| File::open(format!("/proc/{pid}/ns/{kind}")));
+        ["net", "uts", "cgroup", "mnt"].map(|kind| File::open(format!("/proc/{pid}/ns/{kind}")));
     for namespace in namespaces {
         setns(namespace?, CloneFlags::empty())?;
     }
@@ -170,7 +170,11 @@ fn prepare(
 }
 
 fn drop_privileges(account: &Account) -> rustix::io::Result<()> {
-    let init_only = [CapabilitySet::SYS_ADMIN, CapabilitySet::SYS_PTRACE];
+    let init_only = [
+        CapabilitySet::NET_ADMIN,
+        CapabilitySet::SYS_ADMIN,
+        CapabilitySet::SYS_PTRACE,
+    ];
     init_only
         .into_iter()
         .try_for_each(remove_capability_from_bounding_set)?;

@@ -2,7 +2,7 @@
 //!
 //! `trousseau install` writes an [`Application`] into the server's root filesystem. The server's
 //! init, which is root in the application's user namespace, runs a [`Supervisor`] for it. Each
-//! container gets its own mount, PID, UTS and cgroup namespaces, and loses the two capabilities
+//! container gets its own mount, PID, UTS, cgroup and [`network`] namespaces, and loses the rights
 //! needed to create them. The security boundary is the sandbox around all containers: nothing here
 //! grants access to the host.
 //!
@@ -22,6 +22,7 @@ mod accounts;
 mod child;
 mod health;
 mod launch;
+pub mod network;
 mod program;
 pub mod requests;
 mod root;
@@ -36,7 +37,7 @@ pub use volumes::{is_copied_once, volumes};
 
 use container_spec::Container;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -57,9 +58,6 @@ pub const NAME_SERVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 /// The default of [`Container::stop_timeout_ms`].
 pub const STOP_TIMEOUT_MS: u64 = 10_000;
 
-/// The address of the first container. It is private, so that programs treat other containers as
-/// they do on a container network.
-const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 88, 0, 2);
 /// The socket in the sandbox that containers see as `/dev/log`.
 const SYSLOG: &str = "/run/syslog";
 /// A container counts as started after running this long, if nothing else shows that it is ready.
@@ -73,6 +71,9 @@ pub struct Application {
     /// The S3 endpoint and credential variables for all containers. A container's own variables
     /// override them.
     pub environment: BTreeMap<String, String>,
+    /// If set, only these containers get `environment`.
+    #[serde(default)]
+    pub key_holders: Option<BTreeSet<String>>,
     /// Set if the only container is the sandbox itself.
     #[serde(skip)]
     program: Option<program::Program>,
@@ -100,23 +101,26 @@ impl Application {
     /// Its file is damaged.
     pub fn read() -> io::Result<Self> {
         let bytes = std::fs::read(format!("/{APPLICATION_FILE}"))?;
-        Ok(serde_json::from_slice(&bytes)?)
+        let mut application: Self = serde_json::from_slice(&bytes)?;
+        if let Some(holders) = &application.key_holders {
+            let variables = std::mem::take(&mut application.environment);
+            for (_, one) in application
+                .containers
+                .iter_mut()
+                .filter(|(name, _)| holders.contains(*name))
+            {
+                let own = std::mem::replace(&mut one.container.environment, variables.clone());
+                one.container.environment.extend(own);
+            }
+        }
+        Ok(application)
     }
 
-    /// Each host name of a container, in lower case, with its address. All these addresses are
-    /// local, so any of them reaches a program bound to the wildcard address.
-    pub fn hosts(&self) -> Vec<(String, Ipv4Addr)> {
-        let addresses = (FIRST_ADDRESS.to_bits()..).map(Ipv4Addr::from_bits);
-        let mut hosts = Vec::new();
-        for ((name, Installed { container, .. }), address) in self.containers.iter().zip(addresses)
-        {
-            let names = [name]
-                .into_iter()
-                .chain(&container.hostname)
-                .chain(&container.aliases);
-            hosts.extend(names.map(|name| (name.to_ascii_lowercase(), address)));
-        }
-        hosts
+    /// The containers by name.
+    pub fn definitions(&self) -> impl Iterator<Item = (&String, &Container)> + Clone {
+        self.containers
+            .iter()
+            .map(|(name, one)| (name, &one.container))
     }
 }
 

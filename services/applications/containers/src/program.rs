@@ -76,6 +76,7 @@ impl Application {
         Ok(Self {
             containers: [(name.into(), installed)].into(),
             environment: BTreeMap::from_iter(start.notify.then_some(notify)),
+            key_holders: None,
             program: Some(Program {
                 listener: address.filter(|_| start.activate),
                 kept: start.kept,

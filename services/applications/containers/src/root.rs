@@ -29,6 +29,7 @@ pub(crate) fn enter(
     name: &str,
     installed: &Installed,
 ) -> io::Result<()> {
+    let hosts = crate::network::enter(name).map_err(context("cannot enter its network"))?;
     let mut mounts = Vec::new();
     for mount in &installed.container.mounts {
         let source = source_of(application, mount).map(|path| detached_copy(&path));
@@ -51,7 +52,7 @@ pub(crate) fn enter(
     mount_devices(&devices, installed.container.shm_bytes.unwrap_or(SHM_BYTES))?;
     mount_cgroups()?;
     write_files(
-        application,
+        hosts,
         installed.container.hostname.as_deref().unwrap_or(name),
     )?;
     for (mount, source) in &mounts {
@@ -206,16 +207,9 @@ fn mount_cgroups() -> io::Result<()> {
     make_read_only("/sys")
 }
 
-fn write_files(application: &Application, hostname: &str) -> io::Result<()> {
+fn write_files(hosts: String, hostname: &str) -> io::Result<()> {
     rustix::system::sethostname(hostname.as_bytes())
         .map_err(context("cannot set its host name"))?;
-    let mut hosts = String::from("127.0.0.1 localhost\n::1 ip6-localhost ip6-loopback\n");
-    hosts.extend(
-        application
-            .hosts()
-            .iter()
-            .map(|(name, at)| format!("{at} {name}\n")),
-    );
     fs::create_dir_all("/etc")?;
     for (file, text) in [
         ("/etc/hosts", hosts),

@@ -35,6 +35,7 @@ pub enum Right {
 }
 
 /// The current rights, read from [`RIGHTS_FILE`] after each change.
+#[derive(Clone)]
 pub(crate) struct LiveRights(watch::Sender<Rights>);
 
 /// The result of the last read.
@@ -95,6 +96,11 @@ impl LiveRights {
             }
         });
         live
+    }
+
+    #[cfg(test)]
+    pub(crate) fn unrestricted() -> Self {
+        Self(watch::Sender::new(Rights::Unrestricted))
     }
 
     pub(crate) fn allow(&self, right: &Right) -> bool {

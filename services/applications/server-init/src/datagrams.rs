@@ -25,7 +25,7 @@ const PACKET_BYTES_MAX: usize = 1 << 16;
 const BATCH_BYTES: usize = 128 << 10;
 
 thread_local! {
-    static PACKET: RefCell<Vec<u8>> = RefCell::new(vec![0; PACKET_BYTES_MAX]);
+    pub(crate) static PACKET: RefCell<Vec<u8>> = RefCell::new(vec![0; PACKET_BYTES_MAX]);
 }
 
 /// One client.
@@ -151,7 +151,14 @@ impl Flow {
         let socket = bind(source, client.port()).or_else(|_| bind(source, 0))?;
         Ok(Self {
             socket,
-            to: (Ipv4Addr::LOCALHOST, port).into(),
+            to: (
+                network
+                    .targets(None)
+                    .next()
+                    .ok_or(io::ErrorKind::AddrNotAvailable)?,
+                port,
+            )
+                .into(),
         })
     }
 

@@ -1,5 +1,5 @@
 //! server-init: the first process of an installed server. It runs its [`containers`], talks
-//! to the supervisor for them, and connects their loopback network to what the manifest grants.
+//! to the supervisor for them, and connects their network to what the manifest grants.
 //!
 //! Given: `bus`, `door`, and the listeners `clients…` of its manifest. Only this process holds them.
 //! The program shares its sandbox but cannot take them: this process is not dumpable,
@@ -7,8 +7,8 @@
 //! server has its own file system and network.
 //!
 //! Modules:
-//! - [`network`] routes TCP connections, and [`datagrams`] routes UDP packets.
-//! - [`name_server`] answers DNS queries with the addresses that [`hosts`] assigns to names.
+//! - [`network`] routes clients' TCP connections, and [`datagrams`] their UDP packets.
+//! - [`egress`] answers DNS queries, and opens the outgoing connections.
 //! - [`clients`] chooses each client's source address.
 //! - [`splice`] moves the bytes, and [`tls`] encrypts them.
 //! - [`flush`] makes the data durable when a program calls sync(2).
@@ -22,10 +22,9 @@
 mod clients;
 mod control;
 mod datagrams;
+mod egress;
 mod flush;
-mod hosts;
 mod idle;
-mod name_server;
 mod network;
 mod proxy;
 mod splice;
@@ -36,7 +35,8 @@ mod tunnel_socket;
 
 pub use clients::LoopbackClients;
 pub use control::{CONTROL_DIR, PAUSE_FILE, RIGHTS_FILE, Right};
-pub use network::{Connectivity, S3_HOST, S3_PORT};
+pub use egress::{Outgoing, S3_HOST, S3_PORT};
+pub use network::Connectivity;
 
 use containers::Application;
 use flush::Flusher;
@@ -102,8 +102,10 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     };
     let (service, runs_on) = (given.service().to_owned(), given.setting(RUNS_ON).ok());
     let is_replicated = given.parsed("replicated")?;
-    let _ = given.setting("kept_version"); // `status` reads it from the manifest
-    let _ = given.setting("places"); // `config` reads it from the manifest
+    // `status` and `config` read these from the manifest.
+    for name in ["kept_version", "places", "shared_network"] {
+        let _ = given.setting(name);
+    }
     let supervisor = given.finish()?;
     let flusher = Flusher::new(supervisor.clone(), has_images, is_replicated);
     fcntl_setfd(supervisor.as_fd(), FdFlags::CLOEXEC)?;
@@ -111,10 +113,10 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     let (current, maximum) = (Some(disk_mb << 20), Some(disk_mb << 20));
     setrlimit(Resource::Fsize, Rlimit { current, maximum })?;
     runtime::run(bus, async |bus| {
-        let port = connectivity.port;
+        let (port, outgoing) = (connectivity.port, connectivity.outgoing.clone());
         let proxy = runs_on.map(|node| Rc::new(Proxy::new(bus.clone(), service, node)));
         let network = Network::new(
-            bus,
+            bus.clone(),
             connectivity,
             loopback_clients,
             has_images.then_some(&application),
@@ -134,7 +136,8 @@ pub fn run(mut given: Given) -> Result<(), Error> {
                 () = proxy.wait_idle(&network, idle_s) => Ok(()),
             };
         }
-        network.open_egress().await?;
+        let containers = has_images.then_some(&application);
+        egress::start(bus, outgoing, network.rights.clone(), containers)?;
         let start = async {
             control::wait_while_paused().await;
             containers::Supervisor::new(application, is_on_trial).await

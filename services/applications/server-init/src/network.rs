@@ -1,26 +1,23 @@
-//! The connections into and out of a server's network namespace.
+//! The connections from a server's clients to its programs.
 
 use crate::clients::LoopbackClients;
 use crate::control::{LiveRights, Right};
-use crate::hosts::Hosts;
+use crate::egress::Outgoing;
 use crate::idle::Activity;
-use crate::name_server::{DNS_PORT, NameServer};
 use crate::proxy::Proxy;
 use crate::{Error, POLL_INTERVAL, datagrams, splice, tls};
 use containers::Application;
-use manifests::{OWN_S3, Outside, WEB_PORTS, port_of, port_of_any_host};
+use containers::network::{Topology, shared_names};
 use nix::sys::socket::{setsockopt, sockopt};
-use protocol::Conversation;
 use protocol::bus::Accept;
 use protocol::handshakes::Handshakes;
 use protocol::server_connections::Port;
 use protocol::tunnel::Client;
 use runtime::log::LimitWarning;
-use runtime::{Bus, CallError, Link, Serve};
+use runtime::{Bus, Link, Serve};
 use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
-use simple_dns::Packet;
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
@@ -30,19 +27,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::{JoinSet, spawn_local};
+use tokio::task::JoinSet;
 
-/// The S3 host name for servers that have bucket access.
-pub const S3_HOST: &str = "s3";
-/// The S3 port.
-pub const S3_PORT: u16 = 3900;
 /// The loopback interface index, which link-local addresses need as their scope id.
 const LOOPBACK_INDEX: u32 = 1;
 /// The number of descriptors reserved for pipes and for the init's own work. Each connection takes
 /// two.
 const RESERVED_DESCRIPTORS: u64 = 400;
-/// The maximum number of attempts to connect to another server while it restarts or wakes up.
-const ATTEMPTS_MAX: u32 = 3;
 
 /// For this long after its main port has opened, a program may still be opening its other ports, so
 /// their clients wait instead of being refused.
@@ -60,15 +51,8 @@ pub struct Connectivity {
     pub listeners: BTreeMap<String, container_spec::Port>,
     /// The listeners whose clients use TLS.
     pub tls_listeners: BTreeSet<String>,
-    /// The TCP ports on which the server's programs listen, plus declared ports that no outgoing
-    /// connection needs.
-    pub own_ports: BTreeSet<u16>,
-    /// Other servers and [`S3_HOST`], with their ports.
-    pub uses: BTreeMap<String, u16>,
-    /// Its destinations outside of the cluster, as `HOST:PORT` or `*:PORT`.
-    pub hosts: BTreeSet<String>,
-    /// Whether it may connect to any web server.
-    pub has_internet: bool,
+    /// What it may connect to.
+    pub outgoing: Outgoing,
 }
 
 pub(crate) struct Network {
@@ -76,12 +60,10 @@ pub(crate) struct Network {
     https: Link<Handshakes>,
     granted: Connectivity,
     pub(crate) loopback_clients: LoopbackClients,
-    /// Where the program may listen: the loopback address, or a container's address.
-    targets: Vec<Ipv4Addr>,
+    /// Where the programs may listen, each with the containers that have this address.
+    targets: Vec<(Option<Vec<String>>, IpAddr)>,
     /// When the main port began to accept connections.
     listening_since: Cell<Instant>,
-    name_server: Ipv4Addr,
-    hosts: RefCell<Hosts>,
     pub(crate) rights: LiveRights,
     /// One permit per client. Clients beyond the limit wait.
     pub(crate) slots: Arc<Semaphore>,
@@ -100,11 +82,7 @@ impl Network {
         application: Option<&Application>,
         proxy: Option<Rc<Proxy>>,
     ) -> Rc<Self> {
-        let mut hosts = Hosts::default();
-        hosts.own = application.map(Application::hosts).unwrap_or_default();
-        let mut targets = vec![Ipv4Addr::LOCALHOST];
-        targets.extend(hosts.own.iter().map(|(_, address)| address));
-        targets.dedup();
+        let targets = targets(application, granted.outgoing.has_separate_networks());
         let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(1 << 20);
         let slots_max = descriptors.saturating_sub(RESERVED_DESCRIPTORS).max(2) as usize / 2;
         Rc::new(Self {
@@ -114,8 +92,6 @@ impl Network {
             loopback_clients,
             targets,
             listening_since: Cell::new(Instant::now()),
-            name_server: application.map_or(Ipv4Addr::LOCALHOST, |_| containers::NAME_SERVER),
-            hosts: RefCell::new(hosts),
             rights: LiveRights::follow(),
             slots: Arc::new(Semaphore::new(slots_max)),
             slots_max,
@@ -129,7 +105,7 @@ impl Network {
     pub(crate) async fn wait_until_listening(&self) {
         while let Some(port) = self.granted.port
             && self
-                .connect_from(Ipv4Addr::LOCALHOST.into(), port)
+                .connect_from(self.loopback_clients.own_address().into(), port)
                 .await
                 .is_err()
         {
@@ -190,25 +166,27 @@ impl Network {
         connected
     }
 
+    /// The IPv4 and IPv6 addresses at which this container, or any, may listen.
+    pub(crate) fn targets(&self, container: Option<&str>) -> impl Iterator<Item = IpAddr> {
+        self.targets.iter().filter_map(move |(owners, address)| {
+            let named = owners.as_ref().zip(container);
+            let is_match = named.is_none_or(|(owners, name)| owners.iter().any(|one| one == name));
+            is_match.then_some(*address)
+        })
+    }
+
     /// Every address is local in this network namespace, so any address can be the source.
     async fn connect_from(&self, source: IpAddr, port: u16) -> io::Result<TcpStream> {
-        if let IpAddr::V6(source) = source {
-            let source = SocketAddrV6::new(source, 0, 0, LOOPBACK_INDEX).into();
-            return connect(
-                TcpSocket::new_v6()?,
-                source,
-                (Ipv6Addr::LOCALHOST, port).into(),
-            )
-            .await;
-        }
+        let from = match source {
+            IpAddr::V4(_) => (source, 0).into(),
+            IpAddr::V6(source) => SocketAddrV6::new(source, 0, 0, LOOPBACK_INDEX).into(),
+        };
         let mut connected = Err(io::ErrorKind::AddrNotAvailable.into());
-        for target in &self.targets {
-            connected = connect(
-                TcpSocket::new_v4()?,
-                (source, 0).into(),
-                (*target, port).into(),
-            )
-            .await;
+        for target in self
+            .targets(None)
+            .filter(|target| target.is_ipv4() == source.is_ipv4())
+        {
+            connected = connect(from, (target, port).into()).await;
             if connected.is_ok() {
                 break;
             }
@@ -269,7 +247,7 @@ impl Network {
         let has_tls = self.granted.tls_listeners.contains(name);
         let join =
             async move |network: &Self, stream| network.serve_client(stream, port, has_tls).await;
-        self.while_listening(async || self.accept(&listener, true, join).await)
+        self.while_listening(async || self.accept(&listener, join).await)
             .await;
         Ok(())
     }
@@ -294,32 +272,6 @@ impl Network {
         }
     }
 
-    /// Starts the name server, and listens at each port to which the program may connect.
-    pub(crate) async fn open_egress(self: &Rc<Self>) -> io::Result<()> {
-        let granted = &self.granted;
-        let mut ports: BTreeSet<u16> = granted.uses.values().copied().collect();
-        ports.extend(WEB_PORTS.into_iter().filter(|_| granted.has_internet));
-        ports.extend(granted.hosts.iter().filter_map(|one| port_of(one)));
-        let has_egress = granted.has_internet || !granted.hosts.is_empty();
-        let has_tcp =
-            has_egress && !granted.own_ports.contains(&DNS_PORT) && !ports.contains(&DNS_PORT);
-        let resolver = Link::new(self.bus.clone(), "resolver");
-        NameServer::start(self.clone(), resolver, self.name_server, has_tcp).await?;
-        let ipv4_addresses = ports
-            .difference(&granted.own_ports)
-            .map(|port| (Ipv4Addr::UNSPECIFIED, *port).into());
-        let ipv6_addresses = granted
-            .hosts
-            .iter()
-            .filter_map(|one| one.parse().ok().filter(SocketAddr::is_ipv6));
-        for address in ipv4_addresses.chain(ipv6_addresses) {
-            let listener = TcpListener::bind::<SocketAddr>(address).await?;
-            let network = self.clone();
-            spawn_local(async move { network.accept(&listener, false, Self::forward).await });
-        }
-        Ok(())
-    }
-
     /// Waits until another client may connect.
     pub(crate) async fn take_slot(&self) -> Option<OwnedSemaphorePermit> {
         if self.slots.available_permits() == 0 {
@@ -330,13 +282,10 @@ impl Network {
         self.slots.clone().acquire_owned().await.ok()
     }
 
-    /// Serves each connection of a listener. Dropping this future closes them. Only incoming
-    /// connections take a slot, so that clients cannot block the program's connections to its
-    /// database. The bus limits outgoing connections.
+    /// Serves each connection of a listener. Dropping this future closes them.
     async fn accept(
         self: &Rc<Self>,
         listener: &TcpListener,
-        is_client: bool,
         serve: impl AsyncFn(&Self, TcpStream) -> Result<(), Error> + Copy + 'static,
     ) {
         let mut tasks = JoinSet::new();
@@ -346,11 +295,7 @@ impl Network {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             };
-            let slot = if is_client {
-                self.take_slot().await
-            } else {
-                None
-            };
+            let slot = self.take_slot().await;
             let network = self.clone();
             tasks.spawn_local(async move {
                 if let Err(why) = serve(&network, stream).await {
@@ -360,106 +305,43 @@ impl Network {
             });
         }
     }
-
-    async fn forward(&self, stream: TcpStream) -> Result<(), Error> {
-        let at = stream.local_addr()?;
-        let name = match at {
-            _ if self.granted.hosts.contains(&at.to_string()) => None,
-            SocketAddr::V4(at) => Some(
-                self.hosts
-                    .borrow_mut()
-                    .name_of(*at.ip())
-                    .ok_or_else(|| format!("{at} was not obtained from DNS"))?,
-            ),
-            SocketAddr::V6(_) => return Err(format!("{at} is not one of its destinations").into()),
-        };
-        let destination = name
-            .as_ref()
-            .map_or(at.to_string(), |name| format!("{name}:{}", at.port()));
-        let right = match name.filter(|name| self.granted.uses.contains_key(name)) {
-            Some(server) => Right::Use(server),
-            None => {
-                let entries = [destination.clone(), format!("*:{}", at.port())].into_iter();
-                let mut rights = entries
-                    .filter(|one| self.granted.hosts.contains(one))
-                    .map(Right::Connect);
-                rights
-                    .find(|right| self.rights.allow(right))
-                    .unwrap_or(Right::Internet)
-            }
-        };
-        let proxy = async {
-            let socket = self.open(&right, &destination).await;
-            let socket = socket.map_err(|why| format!("{destination}: {why}"))?;
-            splice::join(stream, TcpStream::from_std(socket.into())?).await;
-            Ok(())
-        };
-        let proxy_result = self.rights.while_allowed(&right, proxy).await;
-        proxy_result.unwrap_or_else(|| Err(format!("{destination}: access was withdrawn").into()))
-    }
-
-    /// Opens an outgoing connection through the bus, which checks the manifest.
-    async fn open(&self, right: &Right, destination: &str) -> Result<OwnedFd, Error> {
-        let kind = match right {
-            Right::Use(name) if name == S3_HOST => {
-                return Ok(self.bus.dial(Outside::S3.as_str(), OWN_S3).await?);
-            }
-            Right::Use(name) => return self.connect_to_server(name).await,
-            Right::Connect(_) => Outside::Host,
-            _ => Outside::Internet,
-        };
-        let socket = self.bus.dial(kind.as_str(), destination).await?;
-        runtime::info!("connected to {destination}");
-        Ok(socket)
-    }
-
-    async fn connect_to_server(&self, name: &str) -> Result<OwnedFd, Error> {
-        for _ in 0..ATTEMPTS_MAX {
-            let server = runtime::Client::<Port>::over(self.bus.open(name, Port::NAME).await?);
-            match server.call(&(), &[]).await {
-                Err(CallError::NotSent | CallError::Lost) => {}
-                answered => return Ok(answered?.1.pop().ok_or("not listening")?),
-            }
-        }
-        Err("it keeps exiting".into())
-    }
-
-    /// Whether the program may connect to at least one port of this external host.
-    fn may_reach(&self, name: &str) -> bool {
-        let is_public = name.contains('.');
-        let covers = |entry: &&String| match port_of_any_host(entry) {
-            Some(_) => is_public,
-            None => entry.rsplit_once(':').is_some_and(|(host, _)| host == name),
-        };
-        let named = self
-            .granted
-            .hosts
-            .iter()
-            .filter(covers)
-            .cloned()
-            .map(Right::Connect);
-        let internet = (self.granted.has_internet && is_public).then_some(Right::Internet);
-        named.chain(internet).any(|right| self.rights.allow(&right))
-    }
-
-    /// Whether the program may query DNS records for `name`: an allowed host, or a service name
-    /// under it, such as `_submission._tcp.HOST`.
-    pub(crate) fn may_look_up(&self, name: &str) -> bool {
-        let labels = name.split('.').skip_while(|label| label.starts_with('_'));
-        self.may_reach(&Vec::from_iter(labels).join("."))
-    }
-
-    /// Answers a query about the address of `name`.
-    pub(crate) fn add_address(&self, response: &mut Packet<'_>, name: String) {
-        let exists = |name: &str| match self.granted.uses.contains_key(name) {
-            true => self.rights.allow(&Right::Use(name.into())),
-            false => self.may_reach(name),
-        };
-        self.hosts.borrow_mut().answer(response, name, exists);
-    }
 }
 
-async fn connect(socket: TcpSocket, from: SocketAddr, to: SocketAddr) -> io::Result<TcpStream> {
+/// In a shared network, an address belongs to no container in particular.
+fn targets(
+    application: Option<&Application>,
+    is_separate: bool,
+) -> Vec<(Option<Vec<String>>, IpAddr)> {
+    let mut all = Vec::new();
+    if let Some(application) = application.filter(|_| is_separate) {
+        for namespace in Topology::of(application.definitions()).namespaces() {
+            let both = namespace
+                .address()
+                .map(|at| [at.ipv4().into(), at.ipv6().into()]);
+            let owners = Some(namespace.containers.clone());
+            all.extend(
+                both.into_iter()
+                    .flatten()
+                    .map(|at: IpAddr| (owners.clone(), at)),
+            );
+        }
+        return all;
+    }
+    all.extend([
+        (None, Ipv4Addr::LOCALHOST.into()),
+        (None, Ipv6Addr::LOCALHOST.into()),
+    ]);
+    let names = application.into_iter().flat_map(shared_names);
+    all.extend(names.map(|(_, at)| (None, at.into())));
+    all.dedup();
+    all
+}
+
+async fn connect(from: SocketAddr, to: SocketAddr) -> io::Result<TcpStream> {
+    let socket = match to {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
     // Defers port selection to connect(2), which unlike bind(2) reuses recently closed ports.
     setsockopt(&socket, sockopt::IpBindAddressNoPort, &true)?;
     socket.bind(from)?;

@@ -62,22 +62,11 @@ impl Pipe {
     }
 }
 
-/// An outgoing connection. It is shut down on drop, because the bus holds a duplicate of a
-/// connection that it has dialled.
-struct Upstream(TcpStream);
-
-impl Drop for Upstream {
-    fn drop(&mut self) {
-        let _ = shutdown(&self.0, Shutdown::Both);
-    }
-}
-
 /// Returns when both directions have ended, or one has failed.
 pub(crate) async fn join(accepted: TcpStream, opened: TcpStream) {
-    let opened = Upstream(opened);
     let _ = tokio::try_join!(
-        copy_stream(&accepted, &opened.0),
-        copy_stream(&opened.0, &accepted)
+        copy_stream(&accepted, &opened),
+        copy_stream(&opened, &accepted)
     );
 }
 

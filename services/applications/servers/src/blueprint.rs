@@ -122,6 +122,7 @@ impl Blueprint {
             return;
         };
         containers.names = project.containers.keys().cloned().collect();
+        containers.topology = Some(containers::network::Topology::of(project.containers.iter()));
         let previous = std::mem::replace(&mut containers.published, project.published.clone());
         if !installation.has_listen {
             let removed = Vec::from_iter(
@@ -157,6 +158,7 @@ impl Blueprint {
         }
         let mut application = Application::default();
         application.environment.extend(server.s3_environment());
+        application.key_holders = server.key_holders();
         for (number, image) in self.images().into_iter().enumerate() {
             let users = self
                 .project

@@ -11,7 +11,8 @@ use protocol::resolver::Lookups;
 use protocol::server_connections::Port;
 use protocol::tunnel::Tunnel;
 use serde_json::{Value, json};
-use server_init::{Connectivity, LISTENER_PREFIX, S3_HOST, S3_PORT};
+use server_init::{Connectivity, LISTENER_PREFIX};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The default process limit for one program or container.
 pub(crate) const PROCESSES: u32 = 512;
@@ -98,52 +99,29 @@ fn connectivity<'a>(
     }
     let mut all = Connectivity {
         port: server.port,
-        hosts: server.hosts.clone(),
-        has_internet: server.internet,
         ..Connectivity::default()
     };
+    let mut own_ports = BTreeSet::from_iter(server.port);
     for (number, listen) in server.listen.iter().enumerate() {
         let inner = listen.inner(server.port).ok_or_else(|| no_port(name))?;
         all.listeners.insert(listener_name(number), inner);
         all.tls_listeners
             .extend(listen.has_tls.then(|| listener_name(number)));
-        all.own_ports
-            .extend((!inner.is_udp).then_some(inner.number));
+        own_ports.extend((!inner.is_udp).then_some(inner.number));
     }
     if server.site.is_some() && server.port.is_none() {
         return Err(no_port(name));
     }
-    all.own_ports.extend(server.port);
+    let mut servers = BTreeMap::new();
     for other in used {
-        all.uses.insert(
-            other.name.clone(),
+        servers.insert(
+            other.name.as_str(),
             other.port.ok_or_else(|| no_port(&other.name))?,
         );
     }
-    all.uses
-        .extend((!server.buckets.is_empty()).then(|| (S3_HOST.into(), S3_PORT)));
-    let hosts = all
-        .hosts
-        .iter()
-        .filter_map(|one| Some((one, manifests::port_of(one)?)));
-    let outgoing = Vec::from_iter(
-        all.uses
-            .iter()
-            .map(|(other, port)| (other, *port))
-            .chain(hosts),
-    );
-    if let Some((other, _)) = outgoing
-        .iter()
-        .find(|(_, port)| all.own_ports.contains(port))
-    {
-        return Err(format!(
-            "{name} has the same port as {other}, which it uses; change the port of one of them"
-        ));
-    }
-    // An image can expose a port on which it does not listen.
-    let declared = server.containers.iter().flat_map(|all| &all.ports);
-    let is_free = |declared: &&u16| outgoing.iter().all(|(_, port)| port != *declared);
-    all.own_ports.extend(declared.filter(is_free));
+    all.outgoing = server
+        .outgoing(own_ports, &servers)
+        .map_err(|conflict| conflict.to_string())?;
     Ok(all)
 }
 
@@ -183,7 +161,7 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
     }
     let containers = server.containers.as_ref();
     let stop_timeout_s = containers.map_or(STOP_TIMEOUT_S, |all| all.stop_timeout_s);
-    let has_egress = server.internet || !server.hosts.is_empty();
+    let has_egress = connectivity.outgoing.all.leave_the_cluster();
     let mut calls: Vec<Value> = used
         .map(|other| (other.name.as_str(), Port::NAME))
         .chain(server.tls_site().map(|_| ("https", Handshakes::NAME)))
@@ -215,6 +193,7 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
         "profile": containers.map_or("server", |_| CONTAINER_PROFILE),
         "rank": rank, "user": server.user, "root": data_of(server), "tree": tree_of(server),
         "folder": folder,
+        "containers": server.has_separate_networks().then(|| server.container_rights()),
         "volume": server.volume, "site": server.site, "tls_site": server.tls_site(),
         "stops_when_idle": (server.idle_s > 0).then_some(true),
         "limits": {
@@ -236,6 +215,7 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
             "loopback_clients": server.loopback_mode().as_str(),
             "stop_timeout_s": stop_timeout_s.to_string(),
             "idle_s": server.idle_s.to_string(),
+            "shared_network": server.shares_network().then_some("true"),
             "refused_folder": refused_folder,
             "kept_version": server.kept_version.as_ref().map(|kept| kept.server.version.to_string()),
         },

@@ -1,5 +1,6 @@
 //! The options of `trousseau install`, and the server version that results from them.
 
+use crate::outgoing::{self, host};
 use crate::server::{Containers, ExplicitOptions};
 use crate::{Listen, REPLICATED_USERS, Server, State, StorageOptions};
 use clap::Args;
@@ -31,7 +32,7 @@ pub struct Options {
     #[arg(long, value_name = "NAME")]
     pub site: Option<String>,
     /// Let it connect to that application by name, for example db:5432.
-    #[arg(long = "use", value_name = "APPLICATION")]
+    #[arg(long = "use", value_name = "[SERVICES=]APPLICATION")]
     uses: Vec<String>,
     /// The values of `--bucket`, which `install` and `restore` each declare.
     #[arg(skip)]
@@ -39,13 +40,23 @@ pub struct Options {
     /// The value of `--runtime`, which only `install` declares.
     #[arg(skip)]
     pub runtime: Option<Language>,
-    /// Let it connect by host name to ports 443 and 80 of public addresses.
-    #[arg(long)]
-    internet: bool,
+    /// Let it connect to ports 443 and 80 of public addresses. With SERVICES, such as web,cron, only
+    /// these containers get a right.
+    #[arg(long, value_name = "SERVICES", num_args = 0..=1, require_equals = true, default_missing_value = outgoing::ALL)]
+    internet: Vec<String>,
     /// Let it connect to this port of this host, for example smtp.example.org:587. `*:25` means
-    /// port 25 of any host on the internet.
-    #[arg(long, value_name = "HOST:PORT", value_parser = host)]
+    /// port 25 of any host on the internet. Add /udp for UDP.
+    #[arg(long, value_name = "[SERVICES=]HOST:PORT", value_parser = host)]
     connect: Vec<String>,
+    /// Put all its containers into one network, with one loopback interface and one set of rights.
+    #[arg(long)]
+    shared_network: bool,
+    /// Give each container its own network, as Docker does. This is the default of `app install`.
+    #[arg(long, conflicts_with = "shared_network")]
+    separate_networks: bool,
+    /// Implied by the spelling `app install`. Without it, a new application shares one network.
+    #[arg(long, hide = true)]
+    current_defaults: bool,
     /// Mount this directory of the host read-only as /folder.
     #[arg(long, value_name = "DIRECTORY")]
     folder: Option<String>,
@@ -218,12 +229,24 @@ impl Options {
         Ok(())
     }
 
+    /// Whether only the spelling `install` gives the server `name` a shared network.
+    pub fn implies_shared_network(&self, name: &str, installed: &[Server]) -> bool {
+        !(self.current_defaults
+            || self.shared_network
+            || self.separate_networks
+            || is_installed(name, installed))
+    }
+
     /// The installation or update of the server `name`.
     ///
     /// # Errors
     /// A usage error.
     pub fn install(self, name: &str, installed: &[Server]) -> Result<Installation, String> {
-        self.apply(next_version(name, installed)?, installed)
+        let mut server = next_version(name, installed)?;
+        if !is_installed(name, installed) {
+            server.shared_network = !self.current_defaults;
+        }
+        self.apply(server, installed)
     }
 
     /// The installation of a server from a backup. A server that is already installed keeps its
@@ -291,14 +314,14 @@ impl Options {
         if has_listen {
             server.listen = self.listen;
         }
-        server.hosts.extend(self.connect);
+        let granted = server.grant(&self.internet, &self.connect, &self.uses, &self.buckets);
+        granted.map_err(|conflict| conflict.to_string())?;
+        server.shared_network =
+            (server.shared_network || self.shared_network) && !self.separate_networks;
         server.site = self
             .site
             .map(|site| site.to_ascii_lowercase())
             .or(server.site);
-        server.uses.extend(self.uses);
-        server.buckets.extend(self.buckets.iter().cloned());
-        server.internet |= self.internet;
         let is_new =
             |path: &String| server.folder.as_deref().map(Path::new) != Some(Path::new(path));
         server.folder = self.folder.filter(is_new).or(server.folder);
@@ -332,7 +355,11 @@ impl Options {
         }
         Ok(Installation {
             is_first,
-            named_buckets: self.buckets,
+            named_buckets: self
+                .buckets
+                .iter()
+                .map(|one| outgoing::split(one).1.into())
+                .collect(),
             storage: self.storage,
             chosen: ExplicitOptions {
                 memory: self.memory.is_some(),
@@ -425,20 +452,4 @@ pub(crate) fn seconds_or_never(text: &str) -> Result<u32, &'static str> {
     };
     let seconds = seconds.filter(|seconds| *seconds > 0);
     seconds.ok_or("expected a duration such as 90s, 5m or 2h, or `never`")
-}
-
-fn host(text: &str) -> Result<String, &'static str> {
-    if let Some(port @ 1..) = manifests::port_of_any_host(text) {
-        return Ok(format!("*:{port}"));
-    }
-    match manifests::Destination::parse(&text.to_ascii_lowercase()) {
-        // Inside the sandbox, these are the server's own addresses.
-        Some(manifests::Destination::Address(at))
-            if at.ip().to_canonical().is_loopback() || at.ip().is_unspecified() =>
-        {
-            Err("expected a host name, or an address that is not a loopback address")
-        }
-        Some(host) if host.port() > 0 => Ok(host.to_string()),
-        _ => Err("expected HOST:PORT or *:PORT"),
-    }
 }

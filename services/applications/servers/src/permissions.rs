@@ -27,6 +27,7 @@ pub enum Permission {
     Buckets { names: Vec<String> },
     Hosts { names: Vec<String> },
     Internet {},
+    OnlyContainers { option: String, names: Vec<String> },
 }
 
 impl Server {
@@ -73,7 +74,12 @@ impl Server {
             list(&self.hosts).map(|names| Permission::Hosts { names }),
             self.internet.then_some(Permission::Internet {}),
         ];
-        all.into_iter().flatten().collect()
+        let holders = self.holders.0.clone().into_iter();
+        let limits = holders.map(|(option, names)| Permission::OnlyContainers {
+            option,
+            names: Vec::from_iter(names),
+        });
+        all.into_iter().flatten().chain(limits).collect()
     }
 
     /// The text of each right.
@@ -156,6 +162,11 @@ impl fmt::Display for Permission {
                 names.join(", ")
             ),
             Self::Hosts { names } => write!(f, "connect to these hosts: {}", names.join(", ")),
+            Self::OnlyContainers { option, names } => write!(
+                f,
+                "use {option} only in these containers: {}",
+                names.join(", ")
+            ),
             Self::Internet {} => write!(
                 f,
                 "connect to any web server on the internet and send it any data (no UDP)"

@@ -9,7 +9,16 @@ impl Server {
     pub fn needs_newer_than_0_3(&self) -> Option<(&'static str, &'static str)> {
         let features: &[(bool, &str, &str)] = &[
             // Networks and outgoing connections.
-
+            (
+                self.has_separate_networks(),
+                "a network for each container",
+                "use --shared-network",
+            ),
+            (
+                self.hosts.iter().any(|one| manifests::split_udp(one).1),
+                "--connect with /udp",
+                "leave it out",
+            ),
             // Incoming connections.
 
             // Compose files.

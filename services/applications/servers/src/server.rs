@@ -1,6 +1,7 @@
 //! One installed server: everything that the operator has chosen for it.
 
 use crate::Listen;
+use crate::outgoing::Holders;
 use container_spec::{Architecture, PublishedPort};
 use containers::Start;
 use file_trees::Owners;
@@ -45,6 +46,11 @@ pub struct Server {
     /// The hosts outside of the cluster that it may connect to, as `HOST:PORT` or `*:PORT`.
     #[serde(default)]
     pub hosts: BTreeSet<String>,
+    /// Whether all its containers are in one network namespace, as in release 0.3.
+    #[serde(default = "yes")]
+    pub shared_network: bool,
+    #[serde(default, skip_serializing_if = "Holders::is_empty")]
+    pub(crate) holders: Holders,
     /// Whether it sees every client as 127.0.0.1. Release 0.2 had no other mode, and its records
     /// lack this field.
     #[serde(default = "yes")]
@@ -106,6 +112,8 @@ pub(crate) struct Containers {
     pub(crate) is_compose: bool,
     /// Their names.
     pub(crate) names: Vec<String>,
+    /// The networks of the Compose file. Release 0.3 did not read them.
+    pub(crate) topology: Option<containers::network::Topology>,
     /// `--user`.
     pub(crate) user: Option<String>,
     /// `--map-path`.
@@ -241,6 +249,7 @@ impl Server {
     /// The clients that it sees at a loopback address.
     pub(crate) fn loopback_mode(&self) -> LoopbackClients {
         match (self.loopback_clients, self.has_no_image) {
+            _ if self.has_separate_networks() => LoopbackClients::Gateway,
             (true, _) => LoopbackClients::All,
             (false, true) => LoopbackClients::Host,
             (false, false) => LoopbackClients::None,
@@ -249,7 +258,7 @@ impl Server {
 
     /// Revokes the right granted by these `install` options. Returns whether the server had it.
     pub fn withdraw(&mut self, right: &[&str]) -> bool {
-        match right {
+        let had_it = match right {
             ["--listen"] => !std::mem::take(&mut self.listen).is_empty(),
             ["--site"] => self.site.take().is_some(),
             ["--folder"] => self.folder.take().is_some(),
@@ -259,7 +268,9 @@ impl Server {
             ["--connect", host] => self.hosts.remove(&host.to_ascii_lowercase()),
             ["--bucket", bucket] => self.buckets.remove(*bucket),
             _ => false,
-        }
+        };
+        self.forget_unused_holders();
+        had_it
     }
 
     /// The next version, without an access key.

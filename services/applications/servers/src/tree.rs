@@ -92,6 +92,7 @@ pub fn update_access_key(tree: &Path, server: &Server) -> Result<(), String> {
             let mut application: containers::Application =
                 serde_json::from_slice(&fs::read(&file)?)?;
             application.environment = server.s3_environment().collect();
+            application.key_holders = server.key_holders();
             return fs::write(&file, serde_json::to_vec(&application)?);
         }
         let mut start: Start = serde_json::from_slice(&fs::read(&file)?)?;

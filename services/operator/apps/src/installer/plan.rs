@@ -30,6 +30,7 @@ impl Plan {
             Some(name) => name,
             None => default_name(&sources, &options, installed)?,
         };
+        let implies_shared_network = options.implies_shared_network(&name, installed);
         let mut installation = options.install(&name, installed).map_err(Error::Usage)?;
         installation.server.sources = sources.recorded.clone();
         installation.server.architecture = servers::Architecture::HOST;
@@ -53,7 +54,12 @@ impl Plan {
         if let Some(blueprint) = blueprint(context, &plan.sources, &mut plan.installation.server)? {
             blueprint.warnings().iter().for_each(|text| warn(text));
             blueprint.request_rights(&mut plan.installation);
+            if implies_shared_network {
+                crate::progress::notice("`install` means `app install --shared-network`.\n");
+            }
         }
+        let checked = plan.installation.server.check_networks();
+        checked.map_err(|conflict| Error::Usage(conflict.to_string()))?;
         Ok(plan)
     }
 

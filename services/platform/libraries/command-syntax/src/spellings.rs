@@ -11,6 +11,7 @@
 //! | `SPELLING = DECLARED` | lists a command under another name |
 //! | `SPELLING = HOST \| NODE` | the same for each [`Place`]; an empty side changes nothing |
 //! | `SPELLING ~ …` | the same, but not listed |
+//! | `… + OPTION` | the spelling also implies this option |
 //!
 //! The table is text, because every process would have to relocate an array of strings.
 
@@ -34,6 +35,8 @@ pub struct Spelling {
     pub typed: &'static str,
     /// The declared words. The last one can be an option.
     pub declared: &'static str,
+    /// An option that follows the operator's own.
+    implied: Option<&'static str>,
     /// Whether help and completion offer it.
     pub is_listed: bool,
     /// The words after `server`, if a node forwards the command to `apps`.
@@ -44,12 +47,16 @@ impl Place {
     /// The rows of the table that apply here.
     pub fn spellings(self) -> impl Iterator<Item = Spelling> {
         TABLE.lines().filter_map(move |line| {
+            let (line, implied) = line
+                .split_once(" + ")
+                .map_or((line, None), |(row, option)| (row, Some(option)));
             let (typed, sides) = line.strip_prefix("  ")?.split_once(['=', '~'])?;
             let (host, node) = sides.split_once('|').unwrap_or((sides, sides));
             let declared = if self == Self::Host { host } else { node }.trim();
             (!declared.is_empty()).then(|| Spelling {
                 typed: typed.trim(),
                 declared,
+                implied,
                 is_listed: line.contains('='),
                 forwarded: node.trim().strip_prefix("server "),
             })
@@ -66,7 +73,13 @@ impl Place {
         // The option takes the name, which can follow other options: `app backup --keep 2 wiki`.
         let is_name = |word: &String| !word.starts_with('-') && word.parse::<u64>().is_err();
         let (before, after) = rest.split_at(rest.iter().position(is_name).unwrap_or(0));
-        [&words, before, option.as_slice(), after].concat()
+        let mut words = [&words, before, option.as_slice(), after].concat();
+        let end = words
+            .iter()
+            .position(|word| word == "--")
+            .unwrap_or(words.len());
+        words.splice(end..end, spelling.implied.map(Into::into));
+        words
     }
 
     /// The spelling with which `args` begin, and the remaining arguments.

@@ -137,6 +137,7 @@ export default {
   "read and write these buckets, and use public ones: {}":
     "lire et écrire dans ces buckets, et utiliser ceux qui sont publics : {}",
   "connect to these hosts: {}": "se connecter à ces hôtes : {}",
+  "use {} only in these containers: {}": "n’utiliser {} que dans ces conteneurs : {}",
   "connect to any web server on the internet and send it any data (no UDP)":
     "se connecter à n’importe quel serveur web sur Internet et lui envoyer n’importe quelles données (sans UDP)",
   "{} is installed": "{} est installée",

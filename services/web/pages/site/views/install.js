@@ -76,11 +76,11 @@ function options(values) {
 
 /** @param {Values} values @param {string} flag */
 function run(values, flag) {
-  if (isImage(values)) return command("server", "install", values.source, ...options(values), flag);
+  if (isImage(values)) return command("app", "install", values.source, ...options(values), flag);
   if (new Blob([JSON.stringify(values)]).size > COMPOSE_BYTES_MAX) {
     throw new Error(t("The console accepts Compose files of at most 28 KiB. Remove its comments, or use `trousseau app install`."));
   }
-  return commandWithFile(`${values.source}\n`, "server", "install", ...options(values), flag);
+  return commandWithFile(`${values.source}\n`, "app", "install", ...options(values), flag);
 }
 
 /** @param {import("./applications/jobs.js").Job} job @param {Values} values @param {HTMLElement} source The form, which is locked during the installation. */

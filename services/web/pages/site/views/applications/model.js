@@ -99,6 +99,8 @@ const PERMISSIONS = {
     t("read and write these buckets, and use public ones: {}", names.join(", "))],
   "hosts": ["globe", "warn", ({names}) =>
     t("connect to these hosts: {}", names.join(", "))],
+  "only-containers": ["process", "neutral", ({option, names}) =>
+    t("use {} only in these containers: {}", option, names.join(", "))],
   "internet": ["globe", "warn", () =>
     t("connect to any web server on the internet and send it any data (no UDP)")],
 };

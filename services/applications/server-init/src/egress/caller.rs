@@ -1,0 +1,91 @@
+//! Decides what the programs in one network namespace may look up and connect to. No I/O.
+
+use super::S3_HOST;
+use crate::control::{LiveRights, Right};
+use containers::network::HostNames;
+use manifests::{Connections, UDP_SUFFIX, WEB_PORTS};
+use std::net::SocketAddr;
+
+/// The programs in one network namespace.
+pub(super) struct Caller {
+    pub(super) connections: Connections,
+    /// The containers that they reach.
+    pub(super) names: HostNames,
+    pub(super) rights: LiveRights,
+}
+
+/// An allowed connection.
+pub(super) struct Route {
+    pub(super) right: Right,
+    /// What the bus dials.
+    pub(super) destination: String,
+    /// The address that the program has chosen, if the bus should try it first.
+    pub(super) preferred: Option<String>,
+}
+
+impl Caller {
+    fn has(&self, right: &Right) -> bool {
+        let granted = &self.connections;
+        self.rights.allow(right)
+            && match right {
+                Right::Use(name) if name == S3_HOST => granted.has_s3,
+                Right::Use(name) => granted.servers.contains(name),
+                Right::Connect(host) => granted.hosts.contains(host),
+                Right::Internet => granted.has_internet,
+                Right::Listen => false,
+            }
+    }
+
+    /// The route to an address, to which these `names` have been resolved.
+    pub(super) fn route(&self, to: SocketAddr, names: &[String], is_udp: bool) -> Option<Route> {
+        let (port, suffix) = (to.port(), if is_udp { UDP_SUFFIX } else { "" });
+        let (literal, at) = (format!("{to}{suffix}"), |host: &str| {
+            format!("{host}:{port}{suffix}")
+        });
+        let servers = names
+            .iter()
+            .filter(|_| !is_udp)
+            .map(|name| (Right::Use(name.clone()), at(name)));
+        let hosts = [literal.clone()]
+            .into_iter()
+            .chain(names.iter().map(|name| at(name)));
+        let mut named = servers.chain(hosts.map(|host| (Right::Connect(host.clone()), host)));
+        if let Some((right, destination)) = named.find(|(right, _)| self.has(right)) {
+            return Some(Route {
+                right,
+                destination,
+                preferred: None,
+            });
+        }
+        // The bus refuses an address that is not on the internet.
+        let internet = (!is_udp && WEB_PORTS.contains(&port)).then_some(Right::Internet);
+        let mut wildcards = [Right::Connect(at("*"))].into_iter().chain(internet);
+        Some(Route {
+            right: wildcards.find(|right| self.has(right))?,
+            destination: names.first().map_or(literal.clone(), |name| at(name)),
+            preferred: Some(literal),
+        })
+    }
+
+    /// Whether `name` is S3 or another server that they may use.
+    pub(super) fn uses(&self, name: &str) -> bool {
+        self.has(&Right::Use(name.into()))
+    }
+
+    /// Whether a right names this host, or `*`.
+    pub(super) fn has_host(&self, name: &str) -> bool {
+        self.connections.hosts.iter().any(|entry| {
+            entry.rsplit_once(':').is_some_and(|(host, _)| host == name)
+                && self.has(&Right::Connect(entry.clone()))
+        })
+    }
+
+    /// Whether they may query DNS records for `name`: an allowed host, or a service name under it,
+    /// such as `_submission._tcp.HOST`.
+    pub(super) fn may_look_up(&self, name: &str) -> bool {
+        let labels = name.split('.').skip_while(|label| label.starts_with('_'));
+        let host = Vec::from_iter(labels).join(".");
+        self.has_host(&host)
+            || (host.contains('.') && (self.has_host("*") || self.has(&Right::Internet)))
+    }
+}
