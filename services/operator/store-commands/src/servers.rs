@@ -11,10 +11,13 @@ use inventory::Installed;
 use protocol::membership::MemberState;
 use protocol::message;
 use protocol::message::Message;
+use std::collections::BTreeSet;
 
 /// The servers installed on this node, and on all other members that run release 0.3 or later.
 pub(crate) struct Servers {
     all: Vec<Server>,
+    /// The applications, local or replicated, that have several containers in one network.
+    shared_networks: BTreeSet<String>,
     /// There is no other node, so the bucket with the backups is on the same disk.
     is_standalone: bool,
     now_ms: u64,
@@ -56,7 +59,16 @@ impl Servers {
         for (server, place) in all.iter_mut().zip(&places) {
             server.backup = backups.get(place).copied().unwrap_or(LastBackup::Unknown);
         }
+        let local = all
+            .iter()
+            .map(|one| &one.installed)
+            .filter(|one| one.shared_network);
+        let replicated = inventory::replicated_with_shared_network(console);
         Self {
+            shared_networks: local
+                .map(|one| one.name.clone())
+                .chain(replicated)
+                .collect(),
             all,
             is_standalone: members.len() == 1,
             now_ms: runtime::unix_ms(),
@@ -81,6 +93,9 @@ impl Servers {
     /// Adds the servers to an assessment of the store. A server without a backup raises the level
     /// to "at risk".
     pub(crate) fn amend(&self, mut assessment: Assessment) -> Assessment {
+        assessment
+            .findings
+            .extend(self.shared_networks.iter().map(shared_network_finding));
         let Some(first) = self.all.first() else {
             return assessment;
         };
@@ -181,6 +196,24 @@ impl Servers {
     }
 }
 
+fn shared_network_finding(name: &String) -> Finding {
+    Finding {
+        kind: Kind::new("server-shared-network").with("application", name),
+        level: Level::Note,
+        subject: format!("network of {name}"),
+        message: message!(
+            "server-shared-network",
+            "The containers of {name} share one network, so they reach each other at 127.0.0.1. Many databases trust this address without a password.",
+            name
+        ),
+        remedy: message!(
+            "server-shared-network-advice",
+            "Make sure that they use each other's service names, and trust 172.18.0.1 as their proxy. Then run `trousseau app set {name} --separate-networks`.",
+            name
+        ),
+    }
+}
+
 /// Findings about rights that release 0.2 granted without a warning.
 fn isolation_findings(server: &Server) -> impl Iterator<Item = Finding> {
     let (name, node) = (&server.installed.name, &server.node);
@@ -241,6 +274,7 @@ mod tests {
         };
         let servers = Servers {
             all: vec![server],
+            shared_networks: BTreeSet::new(),
             is_standalone: false,
             now_ms: 5 * HOUR_MS,
         };

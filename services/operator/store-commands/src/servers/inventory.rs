@@ -29,6 +29,8 @@ pub(super) struct Installed {
     pub(super) name: String,
     /// Whether the server sees every client as 127.0.0.1.
     pub(super) loopback_clients: bool,
+    /// Whether it has several containers in one network.
+    pub(super) shared_network: bool,
     /// The folder that the server was denied, and why.
     pub(super) refused_folder: Option<String>,
 }
@@ -45,10 +47,20 @@ pub(super) fn own(console: &ReadOnlyConsole) -> Vec<Installed> {
         Installed {
             name: manifest.name.clone(),
             loopback_clients: setting("loopback_clients").is_some_and(|which| which == "all"),
+            shared_network: setting("shared_network").is_some(),
             refused_folder: setting("refused_folder").cloned(),
         }
     });
     installed.collect()
+}
+
+/// The replicated applications that have several containers in one network.
+pub(super) fn replicated_with_shared_network(console: &ReadOnlyConsole) -> Vec<String> {
+    let grants = console.grants();
+    let all = grants.policy.all().into_iter();
+    let shared =
+        all.filter(|one| one.volume.is_some() && one.settings.contains_key("shared_network"));
+    shared.map(|one| one.name.clone()).collect()
 }
 
 /// Reloads the server lists of all nodes. Returns true on success.

@@ -363,6 +363,8 @@ export default {
   "server-loopback": "Le serveur {name} sur {node} voit tous ses clients comme 127.0.0.1. Beaucoup de programmes font confiance à cette adresse sans mot de passe.",
   "server-loopback-advice": "Vérifiez que le programme accepte ses clients depuis d’autres adresses, puis lancez sur {node} : `trousseau app withdraw {name} --loopback-clients`.",
   "server-no-backup": "Il n’a aucune sauvegarde.",
+  "server-shared-network": "Les conteneurs de {name} partagent un même réseau et se joignent donc sur 127.0.0.1. Beaucoup de bases de données font confiance à cette adresse sans mot de passe.",
+  "server-shared-network-advice": "Vérifiez qu’ils se désignent par leurs noms de service et font confiance au proxy 172.18.0.1. Lancez ensuite `trousseau app set {name} --separate-networks`.",
   "servers-have-data": "Chacun des {count} serveurs installés a ses données",
   "servers-on-one-node": "{servers} sur un seul nœud. {summary}",
   "service-not-running": "le service ne tourne pas",
