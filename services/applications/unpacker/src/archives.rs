@@ -34,6 +34,9 @@ pub(crate) struct UnpackOptions<'a> {
     pub(crate) keeps_owners: bool,
     /// The image to unpack if the file has several; `None` selects the first.
     pub(crate) name: Option<&'a str>,
+    /// A directory in an image's layer replaces a symbolic link. Other archives always follow it,
+    /// as dpkg does.
+    pub(crate) replaces_links: bool,
 }
 
 /// The names that a Compose file can have, by priority.
@@ -65,11 +68,15 @@ pub(crate) fn compose_file_in(mut file: &File) -> Option<usize> {
 pub(crate) fn unpack(file: &File, options: UnpackOptions<'_>) -> io::Result<Option<Value>> {
     let mut magic = [0; 8];
     file.read_exact_at(&mut magic, 0)?;
+    let following_links = UnpackOptions {
+        replaces_links: false,
+        ..options
+    };
     if magic == PACKAGE_MAGIC {
-        return package(file, options).map(|()| None);
+        return package(file, following_links).map(|()| None);
     }
     let Some(Image { config, layers }) = Image::read(file, options.name)? else {
-        return packages_or_layer(file, options).map(|()| None);
+        return packages_or_layer(file, following_links).map(|()| None);
     };
     for (name, digest) in layers {
         layer(image::member(file, &name)?, digest, options)?;
@@ -151,7 +158,7 @@ fn layer(input: impl Read, digest: Option<Digest>, options: UnpackOptions<'_>) -
             _ => Error::other("damaged, or not a package, image or tar archive"),
         })?;
         let path = absolute(&entry.path()?);
-        let mut added = add(&mut entry, &path, &written);
+        let mut added = add(&mut entry, &path, &written, options);
         if options.keeps_owners {
             added = added.and_then(|()| set_owner(entry.header(), &path));
         }
@@ -181,11 +188,13 @@ fn add(
     entry: &mut tar::Entry<'_, impl Read>,
     path: &Path,
     written: &BTreeSet<PathBuf>,
+    options: UnpackOptions<'_>,
 ) -> io::Result<()> {
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
         return Ok(());
     };
     fs::create_dir_all(parent)?;
+    let is_replaced_link = || options.replaces_links && path.is_symlink();
     match (
         entry.header().entry_type(),
         name.to_str().and_then(|name| name.strip_prefix(".wh.")),
@@ -195,7 +204,7 @@ fn add(
         }
         (_, Some(name)) => apply_whiteout(&parent.join(name), written),
         _ if path == Path::new("/oci-layout") => Err(Error::other("decompress the image first")),
-        (EntryType::Directory, _) if path.is_dir() => Ok(()),
+        (EntryType::Directory, _) if path.is_dir() && !is_replaced_link() => Ok(()),
         (EntryType::Directory, _) => remove(path).and_then(|()| fs::create_dir(path)),
         (EntryType::Symlink | EntryType::Link, _) => {
             remove(path).and_then(|()| entry.unpack(path)).map(drop)

@@ -158,12 +158,14 @@ impl Unpack {
     }
 
     fn fill_root(self, starter: Starter<Self>) -> Result<Unpacked, Failure> {
-        let options = UnpackOptions {
-            keeps_owners: self.image().is_some(),
-            name: self.image().and_then(|image| image.name.as_deref()),
-        };
         let mut unpacked = Unpacked::default();
         for index in 0..self.file_count {
+            let options = UnpackOptions {
+                keeps_owners: self.image().is_some(),
+                name: self.image().and_then(|image| image.name.as_deref()),
+                // The packages before an image still need their links, such as /lib.
+                replaces_links: index == 0,
+            };
             let file = starter.open(&index);
             let config = file.and_then(|file| archives::unpack(&file.into(), options));
             let config = config.map_err(|error| Failure::File(index, error.to_string()))?;
