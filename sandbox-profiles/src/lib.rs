@@ -16,6 +16,7 @@ mod child;
 mod error;
 #[cfg(test)]
 mod filter_tests;
+mod host_files;
 mod landlock_ruleset;
 #[cfg(feature = "learn")]
 mod learn;
@@ -35,6 +36,7 @@ compile_error!(
 
 pub use child::enter_empty_root;
 pub use error::{Error, Missing, Step};
+pub use host_files::CONTAINER_DEVICES;
 pub use profile::{
     Capability, Comparison, Condition, DefaultAction, Operation, Profile, Ring, Rule, profile,
     profiles, syscall_name,

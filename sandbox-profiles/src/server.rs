@@ -1,6 +1,7 @@
 //! The additional steps of a child with [`crate::Root::Server`]: its mounts and its network. Like
 //! all steps of a child, they allocate nothing.
 
+use crate::host_files::HostFiles;
 use crate::sys;
 use rustix::fs::{CWD, Mode, OFlags, openat};
 use rustix::io::Errno;
@@ -37,7 +38,7 @@ const LOOPBACK_INDEX: u32 = 1;
 
 /// Detached mounts for [`SERVER_DIRECTORIES`] and [`SERVER_DEVICES`], in that order, and the
 /// optional ones for [`SERVER_FOLDER`] and [`SERVER_VOLUME`].
-pub(crate) struct Mounts([OwnedFd; 9], [Option<OwnedFd>; 2]);
+pub(crate) struct Mounts([OwnedFd; 9], [Option<OwnedFd>; 2], HostFiles);
 
 impl Mounts {
     /// Creates the mounts. Must run before the root changes: the kernel mounts a new /proc only for
@@ -68,6 +69,7 @@ impl Mounts {
                 urandom?,
             ],
             optional,
+            has_containers.then(HostFiles::open).unwrap_or_default(),
         ))
     }
 
@@ -89,7 +91,7 @@ impl Mounts {
                 MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH,
             )?;
         }
-        Ok(())
+        self.2.attach()
     }
 }
 

@@ -8,9 +8,10 @@ use rustix::mount::{
     MountFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount, mount_remount, move_mount,
     open_tree, unmount,
 };
-use std::ffi::CString;
+use sandbox_profiles::{CONTAINER_DEVICES, SERVER_DEVICES};
+use std::ffi::{CStr, CString};
 use std::fs::{self, File, Permissions};
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
@@ -21,6 +22,15 @@ const NOEXEC_FLAGS: MountFlags = BASE_FLAGS.union(MountFlags::NOEXEC);
 const SHM_BYTES: u64 = 64 << 20;
 /// The cgroup v1 controllers without which a JVM ignores its memory limit.
 const CONTROLLERS: [&str; 5] = ["memory", "cpu", "cpuacct", "cpuset", "pids"];
+/// The visible parts of sysfs: what allocators and runtimes read, and the container's own network
+/// interfaces. The rest would identify the host's hardware.
+const SYSFS_PARTS: [&str; 5] = [
+    "/sys/class/net",
+    "/sys/devices/system/cpu",
+    "/sys/devices/system/node",
+    "/sys/devices/virtual/net",
+    "/sys/kernel/mm",
+];
 
 /// Makes the container's file system the root of this process. Symlinks in the image are followed
 /// only after it has become the root.
@@ -36,21 +46,18 @@ pub(crate) fn enter(
         mounts.push((mount, source.transpose()?));
     }
     mounts.sort_by_key(|(mount, _)| Path::new(&mount.target));
-    let mut devices = vec![("/dev/log".into(), detached_copy(SYSLOG.as_ref())?)];
-    for device in sandbox_profiles::SERVER_DEVICES {
-        let path = PathBuf::from(device.to_string_lossy().as_ref());
-        devices.push((path.clone(), detached_copy(&path)?));
-    }
+    let devices = open_devices()?;
     let root =
         mount_layers(name, installed).map_err(context("cannot mount its image with overlayfs"))?;
     rustix::process::pivot_root(&root, format!("{root}{OLD_ROOT}"))?;
     std::env::set_current_dir("/")?;
-    // The kernel allows a new proc mount only while an existing one is visible.
+    // The kernel allows a new proc or sysfs mount only while an existing one is visible.
     new_mount("proc", "/proc", NOEXEC_FLAGS, "")?;
+    let sysfs_parts = open_sysfs_parts()?;
     unmount(OLD_ROOT, UnmountFlags::DETACH)?;
     fs::remove_dir(OLD_ROOT)?;
     mount_devices(&devices, installed.container.shm_bytes.unwrap_or(SHM_BYTES))?;
-    mount_cgroups()?;
+    mount_sys(&sysfs_parts)?;
     write_files(
         hosts,
         installed.container.hostname.as_deref().unwrap_or(name),
@@ -155,6 +162,20 @@ fn make_read_only(target: &str) -> io::Result<()> {
     .map_err(context(target))
 }
 
+/// Returns detached mounts with their paths in the container.
+fn open_devices() -> io::Result<Vec<(PathBuf, File)>> {
+    let path = |name: &CStr| PathBuf::from(name.to_string_lossy().as_ref());
+    let mut devices = vec![("/dev/log".into(), detached_copy(SYSLOG.as_ref())?)];
+    let required = SERVER_DEVICES.map(|device| (device, device));
+    let optional = CONTAINER_DEVICES
+        .into_iter()
+        .filter(|(_, source)| path(source).exists());
+    for (target, source) in optional.chain(required) {
+        devices.push((path(target), detached_copy(&path(source))?));
+    }
+    Ok(devices)
+}
+
 fn mount_devices(devices: &[(PathBuf, File)], shm_bytes: u64) -> io::Result<()> {
     new_mount("tmpfs", "/dev", BASE_FLAGS, "mode=755,size=1m")?;
     for (path, device) in devices {
@@ -185,9 +206,30 @@ fn mount_devices(devices: &[(PathBuf, File)], shm_bytes: u64) -> io::Result<()> 
     Ok(())
 }
 
+/// Returns detached mounts of the [`SYSFS_PARTS`] that this host provides. They show the current
+/// network namespace.
+fn open_sysfs_parts() -> io::Result<Vec<(PathBuf, File)>> {
+    if let Err(error) = new_mount("sysfs", "/sys", NOEXEC_FLAGS | MountFlags::RDONLY, "") {
+        let _ = writeln!(io::stderr(), "running without {error}");
+        return Ok(Vec::new());
+    }
+    let open = |part: &str| Some((part.into(), detached_copy(part.as_ref()).ok()?));
+    let parts = SYSFS_PARTS.into_iter().filter_map(open).collect();
+    unmount("/sys", UnmountFlags::DETACH)?;
+    Ok(parts)
+}
+
+fn mount_sys(sysfs_parts: &[(PathBuf, File)]) -> io::Result<()> {
+    new_mount("tmpfs", "/sys", NOEXEC_FLAGS, "mode=755,size=64k")?;
+    for (path, part) in sysfs_parts {
+        bind(part, path)?;
+    }
+    mount_cgroups()?;
+    make_read_only("/sys")
+}
+
 /// Mounts the application's cgroups read-only, so that runtimes size their heaps to its limit.
 fn mount_cgroups() -> io::Result<()> {
-    new_mount("tmpfs", "/sys", NOEXEC_FLAGS, "mode=755,size=64k")?;
     let (own_cgroups, flags) = (
         fs::read_to_string("/proc/self/cgroup")?,
         NOEXEC_FLAGS | MountFlags::RDONLY,
@@ -204,7 +246,7 @@ fn mount_cgroups() -> io::Result<()> {
     for names in version_1 {
         let _ = new_mount("cgroup", &format!("/sys/fs/cgroup/{names}"), flags, names);
     }
-    make_read_only("/sys")
+    Ok(())
 }
 
 fn write_files(hosts: String, hostname: &str) -> io::Result<()> {
@@ -226,5 +268,9 @@ fn write_files(hosts: String, hostname: &str) -> io::Result<()> {
         fs::set_permissions("/tmp", Permissions::from_mode(0o1777))?;
     }
     let _ = fs::create_dir("/run"); // most images have it
+    let _ = fs::remove_file("/etc/mtab");
+    let _ = symlink("/proc/mounts", "/etc/mtab");
+    // Programs test for this file to choose their defaults for a container.
+    let _ = File::create_new("/.dockerenv");
     Ok(())
 }
