@@ -87,11 +87,12 @@ impl Processes {
     /// Init's confined children: the daemons, and orphaned services of a daemon that has
     /// exited. Jobs count, too.
     pub(crate) fn confined_children(&self) -> Vec<u32> {
+        let is_set = |status: &str, name| field(status, name) != Some("0");
         // Not `tree`, which can miss a child while another one exits.
         let statuses = self.statuses(self.ids(".")).into_iter();
         statuses
             .filter(|(_, status)| parsed(status, "PPid:") == Some(self.own))
-            .filter(|(_, status)| field(status, "NoNewPrivs:") != Some("0"))
+            .filter(|(_, status)| is_set(status, "NoNewPrivs:") || is_set(status, "Seccomp:"))
             .map(|(pid, _)| pid)
             .filter(|pid| !self.inherited.contains(pid))
             .collect()

@@ -106,7 +106,7 @@ def test_container_root_has_no_privileges_on_the_host(node, box):
         assert result.returncode and re.search(error, result.stderr), (script, result)
     assert "box: warn: denied system call: syslog" in node.log()
     status = shell(node, "box", "cat /proc/self/status /proc/1/status").stdout
-    assert set(re.findall(r"Cap(?:Prm|Bnd):\s+(\w+)", status)) == {"00000000000405fb"}
+    assert set(re.findall(r"Cap(?:Prm|Bnd):\s+(\w+)", status)) == {"00000000800405fb"}
     assert shell(node, "box", "ls /proc/1/fd; cat /proc/1/comm").stdout.split()[:5] == ["0", "1", "2", "3", "httpd"]
 
 

@@ -21,7 +21,7 @@ def descendants(pid):
                 pending += [(Path(f"/proc/{child}"), (*ancestors, name)) for child in children]
 
 
-def describe(process):
+def describe(process, ancestors):
     """The role of a process, and whether it has a filter. None before its exec and after its
     exit."""
     with suppress(OSError):
@@ -29,7 +29,10 @@ def describe(process):
         status = (process / "status").read_text()
         role = (process / "cmdline").read_text().partition("\0")[0]
         if role and not flags & FORKED_WITHOUT_EXEC:
-            return role, "\nSeccomp:\t2\n" in status and "\nNoNewPrivs:\t1\n" in status
+            # Containers run set-user-ID programs, and would inherit the flag from their spawner.
+            is_container = "app-spawner" in ancestors and (process / "uid_map").read_text().endswith(" 65536\n")
+            is_exempt = role == "app-spawner" or is_container
+            return role, "\nSeccomp:\t2\n" in status and (is_exempt or "\nNoNewPrivs:\t1\n" in status)
     return None
 
 
@@ -41,7 +44,7 @@ def watching_below_init(launcher):
     def sample():
         while not done.wait(0.002):
             for process, ancestors in descendants(launcher):
-                if "init" in ancestors and (found := describe(process)):
+                if "init" in ancestors and (found := describe(process, ancestors)):
                     role, is_filtered = found
                     is_guest = role == "server-init" or "app-spawner" in ancestors[:-1]
                     seen.add(("guest" if is_guest else role, is_filtered))

@@ -36,6 +36,8 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 /// capabilities, and not the overflow id, which means "unknown".
 const NAMESPACE_ID: u32 = 1;
 
+const CONTAINER_PROFILE: &str = "container";
+
 /// Descriptors are first duplicated to this number or above, and then moved to their slots.
 const TEMPORARY_FD_MIN: i32 = 16;
 
@@ -68,6 +70,19 @@ impl Plan<'_> {
     /// capabilities there.
     pub(crate) fn has_id_range(&self) -> bool {
         self.root.has_id_range(self.profile)
+    }
+
+    /// Whether the process runs without no_new_privs. Containers need that for their set-user-ID
+    /// programs, and would inherit the flag from their spawner. Without the flag, installing a
+    /// filter needs CAP_SYS_ADMIN.
+    fn allows_new_privileges(&self) -> bool {
+        let Profile { name, children, .. } = self.profile;
+        let is_admin = |sets: CapabilitySets| {
+            (sets.permitted & self.capabilities()).contains(CapabilitySet::SYS_ADMIN)
+        };
+        (*name == CONTAINER_PROFILE || children.contains(&CONTAINER_PROFILE))
+            && self.ruleset.is_none()
+            && capabilities(None).is_ok_and(is_admin)
     }
 
     /// The capabilities that the process keeps.
@@ -182,7 +197,9 @@ fn confine_and_exec(plan: &Plan<'_>) -> StepResult<std::convert::Infallible> {
             missing.insert(Missing::UserNamespace);
         }
     }
-    set_no_new_privs(true).at(Step::NoNewPrivileges)?;
+    if !plan.allows_new_privileges() {
+        set_no_new_privs(true).at(Step::NoNewPrivileges)?;
+    }
     if let Some(ruleset) = plan.ruleset {
         // After the mounts, which Landlock would refuse.
         sys::landlock::restrict_self(ruleset).at(Step::Landlock)?;

@@ -19,7 +19,7 @@ pub(crate) struct Notification {
     pub(crate) args: [u64; 6],
 }
 
-/// Installs a filter. Needs no_new_privs.
+/// Installs a filter. Needs no_new_privs or CAP_SYS_ADMIN.
 #[cfg_attr(
     feature = "learn",
     allow(dead_code, reason = "unused in learning mode")

@@ -40,7 +40,7 @@ pub(crate) const KEYS: &[(&str, Action)] = &[
         Whole(service::setting),
     ),
     ("group_add", Each(service::group)),
-    ("cap_add", Each(service::capability)),
+    ("cap_add cap_drop", Each(service::capability)),
     ("security_opt", Each(service::security_option)),
     ("ulimits", Whole(service::ulimits)),
     ("deploy", Whole(service::deploy)),
@@ -63,10 +63,6 @@ pub(crate) const KEYS: &[(&str, Action)] = &[
          domainname isolation label_file labels logging mem_reservation mem_swappiness \
          memswap_limit oom_kill_disable oom_score_adj pull_policy pull_refresh_after stdin_open tty",
         Ignore,
-    ),
-    (
-        "cap_drop",
-        Warn("every container has the same capabilities"),
     ),
     (
         "cpus cpu_count cpu_quota cpuset",

@@ -7,13 +7,14 @@ use crate::reader::Reader;
 use crate::scalars::{self, HOST_NAME_BYTES_MAX, bytes, milliseconds, number};
 use crate::variables::{is_site_variable, site_port};
 use crate::yaml::{Value, is_listed};
-use container_spec::{Architecture, Condition, Port, Restart};
+use container_spec::{Architecture, Condition, Port, Privileges, Restart};
 
-const CAPABILITIES_GRANTED: &str =
-    "CHOWN DAC_OVERRIDE FOWNER FSETID KILL SETGID SETUID SETPCAP NET_BIND_SERVICE SYS_CHROOT";
 /// Capabilities that programs only need for tuning or for optional features such as ping.
 const CAPABILITIES_DISPENSABLE: &str = "AUDIT_WRITE BLOCK_SUSPEND DAC_READ_SEARCH IPC_LOCK LEASE \
-    MKNOD NET_BROADCAST NET_RAW SETFCAP SYS_NICE SYS_RESOURCE WAKE_ALARM";
+    MKNOD NET_BROADCAST NET_RAW SYS_NICE SYS_RESOURCE WAKE_ALARM";
+const CAPABILITIES_REFUSED: &str = "ALL AUDIT_CONTROL AUDIT_READ BPF CHECKPOINT_RESTORE IPC_OWNER \
+    LINUX_IMMUTABLE MAC_ADMIN MAC_OVERRIDE NET_ADMIN PERFMON SYSLOG SYS_ADMIN SYS_BOOT SYS_MODULE \
+    SYS_PACCT SYS_PTRACE SYS_RAWIO SYS_TIME SYS_TTY_CONFIG";
 
 pub(crate) fn image(reader: &mut Reader<'_>, value: &Value) -> Outcome {
     let image = value.text()?;
@@ -222,27 +223,47 @@ pub(crate) fn group(reader: &mut Reader<'_>, item: &Value) -> Outcome {
     Ok(())
 }
 
+/// `cap_add` and `cap_drop`.
 pub(crate) fn capability(reader: &mut Reader<'_>, item: &Value) -> Outcome {
     let name = item.text()?.to_ascii_uppercase();
     let name = name.trim_start_matches("CAP_");
-    if is_listed(name, CAPABILITIES_DISPENSABLE) {
+    let is_dispensable = is_listed(name, CAPABILITIES_DISPENSABLE);
+    let is_refused = is_listed(name, CAPABILITIES_REFUSED);
+    if !(Privileges::is_available(name) || is_dispensable || is_refused) {
+        return Err(invalid(format!("unknown capability `{name}`")));
+    }
+    let privileges = &mut reader.service.container.privileges;
+    if reader.key == "cap_drop" {
+        privileges.dropped.insert(name.into());
+    } else if is_dispensable {
         reader.warn(&format!(
             "{name} is not granted; most programs work without it"
         ));
-    } else if !is_listed(name, CAPABILITIES_GRANTED) {
+    } else if is_refused {
         return Err(needs_host_access(format!(
             "no container gets the capability {name}"
         )));
+    } else {
+        privileges.added.insert(name.into());
     }
     Ok(())
 }
 
 pub(crate) fn security_option(reader: &mut Reader<'_>, item: &Value) -> Outcome {
     let option = item.text()?;
-    if !option.starts_with("no-new-privileges") && !option.starts_with("label") {
-        reader.warn(&format!(
+    let privileges = &mut reader.service.container.privileges;
+    match option.split_once([':', '=']).unwrap_or((option, "true")) {
+        ("no-new-privileges", value) => {
+            privileges.no_new_privileges = match value.trim().to_ascii_lowercase().as_str() {
+                "true" | "t" | "1" => true,
+                "false" | "f" | "0" => false,
+                _ => return Err(invalid("`no-new-privileges` must be true or false")),
+            }
+        }
+        ("label", _) => {}
+        _ => reader.warn(&format!(
             "`{option}` has no effect: every container has the same sandbox"
-        ));
+        )),
     }
     Ok(())
 }

@@ -5,8 +5,10 @@
 #![forbid(unsafe_code)]
 
 mod architecture;
+mod privileges;
 
 pub use architecture::Architecture;
+pub use privileges::Privileges;
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +31,8 @@ pub struct Container {
     pub user: Option<String>,
     /// Supplementary groups, as names or numbers.
     pub groups: Vec<String>,
+    /// Restricts its capabilities.
+    pub privileges: Privileges,
     /// The working directory.
     pub directory: Option<String>,
     /// Its host name. The default is the name of the container.

@@ -156,7 +156,7 @@ fn prepare(
     }
     if application.program.is_none() {
         rustix::process::setsid()?;
-        drop_privileges(account).map_err(context("cannot change to its user"))?;
+        drop_privileges(installed, account).map_err(context("cannot change to its user"))?;
     }
     let (program, arguments) = command_line
         .split_first()
@@ -169,29 +169,35 @@ fn prepare(
     Ok(command)
 }
 
-fn drop_privileges(account: &Account) -> rustix::io::Result<()> {
-    let init_only = [
-        CapabilitySet::NET_ADMIN,
-        CapabilitySet::SYS_ADMIN,
-        CapabilitySet::SYS_PTRACE,
-    ];
-    init_only
-        .into_iter()
-        .try_for_each(remove_capability_from_bounding_set)?;
-    let kept = capabilities(None)?.permitted - CapabilitySet::from_iter(init_only);
-    let sets = CapabilitySets {
-        effective: kept,
-        permitted: kept,
-        inheritable: CapabilitySet::empty(),
-    };
-    set_capabilities(None, sets)?;
+/// Root and set-user-ID programs get the whole bounding set, so that set is the container's limit.
+fn drop_privileges(installed: &Installed, account: &Account) -> rustix::io::Result<()> {
+    let privileges = &installed.container.privileges;
+    let allowed = CapabilitySet::from_bits_retain(privileges.bounding_set());
+    let all = (0..u64::BITS).map(|number| CapabilitySet::from_bits_retain(1 << number));
+    for capability in all.filter(|one| !allowed.contains(*one)) {
+        match remove_capability_from_bounding_set(capability) {
+            // Past the last capability of this kernel.
+            Err(rustix::io::Errno::INVAL) => break,
+            other => other?,
+        }
+    }
+    if privileges.no_new_privileges || installed.special_files.is_none() {
+        rustix::thread::set_no_new_privs(true)?;
+    }
     let (user, group) = (Uid::from_raw(account.user), Gid::from_raw(account.group));
     set_thread_groups(&Vec::from_iter(
         account.groups.iter().map(|id| Gid::from_raw(*id)),
     ))?;
     set_thread_res_gid(group, group, group)?;
-    // For any user but root, this drops the remaining capabilities.
-    set_thread_res_uid(user, user, user)
+    // For any user but root, this drops all capabilities.
+    set_thread_res_uid(user, user, user)?;
+    let kept = capabilities(None)?.permitted & allowed;
+    let sets = CapabilitySets {
+        effective: kept,
+        permitted: kept,
+        inheritable: CapabilitySet::empty(),
+    };
+    set_capabilities(None, sets)
 }
 
 /// Reaps orphans and forwards signals until `program` exits.

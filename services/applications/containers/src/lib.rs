@@ -26,12 +26,14 @@ pub mod network;
 mod program;
 pub mod requests;
 mod root;
+mod special_files;
 mod supervisor;
 mod volumes;
 
 pub use accounts::Account;
 pub use launch::{LAUNCH, launch};
 pub use program::{INITIAL, START_FILE, Start};
+pub use special_files::{FileCapabilities, SPECIAL_FILES_MAX, SpecialFile, SpecialFiles};
 pub use supervisor::{State, Supervisor};
 pub use volumes::{is_copied_once, volumes};
 
@@ -89,6 +91,9 @@ pub struct Installed {
     pub image: usize,
     /// Its user.
     pub account: Account,
+    /// `None` if release 0.3 installed it. Such a container never gains privileges, because that
+    /// release did not store `no-new-privileges`.
+    pub special_files: Option<SpecialFiles>,
     /// For each mount target that is a directory in the image: its canonical path, relative to the
     /// image.
     pub initial: BTreeMap<String, PathBuf>,

@@ -66,6 +66,9 @@ pub(crate) fn enter(
         attach(mount, source.as_ref())
             .map_err(context(format!("cannot mount {}", mount.target)))?;
     }
+    if let Some(files) = &installed.special_files {
+        crate::special_files::apply(files, installed.container.privileges.bounding_set());
+    }
     // Runs after all mounts, because a nested mount may need a new mount point.
     for (mount, _) in mounts.iter().filter(|(mount, _)| mount.is_read_only) {
         make_read_only(&mount.target)?;
@@ -77,7 +80,8 @@ pub(crate) fn enter(
     }
 }
 
-/// Mounts an overlay with an empty writable layer over the image.
+/// Mounts an overlay with an empty writable layer over the image. Only this mount honours
+/// set-user-ID bits, and only in this user namespace.
 fn mount_layers(name: &str, installed: &Installed) -> io::Result<String> {
     let scratch = format!("/data/{SCRATCH}/{name}");
     file_trees::remove(scratch.as_ref())?;
@@ -95,7 +99,7 @@ fn mount_layers(name: &str, installed: &Installed) -> io::Result<String> {
         "overlay",
         &root,
         "overlay",
-        BASE_FLAGS,
+        MountFlags::NODEV,
         CString::new(options)?.as_c_str(),
     )?;
     Ok(root)
@@ -150,16 +154,16 @@ fn attach(mount: &Mount, source: Option<&File>) -> io::Result<()> {
 
 fn make_read_only(target: &str) -> io::Result<()> {
     // The kernel locks the flags of mounts inherited from outside the user namespace.
-    let locked_flags = match statvfs(target)?.f_flag.contains(StatVfsMountFlags::NOEXEC) {
-        true => NOEXEC_FLAGS,
-        false => BASE_FLAGS,
-    };
-    mount_remount(
-        target,
-        locked_flags | MountFlags::BIND | MountFlags::RDONLY,
-        "",
-    )
-    .map_err(context(target))
+    let (current, mut kept) = (statvfs(target)?.f_flag, MountFlags::NODEV);
+    kept.set(
+        MountFlags::NOEXEC,
+        current.contains(StatVfsMountFlags::NOEXEC),
+    );
+    kept.set(
+        MountFlags::NOSUID,
+        current.contains(StatVfsMountFlags::NOSUID),
+    );
+    mount_remount(target, kept | MountFlags::BIND | MountFlags::RDONLY, "").map_err(context(target))
 }
 
 /// Returns detached mounts with their paths in the container.

@@ -102,6 +102,7 @@ impl ImageJob {
             container: settings,
             image: self.number,
             account,
+            special_files: Some(image.special_files.clone()),
         })
     }
 

@@ -4,10 +4,12 @@
 
 mod digest;
 mod image;
+mod special_files;
 mod tar_limit;
 mod zstd;
 
 pub(crate) use image::names as image_names;
+pub(crate) use special_files::Recorder;
 
 use digest::{Digest, Verifier};
 use file_trees::remove;
@@ -30,8 +32,9 @@ const PATHS_BYTES_MAX: usize = 128 << 20;
 /// How a file is unpacked.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct UnpackOptions<'a> {
-    /// Entries keep their owners and permissions, instead of becoming world-readable.
-    pub(crate) keeps_owners: bool,
+    /// Set for containers. Their entries keep their owners and permissions, instead of becoming
+    /// world-readable.
+    pub(crate) special_files: Option<&'a Recorder>,
     /// The image to unpack if the file has several; `None` selects the first.
     pub(crate) name: Option<&'a str>,
     /// A directory in an image's layer replaces a symbolic link. Other archives always follow it,
@@ -159,8 +162,9 @@ fn layer(input: impl Read, digest: Option<Digest>, options: UnpackOptions<'_>) -
         })?;
         let path = absolute(&entry.path()?);
         let mut added = add(&mut entry, &path, &written, options);
-        if options.keeps_owners {
+        if let Some(special_files) = options.special_files {
             added = added.and_then(|()| set_owner(entry.header(), &path));
+            added = added.and_then(|()| special_files.record(&mut entry, &path));
         }
         added.map_err(|error| Error::other(format!("{path:?}: {}", cause(&error))))?;
         for path in path.ancestors() {
@@ -208,6 +212,9 @@ fn add(
         (EntryType::Directory, _) => remove(path).and_then(|()| fs::create_dir(path)),
         (EntryType::Symlink | EntryType::Link, _) => {
             remove(path).and_then(|()| entry.unpack(path)).map(drop)
+        }
+        (EntryType::Fifo, _) if options.special_files.is_some() => {
+            remove(path).and_then(|()| fs::write(path, ""))
         }
         (EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse, _) => {
             remove(path)?;

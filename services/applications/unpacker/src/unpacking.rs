@@ -1,8 +1,8 @@
 //! The job `unpacker`: fills one new directory.
 
-use crate::archives::{self, UnpackOptions};
+use crate::archives::{self, Recorder, UnpackOptions};
 use crate::{Error, Failure, ImageConfig, Program, below_root, open_input};
-use containers::Account;
+use containers::{Account, SpecialFiles};
 use jobs::standalone::{self, Calling, Starter};
 use jobs::{Grants, Task};
 use runtime::Given;
@@ -48,6 +48,8 @@ pub struct Unpacked {
     pub config: Option<ImageConfig>,
     /// One for each of [`Image::users`].
     pub accounts: Vec<Account>,
+    /// The attributes that the unpacked files of an [`Image`] lack.
+    pub special_files: SpecialFiles,
     /// Canonical paths, as bytes: a link's target need not be UTF-8.
     directories: BTreeMap<PathBuf, std::ffi::OsString>,
 }
@@ -158,10 +160,10 @@ impl Unpack {
     }
 
     fn fill_root(self, starter: Starter<Self>) -> Result<Unpacked, Failure> {
-        let mut unpacked = Unpacked::default();
+        let (mut unpacked, recorder) = (Unpacked::default(), Recorder::default());
         for index in 0..self.file_count {
             let options = UnpackOptions {
-                keeps_owners: self.image().is_some(),
+                special_files: self.image().map(|_| &recorder),
                 name: self.image().and_then(|image| image.name.as_deref()),
                 // The packages before an image still need their links, such as /lib.
                 replaces_links: index == 0,
@@ -171,6 +173,9 @@ impl Unpack {
             let config = config.map_err(|error| Failure::File(index, error.to_string()))?;
             unpacked.config = config.map(ImageConfig::from).or(unpacked.config);
         }
+        unpacked.special_files = recorder
+            .finish()
+            .map_err(|error| Failure::Tree(error.to_string()))?;
         let config = unpacked.config.clone().unwrap_or_default();
         match self.purpose {
             Purpose::Project => {}

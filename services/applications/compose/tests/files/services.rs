@@ -20,12 +20,18 @@ fn settings_reach_the_container() {
         "user: '1:2', group_add: [mail, 44], working_dir: /srv, hostname: box, init: yes, \
          read_only: true, shm_size: 1.5gb, ulimits: {nofile: {soft: 9, hard: 10}}, \
          stop_signal: SIGINT, stop_grace_period: 1m30s, mem_limit: 64M, restart: 'on-failure:3', \
+         cap_drop: [all], security_opt: ['no-new-privileges=true'], \
          privileged: false, devices: [], cap_add: [cap_chown], labels: [$UNUSED], x-note: 1",
     ));
     let expected = container_spec::Container {
         image: "app".into(),
         user: Some("1:2".into()),
         groups: vec!["mail".into(), "44".into()],
+        privileges: container_spec::Privileges {
+            dropped: ["ALL".into()].into(),
+            added: ["CHOWN".into()].into(),
+            no_new_privileges: true,
+        },
         directory: Some("/srv".into()),
         hostname: Some("box".into()),
         has_init: true,
@@ -227,6 +233,8 @@ fn keys_are_refused_by_name_with_the_reason() {
         ("gpus: all", "refused: a container gets no device"),
         ("runtime: nvidia", "refused: `nvidia`"),
         ("cap_add: [net_admin]", "capability NET_ADMIN"),
+        ("cap_drop: [chwon]", "unknown capability `CHWON`"),
+        ("security_opt: [no-new-privileges=on]", "true or false"),
         (
             "deploy: {resources: {reservations: {devices: [{}]}}}",
             "no device",
@@ -292,7 +300,7 @@ depends_on: a cycle keeps these from starting: a, b";
 fn surprising_keys_without_effect_give_a_warning() {
     for keys in [
         "cap_add: [SYS_NICE]",
-        "cap_drop: [ALL]",
+        "security_opt: ['seccomp:unconfined']",
         "extra_hosts: ['a:1.2.3.4']",
         "build: .",
         "command: a && b",
