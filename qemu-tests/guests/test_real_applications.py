@@ -236,6 +236,38 @@ def test_postfix_delivers_a_mail_and_is_no_open_relay(node):
         assert status == 554 and b"Relay access denied" in text
     wait_until(lambda: "status=sent" in node.trousseau("logs", "mail").stdout, 60, "/dev/log reports the delivery")
     assert "I bring leeks." in exec_output(node, "mail", "--user", "vmail", "--", "cat", "/var/mail/inbox")
+    # sendmail queues the mail through postdrop, which is set-group-ID.
+    exec_output(node, "mail", "--user", "nobody", "--", "sh", "-c", "echo And salt. | sendmail cook@home.test")
+    wait_until(lambda: "And salt." in exec_output(node, "mail", "--", "cat", "/var/mail/inbox"), 90, node.log)
+
+
+def bson(document):
+    """Encodes a document whose values are strings, documents and lists."""
+    body = b""
+    for key, value in document.items():
+        if isinstance(value, str):
+            kind, data = 2, struct.pack("<i", len(value) + 1) + value.encode() + b"\0"
+        else:
+            kind, data = (3, bson(value)) if isinstance(value, dict) else (4, bson(dict(enumerate(value))))
+        body += bytes([kind]) + f"{key}\0".encode() + data
+    return struct.pack("<i", len(body) + 5) + body + b"\0"
+
+
+@pytest.mark.long
+def test_mongodb_keeps_a_document_through_a_kill(node):
+    port, op_msg = free_port(), 2013
+
+    def command(**fields):
+        body = bson(fields | {"$db": "home"})
+        with socket.create_connection(("127.0.0.1", port), 120) as server, server.makefile("rb") as reply:
+            server.sendall(struct.pack("<5ib", 21 + len(body), 1, 0, op_msg, 0, 0) + body)
+            return reply.read(int.from_bytes(reply.read(4), "little") - 4)
+
+    install(node, "mongo", images.mongodb(), "--listen", f"127.0.0.1:{port}", *WAIT)
+    command(insert="pantry", documents=[{"name": "leeks"}], writeConcern={"w": "majority"})
+    killed = node.kill("mongo")
+    wait_until(lambda: node.pid("mongo") != killed, 60, node.log)
+    assert b"leeks" in command(find="pantry")
 
 
 @pytest.mark.long

@@ -119,12 +119,13 @@ def program(package: str, name: str) -> list[str]:
     return ["env", f"LD_LIBRARY_PATH={tree}/usr/lib/x86_64-linux-gnu", f"{tree}/usr/bin/{name}"]
 
 
-def conda(*specifications: str) -> Path:
-    """A directory with conda-forge packages, without their dependencies."""
+def conda(*specifications: str, dependencies: bool = False) -> Path:
+    """A directory with conda-forge packages."""
     require_micromamba(" ".join(specifications))
 
     def download(directory: Path) -> None:
-        options = ["-qy", "--no-deps", "--override-channels", "-c", "conda-forge", "-p", directory / "prefix"]
+        options = ["-qy", "--override-channels", "-c", "conda-forge", "-p", directory / "prefix"]
+        options += [] if dependencies else ["--no-deps"]
         with locked("conda"):
             subprocess.run(["micromamba", "create", *options, *specifications], check=True)
 
@@ -299,6 +300,19 @@ def postfix() -> Path:
         volumes={"/var/spool/postfix": "root", "/var/mail": "root"},
         users={"postfix": (101, "/var/spool/postfix"), "postdrop": (102, "/"), "vmail": (5000, "/var/mail")},
         health=accepts(25),
+    )
+
+
+def mongodb() -> Path:
+    prefix = conda("mongodb=8.0", dependencies=True)
+    return build(
+        "mongo:8",
+        copied("mongodb", {f"usr/local/{name}": prefix / name for name in ("bin/mongod", "lib")}),
+        command=["mongod", "--bind_ip_all"],
+        ports=["27017/tcp"],
+        volumes={"/data/db": "mongodb"},
+        users={"mongodb": (999, "/data/db")},
+        User="mongodb",
     )
 
 
