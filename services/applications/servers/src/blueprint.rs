@@ -121,6 +121,10 @@ impl Blueprint {
         let Some(containers) = &mut server.containers else {
             return;
         };
+        containers.drops_capabilities = project
+            .containers
+            .values()
+            .any(|one| !one.privileges.dropped.is_empty());
         containers.names = project.containers.keys().cloned().collect();
         containers.topology = Some(containers::network::Topology::of(project.containers.iter()));
         let previous = std::mem::replace(&mut containers.published, project.published.clone());

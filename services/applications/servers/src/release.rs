@@ -24,7 +24,13 @@ impl Server {
             // Compose files.
 
             // Images.
-
+            (
+                self.containers
+                    .as_ref()
+                    .is_some_and(|all| all.drops_capabilities),
+                "`cap_drop`",
+                "remove it from the Compose file",
+            ),
             // Operation.
 
             // Placement.

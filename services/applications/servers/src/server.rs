@@ -114,6 +114,8 @@ pub(crate) struct Containers {
     pub(crate) names: Vec<String>,
     /// The networks of the Compose file. Release 0.3 did not read them.
     pub(crate) topology: Option<containers::network::Topology>,
+    /// Whether one of them has `cap_drop`.
+    pub(crate) drops_capabilities: bool,
     /// `--user`.
     pub(crate) user: Option<String>,
     /// `--map-path`.
