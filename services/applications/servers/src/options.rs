@@ -40,10 +40,12 @@ pub struct Options {
     /// The value of `--runtime`, which only `install` declares.
     #[arg(skip)]
     pub runtime: Option<Language>,
-    /// Let it connect to ports 443 and 80 of public addresses. With SERVICES, such as web,cron, only
-    /// these containers get a right.
-    #[arg(long, value_name = "SERVICES", num_args = 0..=1, require_equals = true, default_missing_value = outgoing::ALL)]
-    internet: Vec<String>,
+    /// Let it connect to ports 443 and 80 of public addresses.
+    #[arg(long)]
+    internet: bool,
+    /// The same for only these containers, for example web,cron.
+    #[arg(long, value_name = "SERVICES", conflicts_with = "internet")]
+    internet_for: Vec<String>,
     /// Let it connect to this port of this host, for example smtp.example.org:587. `*:25` means
     /// port 25 of any host on the internet. Add /udp for UDP.
     #[arg(long, value_name = "[SERVICES=]HOST:PORT", value_parser = host)]
@@ -314,7 +316,12 @@ impl Options {
         if has_listen {
             server.listen = self.listen;
         }
-        let granted = server.grant(&self.internet, &self.connect, &self.uses, &self.buckets);
+        let internet = if self.internet {
+            vec![outgoing::ALL.into()]
+        } else {
+            self.internet_for
+        };
+        let granted = server.grant(&internet, &self.connect, &self.uses, &self.buckets);
         granted.map_err(|conflict| conflict.to_string())?;
         server.shared_network =
             (server.shared_network || self.shared_network) && !self.separate_networks;
