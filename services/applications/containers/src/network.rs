@@ -18,9 +18,11 @@ use nix::sched::{CloneFlags, setns, unshare};
 use std::fs::{self, File};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::os::fd::IntoRawFd;
+use std::os::unix::fs::symlink;
 use topology::{PREFIX_BITS, SUBNET};
 
-/// Holds a directory for each container, with its `hosts` file and a mount of its `namespace`.
+/// Holds a directory for each container, with its `hosts` file and a link to its `namespace`.
 const DIRECTORY: &str = "/run/network";
 const OWN_NAMESPACE: &str = "/proc/thread-self/ns/net";
 const LOOPBACK_INDEX: u32 = 1;
@@ -106,13 +108,16 @@ pub(crate) fn enter(container: &str) -> io::Result<String> {
 fn publish<'a>(containers: impl Iterator<Item = &'a String>, names: &HostNames) -> io::Result<()> {
     let mut hosts = String::from("127.0.0.1 localhost\n::1 ip6-localhost ip6-loopback\n");
     hosts.extend(names.iter().map(|(name, at)| format!("{at} {name}\n")));
+    // It stays open until this process, which is PID 1 of the sandbox, exits.
+    let namespace = File::open(OWN_NAMESPACE)?.into_raw_fd();
     for container in containers {
         let directory = format!("{DIRECTORY}/{container}");
-        let namespace = format!("{directory}/namespace");
         fs::create_dir_all(&directory)?;
         fs::write(format!("{directory}/hosts"), &hosts)?;
-        fs::write(&namespace, "")?;
-        rustix::mount::mount_bind(OWN_NAMESPACE, namespace)?;
+        symlink(
+            format!("/proc/1/fd/{namespace}"),
+            format!("{directory}/namespace"),
+        )?;
     }
     Ok(())
 }

@@ -55,6 +55,7 @@ pub(crate) fn is_declared(
         (_, "anon_inode:inotify") => manifest.tree.is_some() && !manifest.on_demand,
         (_, "anon_inode:[io_uring]") => profile.is_some_and(|profile| profile.ring.is_some()),
         (_, "/memfd:health-check (deleted)" | "/dev/null") => manifest.has_containers(),
+        (_, namespace) if namespace.starts_with("net:") => manifest.has_containers(),
         (_, "/dev/fuse") => manifest.grants.iter().any(|one| one.kind == Kind::Device),
         (_, "/memfd:task (deleted)") => manifest.job.is_some(),
         (_, path) if manifest.job.is_some() => job_may_hold(manifest, path),
