@@ -21,7 +21,7 @@ MERGED = {
     "environment": ["{A: 1, B: 2}", "[B=3, C=4]", "{A: null, SET: null}", "!override {D: 5}", "!reset {}"],
     "entrypoint": ["[a, b]", "c d", "[e]", "!reset null"],
     "working_dir": ["/a", "/b", "!reset null"],
-    "volumes": ["['a:/a']", "['b:/a:ro', 'a:/b']", "[{type: volume, source: b, target: /b}]", "!override ['a:/c']"],
+    "volumes": ["['va:/a']", "['vb:/a:ro', 'va:/b']", "[{type: volume, source: vb, target: /b}]", "!override ['va:/c']"],
     "networks": ["[a]", "{a: {aliases: [x]}}", "{a: {aliases: [z]}, b: null}", "!override [b]", "!reset []"],
 }
 
@@ -79,7 +79,7 @@ def generated_project(rng):
         return "".join(f"    {key}: {rng.choice(MERGED[key])}\n" for key in rng.sample(list(MERGED), 3))
 
     files = {".env": "SET=set\nEMPTY=\nGIVEN=hidden\nDERIVED=$SET+$GIVEN\n"}
-    main = "name: generated\nvolumes: {a: {}, b: {}}\nnetworks: {a: {}, b: {internal: true}}\nservices:\n"
+    main = "name: generated\nvolumes: {va: {}, vb: {}}\nnetworks: {a: {}, b: {internal: true}}\nservices:\n"
     second = override = "services:\n"
     for number in range(30):
         main += f"  s{number}:\n    image: box:1\n    command: {json.dumps(command(rng))}\n"
@@ -136,7 +136,7 @@ def test_generated_files_are_read_as_by_docker_compose(node, box, rng, tmp_path)
 def test_update_applies_edits_and_keeps_mapped_paths(node, box, tmp_path):
     volumes = ["./config:/config", "./large:/large", "./late:/late", "/srv/data:/all", "/srv/data/part:/part"]
     service = {"image": "box:1", "command": "busybox sleep 600", "stop_signal": "SIGKILL", "volumes": volumes}
-    write(tmp_path, {"compose.yaml": json.dumps({"name": "edits", "services": {"a": service}})})
+    write(tmp_path, {"compose.yaml": json.dumps({"services": {"a": service}})})
     write(tmp_path / "config", dict.fromkeys(["edited", "untouched", "gone/same", "gone/changed", "link"], "old"))
     write(tmp_path / "large", {"file": "old", "zeros": "\0" * (17 << 20)})
 
@@ -145,7 +145,7 @@ def test_update_applies_edits_and_keeps_mapped_paths(node, box, tmp_path):
         assert result.returncode == 0, result.stderr
         return result.stdout.split()
 
-    install = ["app", "install", tmp_path / "compose.yaml", box, "--yes"]
+    install = ["app", "install", tmp_path / "compose.yaml", box, "--name", "edits", "--yes"]
     assert "--map-path '/srv/data=srv-data'" in node.trousseau(*install).stderr
     node.run_json(*install, "--map-path", "/srv/data=srv-data")
     shell("cd /config; echo own | tee edited untouched gone/changed /part/file; chown 7 edited; ln -sf untouched link")
