@@ -58,7 +58,7 @@ def scalar(rng):
 
 def command(rng):
     quoted = [quote + mixture(rng, [*TEXT, *TEMPLATES, *ESCAPES, *";(`\n"]) + quote for quote in "'\"" * 6]
-    pieces = [*TEXT, *TEMPLATES, *ESCAPES, *quoted, "\n", "\\\n", "$$(a 'b')", "`a 'b'`", " '' "]
+    pieces = [*TEXT, *TEMPLATES, *ESCAPES, *quoted, "\n", "\\\n", " $$(a 'b')", "`a 'b'`", " '' "]
     return "run " + mixture(rng, pieces) + mixture(rng, pieces) + rng.choice(["", "", "", " && b", " 2>b", ";b"])
 
 

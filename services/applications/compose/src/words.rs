@@ -5,12 +5,10 @@ use crate::error::{Outcome, invalid};
 /// Returns the words up to the first shell operator, and that operator.
 pub(crate) fn split(line: &str) -> Outcome<(Vec<String>, Option<char>)> {
     let (mut words, mut word) = (Vec::new(), None::<String>);
-    // The characters that end the open quotation, and the open `$(…)` or `…` in backticks. Such a
-    // substitution is not run, but stays one word.
-    let (mut quote, mut substitution) = (None, None);
+    let mut quote = None;
     let mut characters = line.chars();
     while let Some(c) = characters.next() {
-        let is_bare = quote.is_none() && substitution.is_none();
+        let is_bare = quote.is_none();
         if is_bare && " \t\r\n".contains(c) {
             words.extend(word.take());
             continue;
@@ -30,18 +28,19 @@ pub(crate) fn split(line: &str) -> Outcome<(Vec<String>, Option<char>)> {
             }),
             (_, Some(end)) if c == end => quote = None,
             (_, Some(_)) => word.push(c),
-            ('"' | '\'', None) if substitution != Some(')') => quote = Some(c),
-            (_, None) => {
-                substitution = match (c, substitution) {
-                    ('`', None) => Some('`'),
-                    ('(', None) if word.ends_with('$') => Some(')'),
-                    (_, open) => open.filter(|end| *end != c),
-                };
-                word.push(c);
+            ('"' | '\'', None) => quote = Some(c),
+            // A command substitution is not run, but stays in the word as it is.
+            ('`' | '(', None) if c == '`' || word.ends_with('$') => {
+                let end = if c == '(' { ')' } else { c };
+                let parts = characters.as_str().split_once(end);
+                let (inner, rest) = parts.ok_or_else(|| invalid(format!("a {c} is not closed")))?;
+                word.push_str(&format!("{c}{inner}{end}"));
+                characters = rest.chars();
             }
+            (_, None) => word.push(c),
         }
     }
-    if quote.or(substitution).is_some() {
+    if quote.is_some() {
         return Err(invalid("a quote is not closed"));
     }
     words.extend(word);
