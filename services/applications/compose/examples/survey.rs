@@ -22,6 +22,7 @@ impl ProjectContext for SurveyContext<'_> {
             file_name: file_name.to_string_lossy().into(),
             application: "app".into(),
             mapped_paths: BTreeMap::new(),
+            has_shared_network: false,
             variables: variables.collect(),
         }
     }

@@ -44,6 +44,8 @@ pub struct Settings {
     pub application: String,
     /// `--map-path`: the replacement for each path of the host.
     pub mapped_paths: BTreeMap<String, String>,
+    /// `--shared-network`: all containers are in one network namespace.
+    pub has_shared_network: bool,
     /// `--env`. These variables override `.env`.
     pub variables: BTreeMap<String, String>,
 }

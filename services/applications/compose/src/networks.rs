@@ -15,7 +15,7 @@ const NO_HOST_NETWORK: &str = "a container has no access to the host's network; 
 
 impl Project {
     /// Prepares the containers for one network namespace, and warns about the consequences.
-    pub fn share_network(&mut self) {
+    pub(crate) fn share_network(&mut self) {
         let (mut owners, mut has_isolation) = (BTreeMap::new(), false);
         for (name, container) in &mut self.containers {
             has_isolation |= container.network_mode == NetworkMode::None;
@@ -79,8 +79,10 @@ pub(crate) fn networks(reader: &mut Reader<'_>, item: &Value) -> Outcome {
 
 fn attach<'a>(reader: &'a mut Reader<'_>, name: &str) -> Outcome<&'a mut Attachment> {
     let declared = reader.is_network_internal.get(name).copied();
+    // Release 0.3 accepts any name, and its applications must remain updatable.
+    let is_implicit = name == DEFAULT_NETWORK || reader.settings.has_shared_network;
     let is_internal = declared
-        .or((name == DEFAULT_NETWORK).then_some(false))
+        .or(is_implicit.then_some(false))
         .ok_or_else(|| invalid(format!("`{name}` is not in the top-level `networks`")))?;
     let networks = &mut reader.service.container.networks;
     let attachment = networks.entry(name.to_owned()).or_default();
@@ -136,15 +138,31 @@ pub(crate) fn network_mode(reader: &mut Reader<'_>, value: &Value) -> Outcome {
     Ok(())
 }
 
+/// Whether the service has no route to the outside, so that Docker would publish none of its ports.
+pub(crate) fn is_isolated(reader: &Reader<'_>) -> bool {
+    let container = &reader.service.container;
+    match container.network_mode {
+        _ if reader.settings.has_shared_network => false,
+        NetworkMode::None => true,
+        NetworkMode::Service(_) => false,
+        NetworkMode::Own if container.networks.is_empty() => {
+            reader.is_network_internal.get(DEFAULT_NETWORK) == Some(&true)
+        }
+        NetworkMode::Own => container.networks.values().all(|one| one.is_internal),
+    }
+}
+
 /// Resolves a chain of `service:` modes, and applies the options of the default network. The
 /// service's dependencies must be in the project.
 pub(crate) fn finish(reader: &mut Reader<'_>) -> Outcome {
     let container = &mut reader.service.container;
     match (&container.network_mode, container.networks.is_empty()) {
-        (NetworkMode::Service(_) | NetworkMode::None, false) => {
+        (NetworkMode::Service(_) | NetworkMode::None, false)
+            if !reader.settings.has_shared_network =>
+        {
             return Err(invalid("it cannot be combined with `networks`"));
         }
-        (NetworkMode::Service(name), true) => {
+        (NetworkMode::Service(name), _) => {
             if let Some(other) = reader.project.containers.get(name)
                 && matches!(other.network_mode, NetworkMode::Service(_))
             {

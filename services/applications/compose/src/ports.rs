@@ -34,6 +34,10 @@ pub(crate) fn publish(reader: &mut Reader<'_>, item: &Value) -> Outcome {
     };
     let outer = match outer {
         None | Some("" | "0") => return Ok(()),
+        Some(_) if crate::networks::is_isolated(reader) => {
+            reader.warn("not published: the service has only internal networks, or none");
+            return Ok(());
+        }
         Some(text) => range(text)?,
     };
     // With a single container port, a host range means any one port from that range.

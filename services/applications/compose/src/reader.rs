@@ -271,6 +271,9 @@ impl<'a> Reader<'a> {
             return Err(Error { problems });
         }
         ports::finish(&mut self);
+        if self.settings.has_shared_network {
+            self.project.share_network();
+        }
         if self.variables.has_used_default_url {
             self.warn(&format!(
                 "without `--site`, the application's URL is {DEFAULT_URL}"

@@ -23,6 +23,7 @@ type Pairs<'a> = &'a [(&'a str, &'a str)];
 struct Given<'a> {
     variables: Pairs<'a>,
     mapped_paths: Pairs<'a>,
+    has_shared_network: bool,
     files: Pairs<'a>,
     kept: Pairs<'a>,
     site_url: Option<&'a str>,
@@ -46,6 +47,7 @@ impl ProjectContext for Given<'_> {
             file_name: "compose.yaml".into(),
             application: "wiki".into(),
             mapped_paths: map(self.mapped_paths),
+            has_shared_network: self.has_shared_network,
             variables: map(self.variables),
         }
     }
@@ -92,6 +94,14 @@ fn project(text: &str) -> Project {
     let project = compose::parse(text, &Given::default()).unwrap();
     assert!(project.is_well_formed());
     project
+}
+
+fn with_shared_network(text: &str) -> Project {
+    let given = Given {
+        has_shared_network: true,
+        ..Given::default()
+    };
+    compose::parse(text, &given).unwrap()
 }
 
 fn container(keys: &str) -> Container {

@@ -1,6 +1,6 @@
 //! `networks` and `network_mode`.
 
-use crate::{assert_contains, file, problems, project};
+use crate::{assert_contains, file, problems, project, with_shared_network};
 use container_spec::NetworkMode;
 
 #[test]
@@ -61,4 +61,21 @@ fn fixed_addresses_give_a_warning() {
     let warnings = project(&text).warnings;
     assert_contains(&warnings[0], "`ipam` of `a` has no effect");
     assert_contains(&warnings[1], "a fixed address has no effect");
+}
+
+#[test]
+fn isolated_service_publishes_no_port() {
+    for (keys, is_isolated) in [
+        ("", true),
+        ("network_mode: none", true),
+        ("networks: [default]", true),
+        ("networks: [default, front]", false),
+    ] {
+        let text = file(&format!("ports: ['1:1'], {keys}"))
+            + "networks: {default: {internal: true}, front: }";
+        let project = project(&text);
+        assert_eq!(project.published.is_empty(), is_isolated, "{keys}");
+        assert_eq!(project.warnings.len(), usize::from(is_isolated));
+        assert_eq!(with_shared_network(&text).published.len(), 1);
+    }
 }

@@ -150,9 +150,8 @@ fn configs_secrets_and_inline_files_are_mounted() {
 
 #[test]
 fn services_refer_to_each_other() {
-    let mut project = project(
+    let project = crate::with_shared_network(
         "name: shop
-networks: {back: }
 services:
   app:
     image: app
@@ -173,8 +172,6 @@ services:
     networks: {back: {aliases: [store]}}
     volumes: ['data:/data']",
     );
-    assert_eq!(project.warnings.len(), 1);
-    project.share_network();
     assert_eq!(project.name.as_deref(), Some("shop"));
     let [app, db, job] = ["app", "db", "job"].map(|name| &project.containers[name]);
     let conditions = [

@@ -34,6 +34,7 @@ pub(super) fn read(
                 .into(),
             application: server.name.clone(),
             mapped_paths: containers.mapped_paths,
+            has_shared_network: server.shared_network,
             variables: server.start.environment.clone(),
         },
         generated: containers.generated,
