@@ -105,7 +105,8 @@ impl Server {
     /// Whether it has the same options as `other` among those that are built into its files.
     pub fn starts_like(&self, other: &Self) -> bool {
         let user = |one: &Self| one.containers.as_ref().map(|all| all.user.clone());
-        self.start == other.start && user(self) == user(other)
+        let paths = |one: &Self| one.containers.as_ref().map(|all| all.mapped_paths.clone());
+        self.start == other.start && user(self) == user(other) && paths(self) == paths(other)
     }
 }
 
