@@ -45,6 +45,8 @@ pub(crate) const KEYS: &[(&str, Action)] = &[
     ("ulimits", Whole(service::ulimits)),
     ("deploy", Whole(service::deploy)),
     ("healthcheck", Whole(service::health_check)),
+    ("x-restart-unhealthy", Whole(service::restart_unhealthy)),
+    ("x-schedule", Whole(service::schedule)),
     ("depends_on", Each(service::depends_on)),
     ("pid ipc uts cgroup userns_mode", Whole(service::namespace)),
     ("network_mode", Whole(networks::network_mode)),

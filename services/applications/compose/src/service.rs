@@ -7,7 +7,7 @@ use crate::reader::Reader;
 use crate::scalars::{self, HOST_NAME_BYTES_MAX, bytes, milliseconds, number};
 use crate::variables::{is_site_variable, site_port};
 use crate::yaml::{Value, is_listed};
-use container_spec::{Architecture, Condition, Port, Privileges, Restart};
+use container_spec::{Architecture, Condition, Port, Privileges, Restart, Schedule};
 
 /// Capabilities that programs only need for tuning or for optional features such as ping.
 const CAPABILITIES_DISPENSABLE: &str = "AUDIT_WRITE BLOCK_SUSPEND DAC_READ_SEARCH IPC_LOCK LEASE \
@@ -330,6 +330,29 @@ fn health_command(test: &Value) -> Outcome<Vec<String>> {
         _ => Err(invalid(
             "`test` must be NONE, or CMD or CMD-SHELL and a command",
         )),
+    }
+}
+
+pub(crate) fn restart_unhealthy(reader: &mut Reader<'_>, value: &Value) -> Outcome {
+    reader.service.container.restarts_when_unhealthy = value.flag()?;
+    Ok(())
+}
+
+pub(crate) fn schedule(reader: &mut Reader<'_>, value: &Value) -> Outcome {
+    let text = value.text()?;
+    let schedule = match text.strip_prefix("@every ").map(milliseconds).transpose()? {
+        Some(..1_000) => return Err(invalid("the shortest interval is 1s")),
+        Some(ms) => ms.try_into().ok().map(Schedule::Every),
+        None => Schedule::parse_cron(text),
+    };
+    let container = &mut reader.service.container;
+    container.schedule = schedule;
+    match (schedule, container.restart) {
+        (None, _) => Err(invalid(
+            "expected the five fields of a crontab, `@daily` or `@every 10m`",
+        )),
+        (_, Restart::Never) => Ok(()),
+        _ => Err(invalid("a scheduled job cannot have a restart policy")),
     }
 }
 

@@ -6,9 +6,11 @@
 
 mod architecture;
 mod privileges;
+mod schedule;
 
 pub use architecture::Architecture;
 pub use privileges::Privileges;
+pub use schedule::Schedule;
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,6 +63,10 @@ pub struct Container {
     pub depends_on: BTreeMap<String, Condition>,
     /// What happens when it exits.
     pub restart: Restart,
+    /// Whether it is restarted when its health check fails.
+    pub restarts_when_unhealthy: bool,
+    /// Makes it a job that runs at these times. `restart` then does not apply.
+    pub schedule: Option<Schedule>,
     /// The signal that stops it, as a name or a number.
     pub stop_signal: Option<String>,
     /// The time between the stop signal and SIGKILL.
