@@ -26,7 +26,7 @@ mod up;
 
 use crate::control;
 use crate::output::{Error, Output, print, show_output};
-use app_commands::{ApplicationCommand, ServiceCommand};
+use app_commands::{AppCommand, ApplicationCommand, ServiceCommand};
 use clap::{FromArgMatches, Subcommand};
 use command_syntax::{Parsed, Place, Rejection, Spellings, inspect, local};
 use protocol::roles::Role;
@@ -137,6 +137,7 @@ pub(crate) fn run(arguments: Vec<String>) -> ExitCode {
         let definitions = definitions().args(SharedOptions::definitions());
         let cli_args = command_first(&definitions, cli_args);
         let cli_args = backup::with_old_target(&definitions, cli_args, Path::is_dir);
+        let cli_args = restore::with_default_time(cli_args);
         match parse(definitions, &cli_args) {
             Ok(parsed) => dispatch(parsed, &shared, &Place::Host.resolve(&cli_args)),
             Err(status) => Ok(status),
@@ -236,6 +237,21 @@ fn dispatch(
         Command::Application(ApplicationCommand::Exec(options)) => {
             return Ok(apps::exec(data, options)?.into());
         }
+        Command::Application(ApplicationCommand::App(command)) => match *command {
+            AppCommand::Run(options) => return Ok(apps::run_one_off(data, options)?.into()),
+            AppCommand::Logs(options) if options.follow => {
+                if apps::follow_log(data, &options, json)? {
+                    return Ok(ExitCode::SUCCESS);
+                }
+                let words = ["logs", &options.name, "--lines", &options.lines.to_string()];
+                return Ok(logs::follow(data, &words.map(Into::into), json));
+            }
+            AppCommand::Logs(options) => apps::read_log(data, &options, usize::MAX)?,
+            _ => manage_guests(
+                data,
+                app_commands::Command::Application(ApplicationCommand::App(command)),
+            )?,
+        },
         Command::Application(command) => {
             manage_guests(data, app_commands::Command::Application(command))?
         }

@@ -1,21 +1,7 @@
 //! The commands that back up and restore one application.
 
-use command_syntax::admin;
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroUsize;
-
-/// The subcommands of `app`.
-#[derive(clap::Subcommand, Serialize, Deserialize)]
-pub enum AppCommand {
-    /// Replace an application's program and data with those in a backup of the store.
-    ///
-    /// It need not be installed. Its current data is kept, and if it fails to start, nothing
-    /// changes. If it starts and then crashes, the data stays restored, and the command fails. See
-    /// docs/operations/backup.md#one-application. For the copies of `app backup`, use `app
-    /// rollback`.
-    #[command(add = admin("app restore wiki --from /mnt/usb/trousseau\napp restore wiki --backup 2027-01-15"))]
-    Restore(AppRestoreOptions),
-}
 
 /// The options of `app restore`.
 #[derive(clap::Args, Serialize, Deserialize)]
@@ -63,8 +49,9 @@ pub struct RestoreOptions {
     /// The application.
     pub name: String,
     /// now, 2027-01-15 or 2027-01-15T03:00, in UTC. `latest` keeps the data of a replicated volume
-    /// as it is. `previous` returns to the version and the data from before the last update.
-    #[arg(long, value_name = "TIME")]
+    /// as it is. `previous` returns to the program, the settings and the data from before the last
+    /// update.
+    #[arg(long, value_name = "TIME", default_value = "previous")]
     pub at: String,
     /// Let it use this bucket.
     #[arg(long = "bucket", value_name = "BUCKET")]

@@ -1,4 +1,4 @@
-//! The options of `exec`.
+//! The options of `app exec` and `app run`.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,4 +16,16 @@ pub struct ExecOptions {
     /// The program and its arguments.
     #[arg(last = true, required = true)]
     pub command: Vec<String>,
+}
+
+/// The options of `app run`.
+#[derive(clap::Args, Serialize, Deserialize)]
+#[command(mut_arg("command", |command| command.required(false).help("The arguments of its entry point. The default is the service's command")))]
+pub struct RunOptions {
+    /// The service and the command.
+    #[command(flatten)]
+    pub exec: ExecOptions,
+    /// Run the command without the entry point.
+    #[arg(long, requires = "command")]
+    pub no_entrypoint: bool,
 }

@@ -31,6 +31,10 @@ pub struct InstallOptions {
     /// Print its rights, and change nothing. This needs neither a running node nor the images.
     #[arg(long)]
     pub dry_run: bool,
+    /// Leave it stopped, so that `app run` can prepare its data before `app start`.
+    #[arg(long, conflicts_with = "runtime")]
+    #[serde(default)]
+    pub no_start: bool,
     /// Its rights, limits and start settings.
     #[command(flatten)]
     pub server: servers::Options,

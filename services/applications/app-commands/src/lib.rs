@@ -9,12 +9,14 @@ mod backups;
 mod events;
 mod exec;
 mod install;
+mod operation;
 mod volume;
 
-pub use backups::{AppCommand, AppRestoreOptions, BackupOptions, RestoreOptions};
+pub use backups::{AppRestoreOptions, BackupOptions, RestoreOptions};
 pub use events::{Event, Progress, State};
-pub use exec::ExecOptions;
+pub use exec::{ExecOptions, RunOptions};
 pub use install::{InstallOptions, Right, UpdateOptions, WithdrawOptions};
+pub use operation::{AppCommand, LogsOptions, SetOptions, Target};
 pub use volume::{Part, VolumeCommand};
 
 use clap::{FromArgMatches, Subcommand};
@@ -38,11 +40,11 @@ pub enum Command {
     /// `app rollback` returns to it.
     #[command(add = admin("app backup wiki"))]
     Backup(BackupOptions),
-    /// Run an application on this node as it was at an earlier time.
+    /// Undo an application's last update, or with --at return to an earlier time.
     ///
     /// It uses the copies and snapshots inside the cluster, such as those of `app backup`. `app
     /// restore` reads a backup of the store instead.
-    #[command(add = admin("app rollback wiki --at now"))]
+    #[command(add = admin("app rollback wiki\napp rollback wiki --at now"))]
     Restore(Box<RestoreOptions>),
     /// Fails with this usage error, so that `server result` does not show an earlier success.
     #[command(skip)]
@@ -66,7 +68,7 @@ pub enum ApplicationCommand {
     /// version.
     #[command(add = admin_unaudited("app list"))]
     Apps,
-    /// Restore an application from a backup.
+    /// Operate an application, or restore it from a backup.
     #[command(subcommand)]
     App(Box<AppCommand>),
     /// Run a command in a container of an application. The exit status is the command's.
@@ -116,10 +118,11 @@ impl Command {
     pub fn server_options(&mut self) -> Option<&mut servers::Options> {
         match self {
             Self::Application(ApplicationCommand::Install(options)) => Some(&mut options.server),
-            Self::Application(ApplicationCommand::App(command)) => {
-                let AppCommand::Restore(options) = &mut **command;
-                Some(&mut options.server)
-            }
+            Self::Application(ApplicationCommand::App(command)) => match &mut **command {
+                AppCommand::Restore(options) => Some(&mut options.server),
+                AppCommand::Set(options) => Some(&mut options.server),
+                _ => None,
+            },
             Self::Restore(options) => Some(&mut options.server),
             _ => None,
         }

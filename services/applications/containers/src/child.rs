@@ -29,9 +29,9 @@ pub(crate) struct Child {
 
 impl Child {
     /// Starts a container, and returns when its program runs. Its output goes to the log.
-    pub(crate) async fn start(request: Launch, log_prefix: String) -> io::Result<Self> {
+    pub(crate) async fn start(request: Launch, name: &str, log_prefix: String) -> io::Result<Self> {
         let (errors, status) = io::pipe()?;
-        let output = log_lines(log_prefix)?;
+        let output = log_lines(name.into(), log_prefix)?;
         let stdio = [status.into(), output.try_clone()?.into(), output.into()];
         let child = Self::spawn(request, stdio).await?;
         // Without a thread, because the program may use up the process limit.
@@ -51,7 +51,10 @@ impl Child {
 
     /// The PID namespace for children is a per-thread setting, so each child has a thread that
     /// starts it and waits for it.
-    async fn spawn(request: Launch, [input, output, errors]: [OwnedFd; 3]) -> io::Result<Self> {
+    pub(crate) async fn spawn(
+        request: Launch,
+        [input, output, errors]: [OwnedFd; 3],
+    ) -> io::Result<Self> {
         let mut command = Command::new("/proc/self/exe");
         command.arg0(LAUNCH).arg(serde_json::to_string(&request)?);
         command.stdin(input).stdout(output).stderr(errors);
@@ -134,7 +137,7 @@ impl Child {
 
 fn choose_pid_namespace(request: &Launch) -> io::Result<()> {
     match request {
-        Launch::Start(_) => Ok(unshare(CloneFlags::CLONE_NEWPID)?),
+        Launch::Start(_) | Launch::Run { .. } => Ok(unshare(CloneFlags::CLONE_NEWPID)?),
         Launch::StartProgram(..) => Ok(()),
         Launch::Enter { pid, .. } => {
             let namespace = File::open(format!("/proc/{pid}/ns/pid"))?;
@@ -191,7 +194,7 @@ pub(crate) fn run_in_thread<T: Send + 'static>(
 }
 
 /// Creates a pipe whose lines are logged with `prefix`.
-fn log_lines(prefix: String) -> io::Result<PipeWriter> {
+fn log_lines(container: String, prefix: String) -> io::Result<PipeWriter> {
     let (output, input) = io::pipe()?;
     // Lets a program running as any user reopen the pipe as /dev/stdout.
     rustix::fs::fchmod(&input, 0o666.into())?;
@@ -202,6 +205,7 @@ fn log_lines(prefix: String) -> io::Result<PipeWriter> {
             // The log shows control characters as U+FFFD, and stack traces are full of tabs.
             let text = String::from_utf8_lossy(&line).replace('\t', "  ");
             runtime::info!("{prefix}{}", text.trim_end());
+            crate::log::record(&container, text.trim_end());
             line.clear();
         }
     })?;

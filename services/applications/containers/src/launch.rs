@@ -36,6 +36,8 @@ pub(crate) enum Launch {
     StartProgram(String, Option<SocketAddr>),
     /// Runs a command in the container whose first process is `pid`.
     Enter { pid: u32, exec: Exec },
+    /// Runs a command in a new container, whose writable layer has this name.
+    Run { exec: Exec, layer: String },
 }
 
 /// A command in a running container.
@@ -57,7 +59,7 @@ pub fn launch(request: &str) -> ExitCode {
     let mut errors: Option<File> = None;
     let launched = (|| {
         let request = serde_json::from_str(request)?;
-        if !matches!(request, Launch::Enter { .. }) {
+        if !matches!(request, Launch::Enter { .. } | Launch::Run { .. }) {
             errors = Some(fcntl_dupfd_cloexec(io::stdin(), FIRST_OWN_DESCRIPTOR)?.into());
             rustix::stdio::dup2_stdin(File::open("/dev/null")?)?;
         }
@@ -68,6 +70,7 @@ pub fn launch(request: &str) -> ExitCode {
                 start(&application, &name, &mut errors)
             }
             Launch::Enter { pid, exec } => enter(&Application::read()?, pid, &exec),
+            Launch::Run { exec, layer } => run_one_off(&Application::read()?, &exec, &layer),
         }
     })();
     launched.unwrap_or_else(|error| {
@@ -88,20 +91,43 @@ fn find<'a>(application: &'a Application, name: &str) -> io::Result<&'a Installe
 fn start(application: &Application, name: &str, errors: &mut Option<File>) -> io::Result<ExitCode> {
     let installed = find(application, name)?;
     if application.program.is_none() {
-        unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWCGROUP)?;
-        root::enter(application, name, installed)?;
+        create_container(application, name, name)?;
     }
     let command_line = installed.container.command.as_deref().unwrap_or_default();
     let mut command = prepare(application, installed, &installed.account, command_line)?;
     let address = application.program.as_ref().and_then(|one| one.listener);
     let listener = address.map(|address| program::activate(&mut command, address));
     let _inherited = listener.transpose()?;
+    execute(command, installed, errors)
+}
+
+/// Runs the first program of a container.
+fn execute(
+    mut command: Command,
+    installed: &Installed,
+    errors: &mut Option<File>,
+) -> io::Result<ExitCode> {
     if !installed.container.has_init {
         return Err(cannot_run(&command)(command.exec()));
     }
     let child = command.spawn().map_err(cannot_run(&command))?;
     errors.take();
     act_as_init(Pid::from_raw(child.id().cast_signed()))
+}
+
+fn create_container(application: &Application, name: &str, layer: &str) -> io::Result<()> {
+    unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWCGROUP)?;
+    root::enter(application, name, layer, find(application, name)?)
+}
+
+fn run_one_off(application: &Application, exec: &Exec, layer: &str) -> io::Result<ExitCode> {
+    let installed = find(application, &exec.container)?;
+    create_container(application, &exec.container, layer)?;
+    execute(
+        command_for(application, installed, exec)?,
+        installed,
+        &mut None,
+    )
 }
 
 fn enter(application: &Application, pid: u32, exec: &Exec) -> io::Result<ExitCode> {
@@ -112,6 +138,16 @@ fn enter(application: &Application, pid: u32, exec: &Exec) -> io::Result<ExitCod
     for namespace in namespaces {
         setns(namespace?, CloneFlags::empty())?;
     }
+    let mut command = command_for(application, installed, exec)?;
+    Err(cannot_run(&command)(command.exec()))
+}
+
+/// Like [`prepare`], with the user and the terminal of `exec`.
+fn command_for(
+    application: &Application,
+    installed: &Installed,
+    exec: &Exec,
+) -> io::Result<Command> {
     let other = exec.user.as_ref().map(|user| Account::find(user, &[]));
     let other = other.transpose().map_err(io::Error::other)?;
     let account = other.as_ref().unwrap_or(&installed.account);
@@ -123,7 +159,7 @@ fn enter(application: &Application, pid: u32, exec: &Exec) -> io::Result<ExitCod
         rustix::process::ioctl_tiocsctty(rustix::stdio::stdin())?;
         command.env("TERM", kind);
     }
-    Err(cannot_run(&command)(command.exec()))
+    Ok(command)
 }
 
 fn cannot_run(command: &Command) -> impl FnOnce(io::Error) -> io::Error + use<> {

@@ -12,6 +12,7 @@
 //! | `/project` | the files next to the Compose file, read-only |
 //! | `/data/volumes` | everything that persists |
 //! | `/volume/volumes` | the same, for a replicated application |
+//! | `/data/log` or `/volume/log` | the [`log`] |
 //! | `/data/scratch` | the writable layers, emptied at each start |
 //! | `/data/control.sock` | the socket for CLI [`requests`] |
 //!
@@ -22,10 +23,14 @@ mod accounts;
 mod child;
 mod health;
 mod launch;
+mod lifecycle;
+pub mod log;
 pub mod network;
+mod operations;
 mod program;
 pub mod requests;
 mod root;
+mod run_state;
 mod special_files;
 mod supervisor;
 mod volumes;
@@ -33,6 +38,7 @@ mod volumes;
 pub use accounts::Account;
 pub use launch::{LAUNCH, launch};
 pub use program::{INITIAL, START_FILE, Start};
+pub use run_state::RunState;
 pub use special_files::{FileCapabilities, SPECIAL_FILES_MAX, SpecialFile, SpecialFiles};
 pub use supervisor::{State, Supervisor};
 pub use volumes::{is_copied_once, volumes};
@@ -87,6 +93,9 @@ pub struct Installed {
     /// The container with the image's defaults applied: `command` is the whole command line, and
     /// `entrypoint` is unused.
     pub container: Container,
+    /// How many words of the command line are the entry point. Release 0.3 did not record it.
+    #[serde(default)]
+    pub entry_point_words: usize,
     /// The number that names its image's directory in [`IMAGES`].
     pub image: usize,
     /// Its user.

@@ -37,6 +37,7 @@ const SYSFS_PARTS: [&str; 5] = [
 pub(crate) fn enter(
     application: &Application,
     name: &str,
+    layer: &str,
     installed: &Installed,
 ) -> io::Result<()> {
     let hosts = crate::network::enter(name).map_err(context("cannot enter its network"))?;
@@ -48,7 +49,7 @@ pub(crate) fn enter(
     mounts.sort_by_key(|(mount, _)| Path::new(&mount.target));
     let devices = open_devices()?;
     let root =
-        mount_layers(name, installed).map_err(context("cannot mount its image with overlayfs"))?;
+        mount_layers(layer, installed).map_err(context("cannot mount its image with overlayfs"))?;
     rustix::process::pivot_root(&root, format!("{root}{OLD_ROOT}"))?;
     std::env::set_current_dir("/")?;
     // The kernel allows a new proc or sysfs mount only while an existing one is visible.

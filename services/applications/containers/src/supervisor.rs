@@ -1,35 +1,22 @@
-//! Starts the containers of an application in dependency order, restarts them, and
-//! stops them in the reverse order.
+//! The containers of an application as a whole: their states, their readiness, and their stop in
+//! the reverse order of their dependencies. [`crate::lifecycle`] runs each one.
 
 use crate::child::Child;
-use crate::launch::Launch;
-use crate::program::Program;
-use crate::{
-    Application, SCRATCH, STARTUP_DELAY, STOP_TIMEOUT_MS, SYSLOG, context, health, requests,
-    volumes,
-};
-use container_spec::{Condition, Container, Restart};
+use crate::log::{self, Log};
+use crate::{Application, RunState, SCRATCH, STARTUP_DELAY, SYSLOG, context, requests, volumes};
+use container_spec::{Condition, Container, Port};
 use futures_util::future::{join_all, try_join_all};
-use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::spawn_local;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
-/// The first restart delay. It doubles with each consecutive exit.
-const RESTART_DELAY_MIN: Duration = Duration::from_millis(200);
-const RESTART_DELAY_MAX: Duration = Duration::from_secs(30);
-/// A container that has run this long resets the delay.
-const HEALTHY_UPTIME: Duration = Duration::from_secs(10);
-/// A new version fails after this many consecutive exits of one container. Many programs exit until
-/// their database is ready.
-const TRIAL_EXITS_MAX: u32 = 7;
 /// The time for the last lines of an exited container to reach the log.
 const LOG_DELAY: Duration = Duration::from_millis(100);
 
@@ -48,6 +35,12 @@ pub enum State {
     Unhealthy(String),
     /// A job that has exited with status 0.
     Completed,
+    /// Stopped by the operator.
+    Stopped,
+    /// A job that waits for its next run.
+    Scheduled,
+    /// The same, after a run that has failed.
+    Failed,
 }
 
 /// The running containers.
@@ -56,10 +49,20 @@ pub struct Supervisor {
     pub(crate) states: watch::Sender<BTreeMap<String, State>>,
     /// The most recent PID 1 of each container.
     pub(crate) children: RefCell<BTreeMap<String, Child>>,
-    /// The number of running `trousseau exec` commands.
-    pub(crate) commands: Cell<usize>,
+    /// The stopped containers, each with the number of `app run` commands for which it runs anyway.
+    pub(crate) stopped: watch::Sender<BTreeMap<String, usize>>,
+    /// The containers that keep exiting.
+    pub(crate) crashing: RefCell<BTreeSet<String>>,
+    /// The writable layers that jobs and one-off containers use now.
+    pub(crate) layers: RefCell<BTreeSet<String>>,
+    /// A program has none, because it sees all of its data.
+    pub(crate) log: Option<Rc<Log>>,
+    /// Each request holds a clone. `None` while the application stops.
+    requests: RefCell<Option<Rc<()>>>,
+    /// See [`RunState::is_first_start`].
+    pub(crate) is_first_start: bool,
     /// The version has not been accepted yet, so failures abort it instead of being retried.
-    is_on_trial: Cell<bool>,
+    pub(crate) is_on_trial: Cell<bool>,
 }
 
 impl Supervisor {
@@ -67,7 +70,11 @@ impl Supervisor {
     ///
     /// # Errors
     /// The data cannot be written.
-    pub async fn new(application: Application, is_on_trial: bool) -> io::Result<Rc<Self>> {
+    pub async fn new(
+        application: Application,
+        run_state: &RunState,
+        is_on_trial: bool,
+    ) -> io::Result<Rc<Self>> {
         // In a thread, because heartbeats must continue while a large volume is filled.
         let prepared = crate::child::run_in_thread(|| {
             if let Some(program) = &application.program {
@@ -82,11 +89,20 @@ impl Supervisor {
             .containers
             .keys()
             .map(|name| (name.clone(), State::Waiting));
+        let stopped = application
+            .containers
+            .keys()
+            .filter(|name| run_state.stops(name));
         let supervisor = Rc::new(Self {
             states: watch::Sender::new(waiting.collect()),
+            stopped: watch::Sender::new(stopped.map(|name| (name.clone(), 0)).collect()),
+            log: application.program.is_none().then(Log::start),
             application,
             children: RefCell::default(),
-            commands: Cell::new(0),
+            crashing: RefCell::default(),
+            layers: RefCell::default(),
+            requests: Some(Rc::default()).into(),
+            is_first_start: run_state.is_first_start,
             is_on_trial: Cell::new(is_on_trial),
         });
         // A program sees all of `/data`, so it could replace the socket for the command line.
@@ -101,9 +117,12 @@ impl Supervisor {
     /// each container that has crashed and will be restarted.
     pub async fn run(&self, on_crash: &dyn Fn(&str)) -> String {
         let all = self.application.containers.iter();
-        let ended =
-            try_join_all(all.map(|(name, one)| self.keep_running(name, &one.container, on_crash)));
-        let why = ended.await.err();
+        let all = all.map(|(name, one)| self.supervise(name, &one.container, on_crash));
+        let mut states = self.states.subscribe();
+        let why = tokio::select! {
+            failed = try_join_all(all) => failed.err().map(|why| why.to_string()),
+            _ = states.wait_for(|all| all.values().all(|one| *one == State::Completed)) => None,
+        };
         sleep(LOG_DELAY).await;
         why.unwrap_or("the program exited; a server must stay in the foreground".into())
     }
@@ -141,9 +160,35 @@ impl Supervisor {
         }
     }
 
-    /// Whether a `trousseau exec` command is running.
-    pub fn has_running_exec(&self) -> bool {
-        self.commands.get() > 0
+    /// Returns when the container that listens on this TCP port may be a stopped one.
+    pub async fn wait_port_stopped(&self, number: u16) {
+        let port = Port {
+            number,
+            is_udp: false,
+        };
+        let may_be_stopped = |stopped: &BTreeMap<String, usize>| {
+            let mut all = self.application.containers.iter();
+            !stopped.is_empty()
+                && all.all(|(name, one)| {
+                    stopped.contains_key(name) || !one.container.ports.contains(&port)
+                })
+        };
+        let _ = self.stopped.subscribe().wait_for(may_be_stopped).await;
+    }
+
+    /// Keeps the application from being idle until the result is dropped. `None` if it is stopping.
+    pub fn admit_request(&self) -> Option<Rc<()>> {
+        self.requests.borrow().clone()
+    }
+
+    /// Whether it serves a request, or has a scheduled job.
+    pub fn is_busy(&self) -> bool {
+        let mut all = self.application.containers.iter();
+        self.requests
+            .borrow()
+            .iter()
+            .any(|all| Rc::strong_count(all) > 1)
+            || all.any(|(name, one)| one.container.schedule.is_some() && !self.is_stopped(name))
     }
 
     /// Marks the version as accepted.
@@ -154,142 +199,60 @@ impl Supervisor {
     /// Stops each container after its dependents. The future returned by [`Supervisor::run`] must
     /// have been dropped.
     pub async fn stop(&self) {
-        let children = self.children.borrow().clone();
-        let containers = &self.application.containers;
-        let stop = async |name: &String, container: &Container, child: &Child| {
-            for (other, dependent) in &children {
-                let dependencies = containers.get(other).map(|one| &one.container.depends_on);
-                if dependencies.is_some_and(|all| all.contains_key(name)) {
-                    dependent.wait().await;
-                }
-            }
-            stop_container(container, child).await;
-        };
-        let all = containers.iter();
-        join_all(
-            all.filter_map(|(name, one)| Some(stop(name, &one.container, children.get(name)?))),
-        )
-        .await;
+        self.requests.take();
+        let all = self.application.containers.iter();
+        self.stopped
+            .send_replace(all.clone().map(|(name, _)| (name.clone(), 0)).collect());
+        join_all(all.map(|(name, one)| self.stop_container(name, &one.container))).await;
         sleep(LOG_DELAY).await;
+        if let Some(log) = &self.log {
+            log.flush().await;
+        }
     }
 
-    fn set(&self, name: &str, state: State) {
+    /// Whether a container must not run now.
+    pub(crate) fn is_stopped(&self, name: &str) -> bool {
+        self.stopped.borrow().get(name) == Some(&0)
+    }
+
+    pub(crate) fn state(&self, name: &str) -> Option<State> {
+        self.states.borrow().get(name).cloned()
+    }
+
+    pub(crate) fn set(&self, name: &str, state: State) {
         self.states.send_if_modified(|states| {
             let is_new = states.insert(name.into(), state.clone()).as_ref() != Some(&state);
             if let (true, State::Unhealthy(why)) = (is_new, &state) {
-                runtime::warn!("{name} is unhealthy: {why}");
+                log::warn(name, &format!("{name} is unhealthy: {why}"));
             }
             is_new
         });
     }
 
-    /// Returns when the container has completed.
-    async fn keep_running(
-        &self,
-        name: &str,
-        container: &Container,
-        on_crash: &dyn Fn(&str),
-    ) -> Result<(), String> {
-        let is_met = |states: &BTreeMap<String, State>| {
-            let mut all = container.depends_on.iter();
-            all.all(|(other, condition)| states.get(other).is_none_or(|one| one.meets(*condition)))
-        };
-        drop(self.states.subscribe().wait_for(is_met).await);
-        let mut exits = 0;
-        loop {
-            let begin = Instant::now();
-            let status = self.run_once(name, container).await;
-            let status = status.map_err(|error| format!("cannot start {name}: {error}"))?;
-            exits = if begin.elapsed() < HEALTHY_UPTIME {
-                exits + 1
-            } else {
-                1
-            };
-            let why = format!("{name} exited with status {status}");
-            match (container.restart, status) {
-                (Restart::Never | Restart::OnFailure, 0) => break,
-                // Also before a failure, because the other containers take a while to stop.
-                _ => self.set(name, State::Waiting),
-            }
-            if container.restart == Restart::Never
-                || (self.is_on_trial.get() && exits >= TRIAL_EXITS_MAX)
-            {
-                return Err(why);
-            }
-            runtime::warn!("{why}; restarting it");
-            // Some workers exit regularly in order to be restarted.
-            if status != 0 || begin.elapsed() < HEALTHY_UPTIME {
-                on_crash(name);
-            }
-            sleep(RESTART_DELAY_MAX.min(RESTART_DELAY_MIN * (1 << exits.min(10)) / 2)).await;
-        }
-        self.set(name, State::Completed);
-        Ok(())
+    /// Checks `condition` after each change of a state, until it holds.
+    pub(crate) async fn wait_until(&self, condition: &dyn Fn() -> bool) {
+        let mut states = self.states.subscribe();
+        while !condition() && states.changed().await.is_ok() {}
     }
 
-    /// Returns the exit status.
-    async fn run_once(&self, name: &str, container: &Container) -> io::Result<u8> {
-        let prefix = match self.application.containers.len() {
-            1 => String::new(),
-            _ => format!("{name} | "),
-        };
-        let program = self.application.program.as_ref();
-        let readiness = program.map(Program::readiness).transpose()?;
-        let request = match program {
-            Some(program) => Launch::StartProgram(name.into(), program.listener),
-            None => Launch::Start(name.into()),
-        };
-        let child = Child::start(request, prefix).await?;
-        self.children
-            .borrow_mut()
-            .insert(name.into(), child.clone());
-        let check = &container.health_check;
-        let report = |health: Result<(), String>| {
-            self.set(
-                name,
-                health.map_or_else(State::Unhealthy, |()| State::Healthy),
-            );
-        };
-        let watch = async {
-            if let Some(readiness) = readiness {
-                readiness.await;
-            }
-            match health::is_enabled(check) {
-                true => self.set(name, State::Starting),
-                false => self.set(name, State::Running),
-            }
-            health::watch(name, check, &child, report).await
-        };
-        tokio::select! {
-            biased;
-            never = watch => match never {},
-            status = child.wait() => Ok(status),
-        }
+    /// Whether a container's dependencies are met. As under Docker, stopping a container does not
+    /// stop its dependents, so they also start without it.
+    pub(crate) fn may_start(&self, container: &Container) -> bool {
+        container.depends_on.iter().all(|(other, condition)| {
+            self.is_stopped(other) || self.state(other).is_none_or(|one| one.meets(*condition))
+        })
     }
 }
 
 impl State {
-    fn meets(&self, condition: Condition) -> bool {
-        match condition {
-            Condition::Started => *self != Self::Waiting,
-            Condition::Healthy => matches!(self, Self::Healthy | Self::Running | Self::Completed),
-            Condition::Completed => *self == Self::Completed,
+    pub(crate) fn meets(&self, condition: Condition) -> bool {
+        match self {
+            Self::Waiting | Self::Stopped => false,
+            Self::Starting | Self::Unhealthy(_) => condition == Condition::Started,
+            Self::Running | Self::Healthy => condition != Condition::Completed,
+            Self::Completed | Self::Scheduled | Self::Failed => true,
         }
     }
-}
-
-async fn stop_container(container: &Container, child: &Child) {
-    if !child.is_running() {
-        return;
-    }
-    let signal = container
-        .stop_signal
-        .as_deref()
-        .and_then(|number| Signal::from_named_raw(number.parse().ok()?));
-    let limit = Duration::from_millis(container.stop_timeout_ms.unwrap_or(STOP_TIMEOUT_MS));
-    let _ = timeout(limit, child.stop(signal.unwrap_or(Signal::TERM))).await;
-    child.kill();
-    child.wait().await;
 }
 
 /// Copies syslog(3) messages to the log.
@@ -302,7 +265,9 @@ fn read_syslog() -> io::Result<impl Future<Output = ()>> {
             let text = String::from_utf8_lossy(message.get(..count).unwrap_or_default());
             let without_priority = text.strip_prefix('<').and_then(|rest| rest.split_once('>'));
             let text = without_priority.map_or(&*text, |(_, rest)| rest);
-            runtime::info!("{}", text.trim_end_matches(['\n', '\0']));
+            let text = text.trim_end_matches(['\n', '\0']);
+            runtime::info!("{text}");
+            log::record("", text);
         }
     })
 }

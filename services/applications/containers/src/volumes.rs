@@ -26,7 +26,7 @@ const STAGING: &str = "unfinished";
 
 /// The file system that persists: the replicated volume if its mount point exists, otherwise
 /// `/data`.
-fn storage() -> PathBuf {
+pub(crate) fn storage() -> PathBuf {
     let volume = PathBuf::from(sandbox_profiles::SERVER_VOLUME.to_string_lossy().as_ref());
     if volume.is_dir() {
         volume

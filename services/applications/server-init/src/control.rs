@@ -20,6 +20,8 @@ pub const CONTROL_DIR: &str = ".orders";
 pub const PAUSE_FILE: &str = ".orders/pause";
 /// The server's [`Right`]s, in JSON. The file is created when this version is committed.
 pub const RIGHTS_FILE: &str = ".orders/rights.json";
+/// The keys of the nodes whose operators may send requests, one per line.
+pub const TRUSTED_FILE: &str = ".orders/trusted";
 
 /// A kind of connection.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -14,6 +14,7 @@
 //! - [`flush`] makes the data durable when a program calls sync(2).
 //! - [`idle`] detects inactivity.
 //! - [`control`] reads the operator's changes at run time.
+//! - [`remote_requests`] carries the operator's commands between nodes.
 //!
 //! For a replicated server that runs on another node, this process is only a [`proxy`] to the
 //! [`tunnel_server`] there.
@@ -24,9 +25,11 @@ mod control;
 mod datagrams;
 mod egress;
 mod flush;
+mod gate;
 mod idle;
 mod network;
 mod proxy;
+mod remote_requests;
 mod splice;
 mod sys;
 mod tls;
@@ -34,9 +37,10 @@ mod tunnel_server;
 mod tunnel_socket;
 
 pub use clients::LoopbackClients;
-pub use control::{CONTROL_DIR, PAUSE_FILE, RIGHTS_FILE, Right};
+pub use control::{CONTROL_DIR, PAUSE_FILE, RIGHTS_FILE, Right, TRUSTED_FILE};
 pub use egress::{Outgoing, S3_HOST, S3_PORT};
 pub use network::Connectivity;
+pub use remote_requests::RemoteRequests;
 
 use containers::Application;
 use flush::Flusher;
@@ -106,6 +110,8 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     for name in ["kept_version", "places", "shared_network"] {
         let _ = given.setting(name);
     }
+    let _ = given.setting("generation"); // a change makes `app-spawner` restart this process
+    let run_state = serde_json::from_str(&given.setting("run_state")?)?;
     let supervisor = given.finish()?;
     let flusher = Flusher::new(supervisor.clone(), has_images, is_replicated);
     fcntl_setfd(supervisor.as_fd(), FdFlags::CLOEXEC)?;
@@ -122,12 +128,15 @@ pub fn run(mut given: Given) -> Result<(), Error> {
             has_images.then_some(&application),
             proxy,
         );
+        let gate = gate::Gate::new(network.clone());
+        let clients = Conversations::of::<Port, _>(gate.clone());
         if let Some(proxy) = &network.proxy {
+            if has_images {
+                spawn_local(containers::requests::serve(proxy.clone())?);
+            }
             supervisor.ready("as a proxy")?;
-            spawn_local(runtime::answer_door(
-                door,
-                Conversations::of::<Port, _>(network.clone()),
-            ));
+            gate.open();
+            spawn_local(runtime::answer_door(door, clients));
             let _listeners = network.serve_listeners(listeners);
             let follow =
                 |mut update: Given| update.setting(RUNS_ON).map(|node| proxy.set_node(node));
@@ -140,17 +149,23 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         egress::start(bus, outgoing, network.rights.clone(), containers)?;
         let start = async {
             control::wait_while_paused().await;
-            containers::Supervisor::new(application, is_on_trial).await
+            containers::Supervisor::new(application, &run_state, is_on_trial).await
         };
         let workload = tokio::select! {
             started = start => started?,
             stopped = flusher.supervise() => return Ok(stopped?),
         };
+        let operator = Rc::new(remote_requests::server::Server(workload.clone()));
+        let conversations = clients.and::<Tunnel, _>(gate.clone()).and(operator);
+        spawn_local(runtime::answer_door(door, conversations));
         // Outlives `serve`, so that open connections last until the program has stopped.
         let tasks = &mut tokio::task::JoinSet::new();
         let serve = async {
             workload.wait_started(port.is_some()).await?;
-            network.wait_until_listening().await;
+            tokio::select! {
+                () = network.wait_until_listening() => {}
+                () = workload.wait_port_stopped(port.unwrap_or_default()) => {}
+            }
             supervisor.ready(
                 port.map(|port| format!("on port {port}"))
                     .unwrap_or_default(),
@@ -159,16 +174,13 @@ pub fn run(mut given: Given) -> Result<(), Error> {
                 network.rights.wait_committed().await;
                 workload.end_trial();
             }
-            spawn_local(runtime::answer_door(
-                door,
-                Conversations::of::<Port, _>(network.clone()).and::<Tunnel, _>(network.clone()),
-            ));
+            gate.open();
             *tasks = network.serve_listeners(listeners);
             if idle_s == 0 {
                 std::future::pending::<()>().await;
             }
             network
-                .wait_idle(Duration::from_secs(idle_s), || workload.has_running_exec())
+                .wait_idle(Duration::from_secs(idle_s), || workload.is_busy())
                 .await;
             // New clients wait in the listen backlog, and trigger the next start.
             tasks.abort_all();

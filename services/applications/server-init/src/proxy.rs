@@ -28,10 +28,10 @@ const STREAMS_PER_LINK_MAX: usize = CALLS_MAX / 3;
 const IDLE_TIMEOUT_S: u64 = 60;
 
 pub(crate) struct Proxy {
-    bus: Bus,
-    service: String,
+    pub(crate) bus: Bus,
+    pub(crate) service: String,
     /// The node that runs the application; empty while there is none.
-    node: watch::Sender<String>,
+    pub(crate) node: watch::Sender<String>,
     links: Mutex<Vec<Rc<Link>>>,
     has_new_client: Cell<bool>,
 }

@@ -258,6 +258,12 @@ impl Blueprint {
         let stop_s = stop_ms.fold(0, u64::saturating_add).div_ceil(1_000) + STOP_MARGIN_S;
         if let Some(containers) = &mut server.containers {
             containers.names = application.containers.keys().cloned().collect();
+            server
+                .run_state
+                .stopped
+                .retain(|name| containers.names.contains(name));
+            containers.has_extended_policy =
+                all().any(|(_, one)| one.schedule.is_some() || one.restarts_when_unhealthy);
             containers.ports = ports.into_iter().filter_map(tcp_number).collect();
             containers.stop_timeout_s = stop_s.min(Limits::STOP_TIMEOUT_S_MAX.into()) as u8;
         }

@@ -78,6 +78,11 @@ impl ImageJob {
                 "the image has no command; specify one after the options: -- COMMAND".into(),
             );
         }
+        settings.command = Some(Vec::new());
+        let entry_point_words = match settings.entrypoint {
+            Some(_) if !self.is_compose => 0, // the whole command line of `app install`
+            _ => command_of(&settings, config).len(),
+        };
         (settings.entrypoint, settings.command) = (None, Some(command));
         let home = match &account.home {
             // For a standalone image, root's home directory is persistent, as with packages.
@@ -100,6 +105,7 @@ impl ImageJob {
         Ok(Installed {
             initial: settings.mounts.iter().filter_map(initial).collect(),
             container: settings,
+            entry_point_words,
             image: self.number,
             account,
             special_files: Some(image.special_files.clone()),

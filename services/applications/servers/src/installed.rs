@@ -11,7 +11,7 @@
 //! If power fails during a change, the previous version and its data stay intact.
 
 use crate::Server;
-use server_init::{CONTROL_DIR, PAUSE_FILE, RIGHTS_FILE};
+use server_init::{CONTROL_DIR, PAUSE_FILE, RIGHTS_FILE, TRUSTED_FILE};
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
@@ -257,6 +257,18 @@ impl Change<'_> {
         })?;
         std::thread::sleep(3 * server_init::POLL_INTERVAL);
         Ok(())
+    }
+
+    /// Tells a version's init from which nodes it may accept requests. `keys` has one per line.
+    pub fn announce_trust(&self, server: &Server, keys: &str) -> Result<(), String> {
+        let (tree, path) = (self.tree(server), self.tree(server).join(TRUSTED_FILE));
+        // A missing tree must stay so, until it is fetched again.
+        if !tree.exists() || fs::read(path).is_ok_and(|known| known == keys.as_bytes()) {
+            return Ok(());
+        }
+        let write = |mut file: &File| io::Write::write_all(&mut file, keys.as_bytes());
+        self.write_control_file(server, TRUSTED_FILE, write)
+            .map(drop)
     }
 
     /// Whether [`Change::announce`] was called for these rights.

@@ -19,6 +19,7 @@ mod permissions;
 mod places;
 mod release;
 mod retention;
+mod run_state;
 mod script_runtime;
 mod server;
 mod storage;

@@ -179,6 +179,15 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
             json!({"service": name, "conversation": Tunnel::NAME, "across": true, "why": why}),
         );
     }
+    if server.volume.is_some() && containers.is_some() {
+        let (name, conversation) = (&server.name, server_init::RemoteRequests::NAME);
+        let why = "Commands from trusted nodes.";
+        serves
+            .push(json!({"conversation": conversation, "to": [name], "across": true, "why": why}));
+        calls.push(
+            json!({"service": name, "conversation": conversation, "across": true, "why": why}),
+        );
+    }
     let (folder, refused_folder) = match server.folder.as_ref().map(|path| secrets.check(path)) {
         Some(Err(why)) => (None, Some(why)),
         checked => (checked.and_then(Result::ok), None),
@@ -195,7 +204,7 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
         "folder": folder,
         "containers": server.has_separate_networks().then(|| server.container_rights()),
         "volume": server.volume, "site": server.site, "tls_site": server.tls_site(),
-        "stops_when_idle": (server.idle_s > 0).then_some(true),
+        "stops_when_idle": (server.init_idle_s() > 0).then_some(true),
         "limits": {
             "memory_mb": server.memory_mb, "processes": processes,
             "open_files": OPEN_FILES, "open_files_max": OPEN_FILES_MAX,
@@ -214,8 +223,10 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
             "trial": (server.state == State::OnTrial).to_string(),
             "loopback_clients": server.loopback_mode().as_str(),
             "stop_timeout_s": stop_timeout_s.to_string(),
-            "idle_s": server.idle_s.to_string(),
             "shared_network": server.shares_network().then_some("true"),
+            "idle_s": server.init_idle_s().to_string(),
+            "run_state": json!(server.run_state).to_string(),
+            "generation": server.run_state.generation.to_string(),
             "refused_folder": refused_folder,
             "kept_version": server.kept_version.as_ref().map(|kept| kept.server.version.to_string()),
         },

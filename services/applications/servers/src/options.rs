@@ -78,6 +78,10 @@ pub struct Options {
     /// Set an environment variable, or a variable of a Compose file.
     #[arg(long, value_name = VARIABLE, value_parser = variable)]
     env: Vec<(String, String)>,
+    /// Remove a variable that --env has set.
+    #[arg(long, value_name = "NAME")]
+    #[serde(default)]
+    unset_env: Vec<String>,
     /// The user of an image's program. The default is the image's.
     #[arg(long, value_name = "USER[:GROUP]")]
     user: Option<String>,
@@ -342,6 +346,10 @@ impl Options {
         server.processes = self.processes.or(server.processes);
         let start = &mut server.start;
         start.kept.extend(self.keep);
+        for name in self.unset_env {
+            let removed = start.environment.remove(&name);
+            removed.ok_or(format!("--unset-env {name}: --env has not set it"))?;
+        }
         start.environment.extend(self.env);
         start.activate |= self.activate;
         start.notify |= self.notify;

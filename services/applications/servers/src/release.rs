@@ -32,7 +32,16 @@ impl Server {
                 "remove it from the Compose file",
             ),
             // Operation.
-
+            (
+                self.run_state != Default::default(),
+                "`app stop` or `app restart`",
+                "use `trousseau restart` on the node that runs it",
+            ),
+            (
+                self.containers.iter().any(|all| all.has_extended_policy),
+                "`x-schedule` or `x-restart-unhealthy`",
+                "remove the key",
+            ),
             // Placement.
             (
                 !self.places.is_anywhere(),

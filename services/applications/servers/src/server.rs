@@ -3,7 +3,7 @@
 use crate::Listen;
 use crate::outgoing::Holders;
 use container_spec::{Architecture, PublishedPort};
-use containers::Start;
+use containers::{RunState, Start};
 use file_trees::Owners;
 use protocol::applications::VolumeSpec;
 use protocol::functions::Language;
@@ -24,6 +24,9 @@ pub struct Server {
     pub version: u32,
     /// Its run state.
     pub state: State,
+    /// What the operator has stopped.
+    #[serde(default)]
+    pub run_state: RunState,
     /// Its user number, which determines the user id that owns its data.
     pub user: u16,
     /// Its main port. Containers may have none.
@@ -102,6 +105,9 @@ pub struct KeptVersion {
     pub server: Server,
     /// With a replicated volume: the name of the snapshot that has its data.
     pub snapshot: Option<String>,
+    /// When it was replaced, in milliseconds since 1970.
+    #[serde(default)]
+    pub replaced_ms: u64,
 }
 
 /// The details of a server that consists of containers.
@@ -116,6 +122,8 @@ pub(crate) struct Containers {
     pub(crate) topology: Option<containers::network::Topology>,
     /// Whether one of them has `cap_drop`.
     pub(crate) drops_capabilities: bool,
+    /// Whether one of them has a schedule, or is restarted when it is unhealthy.
+    pub(crate) has_extended_policy: bool,
     /// `--user`.
     pub(crate) user: Option<String>,
     /// `--map-path`.
@@ -281,6 +289,7 @@ impl Server {
             version: self.version + 1,
             key: None,
             kept_version: None,
+            run_state: self.next_run_state(),
             ..self.in_state(State::Serves)
         }
     }

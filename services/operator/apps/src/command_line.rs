@@ -46,7 +46,7 @@ pub fn submit(
             }
             return Err(why.into());
         }
-        if let Some(job) = start_job(data)? {
+        if let Some(job) = start_job(data, &command)? {
             interrupt::watch();
             let result = serve(&job, host, &command, registries);
             progress::end_download();
@@ -71,12 +71,25 @@ fn is_read_only(command: &Command) -> bool {
     }
 }
 
+/// Whether a node of release 0.3 would accept the command's changes, and not act on them.
+fn is_ignored_by_0_3(command: &Command) -> bool {
+    match command {
+        Command::Application(ApplicationCommand::Install(options)) => options.no_start,
+        Command::Application(ApplicationCommand::App(command)) => {
+            !matches!(**command, AppCommand::Restore(_))
+        }
+        _ => false,
+    }
+}
+
 /// The target of `app restore --from`. Its passphrase and its keys stay in this process.
 fn backup_target(command: &Command) -> Result<Option<Arguments>> {
     let Command::Application(ApplicationCommand::App(command)) = command else {
         return Ok(None);
     };
-    let AppCommand::Restore(options) = &**command;
+    let AppCommand::Restore(options) = &**command else {
+        return Ok(None);
+    };
     let read = |file| {
         read_passphrase(file)
             .map_err(|why| Error::Usage(format!("--passphrase-file: {file}: {why}")))
@@ -90,7 +103,7 @@ fn backup_target(command: &Command) -> Result<Option<Arguments>> {
 }
 
 /// `None`, after a warning, if this process must run the command.
-fn start_job(data: &Path) -> Result<Option<Channel>> {
+fn start_job(data: &Path, command: &Command) -> Result<Option<Channel>> {
     let without_job = |why: &str| {
         progress::warn(&format!(
             "this command runs outside the node's sandbox, because {why}"
@@ -108,6 +121,7 @@ fn start_job(data: &Path) -> Result<Option<Channel>> {
         let words = ["server", "attach", &number.to_string()];
         match control::call(data, &words, true, None)? {
             (0, _) => {}
+            (UNKNOWN_COMMAND, _) if is_ignored_by_0_3(command) => return Err(Error::OldNode),
             (UNKNOWN_COMMAND, _) => {
                 return without_job("the node responds like a release before 0.4");
             }

@@ -3,13 +3,19 @@
 pub(crate) mod exec;
 mod install;
 pub(crate) mod list;
+pub(crate) mod logs;
 pub(crate) mod services;
 
 use crate::host::Request;
-use crate::installer::Installer;
+use crate::installer::run_state::Action;
+use crate::installer::{Installer, Refresh};
 use crate::{Context, Error, Result};
-use app_commands::{AppCommand, ApplicationCommand, Command, ServiceCommand, VolumeCommand};
+use app_commands::{
+    AppCommand, AppRestoreOptions, ApplicationCommand, Command, ServiceCommand, SetOptions,
+    VolumeCommand,
+};
 use node_client::output::Output;
+use protocol::apps::EVENTS_BYTES_MAX;
 use protocol::backup_writer::StageApplication;
 use servers::Retention;
 use std::num::NonZeroUsize;
@@ -45,16 +51,39 @@ fn application(context: Context<'_>, command: ApplicationCommand) -> Result<Outp
         ApplicationCommand::Apps => list::list(context.data),
         ApplicationCommand::App(command) => app(context, *command),
         ApplicationCommand::Volume(command) => volume(context, command),
-        ApplicationCommand::Exec(options) => match exec::exec(context.data, options)? {
-            // Its output may not end with a line break.
-            0 => Ok(("\n".into(), ().into())),
-            status => Err(Error::ExitStatus(status)),
-        },
+        ApplicationCommand::Exec(options) => exit_status(exec::exec(context.data, options)?),
+    }
+}
+
+fn exit_status(status: u8) -> Result<Output> {
+    match status {
+        // Its output may not end with a line break.
+        0 => Ok(("\n".into(), ().into())),
+        status => Err(Error::ExitStatus(status)),
     }
 }
 
 fn app(context: Context<'_>, command: AppCommand) -> Result<Output> {
-    let AppCommand::Restore(mut options) = command;
+    let change = |action, target| Installer::open(context)?.change_run_state(action, &target);
+    match command {
+        AppCommand::Restore(options) => restore(context, options),
+        AppCommand::Stop(target) => change(Action::Stop, target),
+        AppCommand::Start(target) => change(Action::Start, target),
+        AppCommand::Restart(target) => change(Action::Restart, target),
+        AppCommand::Run(options) => exit_status(exec::run_one_off(context.data, options)?),
+        // The events have the lines twice: as text, and as JSON.
+        AppCommand::Logs(options) => logs::read_log(context.data, &options, EVENTS_BYTES_MAX / 3),
+        AppCommand::Set(options) => set(context, options),
+    }
+}
+
+fn set(context: Context<'_>, options: SetOptions) -> Result<Output> {
+    let mut server = options.server;
+    (server.buckets, server.storage) = (options.buckets, options.storage);
+    Installer::open(context)?.reinstall(&options.name, server, Refresh::Nothing)
+}
+
+fn restore(context: Context<'_>, mut options: AppRestoreOptions) -> Result<Output> {
     let wanted = StageApplication {
         name: options.name,
         backup: options.backup,

@@ -3,7 +3,7 @@
 //! A request that starts jobs or opens a mounted volume keeps /proc and the capabilities for that.
 //! They lead back to the host, so for such a request the view only guards against a wrong path.
 
-use app_commands::{ApplicationCommand, Command, ServiceCommand, VolumeCommand};
+use app_commands::{AppCommand, ApplicationCommand, Command, ServiceCommand, VolumeCommand};
 use nix::sched::{CloneFlags, unshare};
 use rustix::fs::{CWD, FileType, fstat};
 use rustix::mount::{
@@ -60,6 +60,9 @@ const FILE_CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
 pub(crate) fn needs_privileges(command: &Command) -> bool {
     use ApplicationCommand::{Install, Update, Volume};
     use VolumeCommand::{Export, Import, Replicate};
+    if let Command::Application(ApplicationCommand::App(command)) = command {
+        return matches!(**command, AppCommand::Set(_));
+    }
     matches!(
         command,
         Command::Application(

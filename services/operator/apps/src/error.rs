@@ -294,8 +294,22 @@ pub enum Error {
     #[error("--path {0}: `..` is not allowed")]
     ParentPath(PathBuf),
 
-    // `exec`.
-    #[error("{0} has no containers; `app exec` works for images and Compose files")]
+    // Operating an application.
+    #[error("{0}: {1}")]
+    Request(String, containers::requests::Error),
+    #[error("{0} is stopped; `trousseau app run` runs a command in a new container")]
+    ContainerStopped(String),
+    #[error("{0}\nThe node keeps trying to start it; see `trousseau app logs {1}`")]
+    NotUp(Box<Self>, String),
+    #[error("the change is stored, but {0} has not reached that state yet; see `trousseau status`")]
+    ChangePending(String),
+    #[error("{0} is a runtime for functions, and has no process of its own")]
+    RuntimeHasNoProcess(String),
+    #[error("the running node has a release before 0.4; restart it with this program first")]
+    OldNode,
+    #[error(
+        "{0} has no containers; `app exec`, `app run` and --service work for images and Compose files"
+    )]
     NoContainers(String),
     #[error("choose a container of {0} with --service: {1}")]
     ChooseContainer(String, String),

@@ -9,6 +9,7 @@ mod kept_version;
 mod plan;
 mod pull;
 pub(crate) mod replicated;
+pub(crate) mod run_state;
 mod site;
 mod sources;
 mod trial;
@@ -268,6 +269,10 @@ impl<'a> Installer<'a> {
             let (right, rights) = (right.join(" "), server.rights());
             return Err(Error::NoSuchRight(right, name.into(), rights));
         }
+        // `app rollback` must not grant it again.
+        if let Some(kept) = &mut server.kept_version {
+            kept.server.withdraw(right);
+        }
         if let ["--bucket", _] = right {
             self.revoke_unlisted_buckets(&server)?;
         }
@@ -342,6 +347,7 @@ impl<'a> Installer<'a> {
 
     /// Applies the committed rights to a running server.
     fn apply(&self, server: &Server) -> Result<()> {
+        self.announce_trust(std::slice::from_ref(server));
         let is_announced = self.change.announce(server).is_ok();
         reload(self.data)?;
         match is_announced {

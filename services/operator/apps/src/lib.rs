@@ -17,6 +17,7 @@ mod job;
 pub mod old_stores;
 mod progress;
 mod remote;
+mod running_application;
 pub mod service;
 mod session;
 pub mod static_program;
@@ -24,7 +25,8 @@ pub mod stored_services;
 pub mod trust;
 
 pub use command_line::submit;
-pub use commands::exec::exec;
+pub use commands::exec::{exec, run_one_off};
+pub use commands::logs::{follow_log, read_log};
 pub use error::{Error, Result};
 pub use fetcher::Access as RegistryAccess;
 pub use job::{Task, run};

@@ -76,27 +76,32 @@ fn restrict_application(data: &Path, command: &mut ApplicationCommand) -> Result
         }
         ApplicationCommand::Update(options) => check_update(data, &options.name),
         ApplicationCommand::Exec(_) => {
-            let bytes = Some(EXEC_OUTPUT_BYTES_MAX);
-            let _ = setrlimit(
-                Resource::Fsize,
-                Rlimit {
-                    current: bytes,
-                    maximum: bytes,
-                },
-            );
-            nix::unistd::alarm::set(EXEC_TIMEOUT_S);
+            limit_command();
             Ok(())
         }
         ApplicationCommand::Volume(VolumeCommand::Import { .. } | VolumeCommand::Export { .. }) => {
             Err(Error::VolumeCopyNeedsShell)
         }
-        ApplicationCommand::App(command) => {
-            let AppCommand::Restore(options) = &**command;
-            match options.from.is_some() || options.passphrase_file.is_some() {
-                true => Err(Error::TargetNeedsShell),
-                false => Ok(()),
+        ApplicationCommand::App(command) => match &**command {
+            AppCommand::Restore(options)
+                if options.from.is_some() || options.passphrase_file.is_some() =>
+            {
+                Err(Error::TargetNeedsShell)
             }
-        }
+            AppCommand::Logs(options) if options.follow => Err(Error::Usage(
+                "--follow works only on the node's own host".into(),
+            )),
+            AppCommand::Run(_) => {
+                limit_command();
+                Ok(())
+            }
+            AppCommand::Restore(_)
+            | AppCommand::Logs(_)
+            | AppCommand::Set(_)
+            | AppCommand::Stop(_)
+            | AppCommand::Start(_)
+            | AppCommand::Restart(_) => Ok(()),
+        },
         ApplicationCommand::Volume(
             VolumeCommand::Replicate { .. }
             | VolumeCommand::Grow { .. }
@@ -106,6 +111,19 @@ fn restrict_application(data: &Path, command: &mut ApplicationCommand) -> Result
         | ApplicationCommand::Withdraw(_)
         | ApplicationCommand::Uninstall { .. } => Ok(()),
     }
+}
+
+/// Limits the time and the output of a command in a container.
+fn limit_command() {
+    let bytes = Some(EXEC_OUTPUT_BYTES_MAX);
+    let _ = setrlimit(
+        Resource::Fsize,
+        Rlimit {
+            current: bytes,
+            maximum: bytes,
+        },
+    );
+    nix::unistd::alarm::set(EXEC_TIMEOUT_S);
 }
 
 /// Whether a path is, or is inside, `directory`, after resolving symbolic links.

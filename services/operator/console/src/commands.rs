@@ -124,6 +124,9 @@ pub(crate) struct RestartTarget {
     /// Restart all nodes, zone by zone, without downtime. `status` shows the progress.
     #[arg(long)]
     rolling: bool,
+    /// Start or restart the init of an application, even if that is stopped or runs elsewhere.
+    #[arg(long, hide = true)]
+    process: Option<String>,
 }
 
 impl Command {
@@ -153,6 +156,10 @@ impl Command {
             Self::Ban(command) => command.run(console).await,
             // The audit log has recorded the command with its text.
             Self::Note { .. } => done("Added the note to the audit log.", json!({"noted": true})),
+            Self::Restart(RestartTarget {
+                process: Some(name),
+                ..
+            }) => node::restart_process(console, &name).await,
             Self::Restart(target) => match target.service {
                 Some(service) => node::restart(console, &service).await,
                 None if target.node => node::restart_node(console).await,

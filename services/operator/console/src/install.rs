@@ -5,7 +5,7 @@ use crate::console::{Console, Supervisor};
 use crate::report::{Answer, CommandError, Report, done};
 use crate::upload::{self, FileHash};
 use crate::{apps, node, sessions};
-use app_commands::{ApplicationCommand, Command, Progress, State};
+use app_commands::{Command, Progress, State};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::{Args, Subcommand};
@@ -115,7 +115,7 @@ pub(crate) enum ServerCommand {
     /// Over ssh: start `restore --at`.
     #[command(add = admin("server restore wiki --at now --yes"))]
     Restore(Arguments),
-    /// Over ssh: start `app restore`, from the node's scheduled backups.
+    /// Over ssh: start `app restore`, `app stop` and the other commands of `app`.
     #[command(add = admin("server app restore wiki --yes"))]
     App(Arguments),
     /// Over ssh: start `run` with manifests in the uploaded tar archive.
@@ -197,6 +197,7 @@ impl ServerCommand {
 }
 
 async fn run_to_end(console: &Console, args: Vec<String>, hash: Option<&str>) -> Answer {
+    let needs_all_output = prints_output(&args);
     let (is_quick, command) = (is_quick(&args), Command::parse_remote(args));
     let hash = hash.and_then(|word| FileHash::parse(word).ok());
     if let Command::Invalid(why) = command {
@@ -215,8 +216,7 @@ async fn run_to_end(console: &Console, args: Vec<String>, hash: Option<&str>) ->
         let text = "Started. It continues if you disconnect; `app result` then shows the result.\n";
         sessions::show(text, true).await;
     }
-    let is_exec = matches!(command, Command::Application(ApplicationCommand::Exec(_)));
-    apps::follow(console, reserved, is_exec).await
+    apps::follow(console, reserved, needs_all_output).await
 }
 
 async fn start(console: &Console, name: &str, arguments: Arguments, input: Option<&str>) -> Answer {
@@ -238,7 +238,13 @@ async fn start(console: &Console, name: &str, arguments: Arguments, input: Optio
 }
 
 fn is_quick(args: &[String]) -> bool {
-    args.first().is_some_and(|word| word == "exec") || args.iter().any(|word| word == "--dry-run")
+    prints_output(args) || args.iter().any(|word| word == "--dry-run")
+}
+
+/// Whether the command's result is the output of a container.
+fn prints_output(args: &[String]) -> bool {
+    let words = Vec::from_iter(args.iter().map(String::as_str));
+    matches!(words[..], ["exec", ..] | ["app", "run" | "logs", ..])
 }
 
 async fn upload_compose_file(

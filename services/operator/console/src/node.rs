@@ -7,7 +7,7 @@ use crate::report::{Answer, CommandError, Report, done, insert};
 use crate::{cluster, schedule};
 use manifests::{APP_SPAWNER, Destinations, Manifest, Policy};
 use protocol::inspect::{
-    ELSEWHERE, IDLE, InspectAnswer, InspectCall, Node, Power, Process, Service, Upgrade,
+    ELSEWHERE, IDLE, InspectAnswer, InspectCall, NOT_PLACED, Node, Power, Process, Service, Upgrade,
 };
 use rustix::thread::CapabilitySet;
 use serde_json::{Value, json};
@@ -201,6 +201,44 @@ fn upgrade_status(upgrade: &Upgrade) -> String {
 
 /// `restart SERVICE`.
 pub(crate) async fn restart(console: &Console, service: &str) -> Answer {
+    let is_replicated = console
+        .grants()
+        .policy
+        .get(service)
+        .is_some_and(|one| one.volume.is_some());
+    let is_stopped = console
+        .grants()
+        .policy
+        .get(service)
+        .is_some_and(is_stopped_application);
+    let refuse = |why: &str| {
+        let text = format!("{service} {why}; use `trousseau app restart {service}`");
+        Err(CommandError::Failed(text))
+    };
+    let is_proxy = |one: &Service| {
+        one.name == service && (one.state.starts_with(ELSEWHERE) || one.state == NOT_PLACED)
+    };
+    if is_stopped {
+        return refuse("is stopped");
+    } else if is_replicated
+        && let InspectAnswer::Services(all) = console
+            .inspect(Supervisor::AppSpawner, InspectCall::Services)
+            .await?
+        && all.iter().any(is_proxy)
+    {
+        return refuse("does not run on this node");
+    }
+    restart_process(console, service).await
+}
+
+fn is_stopped_application(manifest: &Manifest) -> bool {
+    let state = manifest.settings.get("run_state");
+    let state = state.and_then(|json| serde_json::from_str::<Value>(json).ok());
+    state.is_some_and(|state| state.get("is_stopped") == Some(&Value::Bool(true)))
+}
+
+/// Restarts this node's process of a service, or starts it if it is idle.
+pub(crate) async fn restart_process(console: &Console, service: &str) -> Answer {
     let service = &console.grants().policy.full_name(service);
     let supervisor = console.supervisor_of(service).await?;
     let call = InspectCall::Restart {

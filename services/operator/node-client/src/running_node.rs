@@ -87,7 +87,9 @@ pub fn stop_process(data: &Path, name: &str) -> Result<(), String> {
     let Some(before) = pid(&ServiceList::fetch(data)?) else {
         return Ok(());
     };
-    let _ = query(data, &["restart", name]); // fails if it has already exited
+    // This fails if it has already exited. Release 0.3 lacks the option.
+    let _ =
+        query(data, &["restart", "--process", name]).or_else(|_| query(data, &["restart", name]));
     let has_exited = |rows| (pid(&rows) != Some(before)).then_some(());
     poll_services(data, READY_TIMEOUT, has_exited)
         .ok_or(format!("{name} did not exit; see `trousseau logs`"))

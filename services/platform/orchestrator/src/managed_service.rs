@@ -334,6 +334,7 @@ fn can_update_in_place(old: &Definition, new: &Definition) -> bool {
     let (old, new) = (&old.manifest, &new.manifest);
     let clients = [old, new].map(|one| one.settings.get("loopback_clients"));
     old.tree.is_some()
+        && old.settings.get("generation") == new.settings.get("generation")
         && (&old.tree, &old.folder, &old.site) == (&new.tree, &new.folder, &new.site)
         && matches!(clients, [before, after] if before == after)
 }

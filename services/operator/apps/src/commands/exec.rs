@@ -1,18 +1,18 @@
-//! `trousseau exec`: runs a command in a container.
+//! `app exec` and `app run`: a command in a running container, or in a new one.
 //!
 //! The container never gets this process's own descriptors: it could keep the operator's terminal,
 //! or reopen a redirected file for writing. It gets pipes or a new pseudoterminal instead.
 
 use crate::installer::APPLICATION_TIMEOUT;
 use crate::progress::program_output;
+use crate::running_application::{call, choose_container, find};
 use crate::{Error, Result};
-use app_commands::{Event, ExecOptions};
-use containers::requests::{self, Exec};
-use node_client::running_node::{ServiceList, field, query, wake};
-use protocol::inspect::ELSEWHERE;
+use app_commands::{Event, ExecOptions, RunOptions};
+use containers::requests::{Exec, Request};
+use node_client::running_node::{query, wake};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{OptionalActions, tcgetattr, tcgetwinsize, tcsetattr, tcsetwinsize};
-use servers::{Catalog, State};
+use servers::{Catalog, Server};
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
@@ -28,52 +28,73 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum output that can still be buffered in a pipe when the command exits.
 const PIPE_BYTES_MAX: usize = 1 << 20;
 
+/// Sends the request with the command's standard streams, and returns its exit status.
+type Perform<'a> = &'a dyn Fn(&[OwnedFd; 3]) -> Result<u8>;
+
 /// Runs a command in a container, and returns its exit status.
 pub fn exec(data: &Path, options: ExecOptions) -> Result<u8> {
-    let (name, all) = (&options.name, Catalog(data).all()?);
-    let server = all
-        .iter()
-        .find(|one| one.name == *name && one.state != State::Stopped);
-    let server = server.ok_or(Error::NotInstalled(name.clone()))?;
-    let names = server.container_names();
-    let names = names.ok_or(Error::NoContainers(name.clone()))?;
-    let container = match (options.service, names) {
-        (Some(chosen), _) if names.contains(&chosen) => chosen,
-        (None, [only]) => only.clone(),
-        _ => return Err(Error::ChooseContainer(name.clone(), names.join(", "))),
-    };
-    let services = ServiceList::fetch(data)?;
-    if let Some(node) = services
-        .get(name)
-        .and_then(|row| field(row, "state").strip_prefix(ELSEWHERE))
-    {
-        return Err(Error::Elsewhere(name.clone(), node.into()));
+    let server = find(data, &options.name)?;
+    let exec = prepare(data, &server, "exec", options)?;
+    if server.run_state.stops(&exec.container) {
+        return Err(Error::ContainerStopped(exec.container));
     }
+    if server.idle_s > 0 {
+        wake(data, &server.name, APPLICATION_TIMEOUT)?;
+    }
+    attach(data, &server, &Request::Exec(exec))
+}
+
+/// Runs a command in a new container, and returns its exit status.
+pub fn run_one_off(data: &Path, options: RunOptions) -> Result<u8> {
+    let server = find(data, &options.exec.name)?;
+    let exec = prepare(data, &server, "app run", options.exec)?;
+    attach(data, &server, &Request::Run(exec, !options.no_entrypoint))
+}
+
+/// Chooses the container, and adds the command to the audit log.
+fn prepare(data: &Path, server: &Server, verb: &str, options: ExecOptions) -> Result<Exec> {
+    let container = choose_container(server, options.service.as_ref())?;
     // The audit log omits the arguments, which can contain passwords.
     let program = options.command.first().map_or("", String::as_str);
-    query(data, &["note", "exec", name, &container, program])?;
-    if server.idle_s > 0 {
-        wake(data, name, APPLICATION_TIMEOUT)?;
-    }
-    let has_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
-    let exec = Exec {
+    query(data, &["note", verb, &server.name, &container, program])?;
+    Ok(Exec {
         container,
         command: options.command,
         user: options.user,
-        terminal: has_terminal.then(|| std::env::var("TERM").unwrap_or("xterm".into())),
-    };
-    let directory = Catalog(data).data(server);
-    let status = match has_terminal {
-        true => with_terminal(&directory, exec),
-        false => with_pipes(&directory, exec),
-    };
-    status.map_err(|error| Error::Exec(name.clone(), error))
+        terminal: has_terminal().then(|| std::env::var("TERM").unwrap_or("xterm".into())),
+    })
 }
 
-fn with_pipes(directory: &Path, exec: Exec) -> io::Result<u8> {
+fn has_terminal() -> bool {
+    io::stdin().is_terminal() && io::stdout().is_terminal()
+}
+
+fn attach(data: &Path, server: &Server, request: &Request) -> Result<u8> {
+    let perform = |stdio: &[OwnedFd; 3]| {
+        let status = call(
+            data,
+            &server.name,
+            request,
+            &stdio.each_ref().map(AsFd::as_fd),
+            None,
+        )?;
+        Ok(serde_json::from_value(status)?)
+    };
+    let status = match has_terminal() {
+        true => with_terminal(&Catalog(data).data(server), &perform),
+        false => with_pipes(&perform),
+    };
+    status.map_err(|error| Error::Exec(server.name.clone(), error))?
+}
+
+fn with_pipes(perform: Perform<'_>) -> io::Result<Result<u8>> {
     let (input, output, errors) = (io::pipe()?, io::pipe()?, io::pipe()?);
     let (child_stdio, mut stdin_pipe) =
         ([input.0.into(), output.1.into(), errors.1.into()], input.1);
+    // Allows any user's program to reopen them as /dev/stdin and /dev/stdout.
+    child_stdio
+        .iter()
+        .try_for_each(|pipe: &OwnedFd| rustix::fs::fchmod(pipe, 0o666.into()))?;
     spawn(move || io::copy(&mut io::stdin(), &mut stdin_pipe));
     let has_exited = Arc::new(AtomicBool::new(false));
     let copies = [
@@ -88,10 +109,10 @@ fn with_pipes(directory: &Path, exec: Exec) -> io::Result<u8> {
             has_exited.clone(),
         ),
     ];
-    run(directory, exec, child_stdio, &has_exited, copies)
+    Ok(run(perform, child_stdio, &has_exited, copies))
 }
 
-fn with_terminal(directory: &Path, exec: Exec) -> io::Result<u8> {
+fn with_terminal(directory: &Path, perform: Perform<'_>) -> io::Result<Result<u8>> {
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
     let pty_master = File::from(openpt(flags)?);
     unlockpt(&pty_master)?;
@@ -114,25 +135,18 @@ fn with_terminal(directory: &Path, exec: Exec) -> io::Result<u8> {
     });
     let has_exited = Arc::new(AtomicBool::new(false));
     let copy = copy_output(pty_master.into(), io::stdout(), has_exited.clone());
-    let status = run(directory, exec, child_stdio, &has_exited, [copy]);
+    let status = run(perform, child_stdio, &has_exited, [copy]);
     tcsetattr(io::stdin(), OptionalActions::Drain, &before)?;
-    status
+    Ok(status)
 }
 
 fn run(
-    directory: &Path,
-    exec: Exec,
+    perform: Perform<'_>,
     child_stdio: [OwnedFd; 3],
     has_exited: &AtomicBool,
     copies: impl IntoIterator<Item = JoinHandle<io::Result<()>>>,
-) -> io::Result<u8> {
-    // Allows any user's program to reopen them as /dev/stdin and /dev/stdout.
-    if exec.terminal.is_none() {
-        child_stdio
-            .iter()
-            .try_for_each(|pipe| rustix::fs::fchmod(pipe, 0o666.into()))?;
-    }
-    let status = requests::exec(directory, exec, child_stdio.each_ref().map(AsFd::as_fd));
+) -> Result<u8> {
+    let status = perform(&child_stdio);
     drop(child_stdio);
     has_exited.store(true, Ordering::Relaxed);
     copies.into_iter().for_each(|copy| drop(copy.join()));

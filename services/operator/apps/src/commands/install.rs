@@ -26,13 +26,14 @@ pub(super) fn install(context: Context<'_>, mut options: InstallOptions) -> Resu
         ));
     }
     let installer = Installer::open(context)?;
-    let plan = Plan::new(
+    let mut plan = Plan::new(
         context,
         sources,
         options.name,
         options.server,
         &installer.servers,
     )?;
+    plan.installation.server.run_state.is_stopped = options.no_start;
     installer.install(plan, &options.registry_storage)
 }
 

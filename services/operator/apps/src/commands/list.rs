@@ -6,6 +6,7 @@ use console::report::Report;
 use containers::State;
 use node_client::output::Output;
 use node_client::running_node::{ServiceList, field, query};
+use protocol::inspect::{ELSEWHERE, NOT_PLACED};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use servers::{Catalog, Server};
@@ -24,6 +25,7 @@ const COLUMNS: &[&str] = &[
 
 /// The state of an application or a container that is in a crash loop.
 const CRASHING: &str = "crashing";
+const STOPPED: &str = "stopped";
 
 pub(crate) fn list(data: &Path) -> Result<Output> {
     let (services, members) = (ServiceList::fetch(data)?, query(data, &["members"])?);
@@ -48,6 +50,10 @@ pub(crate) fn list(data: &Path) -> Result<Output> {
         // path.
         let states = server
             .container_names()
+            .filter(|_| {
+                !field(service, "state").starts_with(ELSEWHERE)
+                    && field(service, "state") != NOT_PLACED
+            })
             .map(|_| containers::requests::states(&Catalog(data).data(server)));
         let states = states.and_then(Result::ok).unwrap_or_default();
         let mut states = BTreeMap::from_iter(
@@ -55,14 +61,21 @@ pub(crate) fn list(data: &Path) -> Result<Output> {
                 .iter()
                 .map(|(name, state)| (name.as_str(), state_name(state))),
         );
-        let crashing = crash_loops(server, service, placement.as_ref());
+        let mut crashing = crash_loops(server, service, placement.as_ref());
         let names = server.container_names().into_iter().flatten();
         states.extend(
             names
+                .clone()
                 .filter(|name| crashing.contains(name))
                 .map(|name| (name.as_str(), CRASHING)),
         );
+        for name in names.filter(|name| server.run_state.stops(name)) {
+            states.insert(name, STOPPED);
+        }
+        let is_stopped = server.run_state.is_stopped;
+        crashing.retain(|name| !server.run_state.stops(name));
         let state = match field(service, "state") {
+            _ if is_stopped => STOPPED,
             _ if !crashing.is_empty() => CRASHING,
             "" => server.runtime.map_or("not started", |_| "runtime"),
             state => state,
@@ -70,7 +83,7 @@ pub(crate) fn list(data: &Path) -> Result<Output> {
         json!({
             "name": server.name, "state": state,
             "node": node, "addresses": Vec::from_iter(site.into_iter().chain(listeners)),
-            "health": health(&states), "memory_kb": service.get("memory_kb"),
+            "health": health(&states).filter(|_| !is_stopped), "memory_kb": service.get("memory_kb"),
             "version": server.version, "sources": server.sources, "replicated": server.volume.is_some(),
             "rights": server.right_list(), "permissions": server.permissions(),
             "containers": states,
@@ -105,13 +118,16 @@ fn state_name(state: &State) -> &'static str {
         State::Healthy => "healthy",
         State::Unhealthy(_) => "unhealthy",
         State::Completed => "completed",
+        State::Stopped => STOPPED,
+        State::Scheduled => "scheduled",
+        State::Failed => "failed",
     }
 }
 
 /// Lists the containers that are failing or not yet up. If there are none, returns `healthy`, or
 /// `None` if no container has a health check.
 fn health(states: &BTreeMap<&str, &str>) -> Option<String> {
-    let is_ok = |state: &str| matches!(state, "running" | "healthy" | "completed");
+    let is_ok = |state: &str| matches!(state, "running" | "healthy" | "completed" | "scheduled");
     let others = states.iter().filter(|(_, state)| !is_ok(state));
     let others = Vec::from_iter(others.map(|(name, state)| format!("{name} {state}")));
     match others.is_empty() {

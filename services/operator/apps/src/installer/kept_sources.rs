@@ -13,7 +13,6 @@ use std::path::Path;
 #[derive(Clone, Copy)]
 pub(crate) enum Refresh<'a> {
     /// The files and images stay as they are.
-    #[allow(dead_code, reason = "for `app set`")]
     Nothing,
     /// The registries, with this `--registry-storage`, and the files that are still at their paths.
     Sources(&'a [String]),

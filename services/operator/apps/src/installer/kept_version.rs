@@ -1,11 +1,13 @@
-//! The version that the last update has replaced, and `restore --at previous`, which returns to it.
+//! The version that the last update has replaced, and `app rollback`, which returns to it.
 //!
 //! A local server's files and data stay in their directories. A replicated application's files stay
 //! in its bucket, and its data is the snapshot from before the update.
 
 use super::{Installer, Prepared};
+use crate::progress::notice;
 use crate::{Error, Result};
 use node_client::output::Output;
+use s3_wire::dates::iso8601;
 use serde_json::json;
 use servers::{KeptVersion, Options, Server, State};
 
@@ -34,7 +36,11 @@ impl Installer<'_> {
             Some(_) => self.last_undo_snapshot(&new.name)?,
             None => None,
         };
-        Ok(Some(Box::new(KeptVersion { server, snapshot })))
+        Ok(Some(Box::new(KeptVersion {
+            server,
+            snapshot,
+            replaced_ms: runtime::unix_ms(),
+        })))
     }
 
     /// Deletes the versions that the committed version `new` no longer keeps.
@@ -65,7 +71,7 @@ impl Installer<'_> {
             (false, _) => String::new(),
             (true, State::Stopped) => self.describe_data(old),
             (true, _) => format!(
-                "The previous version and its data are kept until the next update; `trousseau app rollback {} --at {PREVIOUS}` returns to them.\n",
+                "The previous version and its data are kept until the next update; `trousseau app rollback {}` returns to them.\n",
                 old.name
             ),
         })
@@ -90,6 +96,25 @@ impl Installer<'_> {
         }
     }
 
+    /// Says which writes a rollback of `current` discards. Returns the installed servers, in which
+    /// it has the settings of its kept version.
+    pub(super) fn plan_rollback(&self, current: &Server) -> Result<Vec<Server>> {
+        let (name, kept) = (&current.name, of(current)?);
+        notice(&format!(
+            "{name} returns to the program, the settings and the data of version {}.\nThis discards all that it has written to its data since the update of {}. Its writes to buckets and to other applications stay.\n",
+            kept.server.version,
+            iso8601(kept.replaced_ms)
+        ));
+        let mut all = self.servers.clone();
+        for one in all
+            .iter_mut()
+            .filter(|one| one.name == *name && one.state == State::Serves)
+        {
+            *one = one.with_settings_of(&kept.server);
+        }
+        Ok(all)
+    }
+
     /// Runs a copy of a local server's kept version. Its current data stays on the disk.
     pub(super) fn restore_kept_version(&self, name: &str, options: Options) -> Result<Output> {
         let current = self.find(name)?;
@@ -98,7 +123,7 @@ impl Installer<'_> {
         if let Some(missing) = directories(kept).iter().find(|path| !path.exists()) {
             return Err(Error::KeptVersionIncomplete(name.into(), missing.clone()));
         }
-        let installation = options.restore(name, kept.clone(), &self.servers)?;
+        let installation = options.restore(name, kept.clone(), &self.plan_rollback(&current)?)?;
         self.check_policy(&installation.server)?;
         self.confirm(&installation)?;
         let mut outcome = self.replace(&installation, |server| {
@@ -117,7 +142,7 @@ impl Installer<'_> {
         self.change.retire(&current)?;
         let data = self.change.visible_data(&current).display().to_string();
         outcome.text += &format!(
-            "Restored its files and data from before the last update. The replaced data is kept in {data}.\n"
+            "Restored its program, settings and data from before the last update. The replaced data is kept in {data}.\n"
         );
         outcome.fields = json!({"name": name, "backup": null, "former_data": data});
         outcome.into_output()

@@ -1,7 +1,7 @@
 //! Replaces a server: the new version is tried, and then committed or rolled back.
 
 use super::replicated::{self, Import};
-use super::{APPLICATION_TIMEOUT, Installer, watch};
+use super::{APPLICATION_TIMEOUT, Installer, run_state, watch};
 use crate::commands::services::report_running;
 use crate::progress::block_signals;
 use crate::{Error, Result};
@@ -153,8 +153,11 @@ impl Installer<'_> {
             .as_ref()
             .map(|_| self.change.pause(server))
             .transpose()?;
-        self.change
-            .propose(Some(&server.in_state(State::OnTrial)))?;
+        let mut proposed = server.in_state(State::OnTrial);
+        proposed.run_state.is_first_start = self
+            .find(&server.name)
+            .map_or(true, |old| old.run_state.is_stopped);
+        self.change.propose(Some(&proposed))?;
         let services = reload(self.data)?;
         self.move_here(&server.name)?;
         let filled = prepared
@@ -163,7 +166,8 @@ impl Installer<'_> {
             .map(|import| self.fill_volume(server, import))
             .transpose()?;
         drop(pause);
-        wait_ready_here(self.data, &services, &server.name, timeout).map_err(Error::NotReady)?;
+        let wait = || wait_ready_here(self.data, &services, &server.name, timeout);
+        watch::with_crash_notice(self.data, &server.name, wait).map_err(Error::NotReady)?;
         Ok(filled)
     }
 
@@ -194,6 +198,13 @@ impl Installer<'_> {
         }
         let (mut text, fields) =
             report_running(&server.name, server.listen.iter().map(|one| one.endpoint));
+        if server.run_state.is_stopped {
+            text = format!(
+                "{} is installed, but this version has not run yet.\n",
+                server.name
+            );
+        }
+        text += &run_state::describe_stopped(server);
         if let Some(site) = &server.site {
             let found = query(self.data, &["site-url", site]).unwrap_or_default();
             text += &format!("Its site is {}\n", field(&found, "url"));

@@ -7,10 +7,13 @@ use node_client::running_node::{ServiceList, field, log_tail};
 use serde_json::Value;
 use servers::{Catalog, Server};
 use std::path::Path;
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 /// The default of `--watch` for an update or a restore.
 pub(super) const PERIOD: Duration = Duration::from_secs(15);
+/// An update with a container that keeps exiting has failed by this time.
+const NOTICE_DELAY: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns when the server and all its containers have run for `period` without a crash.
@@ -23,7 +26,7 @@ pub(super) fn until_stable(
     period: Duration,
     timeout: Duration,
 ) -> Result<()> {
-    if period.is_zero() {
+    if period.is_zero() || server.run_state.is_stopped {
         return Ok(());
     }
     let (name, seconds) = (&server.name, period.as_secs());
@@ -58,6 +61,31 @@ pub(super) fn until_stable(
     Ok(())
 }
 
+/// Runs `wait`, and meanwhile shows the log once if a container keeps exiting. During a first
+/// start, its restart policy applies for minutes.
+pub(super) fn with_crash_notice<T>(data: &Path, name: &str, wait: impl FnOnce() -> T) -> T {
+    let (is_waiting, ended) = mpsc::channel::<()>();
+    let crashes = || {
+        ServiceList::fetch(data)
+            .ok()?
+            .get(name)?
+            .get("crashes")?
+            .as_u64()
+    };
+    std::thread::scope(|threads| {
+        threads.spawn(move || {
+            while ended.recv_timeout(NOTICE_DELAY) == Err(mpsc::RecvTimeoutError::Timeout) {
+                if crashes() > Some(1) {
+                    let lines = log_tail(data, name);
+                    return notice(&format!("{lines}\nA container of {name} keeps exiting. It is restarted until --wait has passed.\n"));
+                }
+            }
+        });
+        let _is_waiting = is_waiting;
+        wait()
+    })
+}
+
 struct Observation {
     pid: Option<u64>,
     crashes: Option<u64>,
@@ -82,7 +110,12 @@ impl Observation {
             match state {
                 State::Unhealthy(why) => return Err(Error::Unhealthy(name, why)),
                 State::Waiting | State::Starting => is_up = false,
-                State::Running | State::Healthy | State::Completed => {}
+                State::Running
+                | State::Healthy
+                | State::Completed
+                | State::Stopped
+                | State::Scheduled
+                | State::Failed => {}
             }
         }
         let [pid, crashes] = ["pid", "crashes"].map(|name| row.get(name)?.as_u64());

@@ -30,7 +30,13 @@ impl Installer<'_> {
             warn_unsigned(name);
         }
         let saved = stored.open()?.server;
-        let mut outcome = self.run_saved(&saved, STAGED_PREFIX, Some(staged.snapshot), options)?;
+        let mut outcome = self.run_saved(
+            &saved,
+            STAGED_PREFIX,
+            Some(staged.snapshot),
+            options,
+            &self.servers,
+        )?;
         let mut snapshots = self.snapshots(name)?.1.into_iter();
         let undo = snapshots
             .rfind(|one| one.name.starts_with(UNDO_SNAPSHOT) && one.number > staged.snapshot);
@@ -47,12 +53,14 @@ impl Installer<'_> {
     }
 
     /// Deploys the definition `saved`, whose files are below `prefix`, on the data of a `snapshot`.
+    /// It gets the rights and limits that it has in `installed`.
     pub(super) fn run_saved(
         &self,
         saved: &Server,
         prefix: &str,
         snapshot: Option<u64>,
         options: Options,
+        installed: &[Server],
     ) -> Result<Outcome> {
         let name = &saved.name;
         let stored = self.records().record(name)?;
@@ -64,7 +72,7 @@ impl Installer<'_> {
             .as_ref()
             .filter(|one| one.files_hash.is_some())
             .unwrap_or(saved);
-        let mut installation = options.restore(name, saved.clone(), &self.servers)?;
+        let mut installation = options.restore(name, saved.clone(), installed)?;
         let server = &mut installation.server;
         (server.user, server.volume) = (saved.user, current.volume);
         server.version = server.version.max(current.version + 1);

@@ -131,7 +131,18 @@ impl Installer<'_> {
         let last = stored.open()?.server;
         let (version, snapshot) = self.select(&last, time)?;
         let number = snapshot.as_ref().map(|one| one.number);
-        let mut outcome = self.run_saved(version, "", number, options)?;
+        let installed = match &snapshot {
+            _ if time == PREVIOUS => self.plan_rollback(&last)?,
+            Some(Snapshot { at_ms, .. }) => {
+                let time = iso8601(*at_ms);
+                notice(&format!(
+                    "This discards all that {name} has written to its data since {time}.\n"
+                ));
+                self.servers.clone()
+            }
+            None => self.servers.clone(),
+        };
+        let mut outcome = self.run_saved(version, "", number, options, &installed)?;
         let time = snapshot.map(|one| iso8601(one.at_ms));
         if let Some(time) = &time {
             outcome.text += &format!(

@@ -61,6 +61,7 @@ impl Installer<'_> {
                     .is_some_and(|one| self.has_applied(name, one))
             });
         }
+        self.announce_trust(&self.servers);
         // An application can be installed only after its dependencies.
         let problems = loop {
             let (count, mut problems) = (names.len(), Vec::new());
@@ -177,6 +178,21 @@ impl Installer<'_> {
         self.commit(server)?;
         self.apply(server)?;
         Ok(previous.map_or(Ok(()), |previous| self.change.discard(previous))?)
+    }
+
+    /// Tells replicated applications which nodes this one trusts. The list only grows, so a failure
+    /// grants nothing, and the next sync repeats it.
+    pub(crate) fn announce_trust(&self, servers: &[Server]) {
+        let Ok(identity) = self.records().identity() else {
+            return;
+        };
+        let keys = String::from_iter(identity.trusted.iter().map(|key| format!("{key}\n")));
+        for server in servers
+            .iter()
+            .filter(|one| one.volume.and(one.container_names()).is_some())
+        {
+            let _ = self.change.announce_trust(server, &keys);
+        }
     }
 
     pub(super) fn untrusted_reason(&self, name: &str, stored: &SignedRecord) -> Result<Error> {
