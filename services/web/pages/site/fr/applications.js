@@ -40,6 +40,7 @@ export default {
   "It cannot access other files, or other devices on your network.":
     "Elle n’a accès ni aux autres fichiers, ni aux autres appareils de votre réseau.",
   "It restarts in another home if this one fails.": "Elle redémarre dans un autre foyer si celui-ci tombe en panne.",
+  "It stays stopped until you start it, and keeps its data.": "Elle reste arrêtée jusqu’à ce que vous la démarriez, et conserve ses données.",
   "Its data": "Ses données",
   "Its data is on this node only. A backup copies it into the store.":
     "Ses données ne sont que sur ce nœud. Une sauvegarde les copie dans le stockage.",
@@ -47,6 +48,7 @@ export default {
   "Its main port": "Son port principal",
   "Its node is offline": "Son nœud est hors ligne",
   "Its rights": "Ses droits",
+  "Last run failed": "Échec de la dernière exécution",
   "Let it connect to the internet": "L’autoriser à se connecter à Internet",
   "Listen at": "Adresse d’écoute",
   "Log": "Journal",
@@ -86,8 +88,12 @@ export default {
   "Site (optional)": "Site (facultatif)",
   "Snapshots": "Instantanés",
   "Source": "Source",
+  "Start": "Démarrer",
   "Starting": "Démarrage",
+  "Starts the application with all its containers.": "Démarre l’application avec tous ses conteneurs.",
   "State": "État",
+  "Stop": "Arrêter",
+  "Stopped": "À l’arrêt",
   "Stops it on all nodes, and removes its files and rights. Its data is kept.":
     "L’arrête sur tous les nœuds, et supprime ses fichiers et ses droits. Ses données sont conservées.",
   "Stops it, and removes its files and rights. Its data is kept.":

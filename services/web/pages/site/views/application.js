@@ -54,7 +54,7 @@ function health(application) {
   const states = {
     waiting: [t("Waiting"), "neutral"], starting: [t("Starting"), "info"], running: [t("Running"), "good"],
     healthy: [t("Healthy"), "good"], unhealthy: [t("Unhealthy"), "bad"], completed: [t("Completed"), "neutral"],
-    crashing: [t("Crash loop"), "bad"],
+    crashing: [t("Crash loop"), "bad"], stopped: [t("Stopped"), "neutral"], scheduled: [t("Scheduled"), "neutral"], failed: [t("Last run failed"), "bad"],
   };
   const containers = Object.entries(here?.containers ?? {});
   return facts([
@@ -70,7 +70,8 @@ function health(application) {
 }
 
 /** @param {Application} application */
-const actions = ({name, node, replicated, can_restart_on: standbys}) => [
+const actions = ({name, node, replicated, can_restart_on: standbys, details}) => [
+  allows("applications") && hasStopped(details) && jobButton(t("Start"), "start", name, "check", t("Starts the application with all its containers.")),
   allows("applications") && button(t("Update"), () => openUpdate(name), {icon: "download"}),
   standbys.length > 0 && action(t("Move"), {
     icon: "arrow", description: t("Stops it, and starts it on another node with the same data. Its clients wait meanwhile."),
@@ -78,7 +79,9 @@ const actions = ({name, node, replicated, can_restart_on: standbys}) => [
     args: ({target}) => ["trousseau", "app", "move", name, target, "--no-wait"],
   }),
   menu(t("More actions"), () => [
-    node === me().node && commandButton(t("Restart"), ["restart", name], {icon: "refresh", description: t("Stops the application, and starts it again.")}),
+    allows("applications") ? jobButton(t("Restart"), "restart", name, "refresh", t("Stops the application, and starts it again."))
+      : node === me().node && commandButton(t("Restart"), ["restart", name], {icon: "refresh", description: t("Stops the application, and starts it again.")}),
+    allows("applications") && details?.state !== "stopped" && jobButton(t("Stop"), "stop", name, "pause", t("It stays stopped until you start it, and keeps its data.")),
     linkButton(t("Change"), viewUrl("install", {name}), {icon: "edit"}),
     button(t("Uninstall"), () => openJob(t("Uninstall"), {
       danger: true, confirm: name, words: () => ["app", "uninstall", name], after: () => navigate("applications"),
@@ -86,6 +89,12 @@ const actions = ({name, node, replicated, can_restart_on: standbys}) => [
     }), {icon: "trash", kind: "danger"}),
   ], {icon: "more", iconOnly: true}),
 ];
+
+/** @param {Application["details"]} details */
+const hasStopped = details => [details?.state, ...Object.values(details?.containers ?? {})].includes("stopped");
+
+/** @param {string} label @param {string} verb @param {string} name @param {import("../ui/icons.js").IconName} icon @param {string} description */
+const jobButton = (label, verb, name, icon, description) => button(label, () => openJob(label, {description, words: () => ["app", verb, name]}), {icon});
 
 /** Without `--yes`, an update that needs other rights fails, and lists them. @param {string} name */
 const openUpdate = name => openJob(t("Update"), {

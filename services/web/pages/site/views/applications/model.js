@@ -38,6 +38,7 @@ export async function loadApplications() {
 /** @param {Application} application @param {import("../overview/model.js").Overview} overview */
 export function stateBadge({name, node, serving, details}, overview) {
   if (overview.nodes.some(one => one.node === node && !one.online)) return badge(t("Its node is offline"), "bad", "error");
+  if (details?.state === "stopped") return badge(t("Stopped"), "neutral", "pause");
   const {state, health} = (node === overview.node && details) || {};
   const isCrashing = overview.findings.some(({kind, parameters}) =>
     kind === "application-crash-loop" && parameters.application === name && parameters.node === node);
