@@ -72,6 +72,11 @@ def test_compose_file_with_its_files_and_a_pulled_image(node, tmp_path):
         server_command(node.ssh, "update shop --watch 1")
     assert get(f"127.0.0.1:{port}", "page") == "hello"
     assert node.ssh("server exec shop --service web -- busybox cat /version").stdout.startswith("second")
+    assert node.ssh("app stop shop --service worker").returncode == 0
+    one_off = node.ssh("app run shop --service worker -- 'logger noted; echo once; exit 3'")
+    assert (one_off.returncode, one_off.stdout) == (3, "once\n"), one_off
+    server_command(node.ssh, "app start shop")
+    assert "noted" in node.ssh("app logs shop").stdout
     failed = node.ssh("server exec shop --service web -- busybox false")
     assert failed.returncode == 1 and "exited with status 1" in failed.stderr
     assert 'admin: "server exec"' in node.trousseau("logs", "--audit").stdout

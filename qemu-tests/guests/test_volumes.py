@@ -67,7 +67,8 @@ def test_application_is_reached_from_every_node_and_keeps_its_data(cluster, tmp_
     assert [run_on_site(home, "notes", "cat /srv/notes") for home in cluster] == [expected] * 3
     assert [(row["node"], row["replicated"]) for row in third.run_json("apps")] == [("n0", True)]
     assert first.trousseau("exec", "notes", "--", "busybox", "cat", "/srv/notes").stdout.strip() == expected
-    assert "notes runs on n0" in refusal(third, "exec", "notes", "--", "true")
+    assert third.trousseau("exec", "notes", "--", "busybox", "cat", "/srv/notes").stdout.strip() == expected
+    assert "app restart notes" in refusal(third, "restart", "notes")
     assert subprocess.run(["grep", "-rq", "secret-of-n", *(home.data for home in cluster)]).returncode == 1
 
     with protected(second, "notes"):
@@ -268,6 +269,10 @@ def test_new_nodes_applications_run_only_after_it_is_trusted(cluster, tmp_path):
     wait_until(lambda: "trust n3" in str(first.run_json("findings")), 60, "it raises an alert")
     assert "late" not in first.services()
     assert "has an application named late" in install(first, "late", tmp_path / "late.tar", "--local", fails=True)
+    wait_until(lambda: "diary" in new.services(), 60, new.log)
+    command = ["app", "exec", "diary", "--", "busybox", "mkdir", "/srv/by-n3"]
+    assert "does not trust this node" in refusal(new, *command)
     first.run_json("trust", "n3")
+    wait_until(lambda: new.trousseau(*command).returncode == 0, 60, "its commands are accepted")
     assert owner(cluster, "late", standbys=3) == 3
     wait_until(lambda: "trust n3" not in str(first.run_json("findings")), 60, "the alert is resolved")
