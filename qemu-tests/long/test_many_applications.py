@@ -43,7 +43,7 @@ def test_one_node_starts_and_lists_all(tmp_path):
         install(home, last, file, "--site", last)
         assert [run(home, name, f"echo {name}") for name in NAMES] == NAMES
         assert [row["name"] for row in home.run_json("app", "list")] == NAMES
-        assert [row["name"] for row in home.run_json("server", "list")["result"]] == NAMES
+        assert [row["name"] for row in home.run_json("server", "apps")["result"]] == NAMES
         assert {row["name"] for row in home.run_json("caps")} >= set(NAMES)
         assert not any(row["crashes"] for row in home.services().values())
 
