@@ -83,6 +83,34 @@ def test_application_runs_only_in_its_places(cluster, tmp_path):
 
 
 @pytest.mark.long
+def test_places_and_variables_change_without_the_archive(cluster, tmp_path):
+    first, second, _ = cluster
+    file = shell_image(tmp_path / "chat.tar", "echo $WORD >/srv/word")
+    install(first, "chat", file, "--site", "chat", "--disk", 128, "--single-user")
+    owner(cluster, "chat")
+    file.unlink()
+    second.run_json("app", "set", "chat", "--env", "WORD=new", "--on-node", "n2", "--watch", 0, "--yes")
+    assert (owner(cluster, "chat", 0), run(first, "chat", "cat /srv/word")) == (2, "new")
+    first.run_json("app", "rollback", "chat", "--at", "latest", "--watch", 0, "--yes")
+    assert owner(cluster, "chat", 0) == 2
+    first.run_json("app", "set", "chat", "--anywhere", "--watch", 0, "--yes")
+    assert owner(cluster, "chat") == 2
+
+
+@pytest.mark.long
+def test_rights_change_for_containers_without_kept_sources(cluster, tmp_path):
+    first = cluster[0]
+    install_project(first, "old", tmp_path / "old")
+    shutil.rmtree(tmp_path / "old")
+    for added_in_0_4 in "compose.yaml", "images/0.json":
+        (first.data / "servers.d/old.1" / added_in_0_4).unlink()
+    for words in ["update", "old"], ["set", "old", "--env", "WORD=new"]:
+        assert "needs the original files" in first.trousseau("app", *words, "--yes").stderr
+    first.run_json("app", "set", "old", "--memory", 99, "--watch", 0, "--yes")
+    assert "99 MiB" in str(first.run_json("app", "list")) and run(first, "old", "uniq /srv/starts") == "kept"
+
+
+@pytest.mark.long
 def test_proxy_exits_when_idle_and_starts_again(cluster, tmp_path):
     first, second, _ = cluster
     install(first, "rare", shell_image(tmp_path / "rare.tar"), "--site", "rare", "--disk", 128, "--idle", "2s")
@@ -96,7 +124,8 @@ def test_proxy_exits_when_idle_and_starts_again(cluster, tmp_path):
 @pytest.mark.long
 def test_damaged_files_are_repaired_or_the_application_moves(cluster, tmp_path):
     first, second, third = cluster
-    install(first, "wiki", shell_image(tmp_path / "wiki.tar", "test -e /fault && exit 1"), "--site", "wiki", "--disk", 128)
+    file = shell_image(tmp_path / "wiki.tar", "test -e /fault && exit 1")
+    install(first, "wiki", file, "--site", "wiki", "--disk", 128)
     owner(cluster, "wiki")
     (second.data / "servers.d/wiki.1/images/0/bin/busybox").write_text("damaged")
     first.run_json("app", "move", "wiki", "n1", "--no-wait")

@@ -212,6 +212,8 @@ def check_that_users_work_on_both_releases(cluster):
 
 def check_that_an_application_moves_between_releases(cluster, directory):
     install(cluster[0], "notes", shell_image(directory / "notes.tar"), "--disk", 128)
+    refusal = install(cluster[0], "placed", directory / "notes.tar", "--in-zone", "z0", fails=True)
+    assert "--in-zone, which needs release 0.4 on all nodes, but n1 runs" in refusal and "--anywhere" in refusal
     visited = []
     for number in 1, 2:
         before = owner(cluster, "notes")

@@ -119,7 +119,8 @@ def test_administrator_cannot_access_host_files(node, tmp_path):
         assert error in server_command(node.ssh, command, files and upload(tmp_path, files), fails=True), command
     install(node, "owners", file, "--folder", folder)
     node.run_json("backup", "--server", "owners")
-    assert "comes from an upload" in server_command(node.ssh, "update owners", fails=True)
+    file.write_text("An update that reads this file fails.")
+    assert "using the installed copy" in server_command(node.ssh, "update owners --watch 0")
     server_command(node.ssh, "uninstall owners")
     assert "only a command on the host" in server_command(node.ssh, "restore owners --at now --yes", fails=True)
 

@@ -13,7 +13,7 @@ from replicated import output, shell_image
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(os.geteuid() != 0, reason="containers need root")]
 
-NAMES = [f"app-{number}" for number in range(int(os.environ.get("APPLICATIONS", 200)))]
+NAMES = [f"app-{number}" for number in range(int(os.environ.get("APPLICATIONS", "200")))]
 
 
 class Sites(Cluster):
@@ -48,6 +48,7 @@ def test_one_node_starts_and_lists_all(tmp_path):
         assert not any(row["crashes"] for row in home.services().values())
 
 
+@pytest.mark.timeout(3600)
 def test_cluster_runs_each_once_and_survives_a_node(tmp_path):
     file = shell_image(tmp_path / "shell.tar")
     with Sites.of(3) as cluster:
