@@ -262,7 +262,7 @@ configs:
   postfix-master:
     content: |
       25        inet        n  -  n  -     30  smtpd
-      # Not 465 or 587: an application cannot connect to a port number on which it listens.
+      # Not 465 or 587: in a shared network, it could not connect to the same port of the relay.
       10465     inet        n  -  n  -     30  smtpd
         -o syslog_name=postfix/submission
         -o smtpd_tls_security_level=none

@@ -1,7 +1,7 @@
 # A Matrix homeserver: Synapse with PostgreSQL, and media in a bucket. See docs/operations/matrix.md.
 #
 #   trousseau bucket create matrix-media
-#   trousseau install matrix.yaml --site matrix --bucket matrix-media --env SERVER_NAME=example.org
+#   trousseau app install matrix.yaml --site matrix --bucket matrix-media --env SERVER_NAME=example.org
 #
 # Trousseau generates the secrets in this file at the first installation, and keeps them.
 name: matrix
@@ -28,7 +28,7 @@ services:
 
   db:
     image: postgres:15-bookworm
-    command: [postgres, -c, listen_addresses=127.0.0.1]
+    command: [postgres, -c, "listen_addresses=*"]
     environment:
       POSTGRES_USER: synapse
       POSTGRES_PASSWORD: ${DB_PASSWORD}
@@ -55,12 +55,12 @@ configs:
       listeners:
         - port: 8008
           type: http
-          bind_addresses: [127.0.0.1]
+          bind_addresses: [0.0.0.0]
           x_forwarded: true
           resources: [{names: [client, federation]}]
       database:
         name: psycopg2
-        args: {host: 127.0.0.1, dbname: synapse, user: synapse, password: "${DB_PASSWORD}"}
+        args: {host: db, dbname: synapse, user: synapse, password: "${DB_PASSWORD}"}
 
       enable_registration: false
       registration_shared_secret: "${REGISTRATION_SECRET}"
@@ -71,9 +71,9 @@ configs:
 
       # Fetch the keys of other homeservers from them, not from a notary.
       trusted_key_servers: []
-      # In a container, every permitted host resolves to an address in this range, which Synapse
-      # blocks by default. The node refuses private destinations instead.
-      ip_range_whitelist: [127.128.0.0/9]
+      # A host that has only IPv6 resolves to a substitute in these ranges, which Synapse blocks by
+      # default. The node refuses private destinations instead.
+      ip_range_whitelist: [198.18.0.0/15, 127.128.0.0/9]
 
       # Only a cache, and deliberately not a volume: Synapse does not fsync media, so after a
       # failover it could prefer a truncated file to the complete object.

@@ -17,7 +17,7 @@ from aiosmtpd.smtp import AuthResult
 
 import images
 from cluster import Writers
-from guests import install
+from guests import app_install
 from home import REPOSITORY, wait_until
 from homes import Homes
 from outside import Outside
@@ -305,7 +305,7 @@ def install_mail(home, provider, port):
     variables |= {"SMTP_PASSWORD": RELAY_PASSWORD, "SMTP_CA": provider.authorities.read_text()}
     options = [f"--env={name}={value}" for name, value in variables.items()]
     options += [f"--listen=0.0.0.0:{ports}" for ports in ("25:25", "465:10465/tls", "993:143/tls")]
-    install(home, "mail", COMPOSE, substitute_image(), *options, "--connect", f"{RELAY}:{port}")
+    app_install(home, "mail", COMPOSE, substitute_image(), *options, "--connect", f"{RELAY}:{port}")
 
 
 @pytest.mark.long

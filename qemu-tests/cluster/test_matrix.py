@@ -9,18 +9,17 @@ import socket
 import ssl
 import tarfile
 import time
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import pytest
 
 import images
 from cluster import Writers
-from guests import install, wheels
+from guests import app_install, wheels
 from home import REPOSITORY, Home, wait_until
 from homes import Homes
-from internet import SERVERS, Internet
+from internet import Internet
 from outside import DOMAIN
 from replicated import owner
 from router import Router
@@ -68,10 +67,11 @@ def postgres_image():
     )
 
 
-def install_matrix(home):
+def install_matrix(home, compose=COMPOSE, name=SERVER_NAME):
     home.run_json("bucket", "create", BUCKET)
-    options = ["--site", "matrix", "--bucket", BUCKET, "--env", f"SERVER_NAME={SERVER_NAME}"]
-    install(home, "matrix", COMPOSE, synapse_image(), postgres_image(), *options, "--internet", "--connect", "*:8448")
+    options = ["--site", "matrix", "--bucket", f"synapse={BUCKET}", "--env", f"SERVER_NAME={name}"]
+    options += ["--internet-for", "synapse", "--connect", "synapse=*:8448"]
+    app_install(home, "matrix", compose, synapse_image(), postgres_image(), *options)
 
 
 class Unavailable(Exception):
@@ -81,7 +81,8 @@ class Unavailable(Exception):
 class Client:
     """A Matrix client that reaches the site through any node, by HTTPS."""
 
-    def __init__(self, homes):
+    def __init__(self, homes, site=SITE, address=None):
+        self.site, self.address = site, address
         self.homes, self.token, self.room = homes, None, None
         self.tls = ssl.create_default_context(cadata=homes[0].certificate_authority(60))
         self.numbers, self.unconfirmed, self.acknowledged = itertools.count(), {}, []
@@ -92,9 +93,9 @@ class Client:
         if self.token:
             headers["Authorization"] = f"Bearer {self.token}"
         try:
-            with closing(http.client.HTTPConnection(SITE, timeout=60)) as connection:
-                plain = socket.create_connection((self.homes[node].host, 443), 60)
-                connection.sock = self.tls.wrap_socket(plain, server_hostname=SITE)
+            with closing(http.client.HTTPConnection(self.site, timeout=60)) as connection:
+                plain = socket.create_connection((self.address or self.homes[node].host, 443), 60)
+                connection.sock = self.tls.wrap_socket(plain, server_hostname=self.site)
                 connection.request(method, path, json.dumps(body) if isinstance(body, dict) else body, headers)
                 response = connection.getresponse()
                 content = response.read()
@@ -164,7 +165,7 @@ def log_in(client, home):
     exec_in_synapse(home, "register_new_matrix_user", "-c", "/config/homeserver.yaml", "-u", USER, "-p", PASSWORD, "-a")
     login = {"type": "m.login.password", "identifier": {"type": "m.id.user", "user": USER}, "password": PASSWORD}
     session = client.request_json(0, "POST", f"{CLIENT}/login", login)
-    assert session["well_known"]["m.homeserver"]["base_url"] == f"https://{SITE}/"
+    assert session["well_known"]["m.homeserver"]["base_url"] == f"https://{client.site}/"
     client.token = session["access_token"]
     unlimited = {"messages_per_second": 0, "burst_count": 0}
     client.request_json(0, "POST", f"/_synapse/admin/v1/users/{session['user_id']}/override_ratelimit", unlimited)
@@ -221,21 +222,29 @@ def test_no_acknowledged_message_or_upload_is_lost():
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.skipif(os.geteuid() != 0, reason="containers need a node that runs as root")
-def test_synapse_connects_to_another_homeserver():
-    peer = f"peer.{DOMAIN}"
-    with Internet() as internet, Router(internet) as router:
-        internet.set_records("peer", SERVERS)
-        with internet.entered():
-            listener = socket.create_server((SERVERS, 8448))
-        options = ["--nameserver", internet.nameserver, "--https", "127.0.0.1:443"]
-        with listener, router.lan.entered(), Home.start(options=options) as home, ThreadPoolExecutor() as pool:
-            install_matrix(home)
-            client = Client([home])
-            log_in(client, home)
-            assert client.request_json(0, "GET", "/.well-known/matrix/server") == {"m.server": f"{SERVER_NAME}:443"}
-            # The request fails, because the peer reads only the TLS ClientHello.
-            pool.submit(client.request, 0, "GET", f"{CLIENT}/profile/@guest:{peer}")
-            listener.settimeout(60)
-            with listener.accept()[0] as connection:
-                connection.settimeout(60)
-                assert peer.encode() in connection.recv(4096)
+def test_two_homeservers_federate(tmp_path):
+    with Internet() as internet, ExitStack() as stack:
+        clients = []
+        for number in (7, 8):
+            host = stack.enter_context(Router(internet, number, port_control=False, upnp=False))
+            internet.set_records(f"matrix.h{number}", host.public)
+            domain = f"h{number}.{DOMAIN}"
+            options = ["--nameserver", internet.nameserver, "--https", "0.0.0.0:443", "--web-domain", domain]
+            with host.entered():
+                home = stack.enter_context(Home.start(options=options))
+            clients.append(Client([home], f"matrix.{domain}", host.public))
+        # No public certificate authority can reach these sites.
+        setting = "federation_verify_certificates: false\n      trusted_key_servers:"
+        (compose := tmp_path / "matrix.yaml").write_text(COMPOSE.read_text().replace("trusted_key_servers:", setting))
+        stack.enter_context(internet.entered())
+        for client in clients:
+            install_matrix(client.homes[0], compose, client.site)
+            log_in(client, client.homes[0])
+            assert client.request_json(0, "GET", "/.well-known/matrix/server") == {"m.server": f"{client.site}:443"}
+        one, other = clients
+        one.request_json(0, "POST", f"{CLIENT}/rooms/{one.room}/invite", {"user_id": f"@{USER}:{other.site}"})
+        other.room = other.request_json(0, "POST", f"{CLIENT}/join/{one.room}", {})["room_id"]
+        for sender, receiver in [(one, other), (other, one)]:
+            sender.send(0, 0)
+            [(event, text, *_)] = sender.acknowledged
+            wait_until(lambda: (event, text) in receiver.history(0), 120, receiver.homes[0].log)

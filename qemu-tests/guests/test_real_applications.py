@@ -9,6 +9,8 @@ import smtplib
 import socket
 import struct
 import subprocess
+import zipfile
+from contextlib import ExitStack
 from http.client import HTTPException
 from urllib.parse import urlencode
 
@@ -16,10 +18,12 @@ import pytest
 from playwright.sync_api import expect, sync_playwright
 
 import images
-from guests import get, install
+from guests import app_install, get
 from home import Home, wait_until
-from internet import Network
+from internet import KEY, SERVERS, Internet, Network
+from outside import DOMAIN
 from ports import free_port
+from router import Router
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="containers need a node that runs as root")
 
@@ -84,7 +88,7 @@ def restart(node):
 @pytest.mark.long
 def test_wordpress_with_mariadb_from_a_compose_file(node, tmp_path):
     compose, url = shutil.copy(images.FILES / "blog.yaml", tmp_path / "compose.yaml"), site(node, "blog")
-    install(node, "blog", compose, images.wordpress(), images.mariadb(), "--site", "blog", *WAIT)
+    app_install(node, "blog", compose, images.wordpress(), images.mariadb(), "--site", "blog", *WAIT)
     assert 'name="weblog_title"' in curl(node, url)
     form = {"weblog_title": "Kitchen notes", "user_name": "cook", "admin_email": "cook@home.test"}
     form |= {"admin_password": PASSWORD, "admin_password2": PASSWORD}
@@ -106,11 +110,39 @@ def test_wordpress_with_mariadb_from_a_compose_file(node, tmp_path):
     assert curl(node, uploaded) == "leeks"
 
 
+INSTALL_PLUGIN = f"""<?php
+define('WP_ACCESSIBLE_HOSTS', 'mirror.{DOMAIN}');
+define('FS_METHOD', 'direct');
+require 'wp-load.php';
+require 'wp-admin/includes/admin.php';
+require 'wp-admin/includes/class-wp-upgrader.php';
+(new Plugin_Upgrader())->install('http://mirror.{DOMAIN}/soup.zip');
+print_r(get_plugins());
+"""
+
+
+@pytest.mark.long
+def test_wordpress_downloads_a_plugin(tmp_path):
+    sources = [shutil.copy(images.FILES / "blog.yaml", tmp_path / "compose.yaml"), images.wordpress(), images.mariadb()]
+    with zipfile.ZipFile(tmp_path / "soup.zip", "w") as plugin:
+        plugin.writestr("soup/soup.php", "<?php /* Plugin Name: Soup of the day */")
+    with Internet() as internet, Router(internet) as router, router.lan.entered():
+        internet.set_records("mirror", SERVERS)
+        internet.start("python3", "-m", "http.server", "-d", tmp_path, "80")
+        with Home.start(options=["--nameserver", internet.nameserver]) as node:
+            app_install(node, "blog", *sources, "--listen", "127.0.0.1:80", "--internet-for", "wordpress", *WAIT)
+            form = {"weblog_title": "Notes", "user_name": "cook", "admin_email": "cook@home.test"}
+            assert "Success!" in get("127.0.0.1", "wp-admin/install.php?step=2", urlencode(form).encode())
+            exec_output(node, "blog", "--service", "wordpress", "--", "sh", "-c", 'echo "$0" >add.php', INSTALL_PLUGIN)
+            assert "Soup of the day" in get("127.0.0.1", "add.php")
+            assert not node.run_json("caps", "--can", "blog/db", "outside:internet")["can"]
+
+
 @pytest.mark.long
 def test_gitea_refuses_a_force_push_to_a_protected_branch(node, tmp_path):
     url, port, key = site(node, "git"), free_port(), tmp_path / "key"
     options = ["--port", 3000, "--site", "git", "--listen", f"127.0.0.1:{port}:22"]
-    install(node, "git", images.gitea(), *options, "--env", f"ROOT_URL={url}/", "--env", "USER_UID=1234", *WAIT)
+    app_install(node, "git", images.gitea(), *options, "--env", f"ROOT_URL={url}/", "--env", "USER_UID=1234", *WAIT)
     account = ["--username", "cook", "--password", PASSWORD, "--email", "cook@home.test"]
     exec_output(node, "git", "--user", "git", "--", "gitea", "admin", "user", "create", *account)
     assert exec_output(node, "git", "--", "stat", "-c", "%u", "/data/git") == "1234\n"
@@ -153,7 +185,7 @@ def test_gitea_refuses_a_force_push_to_a_protected_branch(node, tmp_path):
 @pytest.mark.long
 def test_node_chat_uses_websockets_in_chromium(node, tmp_path):
     url, store = site(node, "chat"), tmp_path / ".pki/nssdb"
-    install(node, "chat", images.chat(), "--site", "chat", "--env", "GREETING=welcome", *WAIT)
+    app_install(node, "chat", images.chat(), "--site", "chat", "--env", "GREETING=welcome", *WAIT)
     assert "127.0.0.1" in [item["address"] for item in json.loads(curl(node, f"{url}/interfaces"))["lo"]]
     store.mkdir(parents=True)
     run("certutil", "-d", f"sql:{store}", "-A", "-t", "C,,", "-n", "node", "-i", node.authority)
@@ -193,7 +225,7 @@ def test_coturn_sees_the_real_address_and_relays_over_udp():
             network.ip(f"address add {address}/24 dev cable", "link set cable up")
         with server_network.entered(), Home.start() as node:
             ports = ["--listen", "0.0.0.0:3478:3478", "--listen", "0.0.0.0:3478:3478/udp"]
-            install(node, "turn", image, *ports, "--env", f"TURN_USER=caller:{PASSWORD}", *WAIT)
+            app_install(node, "turn", image, *ports, "--env", f"TURN_USER=caller:{PASSWORD}", *WAIT)
             for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM):
                 with client_network.entered(), socket.socket(type=kind) as client:
                     client.connect((server, 3478))
@@ -211,7 +243,7 @@ def test_prosody_passes_a_message_between_its_two_ports(node):
     starttls, direct = (f"127.0.0.1:{free_port()}" for _ in range(2))
     options = ["--listen", f"{starttls}:5222", "--listen", f"{direct}:5223"]
     options += ["--env", "DOMAIN=home.test", "--env", "LOCAL=cook", "--env", f"PASSWORD={PASSWORD}"]
-    install(node, "xmpp", images.prosody(), *options, *WAIT)
+    app_install(node, "xmpp", images.prosody(), *options, *WAIT)
     exec_output(node, "xmpp", "--", "prosodyctl", "register", "guest", "home.test", PASSWORD)
     client = [*images.program("go-sendxmpp", "go-sendxmpp"), "--no-tls-verify", "-p", PASSWORD]
     run(*client, "-u", "cook@home.test", "-j", starttls, "guest@home.test", input="dinner is ready")
@@ -227,7 +259,7 @@ def test_prosody_passes_a_message_between_its_two_ports(node):
 @pytest.mark.long
 def test_postfix_delivers_a_mail_and_is_no_open_relay(node):
     port = free_port()
-    install(node, "mail", images.postfix(), "--listen", f"127.0.0.1:{port}:25", "--env", "DOMAIN=home.test", *WAIT)
+    app_install(node, "mail", images.postfix(), "--listen", f"127.0.0.1:{port}:25", "--env", "DOMAIN=home.test", *WAIT)
     with smtplib.SMTP("127.0.0.1", port, "client.test", timeout=60) as client:
         client.sendmail("guest@away.test", "cook@home.test", "Subject: dinner\r\n\r\nI bring leeks.\r\n")
         # Postfix would relay for a client that appears to connect from 127.0.0.1.
@@ -263,7 +295,7 @@ def test_mongodb_keeps_a_document_through_a_kill(node):
             server.sendall(struct.pack("<5ib", 21 + len(body), 1, 0, op_msg, 0, 0) + body)
             return reply.read(int.from_bytes(reply.read(4), "little") - 4)
 
-    install(node, "mongo", images.mongodb(), "--listen", f"127.0.0.1:{port}", *WAIT)
+    app_install(node, "mongo", images.mongodb(), "--listen", f"127.0.0.1:{port}", *WAIT)
     command(insert="pantry", documents=[{"name": "leeks"}], writeConcern={"w": "majority"})
     killed = node.kill("mongo")
     wait_until(lambda: node.pid("mongo") != killed, 60, node.log)
@@ -271,9 +303,30 @@ def test_mongodb_keeps_a_document_through_a_kill(node):
 
 
 @pytest.mark.long
+def test_two_postfix_servers_deliver_to_each_other():
+    image, nodes = images.postfix(), {}
+    with Internet() as internet, ExitStack() as stack:
+        for number in (7, 8):
+            host, domain = stack.enter_context(Router(internet, number)), f"h{number}.{DOMAIN}"
+            internet.set_records(f"mail.h{number}", host.public)
+            update = f"server {SERVERS}\nzone {DOMAIN}.\nadd {domain}. 60 MX 10 mail.{domain}.\nsend\n"
+            internet.run("knsupdate", "-v", "-y", KEY, text=update)
+            with host.entered():
+                nodes[number] = stack.enter_context(Home.start(options=["--nameserver", internet.nameserver]))
+            options = ["--listen", "0.0.0.0:25", "--connect", "*:25", "--env", f"DOMAIN={domain}"]
+            app_install(nodes[number], "mail", image, *options, *WAIT)
+        for sender, receiver in [(7, 8), (8, 7)]:
+            # An ordinary user can write the queue only through postdrop, which is set-group-ID.
+            script = f"echo leeks | sendmail cook@h{receiver}.{DOMAIN}"
+            exec_output(nodes[sender], "mail", "--user", "nobody", "--", "sh", "-c", script)
+            eventually(lambda: exec_output(nodes[receiver], "mail", "--", "grep", "leeks", "/var/mail/inbox"))
+            assert f"[9.9.0.{sender}]" in exec_output(nodes[receiver], "mail", "--", "cat", "/var/mail/inbox")
+
+
+@pytest.mark.long
 def test_jvm_derives_its_heap_from_the_memory_limit(node):
     address = f"127.0.0.1:{free_port()}"
-    install(node, "jvm", images.java(), "--listen", address, "--memory", 400, *WAIT)
+    app_install(node, "jvm", images.java(), "--listen", address, "--memory", 400, *WAIT)
     seen = json.loads(get(address))
     # The image requests half of the memory. Some garbage collectors do not count one survivor
     # space.
@@ -284,7 +337,7 @@ def test_jvm_derives_its_heap_from_the_memory_limit(node):
 @pytest.mark.long
 def test_dotnet_server_keeps_a_note(node):
     address = f"127.0.0.1:{free_port()}"
-    install(node, "notes", images.dotnet(), "--listen", address, *WAIT)
+    app_install(node, "notes", images.dotnet(), "--listen", address, *WAIT)
     assert "lo" in json.loads(get(address, "interfaces"))
     get(address, "note", b"buy leeks")
     restart(node)

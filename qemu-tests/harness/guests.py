@@ -162,6 +162,13 @@ def install(home, name, *args, fails=False):
     return result.stderr
 
 
+def app_install(home, name, *args):
+    """Like `install`, but each container gets its own network."""
+    result = home.trousseau("app", "install", "--yes", "--name", name, *args, within=300)
+    assert result.returncode == 0, result.stderr
+    return result.stderr
+
+
 def get(address, path="", body=None):
     with urllib.request.urlopen(f"http://{address}/{path}", body, timeout=120) as response:
         return response.read().decode()

@@ -334,7 +334,6 @@ PAGES = {
         skip={
             "apt-get install": "needs the network; see `provide_servers`",
             "pip install": "needs the network; see `provide_servers`",
-            "--loopback-clients": "needs a server that release 0.2 has installed",
             "ssh root@node": APPLIANCE,
         },
         files=provide_servers,
