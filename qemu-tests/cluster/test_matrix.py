@@ -233,7 +233,9 @@ def test_two_homeservers_federate(tmp_path):
             with host.entered():
                 home = stack.enter_context(Home.start(options=options))
             clients.append(Client([home], f"matrix.{domain}", host.public))
-        # No public certificate authority can reach these sites.
+        # The nodes' own certificate authorities are valid only for local names.
+        for client in clients:
+            client.tls.check_hostname, client.tls.verify_mode = False, ssl.CERT_NONE
         setting = "federation_verify_certificates: false\n      trusted_key_servers:"
         (compose := tmp_path / "matrix.yaml").write_text(COMPOSE.read_text().replace("trusted_key_servers:", setting))
         stack.enter_context(internet.entered())

@@ -28,7 +28,7 @@ networks: {front: {}, back: {internal: true}}
 """
 RIGHTS = ["--internet-for=app", "--connect", f"web=nas.{DOMAIN}:26", "--connect", "app=*:123/udp"]
 RIGHTS += ["--connect", f"web=[{SERVERS_V6}]:27", "--connect", "app=*:8080", "--bucket", "app=media"]
-RIGHTS += ["--connect", "*:25"]
+RIGHTS += ["--connect", "*:25", "--connect", "app=*:26"]
 
 
 def serve(listener):
@@ -134,7 +134,8 @@ def test_each_container_reaches_only_its_destinations_at_their_real_addresses(no
         (SERVERS, 80): {"app", "side"},  # They also listen on this port.
         (resolve(node, "app", f"v6.{DOMAIN}"), 80): {"app", "side"},
         (SERVERS, 25): {"web", "app", "side"},
-        (SERVERS, 26): set(),
+        (SERVERS, 26): {"app", "side"},
+        (SERVERS, 27): set(),
         (SERVERS_V6, 27): {"web"},
         (LAN_HOST, 26): {"web"},
         (LAN_HOST, 25): set(),
@@ -148,8 +149,9 @@ def test_each_container_reaches_only_its_destinations_at_their_real_addresses(no
 
 def test_caps_answers_for_one_container(node):
     for target, allowed in {
-        "outside:internet": {"app", "side"},
-        "outside:host": {"web", "app", "side"},
+        "outside:s3": {"app", "side"},
+        "outside:any-udp": {"app", "side"},
+        "outside:internet": {"web", "app", "side"},
         "shop/db": {"app", "side"},
     }.items():
         services = ("web", "app", "side", "db")
@@ -198,7 +200,8 @@ def test_clients_keep_their_addresses_and_cannot_pose_as_the_proxy(node):
         (["--internet-for=db"], "gives db no network that leads outside"),
         (["--shared-network"], "needs containers with --separate-networks"),
         (["--loopback-clients"], "needs --shared-network"),
-        (["--bucket", "app=media", "--bucket", "web=other"], "the same containers for each bucket"),
+        (["--bucket", "other"], "the same containers for each bucket"),
+        (["--connect", "172.18.0.9:25"], "use this subnet themselves"),
     ],
 )
 def test_right_that_cannot_be_enforced_is_refused(node, options, error):

@@ -16,7 +16,7 @@ use container_spec::Port;
 use containers::Application;
 use containers::network::{self, Address};
 use hosts::Hosts;
-use manifests::{Connections, OWN_S3, Outside, WEB_PORTS, port_of, split_udp};
+use manifests::{ANY_HOST_PREFIX, Connections, OWN_S3, Outside, WEB_PORTS, port_of, split_udp};
 use name_server::{DNS_PORT, NameServer};
 use protocol::{Conversation, server_connections};
 use runtime::log::LimitWarning;
@@ -223,13 +223,22 @@ impl Egress {
             Right::Connect(_) => Outside::Host.as_str(),
             _ => Outside::Internet.as_str(),
         };
-        let socket = if let Some(address) = &route.preferred
-            && let Ok(socket) = self.bus.dial(kind, address).await
-        {
-            socket
-        } else {
-            let _permit = self.host_requests.acquire().await;
-            self.bus.dial(kind, &route.destination).await?
+        let mut destination = route.destination.clone();
+        let mut socket = None;
+        if let Some(address) = &route.any_host {
+            destination.insert_str(0, ANY_HOST_PREFIX);
+            socket = self
+                .bus
+                .dial(kind, &format!("{ANY_HOST_PREFIX}{address}"))
+                .await
+                .ok();
+        }
+        let socket = match socket {
+            Some(socket) => socket,
+            None => {
+                let _permit = self.host_requests.acquire().await;
+                self.bus.dial(kind, &destination).await?
+            }
         };
         runtime::info!("connected to {}", route.destination);
         Ok(socket)

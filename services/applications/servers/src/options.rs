@@ -278,6 +278,8 @@ impl Options {
                 sources: saved.sources,
                 architecture: saved.architecture,
                 containers: saved.containers,
+                // Its programs may rely on it.
+                shared_network: saved.shared_network || next.shared_network,
                 ..next
             },
             false => Server {

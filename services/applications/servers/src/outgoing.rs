@@ -2,11 +2,12 @@
 
 use crate::Server;
 use container_spec::Container;
-use containers::network::{Namespace, Topology};
+use containers::network::{Address, Namespace, Topology};
 use manifests::{Connections, ContainerRights, Destination, port_of_any_host, split_udp};
 use serde::{Deserialize, Serialize};
 use server_init::{Outgoing, S3_HOST, S3_PORT};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 /// Stands for all containers.
 pub(crate) const ALL: &str = "*";
@@ -25,11 +26,13 @@ pub enum Conflict {
     #[error("{0}: the Compose file gives {1} no network that leads outside")]
     Internal(String, String),
     #[error(
-        "--bucket: name the same containers for each bucket, because they share one access key"
+        "--bucket: name the same containers for each bucket, also for those that it already has, because they share one access key"
     )]
     DifferentBuckets,
     #[error("--loopback-clients needs --shared-network")]
     LoopbackClients,
+    #[error("--connect {0}: the containers use this subnet themselves; use the host's name")]
+    OwnSubnet(String),
     #[error(
         "{0} has the same port as {1}, which it uses; change the port of one of them, or give containers --separate-networks"
     )]
@@ -121,6 +124,14 @@ impl Server {
             by_bucket.add(bucket.into(), containers);
             given.add(BUCKETS.into(), containers);
         }
+        // The buckets that this command omits keep their containers.
+        let previous = self.key_holders().unwrap_or([ALL.into()].into());
+        for bucket in self.buckets.iter().filter(|_| !buckets.is_empty()) {
+            by_bucket
+                .0
+                .entry(bucket.clone())
+                .or_insert(previous.clone());
+        }
         if by_bucket
             .0
             .values()
@@ -157,6 +168,13 @@ impl Server {
     pub fn check_networks(&self) -> Result<(), Conflict> {
         if self.loopback_clients && self.has_separate_networks() {
             return Err(Conflict::LoopbackClients);
+        }
+        let is_hidden = |host: &&String| {
+            let address = split_udp(host).0.parse::<SocketAddr>();
+            self.has_separate_networks() && address.is_ok_and(|at| Address::of(at.ip()).is_some())
+        };
+        if let Some(host) = self.hosts.iter().find(is_hidden) {
+            return Err(Conflict::OwnSubnet(host.clone()));
         }
         for (right, containers) in self.holders.0.clone() {
             let topology = self

@@ -275,7 +275,9 @@ impl Server {
             ["--internet"] => std::mem::take(&mut self.internet),
             ["--loopback-clients"] => std::mem::take(&mut self.loopback_clients),
             ["--use", other] => self.uses.remove(*other),
-            ["--connect", host] => self.hosts.remove(&host.to_ascii_lowercase()),
+            ["--connect", host] => self
+                .hosts
+                .remove(host.to_ascii_lowercase().trim_end_matches("/tcp")),
             ["--bucket", bucket] => self.buckets.remove(*bucket),
             _ => false,
         };

@@ -91,13 +91,16 @@ impl Broker {
         kind: Outside,
         name: &str,
     ) -> Result<(), BusError> {
-        let (name, is_udp) = split_udp(name);
+        let any_host = name.strip_prefix(manifests::ANY_HOST_PREFIX);
+        let (name, is_udp) = split_udp(any_host.unwrap_or(name));
         let destination = Destination::parse(name).ok_or(BusError::Denied)?;
         let (own, port) = (
             self.policy.get(client).ok_or(BusError::Denied)?,
             destination.port(),
         );
-        let is_named = kind == Outside::Host && own.hosts(is_udp).any(|one| one == destination);
+        let is_named = kind == Outside::Host
+            && any_host.is_none()
+            && own.hosts(is_udp).any(|one| one == destination);
         let is_allowed = match kind {
             Outside::Internet => !is_udp && WEB_PORTS.contains(&port),
             _ => is_named || own.has_public_port(port, is_udp),

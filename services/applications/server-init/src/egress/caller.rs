@@ -19,8 +19,9 @@ pub(super) struct Route {
     pub(super) right: Right,
     /// What the bus dials.
     pub(super) destination: String,
-    /// The address that the program has chosen, if the bus should try it first.
-    pub(super) preferred: Option<String>,
+    /// For a right that names no host: the address that the program has chosen. The bus tries it
+    /// first. The name may still lead to the host, for example by IPv6.
+    pub(super) any_host: Option<String>,
 }
 
 impl Caller {
@@ -54,7 +55,7 @@ impl Caller {
             return Some(Route {
                 right,
                 destination,
-                preferred: None,
+                any_host: None,
             });
         }
         // The bus refuses an address that is not on the internet.
@@ -63,7 +64,7 @@ impl Caller {
         Some(Route {
             right: wildcards.find(|right| self.has(right))?,
             destination: names.first().map_or(literal.clone(), |name| at(name)),
-            preferred: Some(literal),
+            any_host: Some(literal),
         })
     }
 

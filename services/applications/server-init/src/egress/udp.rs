@@ -25,6 +25,7 @@ const FLOWS_MAX: usize = 256;
 const QUEUED_MAX: usize = 256;
 /// A flow expires after this time without a packet in either direction (RFC 4787, 4.3).
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Flow {
@@ -40,10 +41,15 @@ pub(super) fn serve(
     let inner = Rc::new(bind_udp(address)?);
     setsockopt(&*inner, sockopt::Ipv4PacketInfo, &true)?;
     let open = move |inner: Rc<UdpSocket>, flow: Flow| {
-        let (egress, (queue, packets)) = (egress.clone(), mpsc::channel(QUEUED_MAX));
+        let (egress, (queue, mut packets)) = (egress.clone(), mpsc::channel(QUEUED_MAX));
         let to = (flow.to, address.port()).into();
-        let join = async move |outer| flow.relay(&inner, outer, packets).await;
-        spawn_local(async move { egress.forward(flow.from.into(), to, true, join).await });
+        spawn_local(async move {
+            let join = async |outer| flow.relay(&inner, outer, &mut packets).await;
+            egress.forward(flow.from.into(), to, true, join).await;
+            // After a failure, the next packets must not each cost a request to the bus.
+            let discard = async { while packets.recv().await.is_some() {} };
+            let _ = tokio::time::timeout(RETRY_DELAY, discard).await;
+        });
         queue
     };
     Ok(async move {
@@ -93,7 +99,7 @@ impl Flow {
         self,
         inner: &UdpSocket,
         outer: OwnedFd,
-        mut packets: mpsc::Receiver<Vec<u8>>,
+        packets: &mut mpsc::Receiver<Vec<u8>>,
     ) -> io::Result<()> {
         let outer = UdpSocket::from_std(outer.into())?;
         loop {
@@ -103,7 +109,7 @@ impl Flow {
                     None => return Ok(()),
                 },
                 _ = outer.readable() => drop(PACKET.with_borrow_mut(|buffer| self.respond(&outer, inner, buffer))),
-                () = tokio::time::sleep(IDLE_TIMEOUT) => return Ok(()),
+                () = tokio::time::sleep(IDLE_TIMEOUT) => packets.close(),
             }
             tokio::task::consume_budget().await;
         }

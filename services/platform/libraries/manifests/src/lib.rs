@@ -28,7 +28,8 @@ pub use manifest::{
     Placement, RESERVED_PREFIX, SCRIPT_PROFILE, Serve, first_container_id,
 };
 pub use outside::{
-    Destination, Destinations, OWN_S3, Outside, WEB_PORTS, port_of, port_of_any_host,
+    ANY_HOST_PREFIX, Destination, Destinations, OWN_S3, Outside, WEB_PORTS, port_of,
+    port_of_any_host,
 };
 pub use policy::{
     APP_SPAWNER, BuiltIn, ELSEWHERE, ENCODED_SETTINGS, GUEST_MANIFESTS, Policy, Reach,

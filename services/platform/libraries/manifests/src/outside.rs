@@ -48,6 +48,10 @@ pub fn port_of(destination: &str) -> Option<u16> {
     port_of_any_host(destination).or_else(|| Some(Destination::parse(destination)?.port()))
 }
 
+/// A dialled name with this prefix uses only the entries `*:PORT`, even if the manifest also names
+/// the host. A server's containers can have different rights.
+pub const ANY_HOST_PREFIX: &str = "*/";
+
 /// The name under which services dial [`Outside::S3`], which has only one address.
 pub const OWN_S3: &str = "node";
 

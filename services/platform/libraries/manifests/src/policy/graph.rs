@@ -63,7 +63,12 @@ impl Policy {
             let directories = self.manifests.values().flat_map(directories);
             steps.extend(directories.map(|name| (name, how.clone())));
         }
-        steps.extend(manifest.dials.iter().map(|dial| dial_step(dial, from)));
+        steps.extend(
+            manifest
+                .dials
+                .iter()
+                .flat_map(|dial| dial_steps(dial, from)),
+        );
         for container in manifest.containers.keys() {
             let how = format!("{from} runs the container {container}");
             steps.push((format!("{}/{container}", manifest.name), how));
@@ -174,7 +179,7 @@ impl Policy {
             }
         });
         let mut steps = self.call_steps(&own, from);
-        steps.extend(own.dials.iter().map(|dial| dial_step(dial, from)));
+        steps.extend(own.dials.iter().flat_map(|dial| dial_steps(dial, from)));
         steps.extend(rights.peers.iter().map(|peer| {
             (
                 format!("{}/{peer}", server.name),
@@ -280,7 +285,7 @@ impl Policy {
     }
 }
 
-fn dial_step(dial: &Dial, from: &str) -> (String, String) {
+fn dial_steps(dial: &Dial, from: &str) -> Vec<(String, String)> {
     let kind = dial.kind.as_str();
     let to = match dial.kind {
         Outside::S3 => "this node's S3 endpoint, as an ordinary client",
@@ -288,10 +293,16 @@ fn dial_step(dial: &Dial, from: &str) -> (String, String) {
         Outside::Host => &dial.to.join(", "),
         _ => &format!("each configured {kind}"),
     };
-    (
-        format!("outside:{kind}"),
-        format!("{from} may connect to {to}: {}", dial.why),
-    )
+    let how = format!("{from} may connect to {to}: {}", dial.why);
+    let wildcards = || dial.to.iter().filter(|one| one.starts_with('*'));
+    let internet = wildcards().next().map(|_| Outside::Internet.as_str());
+    let udp = wildcards()
+        .any(|one| crate::split_udp(one).1)
+        .then_some("any-udp");
+    let kinds = [kind].into_iter().chain(internet).chain(udp);
+    kinds
+        .map(|kind| (format!("outside:{kind}"), how.clone()))
+        .collect()
 }
 
 /// The names of a service's directories in the graph.
