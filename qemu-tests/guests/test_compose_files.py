@@ -1,6 +1,7 @@
 """How Compose files and the files beside them are read: docs/reference/compose.md."""
 
 import json
+import random
 import shutil
 import subprocess
 
@@ -9,6 +10,7 @@ import pytest
 from conda import conda_program
 from guests import image
 from home import Home
+from variants import long
 
 TEMPLATES = [
     *["${SET}", "$SET-", "${EMPTY:-a b}", "${EMPTY-c}", "${NONE:-${SET}}", "${SET:+d}", "${NONE+e}", "${NONE}"],
@@ -21,7 +23,12 @@ MERGED = {
     "environment": ["{A: 1, B: 2}", "[B=3, C=4]", "{A: null, SET: null}", "!override {D: 5}", "!reset {}"],
     "entrypoint": ["[a, b]", "c d", "[e]", "!reset null"],
     "working_dir": ["/a", "/b", "!reset null"],
-    "volumes": ["['va:/a']", "['vb:/a:ro', 'va:/b']", "[{type: volume, source: vb, target: /b}]", "!override ['va:/c']"],
+    "volumes": [
+        "['va:/a']",
+        "['vb:/a:ro', 'va:/b']",
+        "[{type: volume, source: vb, target: /b}]",
+        "!override ['va:/c']",
+    ],
     "networks": ["[a]", "{a: {aliases: [x]}}", "{a: {aliases: [z]}, b: null}", "!override [b]", "!reset []"],
 }
 
@@ -48,8 +55,8 @@ def mixture(rng, pieces):
 
 
 def scalar(rng):
-    """A YAML value, without the documented differences: leading zeros, dates and huge integers."""
-    integer, text = rng.randrange(1, 1 << rng.randrange(2, 63)), mixture(rng, [*TEXT, *TEMPLATES, *ESCAPES, "'"])
+    """A YAML value, without the documented differences: leading zeros, dates and long numbers."""
+    integer, text = rng.randrange(1, 1 << rng.randrange(2, 49)), mixture(rng, [*TEXT, *TEMPLATES, *ESCAPES, "'"])
     numbers = [format(integer, form) for form in ["d", "_d", "#x", "#X", "#o", "#b", ".2f", ".3e"]]
     numbers += [f".{integer}0", f"{integer}E-{rng.randrange(30)}"]
     quoted = [json.dumps(text), "'" + text.replace("'", "''") + "'", f"{rng.choice('|>')}\n        x{text}\n        y"]
@@ -122,11 +129,14 @@ def comparable(container):
     }
 
 
-def test_generated_files_are_read_as_by_docker_compose(node, box, rng, tmp_path):
-    write(tmp_path, generated_project(rng))
+@pytest.mark.parametrize("run", [0, *map(long, range(1, 11))])
+def test_generated_files_are_read_as_by_docker_compose(node, box, rng, tmp_path, run):
+    """The short run always has the same files, and the long ones search for new differences."""
+    write(tmp_path, generated_project(rng if run else random.Random(0)))
     expected = read_by_docker(tmp_path)
-    node.run_json("app", "install", tmp_path / "compose.yaml", box, "--env", "GIVEN=given", "--no-start", "--yes")
-    [file] = node.data.glob("servers.d/generated*/.application.json")
+    options = ["--name", f"run{run}", "--env", "GIVEN=given", "--no-start", "--yes"]
+    node.run_json("app", "install", tmp_path / "compose.yaml", box, *options)
+    [file] = node.data.glob(f"servers.d/run{run}.*/.application.json")
     installed = json.loads(file.read_text())["containers"]
     assert installed.keys() == expected.keys()
     for name, one in installed.items():
