@@ -124,7 +124,7 @@ impl<'a> Daemons<'a> {
         self.all
             .sort_by_key(|one| DAEMONS.iter().position(|name| *name == one.name()));
         let restarts = std::mem::take(&mut plan.restarts);
-        self.resources.apply(plan);
+        let opened = self.resources.apply(plan);
         self.listeners_due = Some(Instant::now());
         for daemon in self.all.iter_mut().filter(|one| !one.is_stopped()) {
             let name = daemon.name().to_owned();
@@ -135,7 +135,7 @@ impl<'a> Daemons<'a> {
                 );
             }
             if name == "bus" {
-                attach(daemon, self.resources.added_listeners());
+                attach(daemon, self.resources.added_listeners(&opened));
             }
         }
         self.restart(&restarts);
@@ -171,10 +171,7 @@ impl<'a> Daemons<'a> {
         let listeners = &self.resources.guest_listeners;
         self.listeners_due = is_incomplete.then(|| Instant::now() + LISTEN_RETRY_DELAY);
         if let Some(bus) = self.all.iter().find(|one| one.name() == "bus") {
-            attach(
-                bus,
-                listeners.open().filter(|(name, _)| opened.contains(name)),
-            );
+            attach(bus, listeners.open(|at| opened.contains(at)));
         }
     }
 
@@ -279,7 +276,7 @@ impl<'a> Daemons<'a> {
         };
         let started = daemon.start(&self.resources.spawner, options);
         if name == "bus" {
-            attach(daemon, self.resources.guest_listeners.open());
+            attach(daemon, self.resources.guest_listeners.open(|_| true));
         }
         started
     }
@@ -417,8 +414,11 @@ pub(crate) fn starts_services(daemon: &str) -> bool {
 /// Sends listeners to the bus in separate messages, because they might not all fit into the start
 /// message.
 fn attach<'a>(bus: &SupervisedProcess, listeners: impl Iterator<Item = (String, BorrowedFd<'a>)>) {
-    for (name, listener) in listeners {
-        bus.send(&SupervisorMessage::Attach { name }, &[listener]);
+    // The channel holds only a few hundred messages.
+    for batch in Vec::from_iter(listeners).chunks(protocol::channel::DESCRIPTORS_MAX) {
+        let (names, listeners): (Vec<_>, Vec<_>) = batch.iter().cloned().unzip();
+        let name = names.join(" ");
+        bus.send(&SupervisorMessage::Attach { name }, &listeners);
     }
 }
 

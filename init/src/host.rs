@@ -28,6 +28,10 @@ pub(crate) fn raise_open_files(wanted: u32) {
         };
         let _ = setrlimit(Resource::Nofile, maximum);
     }
+    // Init itself holds one descriptor for each port of a guest.
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let current = current.max(wanted.min(maximum));
+    let _ = setrlimit(Resource::Nofile, Rlimit { current, maximum });
 }
 
 /// A spawner with a new empty network namespace.

@@ -15,10 +15,11 @@ pub type Listen = fn(Endpoint) -> Result<OwnedFd, String>;
 pub(crate) struct GuestListeners(BTreeMap<Endpoint, Result<OwnedFd, String>>);
 
 impl GuestListeners {
-    /// Closes the listeners that are no longer `wanted`, and opens the missing ones.
-    pub(crate) fn reconcile(&mut self, wanted: &[GuestListener], listen: Listen) {
+    /// Closes the listeners that are no longer `wanted`, and opens the missing ones. Returns the new
+    /// listeners.
+    pub(crate) fn reconcile(&mut self, wanted: &[GuestListener], listen: Listen) -> Vec<Endpoint> {
         let is_unwanted = |at: &Endpoint, one: &mut Result<_, _>| {
-            !wanted.iter().any(|wanted| wanted.endpoint == *at) || one.is_err()
+            !wanted.iter().any(|wanted| wanted.range.contains(*at)) || one.is_err()
         };
         for (at, listener) in self.0.extract_if(.., is_unwanted) {
             // The bus and the guest still have duplicates, and a new listener may need the port.
@@ -26,13 +27,30 @@ impl GuestListeners {
                 let _ = shutdown(listener, Shutdown::Both);
             }
         }
+        let mut opened = Vec::new();
         for one in wanted {
-            self.0.entry(one.endpoint).or_insert_with(|| {
-                one.obstacle
-                    .clone()
-                    .map_or_else(|| listen(one.endpoint), Err)
-            });
+            self.open_missing(one, listen, &mut opened);
         }
+        opened
+    }
+
+    /// Stops at the first port that fails, so that a range has one error. Returns whether all are open.
+    fn open_missing(
+        &mut self,
+        wanted: &GuestListener,
+        listen: Listen,
+        opened: &mut Vec<Endpoint>,
+    ) -> bool {
+        wanted.range.endpoints().all(|at| {
+            if let Some(Ok(_)) = self.0.get(&at) {
+                return true;
+            }
+            let listener = wanted.obstacle.clone().map_or_else(|| listen(at), Err);
+            let is_open = listener.is_ok();
+            opened.extend(is_open.then_some(at));
+            self.0.insert(at, listener);
+            is_open
+        })
     }
 
     /// Retries opening the listeners of replicated servers.
@@ -42,24 +60,23 @@ impl GuestListeners {
         &mut self,
         wanted: &[GuestListener],
         listen: Listen,
-    ) -> (Vec<String>, bool) {
+    ) -> (Vec<Endpoint>, bool) {
         let retried = wanted
             .iter()
             .filter(|one| one.is_retried && one.obstacle.is_none());
         let (mut opened, mut is_incomplete) = (Vec::new(), false);
-        for at in retried.map(|one| one.endpoint) {
-            if let Some(slot @ Err(_)) = self.0.get_mut(&at) {
-                *slot = listen(at);
-                is_incomplete |= slot.is_err();
-                opened.extend(slot.is_ok().then(|| format!("listener:{at}")));
-            }
+        for one in retried {
+            is_incomplete |= !self.open_missing(one, listen, &mut opened);
         }
         (opened, is_incomplete)
     }
 
-    /// The open listeners, under the names that the bus uses.
-    pub(crate) fn open(&self) -> impl Iterator<Item = (String, BorrowedFd<'_>)> {
-        let all = self.0.iter();
+    /// The open listeners that `is_chosen` accepts, under the names that the bus uses.
+    pub(crate) fn open(
+        &self,
+        is_chosen: impl Fn(&Endpoint) -> bool,
+    ) -> impl Iterator<Item = (String, BorrowedFd<'_>)> {
+        let all = self.0.iter().filter(move |(at, _)| is_chosen(at));
         all.filter_map(|(at, one)| Some((format!("listener:{at}"), one.as_ref().ok()?.as_fd())))
     }
 

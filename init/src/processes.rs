@@ -82,6 +82,7 @@ impl Processes {
         sockets::fill_peers(processes, |file| {
             read(self.proc.as_fd(), &format!("self/net/{file}"))
         });
+        processes.iter_mut().for_each(omit_further_listeners);
     }
 
     /// Init's confined children: the daemons, and orphaned services of a daemon that has
@@ -218,6 +219,23 @@ impl Processes {
         all.sort_unstable();
         all
     }
+}
+
+/// Keeps the answer within one message, although a port range has thousands of sockets. The policy
+/// treats all unconnected sockets of a process alike, so no alarm is lost.
+fn omit_further_listeners(process: &mut Process) {
+    const LISTED_MAX: usize = 64;
+    let listeners = process
+        .sockets
+        .iter()
+        .filter(|(_, end)| matches!(end, protocol::inspect::SocketEnd::Inet { peer: None, .. }));
+    let omitted = Vec::from_iter(listeners.skip(LISTED_MAX).map(|(number, _)| *number));
+    process
+        .sockets
+        .retain(|(number, _)| !omitted.contains(number));
+    process
+        .descriptors
+        .retain(|(number, _)| !omitted.contains(number));
 }
 
 /// Reaps orphaned processes, as PID 1 must. The `supervised` ones are reaped where their exit

@@ -76,19 +76,21 @@ impl<'a> Resources<'a> {
         Ok(())
     }
 
-    pub(super) fn apply(&mut self, plan: Plan) {
+    /// Returns the guests' new listeners.
+    pub(super) fn apply(&mut self, plan: Plan) -> Vec<Endpoint> {
         self.settings = std::mem::take(&mut self.staged);
-        self.guest_listeners.reconcile(&plan.listeners, self.listen);
+        let opened = self.guest_listeners.reconcile(&plan.listeners, self.listen);
         if !plan.daemons.iter().any(|name| name == "setup") {
             self.descriptors
                 .0
                 .retain(|name, _| !name.starts_with(SETUP));
         }
         self.plan = plan;
+        opened
     }
 
     /// See [`GuestListeners::retry`].
-    pub(super) fn retry_listeners(&mut self) -> (Vec<String>, bool) {
+    pub(super) fn retry_listeners(&mut self) -> (Vec<Endpoint>, bool) {
         self.guest_listeners
             .retry(&self.plan.listeners, self.listen)
     }
@@ -167,10 +169,13 @@ impl<'a> Resources<'a> {
     }
 
     /// The web site and guest listeners, which a plan can add.
-    pub(super) fn added_listeners(&self) -> impl Iterator<Item = (String, BorrowedFd<'_>)> {
+    pub(super) fn added_listeners(
+        &self,
+        opened: &[Endpoint],
+    ) -> impl Iterator<Item = (String, BorrowedFd<'_>)> {
         self.descriptors
             .named(WEB_LISTENER)
-            .chain(self.guest_listeners.open())
+            .chain(self.guest_listeners.open(|at| opened.contains(at)))
     }
 
     /// The programs of the guests that `daemon` starts, by grant name.

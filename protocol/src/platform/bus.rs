@@ -112,7 +112,7 @@ pub enum ConnectCall {
     /// repeats the call after each start. Refused if the manifest has no such listener or the node
     /// does not listen there.
     Listen {
-        /// The grant's name.
+        /// The grant's name, or one port of its range as `IP:PORT[/udp]`.
         name: String,
     },
     /// A TCP connection to an address outside the node: one non-blocking descriptor, which may
@@ -145,6 +145,12 @@ pub enum ConnectCall {
         /// The conversation's name.
         conversation: String,
     },
+    /// Fails unless the node holds all ports of a guest's listener → [`ConnectAnswer::Listening`]. For
+    /// built-in services only.
+    CheckListener {
+        /// As in the guest's manifest.
+        address: String,
+    },
 }
 
 /// The bus's answer to a service.
@@ -167,6 +173,8 @@ pub enum ConnectAnswer {
     /// Like [`ConnectAnswer::Opened`], for a built-in service that has dialled a UDP peer. The
     /// value is the source address of its datagrams.
     OpenedFrom(std::net::SocketAddr),
+    /// Comes without a descriptor.
+    Listening,
 }
 
 /// The conversation between the bus and a server. Each message announces a new, authorized

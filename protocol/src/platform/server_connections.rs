@@ -7,7 +7,8 @@ use crate::wire::Conversation;
 pub enum Port {}
 
 impl Conversation for Port {
-    type Call = ();
+    /// For `web`: one of the server's sites, as `NAME[/PATH]`. `None` means the main port.
+    type Call = Option<String>;
     type Answer = ();
     const NAME: &'static str = "port";
     const NUMBER: u8 = 37;

@@ -39,7 +39,7 @@ pub enum SupervisorMessage {
     /// that comes with this message under that name from now on. Only `init` sends this, and only
     /// to the daemons.
     Attach {
-        /// The grant's name.
+        /// The grant's name. For listeners: one name for each descriptor, separated by spaces.
         name: String,
     },
     /// The process must finish its current work and exit. The supervisor kills it after a delay.

@@ -57,6 +57,24 @@ pub enum TunnelCall {
         /// The target of one of the application's listeners.
         port: u16,
     },
+    /// As [`TunnelCall::Open`], for a port of one container. Release 0.3 runs no application that needs it.
+    OpenContainer {
+        /// Determines the source address that the container sees.
+        client: Client,
+        /// The container's name.
+        container: String,
+        /// The target of a listener or a site, or the main port.
+        port: u16,
+    },
+    /// As [`TunnelCall::OpenUdp`], for a port of one container.
+    OpenContainerUdp {
+        /// The client's address.
+        client: SocketAddr,
+        /// The container's name.
+        container: String,
+        /// The target of a listener.
+        port: u16,
+    },
 }
 
 /// The answer to a [`TunnelCall`].

@@ -59,7 +59,7 @@ pub(crate) fn run(bytes: &[u8]) -> bool {
         return false;
     };
     assert!(project.containers.len() <= SERVICES_MAX);
-    assert!(project.published.len() <= PUBLISHED_PORTS_MAX);
+    assert!(project.published_ports().count() <= PUBLISHED_PORTS_MAX);
     project
         .inline_files
         .keys()

@@ -192,6 +192,10 @@ pub(super) fn web(&Facts { node, policy, .. }: &Facts<'_>) -> web::Settings {
     let servers = policy.sites().map(|(site, server)| web::ServerSite {
         name: site.into(),
         service: server.into(),
+        paths: policy
+            .get(server)
+            .and_then(|one| one.sites.get(site).cloned())
+            .unwrap_or_default(),
         stops_when_idle: policy.get(server).is_some_and(|one| one.stops_when_idle),
         is_local: policy.get(server).is_some_and(|one| one.volume.is_none()),
     });

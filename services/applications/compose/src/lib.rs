@@ -33,7 +33,7 @@ pub const FILE_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of services in one application.
 pub const SERVICES_MAX: usize = 32;
 /// The maximum number of published ports in one application.
-pub const PUBLISHED_PORTS_MAX: usize = 24;
+pub const PUBLISHED_PORTS_MAX: usize = 2_048;
 
 /// The choices of the operator for one installation.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -75,8 +75,8 @@ pub struct Project {
     pub name: Option<String>,
     /// The containers by service name. Their dependencies exist, and have no cycle.
     pub containers: BTreeMap<String, Container>,
-    /// The `ports` entries that specify a host port.
-    pub published: BTreeSet<PublishedPort>,
+    /// The `ports` entries that specify a host port, by service.
+    pub published: BTreeMap<String, BTreeSet<PublishedPort>>,
     /// The container port of the web interface, if the file specifies it.
     pub web_port: Option<u16>,
     /// The memory limits of the services that have one, in bytes.

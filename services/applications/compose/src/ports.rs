@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 
 /// The maximum number of ports that one service may declare.
-const INNER_PORTS_MAX: usize = 1024;
+const INNER_PORTS_MAX: usize = 2 * PUBLISHED_PORTS_MAX;
 
 pub(crate) fn publish(reader: &mut Reader<'_>, item: &Value) -> Outcome {
     let (address, outer, inner, protocol) = if let Value::Text(text) = item {
@@ -44,22 +44,57 @@ pub(crate) fn publish(reader: &mut Reader<'_>, item: &Value) -> Outcome {
     if inner.len() != 1 && inner.len() != outer.len() {
         return Err(invalid("the two ranges of ports differ in length"));
     }
-    let published = &mut reader.project.published;
-    let mut extended = published.clone();
-    for (outer, inner) in outer.zip(inner) {
-        let address = SocketAddr::new(address, outer);
-        let mut others = published.iter().filter(|other| other.address == address);
-        if others.any(|other| other.inner.is_udp == inner.is_udp && other.inner != inner) {
-            return Err(invalid(format!("{address} is published twice")));
-        }
-        extended.insert(PublishedPort { address, inner });
+    let (count, address) = (inner.len() as u16, SocketAddr::new(address, *outer.start()));
+    let first = inner.first().copied();
+    first.map_or(Ok(()), |inner| {
+        add_published(
+            reader,
+            PublishedPort {
+                address,
+                inner,
+                count,
+            },
+        )
+    })
+}
+
+fn add_published(reader: &mut Reader<'_>, new: PublishedPort) -> Outcome {
+    let (project, service) = (&mut reader.project, &reader.service.name);
+    if project
+        .published
+        .get(service)
+        .is_some_and(|own| own.contains(&new))
+    {
+        return Ok(());
     }
-    if extended.len() > PUBLISHED_PORTS_MAX {
+    if project.published_ports().count() + usize::from(new.count) > PUBLISHED_PORTS_MAX {
         let message = format!("more than {PUBLISHED_PORTS_MAX} published ports in one application");
         return Err(unsupported(message));
     }
-    *published = extended;
+    let is_taken = |other: &PublishedPort| {
+        let offset = other.address.port().checked_sub(new.address.port());
+        (other.address.ip(), other.inner.is_udp) == (new.address.ip(), new.inner.is_udp)
+            && offset.is_some_and(|offset| offset < new.count)
+    };
+    if let Some(other) = project.published_ports().find(is_taken) {
+        return Err(invalid(format!("{} is published twice", other.address)));
+    }
+    project
+        .published
+        .entry(service.clone())
+        .or_default()
+        .insert(new);
     Ok(())
+}
+
+impl crate::Project {
+    /// Each single port that one of its services publishes.
+    pub fn published_ports(&self) -> impl Iterator<Item = PublishedPort> {
+        self.published
+            .values()
+            .flatten()
+            .flat_map(|range| range.ports())
+    }
 }
 
 pub(crate) fn expose(reader: &mut Reader<'_>, item: &Value) -> Outcome {

@@ -16,7 +16,7 @@ impl Project {
                 && dependencies.all(|name| self.containers.contains_key(name))
         };
         (1..=SERVICES_MAX).contains(&self.containers.len())
-            && self.published.len() <= PUBLISHED_PORTS_MAX
+            && self.published_ports().count() <= PUBLISHED_PORTS_MAX
             && self.containers.iter().all(is_container)
             && self.inline_files.keys().all(|path| is_project_path(path))
     }

@@ -179,6 +179,30 @@ pub struct PublishedPort {
     pub address: std::net::SocketAddr,
     /// Where the application listens.
     pub inner: Port,
+    /// The number of consecutive ports, on both sides.
+    #[serde(default = "one_port")]
+    pub count: u16,
+}
+
+fn one_port() -> u16 {
+    1
+}
+
+impl PublishedPort {
+    /// Each port of its range.
+    pub fn ports(self) -> impl Iterator<Item = Self> {
+        let pairs = (self.address.port()..=u16::MAX).zip(self.inner.number..=u16::MAX);
+        pairs
+            .take(self.count.into())
+            .map(move |(outer, number)| Self {
+                address: (self.address.ip(), outer).into(),
+                inner: Port {
+                    number,
+                    ..self.inner
+                },
+                count: 1,
+            })
+    }
 }
 
 impl fmt::Display for Port {

@@ -3,6 +3,7 @@
 //! right client.
 
 use crate::network::Network;
+use crate::routes::Target;
 use protocol::tunnel::Client;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -40,14 +41,15 @@ struct Session {
 /// One client's socket, and the address that its packets go to.
 pub(crate) struct Flow {
     socket: UdpSocket,
-    to: SocketAddr,
+    /// If no container declares the port: all containers, until one responds.
+    to: RefCell<Vec<SocketAddr>>,
 }
 
 /// Runs until the listener fails. A packet that does not fit into a queue is dropped.
 pub(crate) async fn serve(
     network: &Rc<Network>,
     listener: &Rc<UdpSocket>,
-    port: u16,
+    target: &Target,
 ) -> io::Result<()> {
     let mut sessions: HashMap<SocketAddr, Session> = HashMap::new();
     loop {
@@ -62,12 +64,12 @@ pub(crate) async fn serve(
             if !sessions.contains_key(&client) {
                 make_room(&mut sessions);
                 sessions.extend(
-                    Session::open(network, listener, client, port).map(|one| (client, one)),
+                    Session::open(network, listener, client, target).map(|one| (client, one)),
                 );
             }
             if let Some(session) = sessions.get(&client) {
                 session.last_packet.set(Instant::now());
-                send(&session.flow.socket, packet, session.flow.to);
+                session.flow.send(packet);
             }
         })?;
         // Yields explicitly, because awaiting a ready socket does not let other tasks run.
@@ -107,15 +109,18 @@ impl Session {
         network: &Rc<Network>,
         listener: &Rc<UdpSocket>,
         client: SocketAddr,
-        port: u16,
+        target: &Target,
     ) -> Option<Self> {
-        let slot = network.slots.clone().try_acquire_owned().ok()?;
+        let slot = network.try_take_udp_slot()?;
         let mut tasks = JoinSet::new();
         let flow = Rc::new(match network.proxy.clone() {
-            None => Flow::to_program(network, client, port).ok()?,
+            None => Flow::to_program(network, client, target).ok()?,
             Some(proxy) => {
                 let (ours, theirs) = Flow::pair().ok()?;
-                tasks.spawn_local(async move { proxy.forward_packets(client, port, theirs).await });
+                let target = target.clone();
+                tasks.spawn_local(
+                    async move { proxy.forward_packets(client, target, theirs).await },
+                );
                 ours
             }
         });
@@ -123,7 +128,9 @@ impl Session {
         let (inner, listener, last) = (flow.clone(), listener.clone(), last_packet.clone());
         tasks.spawn_local(async move {
             while inner.socket.readable().await.is_ok()
-                && receive(&inner.socket, |packet, _| send(&listener, packet, client)).is_ok()
+                && inner
+                    .receive(|packet| send(&listener, packet, client))
+                    .is_ok()
             {
                 last.set(Instant::now());
                 tokio::task::consume_budget().await;
@@ -139,7 +146,11 @@ impl Session {
 }
 
 impl Flow {
-    pub(crate) fn to_program(network: &Network, client: SocketAddr, port: u16) -> io::Result<Self> {
+    pub(crate) fn to_program(
+        network: &Network,
+        client: SocketAddr,
+        target: &Target,
+    ) -> io::Result<Self> {
         // The last source is an IPv4 address. UDP cannot tell whether the program also listens on
         // IPv6.
         let source = network
@@ -149,16 +160,38 @@ impl Flow {
         let source = source.ok_or(io::ErrorKind::AddrNotAvailable)?;
         // Uses the client's own port if it is free, because STUN reports it back.
         let socket = bind(source, client.port()).or_else(|_| bind(source, 0))?;
+        let addresses = network
+            .targets(target.container.as_deref())
+            .filter(IpAddr::is_ipv4);
+        let mut to = Vec::from_iter(addresses.map(|ip| SocketAddr::new(ip, target.port)));
+        if is_shared_network(&to) {
+            to.truncate(1);
+        }
         Ok(Self {
             socket,
-            to: (
-                network
-                    .targets(None)
-                    .next()
-                    .ok_or(io::ErrorKind::AddrNotAvailable)?,
-                port,
-            )
-                .into(),
+            to: to.into(),
+        })
+    }
+
+    fn send(&self, packet: &[u8]) {
+        self.to
+            .borrow()
+            .iter()
+            .for_each(|to| send(&self.socket, packet, *to));
+    }
+
+    /// Drops a packet of any other container, which has no right to reach the client.
+    fn receive(&self, handle: impl FnOnce(&[u8])) -> io::Result<()> {
+        receive(&self.socket, |packet, from| {
+            let (mut to, is_sender) = (self.to.borrow_mut(), |one: &SocketAddr| {
+                one.ip() == from.ip()
+            });
+            if is_shared_network(&to) {
+                handle(packet);
+            } else if to.iter().any(is_sender) {
+                to.retain(is_sender);
+                handle(packet);
+            }
         })
     }
 
@@ -170,11 +203,11 @@ impl Flow {
         Ok((
             Self {
                 socket: one,
-                to: to_other,
+                to: vec![to_other].into(),
             },
             Self {
                 socket: other,
-                to: to_one,
+                to: vec![to_one].into(),
             },
         ))
     }
@@ -184,12 +217,13 @@ impl Flow {
         let mut batch = Vec::new();
         loop {
             let length = batch.len();
-            receive(&self.socket, |packet, _| {
+            self.receive(|packet| {
                 batch.extend((packet.len() as u16).to_le_bytes());
                 batch.extend(packet);
             })?;
             if batch.is_empty() {
                 self.socket.readable().await?;
+                tokio::task::consume_budget().await;
             } else if batch.len() == length || batch.len() > BATCH_BYTES {
                 return Ok(batch);
             }
@@ -197,8 +231,13 @@ impl Flow {
     }
 
     pub(crate) fn write_batch(&self, batch: &[u8]) {
-        packets_in(batch).for_each(|packet| send(&self.socket, packet, self.to));
+        packets_in(batch).for_each(|packet| self.send(packet));
     }
+}
+
+/// In a shared network, all addresses lead to the same programs, and a response can have any source.
+fn is_shared_network(addresses: &[SocketAddr]) -> bool {
+    addresses.first().is_some_and(|one| one.ip().is_loopback())
 }
 
 /// A truncated packet ends the batch.

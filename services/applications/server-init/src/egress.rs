@@ -249,7 +249,7 @@ impl Egress {
         let _permit = self.server_requests.acquire().await;
         for _ in 0..ATTEMPTS_MAX {
             let server = runtime::Client::<Port>::over(self.bus.open(name, Port::NAME).await?);
-            match server.call(&(), &[]).await {
+            match server.call(&None, &[]).await {
                 Err(CallError::NotSent | CallError::Lost) => {}
                 answered => return Ok(answered?.1.pop().ok_or("not listening")?),
             }

@@ -17,9 +17,9 @@ const NO_INODE: &str = "0";
 /// Tracks the client activity of a server.
 pub(crate) struct Activity {
     last_client: Cell<Instant>,
-    /// The source addresses of sockets passed to other processes. They are tracked because this
-    /// process cannot see those sockets close. The set is cleared once all are found to be closed.
-    passed_sources: Cell<BTreeSet<Ipv4Addr>>,
+    /// The source address and target port of sockets passed to other processes. They are tracked
+    /// because this process cannot see those sockets close. The set is cleared once all are closed.
+    passed_sources: Cell<BTreeSet<(Ipv4Addr, u16)>>,
     is_stopping: Cell<bool>,
 }
 
@@ -37,12 +37,11 @@ impl Activity {
         self.last_client.set(Instant::now());
     }
 
-    /// Records that a socket connected from `source` to the main port was passed to another
-    /// process.
-    pub(crate) fn record_passed(&self, source: IpAddr) {
+    /// Records that a socket connected from `source` to `port` was passed to another process.
+    pub(crate) fn record_passed(&self, source: IpAddr, port: u16) {
         if let IpAddr::V4(source) = source {
             let mut sources = self.passed_sources.take();
-            sources.insert(source);
+            sources.insert((source, port));
             self.passed_sources.set(sources);
         }
     }
@@ -53,26 +52,21 @@ impl Activity {
     }
 
     /// Returns after `time` without a client. `is_busy`: whether this process is serving a client.
-    pub(crate) async fn wait_idle(
-        &self,
-        time: Duration,
-        port: Option<u16>,
-        is_busy: impl Fn() -> bool,
-    ) {
+    pub(crate) async fn wait_idle(&self, time: Duration, is_busy: impl Fn() -> bool) {
         self.record();
         while self.last_client.get().elapsed() < time {
             sleep(time / CHECKS).await;
-            if is_busy() || port.is_some_and(|port| self.has_passed_sockets(port)) {
+            if is_busy() || self.has_passed_sockets() {
                 self.record();
             }
         }
         self.is_stopping.set(true);
     }
 
-    fn has_passed_sockets(&self, port: u16) -> bool {
+    fn has_passed_sockets(&self) -> bool {
         let sources = self.passed_sources.take();
         let is_open = |table: io::Result<String>| match table {
-            Ok(table) => has_connection(&table, &sources, port),
+            Ok(table) => has_connection(&table, &sources),
             Err(_) => true,
         };
         let has_any = !sources.is_empty() && is_open(std::fs::read_to_string(SOCKETS));
@@ -83,20 +77,22 @@ impl Activity {
     }
 }
 
-/// Whether the socket table has a connection from one of `sources` to `port` that the client has
+/// Whether the socket table has a connection from one of `sources` to its port that the client has
 /// not closed, even if it is half-closed.
-fn has_connection(table: &str, sources: &BTreeSet<Ipv4Addr>, port: u16) -> bool {
+fn has_connection(table: &str, sources: &BTreeSet<(Ipv4Addr, u16)>) -> bool {
     let in_hex = |source: &Ipv4Addr| format!("{:08X}:", u32::from_ne_bytes(source.octets()));
-    let (sources, port) = (
-        Vec::from_iter(sources.iter().map(in_hex)),
-        format!(":{port:04X}"),
+    let sources = Vec::from_iter(
+        sources
+            .iter()
+            .map(|(source, port)| (in_hex(source), format!(":{port:04X}"))),
     );
     table.lines().any(|row| {
         let mut columns = row.split_whitespace().skip(1);
         let mut next = || columns.next().unwrap_or_default();
         let (local, remote) = (next(), next());
-        sources.iter().any(|source| local.starts_with(source))
-            && remote.ends_with(&port)
+        sources
+            .iter()
+            .any(|(source, port)| local.starts_with(source) && remote.ends_with(port))
             && columns.nth(6).is_some_and(|inode| inode != NO_INODE)
     })
 }
@@ -112,7 +108,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let is_open = |source: Ipv4Addr| {
             let table = std::fs::read_to_string(SOCKETS).unwrap();
-            has_connection(&table, &[source].into(), address.port())
+            has_connection(&table, &[(source, address.port())].into())
         };
         assert!(!is_open(Ipv4Addr::LOCALHOST));
         let client = TcpStream::connect(address).unwrap();

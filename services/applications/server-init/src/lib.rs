@@ -8,6 +8,7 @@
 //!
 //! Modules:
 //! - [`network`] routes clients' TCP connections, and [`datagrams`] their UDP packets.
+//! - [`routes`] has the container and the port for each of them.
 //! - [`egress`] answers DNS queries, and opens the outgoing connections.
 //! - [`clients`] chooses each client's source address.
 //! - [`splice`] moves the bytes, and [`tls`] encrypts them.
@@ -30,6 +31,7 @@ mod idle;
 mod network;
 mod proxy;
 mod remote_requests;
+mod routes;
 mod splice;
 mod sys;
 mod tls;
@@ -41,6 +43,7 @@ pub use control::{CONTROL_DIR, PAUSE_FILE, RIGHTS_FILE, Right, TRUSTED_FILE};
 pub use egress::{Outgoing, S3_HOST, S3_PORT};
 pub use network::Connectivity;
 pub use remote_requests::RemoteRequests;
+pub use routes::{Listener, Routes, Target};
 
 use containers::Application;
 use flush::Flusher;
@@ -61,7 +64,7 @@ use tokio::task::spawn_local;
 pub type Error = Box<dyn std::error::Error>;
 
 /// The name prefix of listener grants.
-pub const LISTENER_PREFIX: &str = "clients";
+const LISTENER_PREFIX: &str = "clients";
 
 /// The interval between retries, and the delay before a changed control file is read.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -93,7 +96,8 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     };
     let has_ipv6_clients =
         loopback_clients != LoopbackClients::All && listeners.iter().any(is_ipv6);
-    let address = connectivity.port.map(|port| match has_ipv6_clients {
+    let port = connectivity.routes.main.as_ref().map(|main| main.port);
+    let address = port.map(|port| match has_ipv6_clients {
         // In a new network namespace, such a socket is dual-stack by default.
         true => (Ipv6Addr::UNSPECIFIED, port).into(),
         false => (Ipv4Addr::LOCALHOST, port).into(),
@@ -119,7 +123,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     let (current, maximum) = (Some(disk_mb << 20), Some(disk_mb << 20));
     setrlimit(Resource::Fsize, Rlimit { current, maximum })?;
     runtime::run(bus, async |bus| {
-        let (port, outgoing) = (connectivity.port, connectivity.outgoing.clone());
+        let outgoing = connectivity.outgoing.clone();
         let proxy = runs_on.map(|node| Rc::new(Proxy::new(bus.clone(), service, node)));
         let network = Network::new(
             bus.clone(),

@@ -5,6 +5,7 @@ use crate::control::{LiveRights, Right};
 use crate::egress::Outgoing;
 use crate::idle::Activity;
 use crate::proxy::Proxy;
+use crate::routes::{Listener, Routes, Target};
 use crate::{Error, POLL_INTERVAL, datagrams, splice, tls};
 use containers::Application;
 use containers::network::{Topology, shared_names};
@@ -18,7 +19,7 @@ use runtime::{Bus, Link, Serve};
 use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::os::fd::OwnedFd;
@@ -45,12 +46,8 @@ const LISTENER_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The ports of a server, and the hosts that it may reach.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Connectivity {
-    /// Where the program listens for `web` and other servers.
-    pub port: Option<u16>,
-    /// The target port of each listener, by grant name.
-    pub listeners: BTreeMap<String, container_spec::Port>,
-    /// The listeners whose clients use TLS.
-    pub tls_listeners: BTreeSet<String>,
+    /// Where its clients go.
+    pub routes: Routes,
     /// What it may connect to.
     pub outgoing: Outgoing,
 }
@@ -66,7 +63,7 @@ pub(crate) struct Network {
     listening_since: Cell<Instant>,
     pub(crate) rights: LiveRights,
     /// One permit per client. Clients beyond the limit wait.
-    pub(crate) slots: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
     slots_max: usize,
     warning: LimitWarning,
     pub(crate) activity: Activity,
@@ -84,6 +81,7 @@ impl Network {
     ) -> Rc<Self> {
         let targets = targets(application, granted.outgoing.has_separate_networks());
         let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(1 << 20);
+        let descriptors = descriptors.saturating_sub(granted.routes.socket_count());
         let slots_max = descriptors.saturating_sub(RESERVED_DESCRIPTORS).max(2) as usize / 2;
         Rc::new(Self {
             https: Link::new(bus.clone(), "https"),
@@ -103,9 +101,9 @@ impl Network {
 
     /// Returns when the program accepts connections at its main port, if it has one.
     pub(crate) async fn wait_until_listening(&self) {
-        while let Some(port) = self.granted.port
+        while let Some(main) = &self.granted.routes.main
             && self
-                .connect_from(self.loopback_clients.own_address().into(), port)
+                .connect_from(self.loopback_clients.own_address().into(), main)
                 .await
                 .is_err()
         {
@@ -116,38 +114,32 @@ impl Network {
 
     /// Returns after `time` without a client. `is_busy`: the server has other work.
     pub(crate) async fn wait_idle(&self, time: Duration, is_busy: impl Fn() -> bool) {
+        // The clients of a port range could not start this process again.
+        if self.granted.routes.has_range() {
+            return std::future::pending().await;
+        }
         let is_busy = || is_busy() || self.slots.available_permits() < self.slots_max;
-        self.activity
-            .wait_idle(time, self.granted.port, is_busy)
-            .await;
+        self.activity.wait_idle(time, is_busy).await;
     }
 
-    /// Whether this client from another node may connect to the program at this port.
-    pub(crate) fn accepts(&self, client: Client, port: u16, is_udp: bool) -> bool {
-        let is_listener = || {
-            self.granted
-                .listeners
-                .values()
-                .any(|one| one.number == port && one.is_udp == is_udp)
-        };
+    /// Whether this client from another node may connect to `target`.
+    pub(crate) fn accepts(&self, client: Client, target: &Target, is_udp: bool) -> bool {
         !self.activity.is_stopping()
-            && match client {
-                Client::At(_) => is_listener() && self.rights.allow(&Right::Listen),
-                Client::Web | Client::Server => self.granted.port == Some(port),
-            }
+            && self.granted.routes.allows(client, target, is_udp)
+            && (!matches!(client, Client::At(_)) || self.rights.allow(&Right::Listen))
     }
 
     pub(crate) async fn connect_to_program(
         &self,
         client: Client,
-        port: u16,
+        target: &Target,
     ) -> io::Result<TcpStream> {
         if let Some(proxy) = &self.proxy {
-            return proxy.connect(client, port).await;
+            return proxy.connect(client, target).await;
         }
         self.activity.record();
         loop {
-            let connected = self.connect_as(client, port).await;
+            let connected = self.connect_as(client, target).await;
             if connected.is_ok() || self.listening_since.get().elapsed() > OTHER_PORTS_TIMEOUT {
                 return connected;
             }
@@ -155,10 +147,10 @@ impl Network {
         }
     }
 
-    async fn connect_as(&self, client: Client, port: u16) -> io::Result<TcpStream> {
+    async fn connect_as(&self, client: Client, target: &Target) -> io::Result<TcpStream> {
         let mut connected = Err(io::ErrorKind::AddrNotAvailable.into());
         for source in self.loopback_clients.sources(client) {
-            connected = self.connect_from(source, port).await;
+            connected = self.connect_from(source, target).await;
             if connected.is_ok() {
                 break;
             }
@@ -176,17 +168,15 @@ impl Network {
     }
 
     /// Every address is local in this network namespace, so any address can be the source.
-    async fn connect_from(&self, source: IpAddr, port: u16) -> io::Result<TcpStream> {
+    async fn connect_from(&self, source: IpAddr, target: &Target) -> io::Result<TcpStream> {
         let from = match source {
             IpAddr::V4(_) => (source, 0).into(),
             IpAddr::V6(source) => SocketAddrV6::new(source, 0, 0, LOOPBACK_INDEX).into(),
         };
         let mut connected = Err(io::ErrorKind::AddrNotAvailable.into());
-        for target in self
-            .targets(None)
-            .filter(|target| target.is_ipv4() == source.is_ipv4())
-        {
-            connected = connect(from, (target, port).into()).await;
+        let addresses = self.targets(target.container.as_deref());
+        for address in addresses.filter(|one| one.is_ipv4() == source.is_ipv4()) {
+            connected = connect(from, (address, target.port).into()).await;
             if connected.is_ok() {
                 break;
             }
@@ -198,66 +188,84 @@ impl Network {
     /// in use; it is served once the node has opened it.
     pub(crate) fn serve_listeners(self: &Rc<Self>, given: Vec<(String, OwnedFd)>) -> JoinSet<()> {
         let (mut given, mut tasks) = (BTreeMap::from_iter(given), JoinSet::new());
-        for (name, inner) in &self.granted.listeners {
-            let (network, name, inner, socket) =
-                (self.clone(), name.clone(), *inner, given.remove(name));
-            tasks.spawn_local(async move {
-                let socket = match socket {
-                    Some(socket) => socket,
-                    None => network.wait_for_listener(&name).await,
-                };
-                if let Err(error) = network.serve_listener(&name, inner, socket).await {
-                    runtime::error!("cannot serve port {}: {error}", inner.number);
-                }
-            });
+        for (number, listener) in self.granted.routes.listeners.iter().enumerate() {
+            let first = given.remove(&Listener::grant_name(number));
+            tasks.spawn_local(self.clone().serve_range(listener.clone(), first));
         }
         tasks
     }
 
-    async fn wait_for_listener(&self, name: &str) -> OwnedFd {
-        loop {
-            if let Ok(socket) = self.bus.listen(name).await {
-                return socket;
+    /// Requests the sockets one at a time, because the bus limits concurrent calls.
+    async fn serve_range(self: Rc<Self>, listener: Listener, mut first: Option<OwnedFd>) {
+        let (mut tasks, has_tls) = (JoinSet::new(), listener.has_tls);
+        for (endpoint, target) in listener.ports() {
+            let socket = match first.take() {
+                Some(socket) => socket,
+                None => match self.wait_for_listener(&endpoint.to_string()).await {
+                    Some(socket) => socket,
+                    None => break,
+                },
+            };
+            let network = self.clone();
+            tasks.spawn_local(async move {
+                let served = match endpoint.is_udp {
+                    true => network.serve_udp(socket, &target).await,
+                    false => network.serve_tcp(socket, &target, has_tls).await,
+                };
+                if let Err(error) = served {
+                    runtime::error!("cannot serve {endpoint}: {error}");
+                }
+            });
+        }
+        tasks.join_all().await;
+    }
+
+    /// `None` if the right to listen was withdrawn.
+    async fn wait_for_listener(&self, address: &str) -> Option<OwnedFd> {
+        while self.rights.allow_when_readable(&Right::Listen).await {
+            if let Ok(socket) = self.bus.listen(address).await {
+                return Some(socket);
             }
             tokio::time::sleep(LISTENER_RETRY_DELAY).await;
         }
+        None
     }
 
-    /// Passes the clients of the listener with this grant name to the program, until access is
-    /// withdrawn. Clients wait while the rights cannot be read.
-    async fn serve_listener(
+    async fn serve_udp(self: &Rc<Self>, socket: OwnedFd, target: &Target) -> io::Result<()> {
+        let listener = Rc::new(UdpSocket::from_std(socket.into())?);
+        let serve = async || {
+            if let Err(error) = datagrams::serve(self, &listener, target).await {
+                runtime::warn!("UDP port {}: {error}", target.port);
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        self.while_listening(serve).await;
+        Ok(())
+    }
+
+    async fn serve_tcp(
         self: &Rc<Self>,
-        name: &str,
-        inner: container_spec::Port,
         socket: OwnedFd,
+        target: &Target,
+        has_tls: bool,
     ) -> io::Result<()> {
-        let port = inner.number;
-        if inner.is_udp {
-            let listener = Rc::new(UdpSocket::from_std(socket.into())?);
-            let serve = async || {
-                if let Err(error) = datagrams::serve(self, &listener, port).await {
-                    runtime::warn!("UDP port {port}: {error}");
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                }
-            };
-            self.while_listening(serve).await;
-            return Ok(());
-        }
         let listener = TcpListener::from_std(socket.into())?;
-        let has_tls = self.granted.tls_listeners.contains(name);
-        let join =
-            async move |network: &Self, stream| network.serve_client(stream, port, has_tls).await;
-        self.while_listening(async || self.accept(&listener, join).await)
+        self.while_listening(async || self.accept(&listener, target, has_tls).await)
             .await;
         Ok(())
     }
 
-    async fn serve_client(&self, client: TcpStream, port: u16, has_tls: bool) -> Result<(), Error> {
+    async fn serve_client(
+        &self,
+        client: TcpStream,
+        target: &Target,
+        has_tls: bool,
+    ) -> Result<(), Error> {
         // A client that has already disconnected is not worth logging.
         let Ok(peer) = client.peer_addr() else {
             return Ok(());
         };
-        let connect = || self.connect_to_program(Client::At(peer.ip()), port);
+        let connect = || self.connect_to_program(Client::At(peer.ip()), target);
         if !has_tls {
             splice::join(client, connect().await?).await;
         } else if let Some(keys) = tls::accept(&self.https, &client).await? {
@@ -266,10 +274,18 @@ impl Network {
         Ok(())
     }
 
+    /// Serves until access is withdrawn. Clients wait while the rights cannot be read.
     async fn while_listening(&self, serve: impl AsyncFn()) {
         while self.rights.allow_when_readable(&Right::Listen).await {
             self.rights.while_allowed(&Right::Listen, serve()).await;
         }
+    }
+
+    /// A slot for a UDP client. One packet holds it for minutes, so a scan of a port range must leave a
+    /// quarter of the slots for TCP.
+    pub(crate) fn try_take_udp_slot(&self) -> Option<OwnedSemaphorePermit> {
+        let slot = self.slots.clone().try_acquire_owned().ok();
+        slot.filter(|_| self.slots.available_permits() >= self.slots_max / 4)
     }
 
     /// Waits until another client may connect.
@@ -283,11 +299,7 @@ impl Network {
     }
 
     /// Serves each connection of a listener. Dropping this future closes them.
-    async fn accept(
-        self: &Rc<Self>,
-        listener: &TcpListener,
-        serve: impl AsyncFn(&Self, TcpStream) -> Result<(), Error> + Copy + 'static,
-    ) {
+    async fn accept(self: &Rc<Self>, listener: &TcpListener, target: &Target, has_tls: bool) {
         let mut tasks = JoinSet::new();
         loop {
             while tasks.try_join_next().is_some() {}
@@ -296,9 +308,9 @@ impl Network {
                 continue;
             };
             let slot = self.take_slot().await;
-            let network = self.clone();
+            let (network, target) = (self.clone(), target.clone());
             tasks.spawn_local(async move {
-                if let Err(why) = serve(&network, stream).await {
+                if let Err(why) = network.serve_client(stream, &target, has_tls).await {
                     runtime::warn!("connection failed: {why}");
                 }
                 drop(slot);
@@ -358,8 +370,13 @@ impl Serve<Port> for Network {
         }
     }
 
-    async fn answer(&self, client: &Client, (): (), _: Vec<OwnedFd>) -> ((), Vec<OwnedFd>) {
-        let Some(port) = self.granted.port else {
+    async fn answer(
+        &self,
+        client: &Client,
+        site: Option<String>,
+        _: Vec<OwnedFd>,
+    ) -> ((), Vec<OwnedFd>) {
+        let Some(target) = self.granted.routes.of_call(*client, site.as_deref()) else {
             return ((), Vec::new());
         };
         if self.activity.is_stopping() {
@@ -367,10 +384,11 @@ impl Serve<Port> for Network {
             std::future::pending::<()>().await;
         }
         let socket = self
-            .connect_to_program(*client, port)
+            .connect_to_program(*client, target)
             .await
             .and_then(|socket| {
-                self.activity.record_passed(socket.local_addr()?.ip());
+                self.activity
+                    .record_passed(socket.local_addr()?.ip(), target.port);
                 socket.into_std()
             });
         ((), socket.into_iter().map(OwnedFd::from).collect())

@@ -4,6 +4,7 @@
 use crate::POLL_INTERVAL;
 use crate::datagrams::Flow;
 use crate::network::Network;
+use crate::routes::Target;
 use crate::tunnel_socket::Socket;
 use protocol::Conversation;
 use protocol::tunnel::{Client, Tunnel, TunnelAnswer, TunnelCall};
@@ -79,25 +80,36 @@ impl Proxy {
         self.node.send_replace(node);
     }
 
-    pub(crate) async fn connect(&self, client: Client, port: u16) -> io::Result<TcpStream> {
+    pub(crate) async fn connect(&self, client: Client, target: &Target) -> io::Result<TcpStream> {
+        let Target { container, port } = target.clone();
+        let call = match container {
+            Some(container) => TunnelCall::OpenContainer {
+                client,
+                container,
+                port,
+            },
+            None => TunnelCall::Open { client, port },
+        };
         let (ours, theirs) = socket_pair().await?;
-        let stream = timeout(
-            CONNECT_TIMEOUT,
-            self.open(TunnelCall::Open { client, port }),
-        )
-        .await?;
+        let stream = timeout(CONNECT_TIMEOUT, self.open(call)).await?;
         tokio::task::spawn_local(async move { stream.forward_stream(&Socket::Tcp(ours)).await });
         Ok(theirs)
     }
 
     /// Forwards the packets of one client to whichever node runs the application. It never returns.
-    pub(crate) async fn forward_packets(&self, client: SocketAddr, port: u16, flow: Flow) {
+    pub(crate) async fn forward_packets(&self, client: SocketAddr, target: Target, flow: Flow) {
+        let Target { container, port } = target;
+        let call = match container {
+            Some(container) => TunnelCall::OpenContainerUdp {
+                client,
+                container,
+                port,
+            },
+            None => TunnelCall::OpenUdp { client, port },
+        };
         let socket = Socket::Udp(flow);
         loop {
-            self.open(TunnelCall::OpenUdp { client, port })
-                .await
-                .forward_stream(&socket)
-                .await;
+            self.open(call.clone()).await.forward_stream(&socket).await;
             sleep(POLL_INTERVAL).await;
         }
     }

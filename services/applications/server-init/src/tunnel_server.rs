@@ -2,6 +2,7 @@
 
 use crate::datagrams::Flow;
 use crate::network::Network;
+use crate::routes::Target;
 use crate::tunnel_socket::Socket;
 use protocol::bus::Accept;
 use protocol::tunnel::{Client, Tunnel, TunnelAnswer, TunnelCall};
@@ -9,6 +10,7 @@ use runtime::Serve;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use tokio::sync::{OwnedSemaphorePermit, watch};
@@ -67,22 +69,34 @@ impl Streams {
                 .cloned()
                 .ok_or(io::ErrorKind::NotFound)
         };
-        match call {
-            TunnelCall::Open { client, port } => {
-                let connect = async || {
-                    let socket = network.connect_to_program(client, port).await?;
-                    socket.set_nodelay(true).map(|()| Socket::Tcp(socket))
-                };
-                self.open(network, network.accepts(client, port, false), connect)
-                    .await
-            }
-            TunnelCall::OpenUdp { client, port } => {
-                let is_allowed = network.accepts(Client::At(client.ip()), port, true);
-                self.open(network, is_allowed, async || {
-                    Flow::to_program(network, client, port).map(Socket::Udp)
-                })
+        let open_tcp = async |client, container, port| {
+            let target = Target { container, port };
+            let connect = async || {
+                let socket = network.connect_to_program(client, &target).await?;
+                socket.set_nodelay(true).map(|()| Socket::Tcp(socket))
+            };
+            self.open(network, network.accepts(client, &target, false), connect)
                 .await
-            }
+        };
+        let open_udp = async |client: SocketAddr, container, port| {
+            let target = Target { container, port };
+            let is_allowed = network.accepts(Client::At(client.ip()), &target, true);
+            let connect = async || Flow::to_program(network, client, &target).map(Socket::Udp);
+            self.open(network, is_allowed, connect).await
+        };
+        match call {
+            TunnelCall::Open { client, port } => open_tcp(client, None, port).await,
+            TunnelCall::OpenUdp { client, port } => open_udp(client, None, port).await,
+            TunnelCall::OpenContainer {
+                client,
+                container,
+                port,
+            } => open_tcp(client, Some(container), port).await,
+            TunnelCall::OpenContainerUdp {
+                client,
+                container,
+                port,
+            } => open_udp(client, Some(container), port).await,
             TunnelCall::Read(number) => find(number)?
                 .while_open(Socket::read)
                 .await

@@ -9,6 +9,7 @@ use crate::images::{ImageJob, volume_at};
 use crate::installed::at;
 use crate::manifest::PROCESSES;
 use crate::options::MEMORY_MB;
+use crate::routes::{LISTENERS_MAX, ServicePorts};
 use crate::{Installation, Listen, Server};
 use container_spec::{Condition, Container, Mount, Port, Restart, Source};
 use containers::{APPLICATION_FILE, Application, IMAGES, Installed, STOP_TIMEOUT_MS};
@@ -89,8 +90,13 @@ impl Blueprint {
             return;
         }
         let (project, server) = (&self.project, &mut installation.server);
-        let published = || project.published.iter().copied();
-        let tcp = BTreeSet::from_iter(published().filter_map(|one| tcp_number(one.inner)));
+        // Single ports work with `--idle` and with release 0.3, so ranges are kept only if necessary.
+        let published: BTreeSet<_> = match project.published_ports().count() <= LISTENERS_MAX {
+            true => project.published_ports().collect(),
+            false => project.published.values().flatten().copied().collect(),
+        };
+        let single = published.iter().filter(|one| one.count == 1);
+        let tcp = BTreeSet::from_iter(single.filter_map(|one| tcp_number(one.inner)));
         let only = tcp.first().copied().filter(|_| tcp.len() == 1);
         let chosen = server
             .containers
@@ -100,7 +106,6 @@ impl Blueprint {
         if !chosen.port {
             server.port = project.web_port.or(only);
         }
-        let site_port = server.port.filter(|_| server.site.is_some());
         let count = project.containers.len() as u32;
         if !chosen.processes {
             server.processes = Some(PROCESSES * count);
@@ -127,17 +132,21 @@ impl Blueprint {
             .any(|one| !one.privileges.dropped.is_empty());
         containers.names = project.containers.keys().cloned().collect();
         containers.topology = Some(containers::network::Topology::of(project.containers.iter()));
-        let previous = std::mem::replace(&mut containers.published, project.published.clone());
+        let all = project.containers.iter();
+        containers.service_ports = all
+            .filter_map(|(name, one)| ServicePorts::of(name, one, project))
+            .collect();
+        let previous = std::mem::replace(&mut containers.published, published.clone());
         if !installation.has_listen {
             let removed = Vec::from_iter(
                 previous
-                    .difference(&project.published)
+                    .difference(&published)
                     .map(|one| Listen::from(*one)),
             );
             server.listen.retain(|one| !removed.contains(one));
-            let is_site = |port| site_port.is_some() && tcp_number(port) == site_port;
-            let new = published().filter(|one| !previous.contains(one) && !is_site(one.inner));
-            server.listen.extend(new.map(Listen::from));
+            let new = published.difference(&previous).copied();
+            let new = Vec::from_iter(new.filter(|one| !server.has_site_at(*one)));
+            server.listen.extend(new.into_iter().map(Listen::from));
         }
     }
 
@@ -264,6 +273,9 @@ impl Blueprint {
                 .retain(|name| containers.names.contains(name));
             containers.has_extended_policy =
                 all().any(|(_, one)| one.schedule.is_some() || one.restarts_when_unhealthy);
+            containers.service_ports = all()
+                .filter_map(|(name, one)| ServicePorts::of(name, one, &self.project))
+                .collect();
             containers.ports = ports.into_iter().filter_map(tcp_number).collect();
             containers.stop_timeout_s = stop_s.min(Limits::STOP_TIMEOUT_S_MAX.into()) as u8;
         }

@@ -1,40 +1,91 @@
 //! One value of `--listen`.
 
+use crate::routes::is_service_name;
 use container_spec::{Port, PublishedPort};
-use manifests::Endpoint;
+use manifests::{Endpoint, EndpointRange};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
-/// `ADDRESS:PORT[:INNER][/udp|/tls]`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// `ADDRESS:PORT[-LAST][:[SERVICE:]INNER[-LAST]][/udp|/tls]`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Listen {
     /// Where clients connect.
-    pub endpoint: Endpoint,
-    /// Where the program listens. The default is its main port for TCP, and the endpoint's port for
-    /// UDP.
+    pub range: EndpointRange,
+    /// The container that the operator has named.
+    pub(crate) service: Option<String>,
+    /// The first port on which the program listens. The default is its main port for a single TCP port,
+    /// and otherwise the outer port.
     inner: Option<u16>,
     /// Whether the node terminates TLS.
     pub has_tls: bool,
 }
 
 impl Listen {
-    /// The inner port that it forwards to, for a server with this main port.
+    /// The first inner port that it forwards to, for a server with this main port.
     pub(crate) fn inner(&self, main: Option<u16>) -> Option<Port> {
-        let Endpoint { address, is_udp } = self.endpoint;
-        let default = if is_udp { Some(address.port()) } else { main };
+        let Endpoint { address, is_udp } = self.range.first;
+        let default = if is_udp || self.is_range() {
+            Some(address.port())
+        } else {
+            main
+        };
         let number = self.inner.or(default)?;
         Some(Port { number, is_udp })
+    }
+
+    pub(crate) fn is_range(&self) -> bool {
+        self.range.count > 1
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let (text, is_udp, has_tls) = match text.rsplit_once('/') {
+            Some((rest, kind @ ("tcp" | "udp" | "tls"))) => (rest, kind == "udp", kind == "tls"),
+            Some(_) => return None,
+            None => (text, false, false),
+        };
+        let (ip, ports) = text.split_at(text.find("]:").map(|at| at + 1).or(text.find(':'))?);
+        let (outer, service, inner) = match Vec::from_iter(ports.split(':'))[..] {
+            [_, outer] => (outer, None, None),
+            [_, outer, inner] => (outer, None, Some(inner)),
+            [_, outer, name, inner] if is_service_name(name) => {
+                (outer, Some(name.into()), Some(inner))
+            }
+            _ => return None,
+        };
+        let range_of = |ports| {
+            format!("{ip}:{ports}")
+                .parse::<EndpointRange>()
+                .ok()
+                .filter(|range| !range.first.is_udp)
+        };
+        let mut range = range_of(outer)?;
+        range.first.is_udp = is_udp;
+        let inner = match inner {
+            Some(ports) => Some(range_of(ports).filter(|inner| inner.count == range.count)?),
+            None => None,
+        };
+        let inner = inner.map(|inner| inner.first.address.port());
+        (inner != Some(0)).then_some(Self {
+            range,
+            service,
+            inner,
+            has_tls,
+        })
     }
 }
 
 impl From<PublishedPort> for Listen {
-    fn from(PublishedPort { address, inner }: PublishedPort) -> Self {
-        let is_udp = inner.is_udp;
+    fn from(port: PublishedPort) -> Self {
+        let (address, is_udp) = (port.address, port.inner.is_udp);
         Self {
-            endpoint: Endpoint { address, is_udp },
-            inner: Some(inner.number),
+            range: EndpointRange {
+                first: Endpoint { address, is_udp },
+                count: port.count,
+            },
+            service: None,
+            inner: Some(port.inner.number),
             has_tls: false,
         }
     }
@@ -44,45 +95,31 @@ impl FromStr for Listen {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (text, is_udp, has_tls) = match text.rsplit_once('/') {
-            Some((rest, kind @ ("tcp" | "udp" | "tls"))) => (rest, kind == "udp", kind == "tls"),
-            _ => (text, false, false),
-        };
-        let with_inner = || {
-            let (address, inner) = text.rsplit_once(':')?;
-            Some((
-                address.parse().ok()?,
-                Some(inner.parse().ok().filter(|port| *port > 0)?),
-            ))
-        };
-        let parsed = text
-            .parse()
-            .ok()
-            .map(|address| (address, None))
-            .or_else(with_inner);
-        let (address, inner) =
-            parsed.ok_or("expected IP:PORT, IP:PORT:INNER, or either with /udp or /tls")?;
-        let endpoint = Endpoint { address, is_udp };
-        Ok(Self {
-            endpoint,
-            inner,
-            has_tls,
-        })
+        Self::parse(text).ok_or(
+"expected IP:PORT, IP:PORT:INNER or IP:PORT:SERVICE:INNER, optionally with /udp or /tls; \
+             PORT and INNER can be ranges of the same length, such as 5000-5999")
     }
 }
 
 impl fmt::Display for Listen {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let inner = self
-            .inner
-            .map(|port| format!(":{port}"))
-            .unwrap_or_default();
-        let suffix = match (self.endpoint.is_udp, self.has_tls) {
+        let Endpoint { address, is_udp } = self.range.first;
+        let end = |first: u16| match self.is_range() {
+            true => format!("-{}", first.saturating_add(self.range.count - 1)),
+            false => String::new(),
+        };
+        write!(f, "{address}{}", end(address.port()))?;
+        if let Some(service) = &self.service {
+            write!(f, ":{service}")?;
+        }
+        if let Some(inner) = self.inner {
+            write!(f, ":{inner}{}", end(inner))?;
+        }
+        f.write_str(match (is_udp, self.has_tls) {
             (true, _) => "/udp",
             (_, true) => "/tls",
             _ => "",
-        };
-        write!(f, "{}{inner}{suffix}", self.endpoint.address)
+        })
     }
 }
 
@@ -110,7 +147,7 @@ enum Stored {
 
 pub(crate) fn serialize<S: Serializer>(all: &[Listen], to: S) -> Result<S::Ok, S::Error> {
     match all {
-        [] | [_] => Stored::One(all.first().copied()),
+        [] | [_] => Stored::One(all.first().cloned()),
         _ => Stored::Several(all.into()),
     }
     .serialize(to)
@@ -133,6 +170,9 @@ mod tests {
         for (text, inner) in [
             ("127.0.0.1:8000", "80"),
             ("[::]:2222:22", "22"),
+            ("[::]:2222:git:22", "22"),
+            ("0.0.0.0:5000-5999", "5000"),
+            ("[::]:10-19:sfu:20-29/udp", "20/udp"),
             ("[::]:993:143/tls", "143"),
             ("0.0.0.0:3478/udp", "3478/udp"),
             ("[::1]:5353:53/udp", "53/udp"),
@@ -146,6 +186,10 @@ mod tests {
             "8000",
             "8000:80",
             "[::]:1:0",
+            "[::]:2-1",
+            "[::]:0-65535",
+            "[::]:1-2:3",
+            "[::]:1:web",
             "[::]:1:2:3",
             "[::]:1/sctp",
             "[::]:1/udp/tls",

@@ -11,7 +11,7 @@ use protocol::resolver::Lookups;
 use protocol::server_connections::Port;
 use protocol::tunnel::Tunnel;
 use serde_json::{Value, json};
-use server_init::{Connectivity, LISTENER_PREFIX};
+use server_init::{Connectivity, Listener};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The default process limit for one program or container.
@@ -22,8 +22,7 @@ const OPEN_FILES: u32 = 20_000;
 const OPEN_FILES_MAX: u32 = 65_536;
 /// The time that a program without containers gets to stop.
 const STOP_TIMEOUT_S: u8 = 5;
-/// A start message carries at most 33 descriptors.
-const LISTENERS_MAX: usize = 24;
+
 pub(crate) const WHY: &str = "Granted by `trousseau app install`.";
 
 /// The name and the manifest of each server that runs. A folder that overlaps `secrets` is not
@@ -79,50 +78,23 @@ fn rank(server: &Server, all: &[Server]) -> Result<usize, String> {
     ))
 }
 
-fn listener_name(number: usize) -> String {
-    match number {
-        0 => LISTENER_PREFIX.into(),
-        _ => format!("{LISTENER_PREFIX}-{number}"),
-    }
-}
-
 fn connectivity<'a>(
     server: &Server,
     used: impl Iterator<Item = &'a Server>,
 ) -> Result<Connectivity, String> {
-    let name = &server.name;
-    let no_port = |name| format!("{name} has no main port; install it with --port N");
-    if server.listen.len() > LISTENERS_MAX {
-        return Err(format!(
-            "{name} may listen on at most {LISTENERS_MAX} addresses"
-        ));
-    }
-    let mut all = Connectivity {
-        port: server.port,
-        ..Connectivity::default()
-    };
-    let mut own_ports = BTreeSet::from_iter(server.port);
-    for (number, listen) in server.listen.iter().enumerate() {
-        let inner = listen.inner(server.port).ok_or_else(|| no_port(name))?;
-        all.listeners.insert(listener_name(number), inner);
-        all.tls_listeners
-            .extend(listen.has_tls.then(|| listener_name(number)));
-        own_ports.extend((!inner.is_udp).then_some(inner.number));
-    }
-    if server.site.is_some() && server.port.is_none() {
-        return Err(no_port(name));
-    }
+    let routes = server.routes().map_err(|error| error.to_string())?;
+    let own_ports = BTreeSet::from_iter(routes.tcp_ports());
     let mut servers = BTreeMap::new();
     for other in used {
         servers.insert(
             other.name.as_str(),
-            other.port.ok_or_else(|| no_port(&other.name))?,
+            other.main_target().map_err(|error| error.to_string())?.port,
         );
     }
-    all.outgoing = server
+    let outgoing = server
         .outgoing(own_ports, &servers)
         .map_err(|conflict| conflict.to_string())?;
-    Ok(all)
+    Ok(Connectivity { routes, outgoing })
 }
 
 fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value, String> {
@@ -135,16 +107,19 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
         .iter()
         .filter(|other| calls(other, server))
         .map(|other| other.name.as_str())
-        .chain(server.site.as_ref().map(|_| "web"))
+        .chain(server.sites.first().map(|_| "web"))
         .collect();
     let connectivity = connectivity(server, used.clone())?;
     let mut grants = vec![json!({"name": "bus", "kind": "bus", "why": WHY})];
     let (mut serves, mut dials) = (Vec::new(), Vec::new());
     for (number, listen) in server.listen.iter().enumerate() {
-        let (name, address) = (listener_name(number), listen.endpoint.to_string());
+        let (name, address) = (Listener::grant_name(number), listen.range.to_string());
         // An address of a replicated server need not be available on every node.
         let optional = server.volume.is_some();
-        grants.push(json!({"name": name, "kind": "listener", "listen": address, "optional": optional, "why": WHY}));
+        grants.push(
+            json!({"name": name, "kind": "listener", "listen": address, "optional": optional,
+            "forwarded": server.is_forwarded(listen), "why": WHY}),
+        );
     }
     grants.push(json!({"name": "door", "kind": "door", "why": WHY}));
     if !clients.is_empty() {
@@ -203,7 +178,7 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
         "rank": rank, "user": server.user, "root": data_of(server), "tree": tree_of(server),
         "folder": folder,
         "containers": server.has_separate_networks().then(|| server.container_rights()),
-        "volume": server.volume, "site": server.site, "tls_site": server.tls_site(),
+        "volume": server.volume, "sites": server.site_paths(), "tls_site": server.tls_site(),
         "stops_when_idle": (server.init_idle_s() > 0).then_some(true),
         "limits": {
             "memory_mb": server.memory_mb, "processes": processes,

@@ -2,7 +2,7 @@
 
 use crate::outgoing::{self, host};
 use crate::server::{Containers, ExplicitOptions};
-use crate::{Listen, REPLICATED_USERS, Server, State, StorageOptions};
+use crate::{Listen, REPLICATED_USERS, Server, Site, State, StorageOptions};
 use clap::Args;
 use command_syntax::{VARIABLE, number, variable};
 use protocol::functions::Language;
@@ -25,12 +25,14 @@ const NOT_ROOT: &str = "this node does not run as root, so the image runs as a s
 pub struct Options {
     /// Expose the application's main port, or its port INNER, at this address. Add /udp for UDP, or
     /// /tls for TLS with the node's certificates. Addresses given in an update replace the existing
-    /// ones.
-    #[arg(long, value_name = "ADDRESS:PORT[:INNER]")]
+    /// ones. PORT and INNER can be ranges, such as 5000-5999.
+    #[arg(long, value_name = "ADDRESS:PORT[:[SERVICE:]INNER]")]
     listen: Vec<Listen>,
-    /// Expose its port at the web site address of a bucket with this name, including https.
-    #[arg(long, value_name = "NAME")]
-    pub site: Option<String>,
+    /// Expose it at the web site address of a bucket with this name, including https, or only below
+    /// PATH. TARGET is SERVICE, PORT or SERVICE:PORT; the default is its main port. Sites given in an
+    /// update replace the existing ones.
+    #[arg(long = "site", value_name = "NAME[/PATH][=TARGET]")]
+    pub sites: Vec<Site>,
     /// Let it connect to that application by name, for example db:5432.
     #[arg(long = "use", value_name = "[SERVICES=]APPLICATION")]
     uses: Vec<String>,
@@ -66,8 +68,8 @@ pub struct Options {
     #[arg(long)]
     loopback_clients: bool,
     /// Its main port, for --site, --use and --listen. The default is the image's.
-    #[arg(long, value_name = "N", value_parser = number(1..=u16::MAX))]
-    port: Option<u16>,
+    #[arg(long, value_name = "[SERVICE:]N", value_parser = crate::routes::service_and_port)]
+    port: Option<(Option<String>, u16)>,
     /// Make this directory writable and persistent. The default is the image's volumes.
     #[arg(long, value_name = "DIRECTORY", value_parser = |text: &str| below_root(text).ok_or("expected an absolute path"))]
     keep: Vec<PathBuf>,
@@ -273,6 +275,7 @@ impl Options {
         let server = match is_installed(name, installed) {
             true => Server {
                 port: saved.port,
+                port_service: saved.port_service,
                 has_no_image: saved.has_no_image,
                 start: saved.start,
                 sources: saved.sources,
@@ -331,15 +334,16 @@ impl Options {
         granted.map_err(|conflict| conflict.to_string())?;
         server.shared_network =
             (server.shared_network || self.shared_network) && !self.separate_networks;
-        server.site = self
-            .site
-            .map(|site| site.to_ascii_lowercase())
-            .or(server.site);
+        if !self.sites.is_empty() {
+            server.sites = self.sites;
+        }
         let is_new =
             |path: &String| server.folder.as_deref().map(Path::new) != Some(Path::new(path));
         server.folder = self.folder.filter(is_new).or(server.folder);
         server.loopback_clients |= self.loopback_clients;
-        server.port = self.port.or(server.port);
+        if let Some((service, port)) = self.port.clone() {
+            (server.port_service, server.port) = (service, Some(port));
+        }
         server.idle_s = self.idle.unwrap_or(server.idle_s);
         server.memory_mb = self.memory.unwrap_or(server.memory_mb);
         server.disk_mb = self.disk.unwrap_or(server.disk_mb);

@@ -274,7 +274,10 @@ impl Server {
             server_ports: servers.values().copied().collect(),
             own_ports,
             has_ipv6: self.hosts.iter().any(|one| one.starts_with('['))
-                || self.listen.iter().any(|one| one.endpoint.address.is_ipv6()),
+                || self
+                    .listen
+                    .iter()
+                    .any(|one| one.range.first.address.is_ipv6()),
         })
     }
 }

@@ -18,6 +18,7 @@ pub enum Permission {
     ReplicatedData { disk_mb: u32 },
     PlacedData { disk_mb: u32, names: Vec<String> },
     Listen { addresses: Vec<String> },
+    ForwardedPorts { addresses: Vec<String> },
     Site { site: String },
     Tls { site: String },
     LoopbackClients {},
@@ -44,7 +45,9 @@ impl Server {
             |names: &BTreeSet<String>| (!names.is_empty()).then(|| Vec::from_iter(names.clone()));
         let addresses = Vec::from_iter(self.listen.iter().map(Listen::to_string));
         let files = self.containers.as_ref().and_then(|all| list(&all.files));
-        let all = [
+        let forwarded = self.listen.iter().filter(|one| self.is_forwarded(one));
+        let forwarded = Vec::from_iter(forwarded.map(|one| one.range.to_string()));
+        let first = [
             Some(match self.container_names() {
                 Some(names @ [_, _, ..]) => Permission::RunContainers {
                     names: names.into(),
@@ -61,7 +64,13 @@ impl Server {
                 },
             }),
             (!addresses.is_empty()).then_some(Permission::Listen { addresses }),
-            self.site.clone().map(|site| Permission::Site { site }),
+            (!forwarded.is_empty()).then_some(Permission::ForwardedPorts {
+                addresses: forwarded,
+            }),
+        ];
+        let sites = self.sites.iter().map(ToString::to_string);
+        let sites = sites.map(|site| Some(Permission::Site { site }));
+        let all = [
             self.tls_site()
                 .cloned()
                 .map(|site| Permission::Tls { site }),
@@ -79,7 +88,8 @@ impl Server {
             option,
             names: Vec::from_iter(names),
         });
-        all.into_iter().flatten().chain(limits).collect()
+        let all = first.into_iter().chain(sites).chain(all);
+        all.flatten().chain(limits).collect()
     }
 
     /// The text of each right.
@@ -140,6 +150,11 @@ impl fmt::Display for Permission {
                 size(disk_mb)
             ),
             Self::Listen { addresses } => write!(f, "listen on {}", addresses.join(", ")),
+            Self::ForwardedPorts { addresses } => write!(
+                f,
+                "be reached from the internet at {}, on nodes with --open-ports",
+                addresses.join(", ")
+            ),
             Self::Site { site } => write!(f, "serve the web site {site} to all visitors"),
             Self::Tls { site } => write!(
                 f,

@@ -20,7 +20,18 @@ impl Server {
                 "leave it out",
             ),
             // Incoming connections.
-
+            (
+                !crate::site::fits_0_3(&self.sites),
+                "several sites, or a site with a path or a target",
+                "give one --site NAME",
+            ),
+            (
+                self.listen
+                    .iter()
+                    .any(|one| one.is_range() || one.service.is_some()),
+                "a port range, or a service in --listen",
+                "list single ports without a service",
+            ),
             // Compose files.
 
             // Images.

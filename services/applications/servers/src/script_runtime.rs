@@ -22,7 +22,7 @@ impl Server {
         }
         let start = &self.start;
         let has_right = !self.connections().is_empty()
-            || self.site.is_some()
+            || !self.sites.is_empty()
             || self.folder.is_some()
             || self.loopback_clients;
         let has_start = self.port.is_some()

@@ -1,7 +1,8 @@
 //! One installed server: everything that the operator has chosen for it.
 
-use crate::Listen;
 use crate::outgoing::Holders;
+use crate::routes::ServicePorts;
+use crate::{Listen, Site};
 use container_spec::{Architecture, PublishedPort};
 use containers::{RunState, Start};
 use file_trees::Owners;
@@ -31,11 +32,15 @@ pub struct Server {
     pub user: u16,
     /// Its main port. Containers may have none.
     pub(crate) port: Option<u16>,
+    /// The container of its main port, if the operator has named one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) port_service: Option<String>,
     /// Where clients reach it.
     #[serde(with = "crate::listen")]
     pub listen: Vec<Listen>,
-    /// The web site that it serves.
-    pub site: Option<String>,
+    /// The web sites that it serves.
+    #[serde(default, rename = "site", with = "crate::site")]
+    pub sites: Vec<Site>,
     /// The host directory that it may read.
     pub folder: Option<String>,
     /// The other servers that it may connect to.
@@ -133,6 +138,8 @@ pub(crate) struct Containers {
     pub(crate) generated: BTreeMap<String, String>,
     /// The Compose file's `ports`. An update opens only newly added ports.
     pub(crate) published: BTreeSet<PublishedPort>,
+    /// The ports of each container. Release 0.3 did not record them.
+    pub(crate) service_ports: Vec<ServicePorts>,
     /// The files and directories next to the Compose file that are copied or read.
     pub(crate) files: BTreeSet<String>,
     /// The options that the operator has set, which override the Compose file.
@@ -233,13 +240,22 @@ impl Server {
     /// The site whose certificates its TLS listeners use, if it has any.
     pub fn tls_site(&self) -> Option<&String> {
         let has_tls = self.listen.iter().any(|one| one.has_tls);
-        has_tls.then(|| self.site.as_ref().unwrap_or(&self.name))
+        has_tls.then(|| self.sites.first().map_or(&self.name, |site| &site.name))
     }
 
     /// # Errors
     /// The server would stop when idle, but no client could start it again.
     pub fn check_idle(&self) -> Result<(), &'static str> {
-        match self.idle_s > 0 && self.port.is_none() && self.listen.is_empty() {
+        if self.idle_s > 0 && self.listen.iter().any(Listen::is_range) {
+            return Err(
+                "--idle does not work with a port range, whose clients cannot start the server",
+            );
+        }
+        match self.idle_s > 0
+            && self.port.is_none()
+            && self.listen.is_empty()
+            && self.sites.is_empty()
+        {
             true => Err("--idle needs a port, because only a connection starts the server again"),
             false => Ok(()),
         }
@@ -270,7 +286,11 @@ impl Server {
     pub fn withdraw(&mut self, right: &[&str]) -> bool {
         let had_it = match right {
             ["--listen"] => !std::mem::take(&mut self.listen).is_empty(),
-            ["--site"] => self.site.take().is_some(),
+            ["--site"] => !std::mem::take(&mut self.sites).is_empty(),
+            ["--site", name] => {
+                let is_named = |site: &mut Site| site.name == *name || site.location() == *name;
+                self.sites.extract_if(.., is_named).count() > 0
+            }
             ["--folder"] => self.folder.take().is_some(),
             ["--internet"] => std::mem::take(&mut self.internet),
             ["--loopback-clients"] => std::mem::take(&mut self.loopback_clients),

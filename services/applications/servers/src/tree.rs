@@ -49,15 +49,21 @@ pub fn unpack(
 }
 
 impl Server {
-    /// Chooses a default main port for a single-program server: the first `--listen` target if
-    /// nothing else needs a main port, otherwise the lowest port that its image exposes.
+    /// Chooses a default main port for a single-program server: the target of its first site or
+    /// listener if nothing else needs one, otherwise the lowest port that its image exposes.
     pub(crate) fn choose_port(&mut self, exposed: &BTreeSet<Port>, notice: fn(&str)) {
         if self.port.is_some() {
             return;
         }
         let tcp = |port: Port| (!port.is_udp).then_some(port.number);
-        if !self.listen.is_empty() && !self.needs_main_port() {
-            self.port = self.listen.iter().find_map(|one| tcp(one.inner(None)?));
+        let has_clients = !self.listen.is_empty() || !self.sites.is_empty();
+        if has_clients && !self.needs_main_port() && self.sites.iter().all(|one| one.port.is_some())
+        {
+            let of_listener = self
+                .listen
+                .iter()
+                .find_map(|one| tcp(one.inner(None)?).filter(|_| !one.is_range()));
+            self.port = self.sites.iter().find_map(|one| one.port).or(of_listener);
             return;
         }
         let exposed = Vec::from_iter(exposed.iter().copied().filter_map(tcp));
@@ -70,7 +76,8 @@ impl Server {
     }
 
     pub(crate) fn needs_main_port(&self) -> bool {
-        self.site.is_some() || self.listen.iter().any(|one| one.inner(None).is_none())
+        self.sites.iter().any(crate::Site::uses_main_port)
+            || self.listen.iter().any(|one| one.inner(None).is_none())
     }
 }
 

@@ -92,6 +92,8 @@ pub enum Error {
     Idle(&'static str),
     #[error("--listen: {0}")]
     Listen(String),
+    #[error(transparent)]
+    Route(#[from] servers::RouteError),
     #[error("{0} does not belong to an installed server; move or remove it first")]
     ForeignData(PathBuf),
     #[error("`{0}` is not one of its rights. {1} is allowed to:\n{2}")]

@@ -10,7 +10,7 @@ mod plan;
 mod pull;
 pub(crate) mod replicated;
 pub(crate) mod run_state;
-mod site;
+pub(crate) mod site;
 mod sources;
 mod trial;
 mod watch;
@@ -28,7 +28,7 @@ use node_client::output::Output;
 use node_client::running_node::{self, READY_TIMEOUT, ServiceList, query, reload};
 use pull::Downloads;
 use serde_json::json;
-use servers::{Catalog, Change, Installation, KeptSources, Listen, Secrets, Server, State};
+use servers::{Catalog, Change, Installation, KeptSources, Secrets, Server, State};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
@@ -178,7 +178,7 @@ impl<'a> Installer<'a> {
         if !options.is_confirmed && !ask_yes_no("Install it?") {
             return Err(Error::Declined);
         }
-        match server.site {
+        match server.sites.first() {
             Some(_)
                 if self.context.is_remote
                     && ServiceList::fetch(self.data)?.get("web").is_none() =>
@@ -229,14 +229,15 @@ impl<'a> Installer<'a> {
             return Err(Error::HttpsDisabled);
         }
         let previous_ports = previous.iter().flat_map(|previous| &previous.listen);
-        let port = |one: &Listen| (one.endpoint.address.port(), one.endpoint.is_udp);
-        let previous_ports = Vec::from_iter(previous_ports.map(port));
-        for listen in server
-            .listen
-            .iter()
-            .filter(|one| !previous_ports.contains(&port(one)))
-        {
-            bus::open_endpoint(listen.endpoint).map_err(Error::Listen)?;
+        let port = |one: manifests::Endpoint| (one.address.port(), one.is_udp);
+        let previous_ports = Vec::from_iter(
+            previous_ports
+                .flat_map(|one| one.range.endpoints())
+                .map(port),
+        );
+        let endpoints = server.listen.iter().flat_map(|one| one.range.endpoints());
+        for endpoint in endpoints.filter(|one| !previous_ports.contains(&port(*one))) {
+            bus::open_endpoint(endpoint).map_err(Error::Listen)?;
         }
         match previous.is_none()
             && server.volume.is_none()
@@ -251,6 +252,7 @@ impl<'a> Installer<'a> {
     /// Checks that the server's manifest is consistent with all others.
     fn check_policy(&self, server: &Server) -> Result<()> {
         server.check_idle().map_err(Error::Idle)?;
+        server.check_routes(&self.servers)?;
         let mut all = self.servers.clone();
         all.retain(|other| other.name != server.name);
         all.push(server.clone());
@@ -335,7 +337,11 @@ impl<'a> Installer<'a> {
                 [] | [_] => json!(server.listen.first()),
                 several => json!(several),
             },
-            "hosts": server.hosts, "site": server.site, "folder": server.folder,
+            "site": match server.sites.as_slice() {
+                [] | [_] => json!(server.sites.first()),
+                several => json!(several),
+            },
+            "hosts": server.hosts, "folder": server.folder,
             "uses": server.uses, "buckets": server.buckets, "internet": server.internet,
             "loopback_clients": server.loopback_clients,
         });

@@ -9,7 +9,7 @@ use crate::remote_services::RemoteServices;
 use crate::sockets::Sockets;
 use crate::supply::{Starter, Supplies};
 use crate::{Error, LISTENER, Settings};
-use manifests::{BuiltIn, ENCODED_SETTINGS, Kind, Policy, UNAVAILABLE_PREFIX};
+use manifests::{BuiltIn, ENCODED_SETTINGS, Grant, Kind, Policy, UNAVAILABLE_PREFIX};
 use protocol::Channel;
 use protocol::bus::{
     Accept, BusError, CONNECTIONS_MAX, Connect, ConnectAnswer, ConnectCall, Door, Origin,
@@ -128,6 +128,12 @@ impl Broker {
             while let Some((order, mut descriptors)) = supervisor.order(&mut buffer)? {
                 match order {
                     SupervisorMessage::Stop => return Ok(()),
+                    SupervisorMessage::Attach { name } if name.starts_with(LISTENER) => {
+                        for (name, listener) in name.split(' ').zip(descriptors) {
+                            self.sockets
+                                .add_listener(name.trim_start_matches(LISTENER), listener);
+                        }
+                    }
                     SupervisorMessage::Attach { name } => {
                         // A new process must not receive a response meant for its predecessor.
                         calls.retain(|(starter, _)| starter.channel_name() != name);
@@ -194,15 +200,11 @@ impl Broker {
         Ok(())
     }
 
-    /// Takes a descriptor from `init`: a new listener, or our end of a newly started daemon's
-    /// channel.
+    /// Takes our end of a newly started daemon's channel from `init`.
     fn attach(&mut self, name: &str, end: Option<OwnedFd>) {
         let Some(end) = end else {
             return;
         };
-        if let Some(listener) = name.strip_prefix(LISTENER) {
-            return self.sockets.add_listener(listener, end);
-        }
         let end = Channel::from(end);
         match name.strip_prefix("door:") {
             Some(daemon) => {
@@ -327,6 +329,7 @@ impl Broker {
                 conversation,
             } => self.open(client, id, service, conversation),
             ConnectCall::Listen { name } => self.listen(client, id, &name),
+            ConnectCall::CheckListener { address } => self.check_listener(client, id, &address),
             ConnectCall::Dial { kind, name } => self.dial(client, id, &kind, &name),
             ConnectCall::OpenOn {
                 node,
@@ -348,22 +351,35 @@ impl Broker {
     }
 
     /// Returns a listener that the caller's manifest declares. Used by daemons, and by servers
-    /// whose address was in use at startup.
+    /// for the ports that they did not get at startup.
     fn listen(&mut self, client: &str, id: u32, name: &str) -> Result<(), BusError> {
         let manifest = self.policy.get(client);
         let mut grants = manifest.iter().flat_map(|manifest| &manifest.grants);
-        let Some(grant) = grants.find(|grant| grant.kind == Kind::Listener && grant.name == name)
-        else {
+        let port = name.parse().ok();
+        let is_requested = |grant: &&Grant| match port {
+            Some(port) => grant.own_address().is_some_and(|all| all.contains(port)),
+            None => grant.kind == Kind::Listener && grant.name == name,
+        };
+        let Some(grant) = grants.find(is_requested) else {
             runtime::warn!("{client} asked for the listener {name}: denied by the manifests");
             return Err(BusError::Denied);
         };
         let name = grant.listen.as_deref().unwrap_or_default();
         let listener = match grant.own_address() {
-            Some(address) => self.sockets.service_listener(address)?,
+            Some(range) => self.sockets.service_listener(port.unwrap_or(range.first))?,
             None => self.sockets.listener(name).ok_or(BusError::Unknown)?,
         };
         let end = rustix::io::fcntl_dupfd_cloexec(listener, 0).map_err(system_error)?;
         self.answer(client, id, Ok(ConnectAnswer::Opened), Some(&end.into()));
+        Ok(())
+    }
+
+    fn check_listener(&mut self, client: &str, id: u32, address: &str) -> Result<(), BusError> {
+        let manifest = self.policy.get(client).filter(|one| one.is_built_in());
+        manifest.ok_or(BusError::Denied)?;
+        let range = address.parse().map_err(|()| BusError::Unknown)?;
+        self.sockets.first_of_open_range(range)?;
+        self.answer(client, id, Ok(ConnectAnswer::Listening), None);
         Ok(())
     }
 

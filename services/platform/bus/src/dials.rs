@@ -184,7 +184,8 @@ impl Broker {
             .policy
             .get(&dial.client)
             .filter(|one| one.tree.is_some())?;
-        let own = client.own_addresses().filter(|one| {
+        let own = client.own_addresses().flat_map(|range| range.endpoints());
+        let own = own.filter(|one| {
             (one.address.port(), one.is_udp) == (dial.port, dial.is_udp)
                 && (is_this_host || client.volume.is_some())
                 && self.sockets.service_listener(*one).is_ok()

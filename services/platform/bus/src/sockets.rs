@@ -4,7 +4,8 @@ use crate::datagrams::Access;
 use crate::router::Router;
 use crate::{Error, Settings};
 use manifests::{
-    Destination, Destinations, Endpoint, Manifest, Outside, Policy, UNAVAILABLE_PREFIX, WEB_PORTS,
+    Destination, Destinations, Endpoint, EndpointRange, Manifest, Outside, Policy,
+    UNAVAILABLE_PREFIX, WEB_PORTS,
 };
 use protocol::addresses::is_public_address;
 use protocol::bus::BusError;
@@ -119,8 +120,9 @@ impl Sockets {
     /// addresses that init could not open; each prevents only one guest from starting.
     pub(crate) fn apply_policy(&mut self, policy: &Policy, unavailable: Vec<(String, String)>) {
         let services = policy.all().into_iter();
-        let wanted: Vec<Endpoint> = services.flat_map(Manifest::own_addresses).collect();
-        self.service_listeners.retain(|at, _| wanted.contains(at));
+        let wanted: Vec<_> = services.flat_map(Manifest::own_addresses).collect();
+        self.service_listeners
+            .retain(|at, _| wanted.iter().any(|range| range.contains(*at)));
         for (name, why) in unavailable {
             if let Ok(endpoint) = name.trim_start_matches(UNAVAILABLE_PREFIX).parse() {
                 self.service_listeners.insert(endpoint, Err(why));
@@ -159,6 +161,18 @@ impl Sockets {
             Some(Err(why)) => Err(BusError::NoListener(why.clone())),
             None => Err(BusError::Unknown),
         }
+    }
+
+    /// The first listener of `range`, if all of them are open. A start message has no room for the
+    /// others, so the service requests them.
+    pub(crate) fn first_of_open_range(
+        &self,
+        range: EndpointRange,
+    ) -> Result<BorrowedFd<'_>, BusError> {
+        range
+            .endpoints()
+            .try_for_each(|at| self.service_listener(at).map(drop))?;
+        self.service_listener(range.first)
     }
 
     /// The listener for the buses of other nodes. No service gets it.

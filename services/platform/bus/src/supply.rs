@@ -139,7 +139,7 @@ impl Broker {
                 _ => {
                     let name = grant.listen.as_deref().unwrap_or_default();
                     let listener = match grant.own_address() {
-                        Some(address) => self.sockets.service_listener(address),
+                        Some(range) => self.sockets.first_of_open_range(range),
                         None => self.sockets.listener(name).ok_or(BusError::Unknown),
                     };
                     match listener {

@@ -85,10 +85,14 @@ impl Node<'_> {
         }
         let (manifests, mut listeners) = (self.policy.all(), Vec::new());
         for manifest in &manifests {
-            listeners.extend(manifest.own_addresses().map(|endpoint| GuestListener {
-                endpoint,
-                obstacle: listeners::obstacle(endpoint, node),
-                is_retried: manifest.volume.is_some(),
+            listeners.extend(manifest.own_addresses().map(|range| {
+                GuestListener {
+                    range,
+                    obstacle: range
+                        .endpoints()
+                        .find_map(|at| listeners::obstacle(at, node)),
+                    is_retried: manifest.volume.is_some(),
+                }
             }));
         }
         let open_files = |one: &&Manifest| {

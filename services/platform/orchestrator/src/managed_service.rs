@@ -233,7 +233,9 @@ impl ManagedService {
 
     /// Handles the events of its process: forwards its log, and logs its starts and exits.
     pub(crate) fn turn(&mut self, buffer: &mut ReceiveBuffer) {
-        if self.wake_descriptors().any(is_readable) {
+        // Only the first socket of a port range is here, so its clients would not be noticed.
+        let has_range = || self.manifest().own_addresses().any(|range| range.count > 1);
+        if self.wake_descriptors().any(is_readable) || (self.process.is_idle() && has_range()) {
             self.process.wake();
         }
         let name = &self.definition.manifest.name;
@@ -335,6 +337,6 @@ fn can_update_in_place(old: &Definition, new: &Definition) -> bool {
     let clients = [old, new].map(|one| one.settings.get("loopback_clients"));
     old.tree.is_some()
         && old.settings.get("generation") == new.settings.get("generation")
-        && (&old.tree, &old.folder, &old.site) == (&new.tree, &new.folder, &new.site)
+        && (&old.tree, &old.folder, &old.sites) == (&new.tree, &new.folder, &new.sites)
         && matches!(clients, [before, after] if before == after)
 }

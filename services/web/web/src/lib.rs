@@ -73,6 +73,8 @@ pub struct ServerSite {
     pub name: String,
     /// The service name of the installed server.
     pub service: String,
+    /// The paths that the server gets, such as `/api`. The empty one stands for the whole site.
+    pub paths: Vec<String>,
     /// Whether a request may have to wait for the server's start.
     pub stops_when_idle: bool,
     /// Whether the server runs on this node only, and so needs no majority of the cluster.

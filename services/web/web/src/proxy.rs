@@ -111,10 +111,11 @@ impl Server {
     }
 
     /// Proxies a request. `received` is the head that the visitor sent, and `head` is the one that
-    /// the server gets.
+    /// the server gets. `route` is from [`Site::route`].
     pub(crate) async fn respond(
         &self,
         worker: &Worker,
+        route: &str,
         received: &Parts,
         mut head: Parts,
         body: Incoming,
@@ -135,10 +136,12 @@ impl Server {
         }
         // A server that is being replaced can accept a connection and exit before it responds.
         let retry_head = (head.method.is_safe() && !has_body).then(|| head.clone());
-        let mut reply = self.send(&worker.bus, head, Either::Left(body)).await;
+        let mut reply = self
+            .send(&worker.bus, route, head, Either::Left(body))
+            .await;
         if let (Reply::Invalid, Some(head)) = (&reply, retry_head) {
             reply = self
-                .send(&worker.bus, head, Either::Right(Empty::new()))
+                .send(&worker.bus, route, head, Either::Right(Empty::new()))
                 .await;
         }
         let mut response = match reply {
@@ -160,7 +163,7 @@ impl Server {
         response
     }
 
-    async fn send(&self, bus: &Bus, head: Parts, body: RequestBody) -> Reply {
+    async fn send(&self, bus: &Bus, route: &str, head: Parts, body: RequestBody) -> Reply {
         let timeout = match self.site.stops_when_idle.load(Ordering::Relaxed) {
             true => WAKE_TIMEOUT,
             false => CONNECT_TIMEOUT,
@@ -168,7 +171,7 @@ impl Server {
         let connected = tokio::select! {
             biased;
             () = self.site.wait_for_removal() => Err("it was removed".into()),
-            connected = self.connect(bus) => connected,
+            connected = self.connect(bus, route) => connected,
             () = tokio::time::sleep(timeout) => Err("it is not listening".into()),
         };
         match connected {
@@ -178,10 +181,10 @@ impl Server {
     }
 
     /// Retries until the program is listening. The error is a readable message.
-    async fn connect(&self, bus: &Bus) -> Result<Connection, String> {
+    async fn connect(&self, bus: &Bus, route: &str) -> Result<Connection, String> {
         let mut delay = RETRY_DELAY_MIN;
         loop {
-            match self.request_socket(bus).await {
+            match self.request_socket(bus, route).await {
                 // The old process is stopping, or has exited.
                 Ok(None) | Err(CallError::NotSent | CallError::Lost) => {}
                 // The bus quota is used up by other pending requests, or by a just-closed link.
@@ -196,7 +199,7 @@ impl Server {
 
     /// Requests a socket connected to the program; `None` if it is not listening. If the server is
     /// restarting, the bus waits for it.
-    async fn request_socket(&self, bus: &Bus) -> Result<Option<OwnedFd>, CallError> {
+    async fn request_socket(&self, bus: &Bus, route: &str) -> Result<Option<OwnedFd>, CallError> {
         self.last_use.set(Instant::now());
         let mut current = self.link.lock().await;
         current.take_if(|link| link.client.ended());
@@ -209,7 +212,7 @@ impl Server {
             }
         };
         drop(current);
-        Ok(link.client.call(&(), &[]).await?.1.pop())
+        Ok(link.client.call(&Some(route.into()), &[]).await?.1.pop())
     }
 
     /// Closes the least recently used link of this thread, after its current calls. Returns

@@ -194,8 +194,11 @@ impl<'a> WebRequest<'a> {
             }
             head.headers.remove(AUTHORIZATION);
         }
+        let Some(route) = server.site.route(&self.key) else {
+            return Some(self.error_page(&ErrorCode::NoSuchKey.into(), None));
+        };
         let mut response = server
-            .respond(self.worker, &self.head, head, body.take()?)
+            .respond(self.worker, &route, &self.head, head, body.take()?)
             .await;
         if stored.is_some() {
             password::mark_private(&mut response);

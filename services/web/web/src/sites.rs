@@ -26,6 +26,8 @@ pub(crate) struct Site {
     pub(crate) name: String,
     /// The service name of the installed server.
     pub(crate) service: String,
+    /// See [`ServerSite::paths`].
+    paths: Vec<String>,
     /// See [`ServerSite::stops_when_idle`].
     pub(crate) stops_when_idle: AtomicBool,
     /// See [`ServerSite::is_local`].
@@ -65,13 +67,17 @@ impl Sites {
         let mut all = self.lock();
         let mut old_sites = std::mem::take(&mut *all);
         for server in servers {
-            let is_same =
-                |site: &Arc<Site>| site.name == server.name && site.service == server.service;
+            let is_same = |site: &Arc<Site>| {
+                site.name == server.name
+                    && site.service == server.service
+                    && site.paths == server.paths
+            };
             let site = match old_sites.iter().position(is_same) {
                 Some(index) => old_sites.swap_remove(index),
                 None => Arc::new(Site::new(
                     server.name,
                     server.service,
+                    server.paths,
                     limits.proxied_max() * SITE_SHARE_PERCENT / 100,
                 )),
             };
@@ -90,7 +96,12 @@ impl Sites {
             *site = Arc::new(Site {
                 stops_when_idle: old.stops_when_idle.load(Ordering::Relaxed).into(),
                 is_local: old.is_local.load(Ordering::Relaxed).into(),
-                ..Site::new(old.name.clone(), old.service.clone(), old.connections_max)
+                ..Site::new(
+                    old.name.clone(),
+                    old.service.clone(),
+                    old.paths.clone(),
+                    old.connections_max,
+                )
             });
             self.revision.fetch_add(1, Ordering::Release);
             old.removal.close();
@@ -99,10 +110,11 @@ impl Sites {
 }
 
 impl Site {
-    fn new(name: String, service: String, connections_max: usize) -> Self {
+    fn new(name: String, service: String, paths: Vec<String>, connections_max: usize) -> Self {
         Self {
             name,
             service,
+            paths,
             stops_when_idle: AtomicBool::default(),
             is_local: AtomicBool::default(),
             password: tokio::sync::Mutex::default(),
@@ -111,6 +123,21 @@ impl Site {
             warning: LimitWarning::new(),
             removal: Semaphore::new(0),
         }
+    }
+
+    /// The site's name with the longest of its paths that contains `key`, which is the decoded path of
+    /// a request without the first slash.
+    pub(crate) fn route(&self, key: &str) -> Option<String> {
+        let contains = |path: &&String| match path.strip_prefix('/') {
+            None => true,
+            Some(path) => key.strip_prefix(path).is_some_and(stays_below),
+        };
+        let paths = self.paths.iter().filter(contains);
+        Some(format!(
+            "{}{}",
+            self.name,
+            paths.max_by_key(|path| path.len())?
+        ))
     }
 
     pub(crate) fn has_connections(&self) -> bool {
@@ -146,6 +173,13 @@ impl Drop for Admission {
     }
 }
 
+/// Whether a path still names the same directory, or something in it, with `rest` appended. Some
+/// servers also split at a backslash, or ignore the text after a semicolon.
+fn stays_below(rest: &str) -> bool {
+    (rest.is_empty() || rest.starts_with('/'))
+        && rest.split(['/', '\\', ';']).all(|part| part != "..")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -154,6 +188,7 @@ mod tests {
         let servers = servers.iter().map(|&(name, service)| ServerSite {
             name: name.into(),
             service: service.into(),
+            paths: vec![String::new()],
             stops_when_idle: false,
             is_local: true,
         });

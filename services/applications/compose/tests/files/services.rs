@@ -93,7 +93,7 @@ fn ports_are_published_only_with_a_host_port() {
         "expose: [9/udp], ports: [70, '127.0.0.1::71', 2222:22, '[::1]:53:53/udp', \
          '127.0.0.1:80-81:90-91', {target: 5, published: '6-8', protocol: udp}]",
     ));
-    let published = project.published.iter();
+    let published = project.published_ports();
     let published: Vec<_> = published
         .map(|p| format!("{}>{}", p.address, p.inner))
         .collect();
@@ -255,7 +255,7 @@ fn keys_are_refused_by_name_with_the_reason() {
         ("env_file: /etc/shadow", "a path of the host"),
         ("env_file: a.env", "`a.env` does not exist"),
         ("container_name: \"a\\n1.2.3.4 b\"", "not a valid name"),
-        ("ports: ['1-25:1-25']", "more than 24 published ports"),
+        ("ports: ['1-2049:1-2049']", "more than 2048 published ports"),
         ("ports: ['1-2:1-3']", "differ in length"),
         ("ports: ['1:2', '1:3']", "published twice"),
         ("ports: ['$PORT:$PORT']", "(PORT is not set)"),

@@ -56,7 +56,13 @@ pub(super) fn withdraw(context: Context<'_>, options: &WithdrawOptions) -> Resul
             ..,
         ) => &["--connect", host],
         (Right { listen: true, .. }, ..) => &["--listen"],
-        (Right { site: true, .. }, ..) => &["--site"],
+        (
+            Right {
+                site: Some(name), ..
+            },
+            ..,
+        ) if !name.is_empty() => &["--site", name],
+        (Right { site: Some(_), .. }, ..) => &["--site"],
         (Right { internet: true, .. }, ..) => &["--internet"],
         (Right { folder: true, .. }, ..) => &["--folder"],
         _ => &["--loopback-clients"],

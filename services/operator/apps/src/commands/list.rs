@@ -40,12 +40,8 @@ pub(crate) fn list(data: &Path) -> Result<Output> {
             .and_then(|all| all.of(&server.name)?.node.as_deref());
         let node = server.volume.map_or(Some(node), |_| placed);
         let service = services.get(&server.name).unwrap_or(&Value::Null);
-        let site = server
-            .site
-            .as_ref()
-            .and_then(|site| query(data, &["site-url", site]).ok());
-        let site = site.map(|reply| field(&reply, "url").to_owned());
-        let listeners = server.listen.iter().map(|one| one.endpoint.to_string());
+        let sites = crate::installer::site::urls(data, server);
+        let listeners = server.listen.iter().map(|one| one.range.to_string());
         // Query only servers with containers: any other server could put anything at the socket's
         // path.
         let states = server
@@ -82,7 +78,7 @@ pub(crate) fn list(data: &Path) -> Result<Output> {
         };
         json!({
             "name": server.name, "state": state,
-            "node": node, "addresses": Vec::from_iter(site.into_iter().chain(listeners)),
+            "node": node, "addresses": Vec::from_iter(sites.chain(listeners)),
             "health": health(&states).filter(|_| !is_stopped), "memory_kb": service.get("memory_kb"),
             "version": server.version, "sources": server.sources, "replicated": server.volume.is_some(),
             "rights": server.right_list(), "permissions": server.permissions(),

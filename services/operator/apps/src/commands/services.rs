@@ -3,7 +3,7 @@
 use crate::host::{Host, Request};
 use crate::stored_services::StoredServices;
 use crate::{Context, Error, Result, extra_services};
-use manifests::{Endpoint, Manifest, Policy};
+use manifests::{EndpointRange, Manifest, Policy};
 use node_client::output::Output;
 use node_client::running_node::{READY_TIMEOUT, ServiceList, reload, wait_ready};
 use serde_json::{Value, json};
@@ -89,7 +89,10 @@ fn wait_started(data: &Path, node: &ServiceList, policy: &Policy, name: &str) ->
 }
 
 /// Reports that a service is running.
-pub(crate) fn report_running(name: &str, addresses: impl IntoIterator<Item = Endpoint>) -> Output {
+pub(crate) fn report_running(
+    name: &str,
+    addresses: impl IntoIterator<Item = EndpointRange>,
+) -> Output {
     let addresses = Vec::from_iter(addresses.into_iter().map(|at| at.to_string()));
     let text = match addresses.as_slice() {
         [] => format!("{name} is running\n"),

@@ -87,14 +87,17 @@ pub(super) fn blueprint(
             .container_names()
             .map(|_| Blueprint::of_image(server)));
     };
-    let site_url = server.site.as_ref().map(|site| {
-        let reply = query(context.data, &["site-url", site]).unwrap_or_default();
-        match field(&reply, "url") {
-            // The node does not run, or does not serve web sites yet.
-            "" => format!("http://{site}.web.localhost"),
-            url => url.into(),
-        }
-    });
+    let site_url = server
+        .sites
+        .first()
+        .map(|servers::Site { name: site, .. }| {
+            let reply = query(context.data, &["site-url", site]).unwrap_or_default();
+            match field(&reply, "url") {
+                // The node does not run, or does not serve web sites yet.
+                "" => format!("http://{site}.web.localhost"),
+                url => url.into(),
+            }
+        });
     let find = |path: &str| file.find(context.host, path);
     Ok(
         Blueprint::of_compose(&file.path.local, &file.path.name, server, site_url, &find)
@@ -105,7 +108,7 @@ pub(super) fn blueprint(
 /// Infers the server's name, and fails if an unrelated server already has it.
 fn default_name(sources: &Sources, options: &Options, installed: &[Server]) -> Result<String> {
     let name = sources
-        .default_name(options.site.as_deref())
+        .default_name(options.sites.first().map(|site| site.name.as_str()))
         .ok_or(Error::NameRequired)?;
     let is_other = |one: &Server| {
         one.name == name

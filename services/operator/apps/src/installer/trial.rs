@@ -6,7 +6,7 @@ use crate::commands::services::report_running;
 use crate::progress::block_signals;
 use crate::{Error, Result};
 use node_client::output::Output;
-use node_client::running_node::{field, query, reload, wait_ready_here};
+use node_client::running_node::{reload, wait_ready_here};
 use serde_json::{Value, json};
 use servers::{Catalog, Installation, Server, State};
 use std::fs::File;
@@ -197,7 +197,7 @@ impl Installer<'_> {
             return (text, json!({"name": server.name, "addresses": []}));
         }
         let (mut text, fields) =
-            report_running(&server.name, server.listen.iter().map(|one| one.endpoint));
+            report_running(&server.name, server.listen.iter().map(|one| one.range));
         if server.run_state.is_stopped {
             text = format!(
                 "{} is installed, but this version has not run yet.\n",
@@ -205,9 +205,8 @@ impl Installer<'_> {
             );
         }
         text += &run_state::describe_stopped(server);
-        if let Some(site) = &server.site {
-            let found = query(self.data, &["site-url", site]).unwrap_or_default();
-            text += &format!("Its site is {}\n", field(&found, "url"));
+        for url in super::site::urls(self.data, server) {
+            text += &format!("Its site is {url}\n");
         }
         if server.volume.is_some() {
             text += &self.wait_for_standbys(server);

@@ -26,6 +26,15 @@ pub struct Endpoint {
     pub is_udp: bool,
 }
 
+/// An [`Endpoint`], or consecutive ports of one address: `IP:FIRST-LAST[/udp]`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct EndpointRange {
+    /// The endpoint with the lowest port.
+    pub first: Endpoint,
+    /// The number of ports, at least 1.
+    pub count: u16,
+}
+
 impl Endpoint {
     /// The endpoint of the node's listener that manifests call `name`.
     pub fn of_listener(name: &str, address: SocketAddr) -> Self {
@@ -50,5 +59,57 @@ impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let suffix = if self.is_udp { UDP_SUFFIX } else { "" };
         write!(f, "{}{suffix}", self.address)
+    }
+}
+
+impl EndpointRange {
+    /// Its endpoints, in ascending order.
+    pub fn endpoints(self) -> impl Iterator<Item = Endpoint> {
+        let ports = (self.first.address.port()..=u16::MAX).take(self.count.into());
+        ports.map(move |port| {
+            let mut endpoint = self.first;
+            endpoint.address.set_port(port);
+            endpoint
+        })
+    }
+
+    /// Whether `endpoint` is one of its endpoints.
+    pub fn contains(self, endpoint: Endpoint) -> bool {
+        let (first, other) = (self.first.address, endpoint.address);
+        let offset = other.port().checked_sub(first.port());
+        (first.ip(), self.first.is_udp) == (other.ip(), endpoint.is_udp)
+            && offset.is_some_and(|offset| offset < self.count)
+    }
+
+    /// Whether the two ranges have an endpoint in common.
+    pub fn overlaps(self, other: Self) -> bool {
+        self.contains(other.first) || other.contains(self.first)
+    }
+}
+
+impl FromStr for EndpointRange {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (text, is_udp) = split_udp(text);
+        let (first, last) = text.split_once('-').unzip();
+        let address: SocketAddr = first.unwrap_or(text).parse().map_err(drop)?;
+        let last = last.map_or(Ok(address.port()), str::parse).map_err(drop)?;
+        let further = last.checked_sub(address.port()).ok_or(())?;
+        Ok(Self {
+            first: Endpoint { address, is_udp },
+            count: further.checked_add(1).ok_or(())?,
+        })
+    }
+}
+
+impl fmt::Display for EndpointRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Endpoint { address, is_udp } = self.first;
+        write!(f, "{address}")?;
+        if self.count > 1 {
+            write!(f, "-{}", address.port().saturating_add(self.count - 1))?;
+        }
+        f.write_str(if is_udp { UDP_SUFFIX } else { "" })
     }
 }

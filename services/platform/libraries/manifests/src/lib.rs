@@ -19,7 +19,7 @@ mod policy;
 pub mod testing;
 
 pub use container::{Connections, ContainerRights};
-pub use endpoint::{Endpoint, UDP_SUFFIX, split_udp};
+pub use endpoint::{Endpoint, EndpointRange, UDP_SUFFIX, split_udp};
 pub use envelope::{FIRST_SERVER_RANK, FIRST_SERVER_USER};
 pub use host_directory::HostDirectory;
 pub use job::{Isolation, Job, TASK_FILE};

@@ -3,7 +3,7 @@
 
 mod rules;
 
-use crate::{Destination, Endpoint, Job, Outside};
+use crate::{Destination, EndpointRange, Job, Outside};
 use protocol::applications::VolumeSpec;
 use protocol::schedule::ZoneRule;
 use serde::Deserialize;
@@ -101,9 +101,10 @@ pub struct Manifest {
     /// With `tree`: a directory of the host that the server may read.
     #[serde(default)]
     pub folder: Option<String>,
-    /// With `tree`: the name of the web site whose requests `web` passes on to the server.
+    /// With `tree`: the names of the web sites whose requests `web` passes on to the server, each with
+    /// the paths that the server gets. The empty path stands for the whole site.
     #[serde(default)]
-    pub site: Option<String>,
+    pub sites: BTreeMap<String, Vec<String>>,
     /// With `tree`: the site whose certificates `https` presents to the server's clients.
     #[serde(default)]
     pub tls_site: Option<String>,
@@ -200,6 +201,9 @@ pub struct Grant {
     /// For a listener: the service runs even if the operator has configured no address.
     #[serde(default)]
     pub optional: bool,
+    /// For a listener of an installed server: `--open-ports` forwards its ports on the router.
+    #[serde(default)]
+    pub forwarded: bool,
     /// For an edge: the process that holds the other end.
     #[serde(default)]
     pub peer: Option<String>,
@@ -209,7 +213,7 @@ pub struct Grant {
 
 impl Grant {
     /// The address of this service's dedicated listener; `None` for any other grant.
-    pub fn own_address(&self) -> Option<Endpoint> {
+    pub fn own_address(&self) -> Option<EndpointRange> {
         self.listen.as_deref()?.parse().ok()
     }
 }

@@ -5,7 +5,7 @@ mod graph;
 pub use graph::Reach;
 
 use crate::manifest::RESERVED_PREFIX;
-use crate::{Call, Diagnostic, Endpoint, Grant, Manifest, ManifestError, Outside, Serve};
+use crate::{Call, Diagnostic, EndpointRange, Grant, Manifest, ManifestError, Outside, Serve};
 use protocol::Conversation;
 use protocol::applications::VOLUME_SERVICE;
 use protocol::server_connections::Port;
@@ -21,7 +21,7 @@ pub const GUEST_MANIFESTS: &str = "manifests";
 /// The setting in which a built-in service gets its encoded `Settings` struct.
 pub const ENCODED_SETTINGS: &str = "settings";
 
-/// This prefix plus an [`Endpoint`] names the setting that tells the bus why a guest's listener is
+/// This prefix plus an [`crate::Endpoint`] names the setting that tells the bus why a guest's listener is
 /// not open.
 pub const UNAVAILABLE_PREFIX: &str = "unavailable:";
 
@@ -154,7 +154,8 @@ impl Policy {
             across: false,
             why: format!("It serves the web site {site}."),
         };
-        let calls: Vec<_> = self.sites().map(call).collect();
+        let mut calls: Vec<_> = self.sites().map(call).collect();
+        calls.dedup_by(|one, other| one.service == other.service);
         if let Some(web) = self.manifests.get_mut("web") {
             web.calls.extend(calls);
         }
@@ -206,9 +207,11 @@ impl Policy {
 
     /// The names of the web sites that are installed servers, each with its server.
     pub fn sites(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.manifests
-            .values()
-            .filter_map(|one| Some((one.site.as_deref()?, one.name.as_str())))
+        self.manifests.values().flat_map(|one| {
+            one.sites
+                .keys()
+                .map(|site| (site.as_str(), one.name.as_str()))
+        })
     }
 
     /// The installed script function runtimes.
@@ -282,7 +285,7 @@ impl Policy {
         }
         // A service may call itself on other nodes. Ranks cannot order these calls: the service
         // itself must avoid deadlocks. An installed server never waits for `web`.
-        let is_site = callee.site.is_some() && caller.is_built_in();
+        let is_site = !callee.sites.is_empty() && caller.is_built_in();
         // A call between built-in services of equal rank cannot form a cycle if the callee calls
         // only lower ranks.
         let is_lower = |call: &Call| {
@@ -412,7 +415,11 @@ fn conflicts(other: &Manifest, manifest: &Manifest) -> Vec<String> {
     if is_same_name {
         conflicts.push(format!("{name:?} is already the name of another service"));
     }
-    if other.site.is_some() && other.site == manifest.site {
+    if other
+        .sites
+        .keys()
+        .any(|site| manifest.sites.contains_key(site))
+    {
         conflicts.push(format!("this site is already used by {name}"));
     }
     if !is_same_name && other.user_number() == manifest.user_number() {
@@ -431,7 +438,7 @@ fn conflicts(other: &Manifest, manifest: &Manifest) -> Vec<String> {
         conflicts.push(format!("root {root:?} is already used by {name}"));
     }
     for address in manifest.own_addresses() {
-        if other.own_addresses().any(|used| used == address) {
+        if other.own_addresses().any(|used| used.overlaps(address)) {
             conflicts.push(format!("{address} is already used by {name}"));
         }
     }
@@ -445,7 +452,7 @@ impl Manifest {
     }
 
     /// The addresses that belong to this service alone.
-    pub fn own_addresses(&self) -> impl Iterator<Item = Endpoint> {
+    pub fn own_addresses(&self) -> impl Iterator<Item = EndpointRange> {
         self.grants.iter().filter_map(Grant::own_address)
     }
 

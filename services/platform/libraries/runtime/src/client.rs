@@ -314,6 +314,7 @@ impl Bus {
             ConnectAnswer::Opened | ConnectAnswer::OpenedFrom(_) => {
                 AsyncChannel::new(descriptor.into())
             }
+            ConnectAnswer::Listening => return Err(CallError::Bus(BusError::Unknown)),
             ConnectAnswer::OpenedAcross(sealing) => {
                 self.sealing.set(Some(sealing));
                 AsyncChannel::on_stream(descriptor)
@@ -331,6 +332,12 @@ impl Bus {
     pub async fn listen(&self, name: &str) -> Result<OwnedFd, CallError> {
         let name = name.into();
         self.request_descriptor(&ConnectCall::Listen { name }).await
+    }
+
+    /// See [`ConnectCall::CheckListener`].
+    pub async fn is_listening(&self, address: String) -> bool {
+        let call = ConnectCall::CheckListener { address };
+        matches!(self.client.call(&call, &[]).await, Ok((Ok(_), _)))
     }
 
     /// Dials the address that the operator has configured as `name` for this kind of address. The

@@ -2,7 +2,7 @@
 
 use crate::files::Version;
 use crate::{Board, DisksNotice, NodeNotice, SystemsNotice};
-use manifests::Endpoint;
+use manifests::EndpointRange;
 use protocol::Conversation;
 use protocol::drives::Drives;
 use protocol::encryption::Share;
@@ -180,8 +180,8 @@ impl Plan {
 /// A listener of a guest.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct GuestListener {
-    /// Its address.
-    pub endpoint: Endpoint,
+    /// Its address and ports.
+    pub range: EndpointRange,
     /// Why it must not be opened.
     pub obstacle: Option<String>,
     /// Whether init keeps trying while the address is in use. If several nodes share a host, only

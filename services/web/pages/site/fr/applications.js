@@ -84,7 +84,7 @@ export default {
   "Runs on": "S’exécute sur",
   "Scheduled": "Planifié",
   "Search the log": "Chercher dans le journal",
-  "Serves it to all visitors as the site with this name.": "La rend accessible à tous les visiteurs, comme site de ce nom.",
+  "Serves it to all visitors as the site with this name. Separate several with spaces.": "La rend accessible à tous les visiteurs, comme site de ce nom. Séparez plusieurs noms par des espaces.",
   "Site (optional)": "Site (facultatif)",
   "Snapshots": "Instantanés",
   "Source": "Source",
@@ -132,6 +132,7 @@ export default {
   "store {} of data in a replicated volume, and run only on these nodes or zones: {}":
     "stocker {} de données dans un volume répliqué, et tourner seulement sur ces nœuds ou zones : {}",
   "listen on {}": "écouter sur {}",
+  "be reached from the internet at {}, on nodes with --open-ports": "être joignable depuis Internet sur {}, sur les nœuds avec --open-ports",
   "serve the web site {} to all visitors": "servir le site web {} à tous les visiteurs",
   "accept TLS connections for the host names of the site {}":
     "accepter des connexions TLS pour les noms d’hôte du site {}",

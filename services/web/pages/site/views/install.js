@@ -50,7 +50,7 @@ const fields = (name, canReplicate) => [
     t("Paste the text of a Compose file, or type the name of an image.")),
   h("div", {class: "field-pair"},
     field(t("Name"), "name", {value: name, readonly: Boolean(name), placeholder: "wiki"}),
-    field(t("Site (optional)"), "site", OPTIONAL, t("Serves it to all visitors as the site with this name."))),
+    field(t("Site (optional)"), "site", OPTIONAL, t("Serves it to all visitors as the site with this name. Separate several with spaces."))),
   !name && canReplicate && choices(t("Its data"), "storage", [
     ["--replicated", t("Replicated"), t("It restarts in another home if this one fails.")],
     ["--local", t("On this node only"), t("Faster, but it needs its own backups.")],
@@ -70,8 +70,9 @@ const isImage = ({source}) => /^\w\S*$/.test(source);
 /** @param {Values} values */
 function options(values) {
   const variables = values.env.split("\n").filter(line => line.trim());
-  const named = ["name", "site", "listen", "port", "memory", "disk", "bucket", "use"].map(name => values[name] && `--${name}=${values[name]}`);
-  return flatten([named, values.storage, values.internet, variables.map(line => `--env=${line.trim()}`)]).map(String);
+  const repeated = ["site", "listen"].map(name => values[name].split(/\s+/).map(one => one && `--${name}=${one}`));
+  const named = ["name", "port", "memory", "disk", "bucket", "use"].map(name => values[name] && `--${name}=${values[name]}`);
+  return flatten([named, repeated, values.storage, values.internet, variables.map(line => `--env=${line.trim()}`)]).map(String);
 }
 
 /** @param {Values} values @param {string} flag */

@@ -262,7 +262,7 @@ impl Installer<'_> {
         self.replace(&installation, |server| {
             self.check_policy(server)?;
             self.download_files(server, "", &self.change.tree(server))?;
-            if server.site.is_some() {
+            if !server.sites.is_empty() {
                 enable_web(self.data, notice)?;
             }
             Ok(Prepared {

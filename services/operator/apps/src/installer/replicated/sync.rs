@@ -172,7 +172,7 @@ impl Installer<'_> {
         {
             self.download_files(server, "", &tree)?;
         }
-        if server.site.is_some() {
+        if !server.sites.is_empty() {
             enable_web(self.data, |text| eprint!("{text}"))?;
         }
         self.commit(server)?;

@@ -100,10 +100,13 @@ impl Manifest {
             Some(_) if self.program.is_none() && self.tree.is_none() => {
                 "a literal address requires a `program`".into()
             }
-            Some(own) if own.address.port() == 0 => "the port must be from 1 to 65535".into(),
+            Some(own) if own.first.address.port() == 0 => "the port must be from 1 to 65535".into(),
             // Such a socket can send to any address.
-            Some(own) if own.is_udp && self.tree.is_none() => {
+            Some(own) if own.first.is_udp && self.tree.is_none() => {
                 "UDP is reserved for `trousseau app install`".into()
+            }
+            Some(own) if (own.count > 1 || grant.forwarded) && self.tree.is_none() => {
+                "port ranges and `forwarded` are reserved for `trousseau app install`".into()
             }
             Some(_) => return None,
         };
@@ -151,7 +154,7 @@ impl Manifest {
         // with grants.
         let is_server = self.tree.is_some()
             || self.folder.is_some()
-            || self.site.is_some()
+            || !self.sites.is_empty()
             || self.tls_site.is_some()
             || self.stops_when_idle
             || self.volume.is_some()
@@ -160,7 +163,7 @@ impl Manifest {
                 .contains(&self.profile.as_str());
         if is_server && self.program.is_some() {
             return Some(
-                "`tree`, `folder`, `site` and the profile \"server\" are reserved for `trousseau app install`"
+                "`tree`, `folder`, `sites` and the profile \"server\" are reserved for `trousseau app install`"
                     .into(),
             );
         }

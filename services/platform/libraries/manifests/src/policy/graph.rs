@@ -327,7 +327,7 @@ fn has_udp_socket(manifest: &Manifest) -> bool {
     // Membership gets the gossip socket from the bus, without a grant.
     [BUS, "membership"].contains(&manifest.name.as_str())
         || manifest.grants.iter().any(is_udp)
-        || manifest.own_addresses().any(|address| address.is_udp)
+        || manifest.own_addresses().any(|range| range.first.is_udp)
         || (!manifest.is_built_in() && manifest.dials.iter().any(dials_udp))
         || manifest.destinations(true).next().is_some()
         || manifest.creates_sockets()

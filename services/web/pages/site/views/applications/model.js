@@ -58,7 +58,7 @@ export const dataBadge = ({replicated}) => replicated ? badge(t("Replicated"), "
 export const sourceName = source => source.includes("/server.projects/") ? t("Compose file") : source;
 
 /** @param {string} text */
-export const address = text => /^https?:\/\//.test(text) ? externalLink(text, new URL(text).host) : h("code", {}, text);
+export const address = text => /^https?:\/\//.test(text) ? externalLink(text, text.replace(/^https?:\/\/|\/$/g, "")) : h("code", {}, text);
 
 /** @typedef {{code: string, parameters: Record<string, any>}} Permission */
 
@@ -84,6 +84,8 @@ const PERMISSIONS = {
     t("store {} of data in a replicated volume, and run on any node", mebibytes(disk_mb))],
   "listen": ["globe", "info", ({addresses}) =>
     t("listen on {}", addresses.join(", "))],
+  "forwarded-ports": ["globe", "warn", ({addresses}) =>
+    t("be reached from the internet at {}, on nodes with --open-ports", addresses.join(", "))],
   "site": ["globe", "info", ({site}) =>
     t("serve the web site {} to all visitors", site)],
   "tls": ["globe", "info", ({site}) =>
