@@ -34,6 +34,8 @@ pub enum ListPorts {
     Fresh,
     /// Returns the router's last response for the TCP port of the mesh.
     Mesh,
+    /// The last result for each listener of a replicated application.
+    Replicated,
 }
 
 /// One port that the node wants forwarded.

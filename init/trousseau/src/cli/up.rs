@@ -73,7 +73,8 @@ pub(super) struct Options {
     #[arg(long, help_heading = "HTTPS", value_name = "NAME")]
     domain: Vec<String>,
     /// Set up port forwarding on the router, from ports 443 and 80 to --https and --http, and for the
-    /// mesh port (PCP, NAT-PMP or UPnP). See docs/operations/https.md#the-router.
+    /// mesh port and the ports of applications (PCP, NAT-PMP or UPnP). See
+    /// docs/operations/https.md#the-router.
     #[arg(long, help_heading = "HTTPS")]
     open_ports: bool,
     /// A public IP address whose ports 443 and 80 reach this node; at most two. The default is the

@@ -359,7 +359,18 @@ pub(super) fn portmap(facts: &Facts<'_>) -> portmap::Settings {
     let bus = (https.open_ports == Some(true)).then(|| bus(facts));
     let is_reachable = |at: &SocketAddr| !at.ip().is_loopback() && at.port() != 0;
     let mesh = bus.as_ref().and_then(|bus| bus.mesh).filter(is_reachable);
+    let mut applications = Vec::new();
+    for server in facts.policy.all().into_iter().filter(|_| bus.is_some()) {
+        let grants = server.grants.iter().filter(|grant| grant.forwarded);
+        let ranges = grants.filter_map(manifests::Grant::own_address);
+        applications.extend(ranges.map(|range| portmap::ApplicationPorts {
+            application: server.name.clone(),
+            range,
+            is_replicated: server.volume.is_some(),
+        }));
+    }
     portmap::Settings {
+        applications,
         ports: https.forwarded_ports(),
         http3: https.forwarded_http3(),
         mesh,

@@ -1,5 +1,5 @@
-//! portmap: sets up port forwarding for https and the mesh from the home router to this node, and
-//! keeps it active.
+//! portmap: sets up port forwarding for https, the mesh and applications from the home router to
+//! this node, and keeps it active.
 //!
 //! Given: `door` (the `console` service queries the open ports), `bus` (restricted to sockets to
 //! the router) and `nonce` (a file that stores the PCP secret). Serves:
@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+mod applications;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 mod http;
@@ -22,12 +23,15 @@ mod router;
 mod upnp;
 mod upnp_client;
 
+pub use applications::ApplicationPorts;
+
+use applications::Applications;
 use nonce::Secret;
 use protocol::addresses::is_private_address;
 use protocol::bus::Accept;
 use protocol::port_forwarding::{ListPorts, PortMapping, PortProblem, Ports};
 use router::{History, Router};
-use runtime::{Bus, Given, Serve};
+use runtime::{Bus, Conversations, Given, Serve};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -124,12 +128,14 @@ pub struct Settings {
     pub mesh: Option<SocketAddr>,
     /// The UDP socket for other nodes. The external port has the same number.
     pub gossip: Option<SocketAddr>,
+    /// The listeners of applications. This is the only setting that can change at runtime.
+    pub applications: Vec<ApplicationPorts>,
 }
 
 impl Settings {
     /// Whether there is anything to forward.
     pub fn has_ports(&self) -> bool {
-        !self.ports.is_empty() || self.mesh.is_some()
+        !self.ports.is_empty() || self.mesh.is_some() || !self.applications.is_empty()
     }
 }
 
@@ -147,6 +153,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), runtime::Error> {
         let ports = ports.map(|(port, at)| format!("{port}={at}"));
         supervisor.ready(Vec::from_iter(ports).join(" "))?;
         let state = Rc::new(State {
+            applications: Applications::new(settings.applications.clone()),
             bus,
             secret,
             settings,
@@ -155,11 +162,24 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), runtime::Error> {
             optional_results: RefCell::default(),
         });
         tokio::task::spawn_local(state.clone().keep_open());
-        runtime::serve::<Ports, _>(door, supervisor, state).await
+        let update = |mut given: Given| {
+            let settings: Settings = given.parsed_with(manifests::ENCODED_SETTINGS, |text| {
+                serde_json::from_str(text)
+            })?;
+            state.applications.replace(settings.applications);
+            Ok(())
+        };
+        let conversations = Conversations::of::<Ports, _>(state.clone());
+        tokio::select! {
+        never = state.applications.keep_open(&state.bus, &state.secret) => match never {},
+        Err(error) = runtime::answer_door(door, conversations) => Err(error),
+        stopped = runtime::supervise_with_updates(&supervisor, || true, update) => stopped,
+        }
     })
 }
 
 struct State {
+    applications: Applications,
     bus: Bus,
     secret: Secret,
     settings: Settings,
@@ -185,10 +205,12 @@ impl Serve<Ports> for State {
         let ports = match call {
             ListPorts::Last => self.last.borrow().clone(),
             ListPorts::Fresh => {
+                self.applications.renew_soon();
                 self.history.lock().await.probe = None;
                 self.renew().await;
                 self.last.borrow().clone()
             }
+            ListPorts::Replicated => self.applications.replicated(),
             ListPorts::Mesh => {
                 let results = self.optional_results.borrow();
                 let tcp = results

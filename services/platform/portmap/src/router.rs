@@ -89,6 +89,11 @@ impl<'a> Router<'a> {
         result
     }
 
+    /// Deletes a mapping of this host. If that fails, it expires.
+    pub(crate) async fn close(&mut self, port: Port) {
+        let _ = self.request(port, Lease::Probe).await;
+    }
+
     /// Whether the router forbids low ports. No protocol has an error code for that, so this tries
     /// to map one low and one high external port. Both point to the PCP socket, which accepts
     /// datagrams only from the router.
