@@ -129,6 +129,8 @@ pub enum VisitsCall {
     Resolve(String),
     /// Requests the home page of a host at a public address → [`VisitsAnswer::Visited`].
     Visit(String, IpAddr),
+    /// → [`VisitsAnswer::HomeAndPorts`]. Since release 0.4.
+    HomeAndPorts,
 }
 
 /// An answer to another node.
@@ -140,6 +142,8 @@ pub enum VisitsAnswer {
     Addresses(Result<Vec<IpAddr>, String>),
     /// `None`: the callee has no route to the address.
     Visited(Option<Visit>),
+    /// As `Home`, and whether a port of a replicated application is not forwarded to the callee.
+    HomeAndPorts(Home, bool),
 }
 
 /// A node as the internet sees it.

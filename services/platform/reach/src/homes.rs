@@ -12,6 +12,8 @@ pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) zone: String,
     pub(crate) home: Home,
+    /// Whether its router does not forward a port of a replicated application.
+    pub(crate) lacks_ports: bool,
 }
 
 impl Node {
@@ -99,9 +101,16 @@ impl Homes {
     /// The addresses that a domain should resolve to: the reachable addresses of its nodes. If none
     /// is IPv4, adds the IPv4 addresses of the other sites, which proxy the connections. If nothing
     /// is reachable, the tests may be wrong, so all addresses of its nodes are used.
+    ///
+    /// A router that lacks a port of an application is left out while another one forwards all.
     pub(crate) fn records(&self, domain: &String) -> Vec<IpAddr> {
         let serving = self.all().filter(|node| node.home.domains.contains(domain));
         let mut found: BTreeSet<IpAddr> = serving.clone().flat_map(Node::reachable).collect();
+        let complete = serving.clone().filter(|node| !node.lacks_ports);
+        let complete = Vec::from_iter(complete.flat_map(Node::reachable));
+        if complete.iter().any(IpAddr::is_ipv4) {
+            found.retain(|address| address.is_ipv6() || complete.contains(address));
+        }
         if !found.iter().any(IpAddr::is_ipv4) {
             found.extend(self.all().flat_map(Node::reachable).filter(IpAddr::is_ipv4));
         }
@@ -181,6 +190,7 @@ mod tests {
                 name: number.to_string(),
                 zone: number.to_string(),
                 home,
+                lacks_ports: text.ends_with("lacks-ports"),
             }
         });
         Homes {
@@ -192,7 +202,7 @@ mod tests {
 
     #[test]
     fn records_point_to_reachable_homes() {
-        let check = |nodes, expected| {
+        let check = |nodes: &[&str], expected| {
             assert_eq!(format!("{:?}", homes(nodes).records(&"a".into())), expected)
         };
         check(
@@ -200,6 +210,10 @@ mod tests {
             "[9.0.0.1, 9.0.0.2]",
         );
         check(&["a -9.0.0.1", "a 9.0.0.2"], "[9.0.0.2]");
+        let lacking = "a 9.0.0.1 2a01::1 lacks-ports";
+        let (beside_open, beside_closed) = ([lacking, "a 9.0.0.2"], [lacking, "a -9.0.0.2"]);
+        check(&beside_open, "[9.0.0.2, 2a01::1]");
+        check(&beside_closed, "[9.0.0.1, 2a01::1]");
         check(&["a 2a01::1", "b 9.0.0.3 2a01::3"], "[9.0.0.3, 2a01::1]");
         check(&["a -9.0.0.1", "b -9.0.0.3"], "[9.0.0.1]");
     }

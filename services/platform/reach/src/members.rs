@@ -8,9 +8,10 @@ use protocol::membership::{
     Member, MemberState, Membership, MembershipAnswer, MembershipCall, scope,
 };
 use protocol::reach::{Home, Visit, Visits, VisitsAnswer, VisitsCall};
+use protocol::release;
 use protocol::resolver::{Names, Resolve, Source};
 use runtime::{Bus, Client, Link, Serve};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
@@ -53,6 +54,8 @@ struct Survey {
 pub(crate) struct Members {
     /// This node, as reported to the others.
     pub(crate) own: RefCell<Home>,
+    /// See [`Node::lacks_ports`].
+    pub(crate) lacks_ports: Cell<bool>,
     bus: Bus,
     membership: Link<Membership>,
     resolver: Link<Names>,
@@ -68,6 +71,7 @@ impl Members {
     pub(crate) fn new(bus: &Bus, own: Home, visitor: Prober) -> Self {
         Self {
             own: RefCell::new(own),
+            lacks_ports: Cell::default(),
             bus: bus.clone(),
             membership: Link::in_scope(bus.clone(), "membership", scope::MEMBERS),
             resolver: Link::new(bus.clone(), "resolver"),
@@ -105,6 +109,7 @@ impl Members {
             name: own.name,
             zone: own.zone,
             home: self.own.borrow().clone(),
+            lacks_ports: self.lacks_ports.get(),
         };
         let last = self.last.take().filter(|last| {
             let is_recent = asked == Asked::Needed && last.at.elapsed() < SURVEY_INTERVAL;
@@ -170,23 +175,31 @@ impl Members {
     /// The members that respond before `deadline`.
     async fn ask_for_homes(&self, members: &[&Member], deadline: Instant) -> Vec<Node> {
         let nodes = members.iter().map(async |member| {
-            let home = timeout_at(deadline, self.ask_for_home(&member.name)).await;
+            let home = timeout_at(deadline, self.ask_for_home(member)).await;
+            let (home, lacks_ports) = home.ok()??;
             Some(Node {
                 name: member.name.clone(),
                 zone: member.zone.clone(),
-                home: home.ok()??,
+                home,
+                lacks_ports,
             })
         });
         join_all(nodes).await.into_iter().flatten().collect()
     }
 
-    async fn ask_for_home(&self, node: &str) -> Option<Home> {
+    async fn ask_for_home(&self, member: &Member) -> Option<(Home, bool)> {
+        let node = member.name.as_str();
+        let call = match release::of_version(&member.version) < release::V0_4 {
+            true => VisitsCall::Home,
+            false => VisitsCall::HomeAndPorts,
+        };
         let connection = self.link(node).client().await.ok()?;
         self.connections
             .borrow_mut()
             .insert(node.into(), connection);
-        match self.ask(node, VisitsCall::Home).await? {
-            VisitsAnswer::Home(home) => Some(home),
+        match self.ask(node, call).await? {
+            VisitsAnswer::Home(home) => Some((home, false)),
+            VisitsAnswer::HomeAndPorts(home, lacks_ports) => Some((home, lacks_ports)),
             _ => None,
         }
     }
@@ -269,6 +282,9 @@ impl Serve<Visits> for Members {
     ) -> (VisitsAnswer, Vec<OwnedFd>) {
         let answer = match call {
             VisitsCall::Home => VisitsAnswer::Home(self.own.borrow().clone()),
+            VisitsCall::HomeAndPorts => {
+                VisitsAnswer::HomeAndPorts(self.own.borrow().clone(), self.lacks_ports.get())
+            }
             VisitsCall::Resolve(host) => {
                 VisitsAnswer::Addresses(self.resolve_locally(host, Source::Dns).await)
             }

@@ -182,6 +182,13 @@ impl Watch {
     async fn find_own_addresses(&self, ports: ListPorts) {
         let mut found = BTreeSet::new();
         if self.settings.opens_ports {
+            if let Ok((ports, _)) = self.portmap.repeat(&ListPorts::Replicated).await {
+                let mut problems = ports.iter().filter_map(|port| port.problem.as_ref());
+                // Without a router, nothing has to be forwarded.
+                self.members
+                    .lacks_ports
+                    .set(problems.any(|one| *one != PortProblem::NoRouter));
+            }
             let answer = self.portmap.repeat(&ports).await;
             let ports = answer.map(|(ports, _)| ports).unwrap_or_default();
             found.extend(ports.iter().filter_map(|port| port.public));
