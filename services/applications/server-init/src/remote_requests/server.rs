@@ -6,6 +6,7 @@ use crate::POLL_INTERVAL;
 use crate::control::TRUSTED_FILE;
 use containers::Supervisor;
 use containers::requests::Answer;
+use nix::sched::{CloneFlags, unshare};
 use protocol::bus::{Accept, Origin};
 use runtime::Serve;
 use rustix::fs::{Mode, OFlags};
@@ -21,8 +22,8 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::unix::pipe;
 use tokio::sync::watch;
 
-/// The mount point of the sandbox's own terminals. A container could replace those in its /dev.
-const TERMINALS: &str = "/run/terminals";
+/// A mount point for a private terminal. A container could replace those in its /dev.
+const TERMINALS: &str = "/run";
 /// The most that two pipes can hold when a command exits. Further output is from a process that it
 /// has left behind.
 const DRAIN_BYTES_MAX: usize = 2 << 20;
@@ -190,20 +191,18 @@ async fn wait_for(flag: &watch::Sender<bool>) {
     let _ = flag.subscribe().wait_for(|is_set| *is_set).await;
 }
 
-/// Returns the master and the slave.
+/// Returns the master and the slave. Only a new mount namespace allows the mount, so a thread
+/// creates one, which ends with it.
 fn open_terminal() -> io::Result<(OwnedFd, OwnedFd)> {
+    let thread = std::thread::Builder::new().spawn(mount_terminal)?;
+    thread.join().or(Err(ErrorKind::Other))?
+}
+
+fn mount_terminal() -> io::Result<(OwnedFd, OwnedFd)> {
+    unshare(CloneFlags::CLONE_NEWNS)?;
+    let flags = MountFlags::NOSUID | MountFlags::NOEXEC;
+    mount("devpts", TERMINALS, "devpts", flags, c"ptmxmode=600,max=1")?;
     let multiplexer = format!("{TERMINALS}/ptmx");
-    if !std::fs::exists(&multiplexer)? {
-        std::fs::create_dir_all(TERMINALS)?;
-        let flags = MountFlags::NOSUID | MountFlags::NOEXEC;
-        mount(
-            "devpts",
-            TERMINALS,
-            "devpts",
-            flags,
-            c"newinstance,ptmxmode=600,max=64",
-        )?;
-    }
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
     let master = rustix::fs::open(multiplexer, OFlags::from(flags), Mode::empty())?;
     unlockpt(&master)?;
