@@ -80,6 +80,13 @@ fn app(context: Context<'_>, command: AppCommand) -> Result<Output> {
 fn set(context: Context<'_>, options: SetOptions) -> Result<Output> {
     let mut server = options.server;
     (server.buckets, server.storage) = (options.buckets, options.storage);
+    let mut unchanged = servers::Options::default();
+    (unchanged.wait, unchanged.watch, unchanged.yes) = (server.wait, server.watch, server.yes);
+    if serde_json::to_value(&server)? == serde_json::to_value(&unchanged)? {
+        return Err(Error::Usage(
+            "give an option to change; see `trousseau app set --help`".into(),
+        ));
+    }
     Installer::open(context)?.reinstall(&options.name, server, Refresh::Nothing)
 }
 

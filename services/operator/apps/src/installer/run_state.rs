@@ -112,6 +112,8 @@ impl Installer<'_> {
             }
         };
         let state = &mut server.run_state;
+        // A restore can have removed a stopped container.
+        state.stopped.retain(|name| all.contains(name));
         let (was_stopped, is_whole_restart) = (
             state.is_stopped,
             action == Action::Restart && service.is_none(),
