@@ -77,14 +77,11 @@ def test_application_is_prepared_started_and_stopped(node):
     shell(node, "shop", "web", "test ! -e /mark")
     shell(node, "shop", "db", "test -e /mark")
     app(node, "stop", "shop", "--service", "db")
-    shell(node, "shop", "web", "wget -T 5 -O- http://db:5432/db", status=1)
+    shell(node, "shop", "web", "wget -O- http://db:5432/db", status=1)
     assert "stay stopped" in app(node, "restart", "shop")
     assert row_of(node, "shop")["containers"] == {"db": "stopped", "web": "running"}
     lines = node.run_json("app", "logs", "shop", "--service", "db")
     assert [line.split(" ", 1)[1] for line in lines] == ["db | db starts"] * 2, "for `run`, and for `start`"
-
-    shell(node, "shop", "web", "rm /srv/key")
-    assert "app logs shop" in app(node, "restart", "shop", "--wait", 1, status=1)
     app(node, "uninstall", "shop")
 
 
@@ -112,6 +109,7 @@ def test_rollback_undoes_settings_and_data_but_no_withdrawal(node):
     app(node, "set", "wiki", "--env", "WORD=new", "--memory", 99, "--yes", "--watch", 0)
     assert shell(node, "wiki", "web", "cat /srv/words") == "old\nnew\n"
     assert "99 MiB" in row_of(node, "wiki")["rights"][0]
+    app(node, "set", "wiki", "--yes", status=2)
     app(node, "withdraw", "wiki", "--internet")
     assert "discards all that it has written to its data since" in app(node, "rollback", "wiki", status=1)
     app(node, "rollback", "wiki", "--yes", "--watch", 0)
@@ -122,7 +120,7 @@ def test_rollback_undoes_settings_and_data_but_no_withdrawal(node):
 @pytest.mark.long
 def test_stop_of_a_single_program_survives_a_reboot():
     with Home.start(user="nobody") as home:
-        install(home, "plain", image(home.directory / "a.tar", f"echo started | tee -a /srv/starts; {HTTPD}"))
+        install(home, "plain", image(home.directory / "a.tar", f"echo started $WORD | tee -a /srv/starts; {HTTPD}"))
         app(home, "stop", "plain")
         home.stop()
         home.run()
@@ -130,6 +128,9 @@ def test_stop_of_a_single_program_survives_a_reboot():
         app(home, "start", "plain")
         assert (home.data / "server:plain:1/srv/starts").read_text() == "started\n" * 2
         assert "started" in app(home, "logs", "plain")
+        for options in [["--env", "WORD=set"], ["--unset-env", "WORD"]]:
+            app(home, "set", "plain", *options, "--watch", 0)
+        assert (home.data / "server:plain:3/srv/starts").read_text().endswith("started set\nstarted\n")
 
 
 @pytest.mark.long
@@ -138,6 +139,8 @@ def test_restart_policy_applies_during_the_first_start(node):
     assert "keeps exiting" in deploy(node, "late", {"web": {"command": [script], "restart": "on-failure"}})
     broken = {"web": {"command": ["exit 1"], "restart": "always"}}
     assert "web exited with status 1" in deploy(node, "late", broken, fails=True)
+    shell(node, "late", "web", "rm /srv/starts")
+    assert "web keeps exiting" in app(node, "restart", "late", status=1)
 
 
 @pytest.mark.long
@@ -187,3 +190,9 @@ def test_every_command_works_from_another_node(tmp_path):
             assert app(second, "logs", "shop").count("db starts") == 4
             app(third, "start", "shop")
             wait_until(lambda: log.read_text().count("db starts") == 5, 60, log.read_text)
+
+        rights = row_of(third, "shop")["rights"]
+        app(third, "set", "shop", "--memory", 99, "--yes", "--watch", 0)
+        shell(third, "shop", "web", "touch /srv/later")
+        app(second, "rollback", "shop", "--yes", "--watch", 0)
+        assert (shell(second, "shop", "web", "ls /srv"), row_of(second, "shop")["rights"]) == ("key\n", rights)

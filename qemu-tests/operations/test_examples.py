@@ -316,6 +316,7 @@ PAGES = {
     ),
     "docs/operations/mail.md": Page(skip={"trousseau": "test_mail.py builds the image and runs it"}),
     "docs/operations/matrix.md": Page(skip={"trousseau": "test_matrix.py builds the images and runs them"}),
+    "docs/operations/operate.md": Page(skip={"trousseau": "test_operation.py runs these commands on small images"}),
     "docs/operations/monitoring.md": Page(before={"status --json": INSTALLED_NODE}),
     "docs/operations/node.md": Page(
         before={"aws s3 sync": PICTURES, "bucket create backups": "python example.py"},
