@@ -38,6 +38,12 @@ impl Installer<'_> {
         if verified_at.is_ok_and(|at| at.elapsed().is_ok_and(|age| age < INTERVAL_MIN)) {
             return Ok(());
         }
+        // The stamp would create a missing tree, which the sync would then no longer fetch.
+        if !tree.exists() {
+            return Ok(());
+        }
+        // A failed attempt counts too, because it may have filled the disk.
+        self.change.write_control_file(server, STAMP, |_| Ok(()))?;
         let signed = self.change.downloads().with_extension("signed");
         self.download_files(server, "", &signed)?;
         let replaced = replace_damaged(&signed, &tree);
@@ -50,7 +56,6 @@ impl Installer<'_> {
                 stop_process(self.data, name)?;
             }
         }
-        self.change.write_control_file(server, STAMP, |_| Ok(()))?;
         Ok(())
     }
 }
