@@ -117,6 +117,14 @@ pub struct Change<'a> {
 }
 
 impl Change<'_> {
+    /// Allows other changes during `work`. Afterwards, servers that were read earlier may be outdated.
+    pub fn unlocked<T>(&self, work: impl FnOnce() -> T) -> io::Result<T> {
+        self.lock.unlock()?;
+        let result = work();
+        self.lock.lock()?;
+        self.lock.set_len(0).map(|()| result)
+    }
+
     /// The root filesystem of this version.
     pub fn tree(&self, server: &Server) -> PathBuf {
         self.data.join(tree_of(server))

@@ -42,6 +42,12 @@ struct Progress {
     revision: u64,
 }
 
+impl Progress {
+    fn is_open_on(&self, node: &str) -> bool {
+        self.node == node && matches!(self.stage, Stage::Requested | Stage::Running)
+    }
+}
+
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 enum Stage {
     Requested,
@@ -78,10 +84,15 @@ impl Installer<'_> {
         let name = &order.server.name;
         notice(&format!("Starting the new version on {node}.\n"));
         self.send_order(&node, &order)?;
-        self.wait_for_commit(&node, &order)?;
-        // The other node has added the kept version to the definition.
-        self.sync_one(name, &self.records().exchange_trust()?)?;
-        let (text, fields) = self.report(&order.server);
+        // Meanwhile, this node must apply changes and run the orders of other nodes.
+        let (text, fields) = self.change.unlocked(|| -> Result<_> {
+            self.wait_for_commit(&node, &order)?;
+            // The other node has added the kept version to the definition.
+            let current = Installer::open_local(self.context)?;
+            current.sync_one(name, &self.records().exchange_trust()?)?;
+            drop(current);
+            Ok(self.report(&order.server))
+        })??;
         Ok(Outcome {
             text,
             fields,
@@ -132,11 +143,21 @@ impl Installer<'_> {
         if signed.len() > VAULT_SECRET_BYTES_MAX {
             return Err(self.abandon(&order.server, Error::RecordTooLarge(name.clone())));
         }
+        let last = self
+            .progress(name)
+            .map_err(|why| self.abandon(&order.server, why))?;
+        let installed = self.previous(name).map(deployment_of);
+        if let Some((other, _)) = &last
+            && other.is_open_on(node)
+            && Some(other.deployment) != installed
+        {
+            return Err(self.abandon(&order.server, Error::Conflict(name.clone())));
+        }
         let progress = Progress {
             node: node.into(),
             deployment: deployment_of(&order.server),
             stage: Stage::Requested,
-            revision: self.progress(name)?.map_or(0, |(last, _)| last.revision),
+            revision: last.map_or(0, |(last, _)| last.revision),
         };
         match self.set_progress(name, &progress, signed) {
             Ok(true) => Ok(()),
@@ -189,13 +210,10 @@ impl Installer<'_> {
     /// Tries the versions that other nodes have built for the applications of this node.
     pub(super) fn run_requested_trials(&mut self) -> Result<()> {
         let own = self.own_name()?;
-        let is_open = |one: &Progress| {
-            one.node == own && matches!(one.stage, Stage::Requested | Stage::Running)
-        };
         for (name, value) in self.records().list(PREFIX)? {
-            if serde_json::from_slice(&value).is_ok_and(|one| is_open(&one))
+            if serde_json::from_slice(&value).is_ok_and(|one: Progress| one.is_open_on(&own))
                 && let Some((progress, signed)) = self.progress(&name)?
-                && is_open(&progress)
+                && progress.is_open_on(&own)
             {
                 self.take_order(&name, progress, &signed)?;
                 self.servers = Catalog(self.data).all()?;
