@@ -15,7 +15,8 @@ use servers::{Catalog, Installation, Options, Server};
 use std::time::{Duration, Instant};
 
 /// Followed by the application's name. The value is a [`Progress`] in JSON, and the secret is the
-/// signed [`Order`], until it is taken.
+/// signed [`Order`], until it is taken. After a failure, the secret is the reason, which quotes the
+/// application's log, until the sender has read it.
 const PREFIX: &str = "applications/trials/";
 /// How long the other node may take to begin. Another command may be running there.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(120);
@@ -53,7 +54,10 @@ enum Stage {
     Requested,
     Running,
     Committed,
-    Failed(String),
+    /// The order was not taken, so its sender removes the key and the files. The other node must not:
+    /// a replayed order names those of an installed version.
+    Refused,
+    Failed,
 }
 
 impl Installer<'_> {
@@ -185,13 +189,22 @@ impl Installer<'_> {
             }
             let found = self.progress(name).map_err(uncertain)?;
             let own = found.filter(|(one, _)| one.deployment == deployment);
-            let (mut progress, _) = own.ok_or(uncertain(Error::Conflict(name.clone())))?;
+            let (mut progress, secret) = own.ok_or(uncertain(Error::Conflict(name.clone())))?;
             match progress.stage {
                 Stage::Committed => return Ok(()),
-                Stage::Failed(why) => return Err(Error::RemoteTrial(node.into(), why)),
+                Stage::Failed | Stage::Refused => {
+                    // If this fails, the next order replaces the reason.
+                    let _ = self.set_progress(name, &progress, Vec::new());
+                    let why =
+                        Error::RemoteTrial(node.into(), String::from_utf8_lossy(&secret).into());
+                    return Err(match progress.stage {
+                        Stage::Refused => self.abandon(&order.server, why),
+                        _ => why,
+                    });
+                }
                 Stage::Requested if has_left || begin.elapsed() > BEGIN_TIMEOUT => {
                     let why = Error::TrialNotBegun(node.into());
-                    progress.stage = Stage::Failed(why.to_string());
+                    progress.stage = Stage::Refused;
                     if self
                         .set_progress(name, &progress, Vec::new())
                         .map_err(uncertain)?
@@ -225,23 +238,28 @@ impl Installer<'_> {
     fn take_order(&self, name: &str, mut progress: Progress, signed: &[u8]) -> Result<()> {
         let result = match std::mem::replace(&mut progress.stage, Stage::Running) {
             // This process holds the lock, so the one that ran the trial has exited.
-            Stage::Running => Err(Error::Uncertain(Error::TrialInterrupted.into())),
+            Stage::Running => Err((
+                Stage::Failed,
+                Error::Uncertain(Error::TrialInterrupted.into()),
+            )),
             _ if !self.set_progress(name, &progress, Vec::new())? => return Ok(()),
-            _ => self
-                .open_order(name, signed)
-                .and_then(|order| self.run_order(order)),
+            _ => match self.open_order(name, signed) {
+                Ok(order) => self.run_order(order).map_err(|why| (Stage::Failed, why)),
+                Err(why) => Err((Stage::Refused, why)),
+            },
         };
         let found = self.progress(name)?;
         let Some((mut last, _)) = found.filter(|(one, _)| one.deployment == progress.deployment)
         else {
             return Ok(());
         };
-        last.stage = result.err().map_or(Stage::Committed, |why| {
-            let mut text = why.to_string();
-            text.truncate(text.floor_char_boundary(REASON_BYTES_MAX));
-            Stage::Failed(text)
-        });
-        self.set_progress(name, &last, Vec::new()).map(drop)
+        let (stage, mut reason) = match result {
+            Ok(()) => (Stage::Committed, String::new()),
+            Err((stage, why)) => (stage, why.to_string()),
+        };
+        last.stage = stage;
+        reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+        self.set_progress(name, &last, reason.into()).map(drop)
     }
 
     /// Accepts only a trusted member's order for the version after the installed one.
@@ -267,13 +285,13 @@ impl Installer<'_> {
         {
             return Err(Error::Conflict(name.into()));
         }
-        match runtime::unix_ms() < order.until_ms {
-            true => Ok(order),
-            false => Err(Error::TrialExpired),
-        }
+        Ok(order)
     }
 
     fn run_order(&self, order: Order) -> Result<()> {
+        if order.until_ms <= runtime::unix_ms() {
+            return Err(self.abandon(&order.server, Error::TrialExpired));
+        }
         let previous = self.find(&order.server.name)?;
         let mut installation = Options::default().install(&previous.name, &self.servers)?;
         installation.server = order.server;
@@ -294,9 +312,9 @@ impl Installer<'_> {
         self.retire(&previous, &installation.server).map(drop)
     }
 
-    /// With the signed order.
+    /// With the entry's secret.
     fn progress(&self, name: &str) -> Result<Option<(Progress, Vec<u8>)>> {
-        let Some((revision, value, signed)) = self.records().get(format!("{PREFIX}{name}"))? else {
+        let Some((revision, value, secret)) = self.records().get(format!("{PREFIX}{name}"))? else {
             return Ok(None);
         };
         let progress = serde_json::from_slice(&value)?;
@@ -305,15 +323,15 @@ impl Installer<'_> {
                 revision,
                 ..progress
             },
-            signed,
+            secret,
         )))
     }
 
     /// Returns false if the entry has changed since `progress` was read.
-    fn set_progress(&self, name: &str, progress: &Progress, signed: Vec<u8>) -> Result<bool> {
+    fn set_progress(&self, name: &str, progress: &Progress, secret: Vec<u8>) -> Result<bool> {
         let value = serde_json::to_vec(progress)?;
         self.records()
-            .put(format!("{PREFIX}{name}"), progress.revision, value, signed)
+            .put(format!("{PREFIX}{name}"), progress.revision, value, secret)
     }
 }
 
