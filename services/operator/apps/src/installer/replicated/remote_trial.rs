@@ -296,6 +296,7 @@ impl Installer<'_> {
         let mut installation = Options::default().install(&previous.name, &self.servers)?;
         installation.server = order.server;
         self.replace(&installation, |server| {
+            self.check_rights(server)?;
             self.check_policy(server)?;
             self.download_files(server, "", &self.change.tree(server))?;
             if !server.sites.is_empty() {
