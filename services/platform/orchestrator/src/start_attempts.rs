@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 const FAILURES_MAX: u32 = 3;
 /// They must span this time, in which the installer verifies and repairs the application's files.
 const REPAIR_TIME: Duration = Duration::from_secs(30);
+/// A crash loop of a container gets longer, because many programs exit until their database is ready.
+const CRASH_LOOP_TIME: Duration = Duration::from_secs(120);
 /// How long the node then stays unfit, so that an application that fails everywhere rarely moves.
 const COOLDOWN: Duration = Duration::from_secs(600);
 
@@ -26,6 +28,13 @@ impl StartAttempts {
             self.given_up_at = Some(now);
         }
         self.count = self.count.saturating_add(1);
+    }
+
+    /// Records that a container keeps crashing. Its init restarts it, so there is no further start.
+    pub(crate) fn record_crash_loop(&mut self, now: Instant) {
+        if self.first_at.is_some_and(|at| now - at >= CRASH_LOOP_TIME) {
+            self.given_up_at = Some(now);
+        }
     }
 
     pub(crate) fn has_given_up(&self, now: Instant) -> bool {
