@@ -58,9 +58,10 @@ pub struct Options {
     /// Give each container its own network, as Docker does. This is the default of `app install`.
     #[arg(long, conflicts_with = "shared_network")]
     separate_networks: bool,
-    /// Implied by the spelling `app install`. Without it, a new application shares one network.
+    /// Implied by the spelling `app install`. Without it, a new application shares one network,
+    /// and a replicated one moves to this node for its update.
     #[arg(long, hide = true)]
-    current_defaults: bool,
+    pub current_defaults: bool,
     /// Mount this directory of the host read-only as /folder.
     #[arg(long, value_name = "DIRECTORY")]
     folder: Option<String>,

@@ -31,6 +31,7 @@ impl Plan {
             None => default_name(&sources, &options, installed)?,
         };
         let implies_shared_network = options.implies_shared_network(&name, installed);
+        let stays_in_place = options.current_defaults;
         let mut installation = options.install(&name, installed).map_err(Error::Usage)?;
         installation.server.sources = sources.recorded.clone();
         installation.server.architecture = servers::Architecture::HOST;
@@ -49,7 +50,7 @@ impl Plan {
             installation,
             sources,
             storage,
-            stays_in_place: false,
+            stays_in_place,
         };
         if let Some(blueprint) = blueprint(context, &plan.sources, &mut plan.installation.server)? {
             blueprint.warnings().iter().for_each(|text| warn(text));

@@ -106,7 +106,10 @@ impl Installer<'_> {
 
     /// The other node that has the application, if it understands an order.
     fn other_runner(&self, server: &Server) -> Result<Option<String>> {
-        if server.volume.is_none() || self.records().member_before_0_4()?.is_some() {
+        let is_replicated = self
+            .find(&server.name)
+            .is_ok_and(|old| old.volume.is_some());
+        if !is_replicated || self.records().member_before_0_4()?.is_some() {
             return Ok(None);
         }
         let own = self.own_name()?;
