@@ -59,11 +59,20 @@ impl KeptSources {
 
     /// The image with this name.
     pub fn image(&self, name: &str) -> Option<KeptImage> {
-        paths_in(&self.0.join(IMAGES)).find_map(|path| {
+        self.images().find(|image| image.name == name)
+    }
+
+    /// Whether an image came from a registry.
+    pub fn has_pulled_image(&self) -> bool {
+        self.images().any(|image| image.is_pulled)
+    }
+
+    fn images(&self) -> impl Iterator<Item = KeptImage> {
+        paths_in(&self.0.join(IMAGES)).filter_map(|path| {
             let file = self.find(IMAGES, path.file_name()?.as_ref())?;
             let image: KeptImage = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
             let directory = self.find(IMAGES, path.file_stem()?.as_ref())?;
-            (image.name == name).then_some(KeptImage { directory, ..image })
+            Some(KeptImage { directory, ..image })
         })
     }
 

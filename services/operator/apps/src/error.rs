@@ -68,6 +68,10 @@ pub enum Error {
     UnknownSource(String),
     #[error("this needs the original files of {0}; run `trousseau app install SOURCE --name {0}`")]
     SourcesNotKept(String),
+    #[error(
+        "{0} is not available here, so there is nothing to update from; run `trousseau app install SOURCE --name {1}`"
+    )]
+    NothingToUpdate(String, String),
     #[error("{0}: {1}")]
     Pull(String, fetcher::Error),
     #[error("image {0:?}: {1}")]
@@ -134,6 +138,8 @@ pub enum Error {
     RemoteTrial(String, String),
     #[error("{0} runs it, and has not begun the update; see `trousseau status` there")]
     TrialNotBegun(String),
+    #[error("another update of {0} is in progress; wait until it has finished")]
+    TrialInProgress(String),
     #[error("{0} has not reported the result of the update")]
     TrialLost(String),
     #[error("the update was interrupted")]

@@ -107,12 +107,17 @@ impl Installer<'_> {
             true => Sources::parse(host, &present)?,
             false => self.frozen_sources(server)?,
         };
+        let kept = KeptSources(self.change.tree(server));
+        // Installing the same files again would only replace the version that `app rollback` needs.
+        if sources.compose.is_none() || (sources.is_frozen && !kept.has_pulled_image()) {
+            return Err(Error::NothingToUpdate(example.clone(), server.name.clone()));
+        }
         notice(&format!(
             "{example} is not available here; using the installed copy.\n"
         ));
-        sources.is_frozen = sources.compose.is_none();
+        sources.is_frozen = false;
         sources.recorded = recorded.clone();
-        sources.kept = Some(KeptSources(self.change.tree(server)));
+        sources.kept = Some(kept);
         Ok(sources)
     }
 

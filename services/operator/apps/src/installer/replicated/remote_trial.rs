@@ -158,7 +158,7 @@ impl Installer<'_> {
             && other.is_open_on(node)
             && Some(other.deployment) != installed
         {
-            return Err(self.abandon(&order.server, Error::Conflict(name.clone())));
+            return Err(self.abandon(&order.server, Error::TrialInProgress(name.clone())));
         }
         let progress = Progress {
             node: node.into(),
