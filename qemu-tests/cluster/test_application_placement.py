@@ -3,12 +3,14 @@ them."""
 
 import os
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from cluster import Cluster
-from guests import install
+from guests import app_install, install
 from home import Home, wait_until
+from registry import Registry
 from replicated import output, owner, shell_image, state_of
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a volume")
@@ -39,21 +41,24 @@ def run(home, name, script):
     return output(f"127.0.0.1:{home.web_port}", script, host=f"{name}.localhost")
 
 
-def install_project(home, name, directory):
+def install_project(home, name, directory, registry=None):
     """Its container runs the file `start` first."""
     directory.mkdir()
     for file, text in {"compose.yaml": COMPOSE, ".env": "WORD=kept", "start": "echo $WORD >>/srv/starts"}.items():
         (directory / file).write_text(text)
     image = shell_image(directory / "shell.tar", ". /start", name="shell:1")
-    install(home, name, directory / "compose.yaml", image, "--site", name, "--disk", 128)
+    if registry:
+        (directory / "compose.yaml").write_text(COMPOSE.replace("shell:1", registry.push(image, "shell:1")))
+    install(home, name, directory / "compose.yaml", *([] if registry else [image]), "--site", name, "--disk", 128)
 
 
 def test_update_needs_no_original_files_and_does_not_move(cluster, tmp_path):
     first, second, third = cluster
-    install_project(first, "blog", tmp_path / "blog")
-    assert owner(cluster, "blog") == 0
-    shutil.rmtree(tmp_path / "blog")
-    second.run_json("app", "update", "blog", "--watch", 0)
+    with Registry(tmp_path / "registry") as registry:
+        install_project(first, "blog", tmp_path / "blog", registry)
+        assert owner(cluster, "blog") == 0
+        shutil.rmtree(tmp_path / "blog")
+        second.run_json("app", "update", "blog", "--watch", 0)
     assert owner(cluster, "blog") == 0
     assert [home.services()["blog"]["pid"] for home in (second, third)] == [None, None]
     assert run(third, "blog", "cat /srv/starts").split() == ["kept", "kept"]
@@ -72,6 +77,31 @@ def test_failed_update_from_another_node_is_undone(cluster, tmp_path):
     assert owner(cluster, "shop") == 0
 
 
+@pytest.mark.long
+def test_node_takes_commands_while_another_tries_its_update(cluster, tmp_path):
+    first, second, _ = cluster
+    project = tmp_path / "slow"
+    install_project(first, "slow", project)
+    owner(cluster, "slow")
+    first.run_json("bucket", "create", "media")
+    (project / "start").write_text("echo held back; until grep -q '^#go' /start; do sleep 0.2; done\n")
+    options = [project / "compose.yaml", project / "shell.tar", "--bucket", "media", "--watch", 0]
+    with ThreadPoolExecutor() as pool:
+        update = pool.submit(app_install, second, "slow", *options)
+        wait_until(lambda: "held back" in first.log(), 120, first.log)
+        refused = second.trousseau("app", "install", "--yes", "--name", "slow", *options)
+        with (first.data / "servers.d/slow.2/project/start").open("a") as script:
+            script.write("#go\n")
+        update.result()
+    assert "another update of slow is in progress" in refused.stderr
+    assert str(first.run_json("key", "list")).count("server-slow-") == 1
+    assert owner(cluster, "slow") == 0
+
+    shutil.rmtree(project)
+    assert "nothing to update from" in second.trousseau("app", "update", "slow").stderr
+    assert "of version 1" in second.trousseau("app", "rollback", "slow").stderr
+
+
 def test_application_runs_only_in_its_places(cluster, tmp_path):
     first = cluster[0]
     options = [shell_image(tmp_path / "mail.tar"), "--site", "mail", "--disk", 128, "--single-user"]
@@ -80,6 +110,8 @@ def test_application_runs_only_in_its_places(cluster, tmp_path):
     assert (owner(cluster, "mail", 0), state_of(first, "mail")["can_restart_on"]) == (2, [])
     assert run(first, "mail", "echo here") == "here"
     assert "--in-zone" in first.trousseau("app", "move", "mail", "n1").stderr
+    options[0].unlink()
+    assert "nothing to update from" in first.trousseau("app", "update", "mail").stderr
 
 
 @pytest.mark.long
@@ -136,6 +168,20 @@ def test_damaged_files_are_repaired_or_the_application_moves(cluster, tmp_path):
     first.run_json("app", "move", "wiki", "n2", "--no-wait")
     wait_until(lambda: "the files of wiki are intact" in third.log(), 120, third.log)
     assert owner(cluster, "wiki") != 2
+
+
+@pytest.mark.long
+def test_application_moves_if_its_container_keeps_restarting(cluster, tmp_path):
+    first, second, _ = cluster
+    (tmp_path / "compose.yaml").write_text("services: {web: {image: 'shell:1', init: true, restart: always}}")
+    file = shell_image(tmp_path / "loop.tar", "test -e /fault && exit 1", name="shell:1")
+    app_install(first, "loop", tmp_path / "compose.yaml", file, "--site", "loop", "--disk", 128)
+    owner(cluster, "loop")
+    (second.data / "servers.d/loop.1/images/0/fault").touch()
+    first.run_json("app", "move", "loop", "n1", "--no-wait")
+    wait_until(lambda: "the files of loop are intact" in second.log(), 120, second.log)
+    wait_until(lambda: state_of(first, "loop").get("serving"), 300, second.log)
+    assert owner(cluster, "loop") != 1
 
 
 @pytest.mark.long
