@@ -114,7 +114,7 @@ def test_sites_and_paths_reach_their_services(node, install):
     assert [visit(node, "box", path) for path in ("api/page", "", "api/%2e%2e/apis")] == ["back", None, None]
     [row] = (row for row in node.run_json("app", "list") if row["name"] == "pad")
     assert [url.partition(".")[0] for url in row["addresses"] if url.endswith("/api")] == ["https://pad", "https://box"]
-    node.run_json("app", "withdraw", "pad", "--site=pad/api")
+    node.run_json("app", "withdraw", "pad", "--one-site", "pad/api")
     wait_until(lambda: visit(node, "pad", "api/page") == "front", 60, "the path is withdrawn")
     assert visit(node, "box", "api/page") == "back"
 

@@ -80,9 +80,12 @@ pub struct Right {
     /// Close its listeners.
     #[arg(long)]
     pub listen: bool,
-    /// Stop serving its web sites, or only this one.
-    #[arg(long, value_name = "NAME[/PATH]", num_args = 0..=1, require_equals = true, default_missing_value = "")]
-    pub site: Option<String>,
+    /// Stop serving all its web sites.
+    #[arg(long)]
+    pub site: bool,
+    /// Stop serving this web site, or this path of it.
+    #[arg(long, value_name = "NAME[/PATH]")]
+    pub one_site: Option<String>,
     /// Revoke its access to that application.
     #[arg(long = "use", value_name = "APPLICATION")]
     pub server: Option<String>,

@@ -58,11 +58,12 @@ pub(super) fn withdraw(context: Context<'_>, options: &WithdrawOptions) -> Resul
         (Right { listen: true, .. }, ..) => &["--listen"],
         (
             Right {
-                site: Some(name), ..
+                one_site: Some(name),
+                ..
             },
             ..,
-        ) if !name.is_empty() => &["--site", name],
-        (Right { site: Some(_), .. }, ..) => &["--site"],
+        ) => &["--site", name],
+        (Right { site: true, .. }, ..) => &["--site"],
         (Right { internet: true, .. }, ..) => &["--internet"],
         (Right { folder: true, .. }, ..) => &["--folder"],
         _ => &["--loopback-clients"],
