@@ -117,6 +117,10 @@ def test_sites_and_paths_reach_their_services(node, install):
     node.run_json("app", "withdraw", "pad", "--one-site", "pad/api")
     wait_until(lambda: visit(node, "pad", "api/page") == "front", 60, "the path is withdrawn")
     assert visit(node, "box", "api/page") == "back"
+    # This restarts the application without its main port, whose number the other service also has.
+    node.run_json("app", "stop", "pad", "--service", "front")
+    node.run_json("app", "withdraw", "pad", "--one-site", "pad")
+    wait_until(lambda: visit(node, "box", "api/page") == "back", 60, node.log)
 
 
 @pytest.mark.long

@@ -160,8 +160,9 @@ impl Supervisor {
         }
     }
 
-    /// Returns when the container that listens on this TCP port may be a stopped one.
-    pub async fn wait_port_stopped(&self, number: u16) {
+    /// Returns when the container that listens on this TCP port may be a stopped one. `network` names the
+    /// container in whose network the port is, if that is known.
+    pub async fn wait_port_stopped(&self, network: Option<&str>, number: u16) {
         let port = Port {
             number,
             is_udp: false,
@@ -170,7 +171,13 @@ impl Supervisor {
             let mut all = self.application.containers.iter();
             !stopped.is_empty()
                 && all.all(|(name, one)| {
-                    stopped.contains_key(name) || !one.container.ports.contains(&port)
+                    let own = match &one.container.network_mode {
+                        container_spec::NetworkMode::Service(other) => other,
+                        _ => name,
+                    };
+                    network.is_some_and(|network| network != own)
+                        || stopped.contains_key(name)
+                        || !one.container.ports.contains(&port)
                 })
         };
         let _ = self.stopped.subscribe().wait_for(may_be_stopped).await;

@@ -96,7 +96,8 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     };
     let has_ipv6_clients =
         loopback_clients != LoopbackClients::All && listeners.iter().any(is_ipv6);
-    let port = connectivity.routes.main.as_ref().map(|main| main.port);
+    let main = connectivity.routes.main.clone();
+    let (container, port) = main.map_or((None, None), |main| (main.container, Some(main.port)));
     let address = port.map(|port| match has_ipv6_clients {
         // In a new network namespace, such a socket is dual-stack by default.
         true => (Ipv6Addr::UNSPECIFIED, port).into(),
@@ -168,7 +169,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
             workload.wait_started(port.is_some()).await?;
             tokio::select! {
                 () = network.wait_until_listening() => {}
-                () = workload.wait_port_stopped(port.unwrap_or_default()) => {}
+                () = workload.wait_port_stopped(container.as_deref(), port.unwrap_or_default()) => {}
             }
             supervisor.ready(
                 port.map(|port| format!("on port {port}"))
