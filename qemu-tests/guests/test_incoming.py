@@ -149,12 +149,12 @@ def test_router_forwards_a_range_until_it_is_withdrawn(install):
     with Internet() as internet, Router(internet) as router:
         options = ["--https", "0.0.0.0:8443", "--open-ports", "--nameserver", internet.nameserver]
         with router.lan.entered(), Home.start(options=options) as home:
-            ports = ["8081:8080", "127.0.0.1:8082:8080", "5970-5999:5970-5999/udp"]
-            rights = install(home, "call", {"one": {"ports": ports}})
-            assert "from the internet at 0.0.0.0:5970-5999/udp, 0.0.0.0:8081, on nodes" in rights
+            ports = ["0.0.0.0:5998-5999/udp", "0.0.0.0:8081:8080", "127.0.0.1:8082:8080"]
+            rights = install(home, "call", {"one": {}}, *(f"--listen={port}" for port in ports))
+            assert "from the internet at 0.0.0.0:5998-5999/udp, 0.0.0.0:8081, on nodes" in rights
             with internet.entered():
                 assert (ask(router.public, 5999), page(f"{router.public}:8081")) == ("one:5999", "one")
-            assert router.mappings() == {("tcp", 443), ("tcp", 8081), *(("udp", port) for port in range(5970, 6000))}
+            assert router.mappings() == {("tcp", 443), ("tcp", 8081), ("udp", 5998), ("udp", 5999)}
             home.run_json("app", "withdraw", "call", "--listen")
             wait_until(lambda: router.mappings() == {("tcp", 443)}, 60, home.log)
 
