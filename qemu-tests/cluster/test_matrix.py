@@ -165,7 +165,7 @@ def log_in(client, home):
     exec_in_synapse(home, "register_new_matrix_user", "-c", "/config/homeserver.yaml", "-u", USER, "-p", PASSWORD, "-a")
     login = {"type": "m.login.password", "identifier": {"type": "m.id.user", "user": USER}, "password": PASSWORD}
     session = client.request_json(0, "POST", f"{CLIENT}/login", login)
-    assert session["well_known"]["m.homeserver"]["base_url"] == f"https://{client.site}/"
+    assert session["well_known"]["m.homeserver"]["base_url"] == f"https://{SITE}/"
     client.token = session["access_token"]
     unlimited = {"messages_per_second": 0, "burst_count": 0}
     client.request_json(0, "POST", f"/_synapse/admin/v1/users/{session['user_id']}/override_ratelimit", unlimited)
