@@ -214,6 +214,9 @@ def check_that_an_application_moves_between_releases(cluster, directory):
     install(cluster[0], "notes", shell_image(directory / "notes.tar"), "--disk", 128)
     refusal = install(cluster[0], "placed", directory / "notes.tar", "--in-zone", "z0", fails=True)
     assert "--in-zone, which needs release 0.4 on all nodes, but n1 runs" in refusal and "--anywhere" in refusal
+    command = [cluster[0].program, "--data", cluster[1].data, "app", "install", directory / "notes.tar"]
+    result = subprocess.run([*command, "--name", "own", "--local", "--yes"], capture_output=True, text=True)
+    assert result.returncode == 1 and "or use --shared-network" in result.stderr, result.stderr
     visited = []
     for number in 1, 2:
         before = owner(cluster, "notes")

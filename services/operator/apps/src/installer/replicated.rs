@@ -93,7 +93,7 @@ impl Installer<'_> {
         }
     }
 
-    /// Refuses a replicated definition that a member would misread. It is checked before anything
+    /// Refuses a definition that a node would misread. It is checked before anything
     /// is pulled, again when the images are known, and when it is published.
     fn check_releases(&self, server: &Server) -> Result<()> {
         let others = self.servers.iter().filter(|one| {
@@ -104,8 +104,8 @@ impl Installer<'_> {
             "install it with --local",
         ));
         if let Some((feature, way_out)) =
-            server.volume.and(server.needs_newer_than_0_3().or(excess))
-            && let Some(node) = self.records().member_before_0_4()?
+            server.needs_newer_than_0_3().or(server.volume.and(excess))
+            && let Some(node) = self.records().member_before_0_4(server)?
         {
             return Err(Error::OldMember {
                 name: server.name.clone(),

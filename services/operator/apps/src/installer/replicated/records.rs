@@ -233,15 +233,21 @@ impl Records<'_> {
             .collect())
     }
 
-    /// The name of a member that is known to run a release before 0.4.
-    pub(super) fn member_before_0_4(self) -> Result<Option<String>> {
+    /// The name of a member that is known to run a release before 0.4, and could run `server`.
+    pub(super) fn member_before_0_4(self, server: &Server) -> Result<Option<String>> {
         let rows = query(self.context.data, &["members"])?;
-        let old = rows.as_array().into_iter().flatten().find(|row| {
-            let version = field(row, "version");
-            field(row, "state") != "left"
-                && !version.is_empty()
-                && release::of_version(version) < release::V0_4
-        });
+        let count = server.volume.map_or(1, |_| usize::MAX); // This node comes first.
+        let old = rows
+            .as_array()
+            .into_iter()
+            .flatten()
+            .take(count)
+            .find(|row| {
+                let version = field(row, "version");
+                field(row, "state") != "left"
+                    && !version.is_empty()
+                    && release::of_version(version) < release::V0_4
+            });
         Ok(old.map(|row| field(row, "name").into()))
     }
 
