@@ -7,7 +7,7 @@ use crate::scalars::{self, NAME_BYTES_MAX, project_path, target_path};
 use crate::service::start_after;
 use crate::variables::split_name;
 use crate::yaml::{Value, is_listed};
-use container_spec::{Mount, Source};
+use container_spec::{Mount, Source, stable_hash};
 
 /// The maximum number of mounts in one container.
 const MOUNTS_MAX: usize = 128;
@@ -103,9 +103,8 @@ fn source(reader: &mut Reader<'_>, name: &str, target: &str) -> Outcome<Option<S
         return bind(reader, name, target);
     }
     if name.is_empty() {
-        // FNV-1a. The name must never change, or an update loses the data.
-        let mix = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-        let hash = target.bytes().fold(0xcbf2_9ce4_8422_2325, mix);
+        // The name must never change, or an update loses the data.
+        let hash = stable_hash(target.as_bytes());
         let name = format!("{}-{hash:016x}", reader.service.name);
         return Ok(Some(Source::Volume(name)));
     }

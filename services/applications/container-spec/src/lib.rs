@@ -1,16 +1,18 @@
 //! The definition of a container, independent of its source: a Compose service or a single image.
 //!
-//! This crate contains only types. They are stored with each installed application and in its
+//! The types of this crate are stored with each installed application and in its
 //! backups, so a new field needs a default, and no field changes its meaning.
 #![forbid(unsafe_code)]
 
 mod architecture;
 mod privileges;
 mod schedule;
+mod stable_hash;
 
 pub use architecture::Architecture;
 pub use privileges::Privileges;
 pub use schedule::Schedule;
+pub use stable_hash::stable_hash;
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,7 +5,7 @@ mod edits;
 pub use edits::is_copied_once;
 
 use crate::{Account, Application, Installed, PROJECT, VOLUMES, context};
-use container_spec::{Mount, Source};
+use container_spec::{Mount, Source, stable_hash};
 use file_trees::Owners;
 use std::fs;
 use std::io;
@@ -135,7 +135,7 @@ fn refresh(file: &Path, copy: &Path, path: &str) -> io::Result<()> {
 
 /// Applies the edits of a directory to its copy. `source` is `None` if the project lacks it.
 fn refresh_directory(source: Option<&Path>, copy: &Path, path: &str) -> io::Result<()> {
-    let file = volumes().join(format!("{BASELINES}/{:016x}", edits::hash(path.as_bytes())));
+    let file = volumes().join(format!("{BASELINES}/{:016x}", stable_hash(path.as_bytes())));
     let stored = fs::read(&file).ok();
     let stored = stored.and_then(|json| serde_json::from_slice::<Vec<_>>(&json).ok());
     let baseline = stored.map(edits::Listing::from_iter);

@@ -5,6 +5,7 @@
 
 use super::refuse_links;
 use crate::context;
+use container_spec::stable_hash;
 use file_trees::Owners;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -116,21 +117,17 @@ fn remove(path: &Path) -> io::Result<()> {
 fn fingerprint(path: &Path) -> io::Result<Option<u64>> {
     Ok(match path.symlink_metadata() {
         Ok(found) if found.is_dir() => Some(DIRECTORY),
-        Ok(found) if found.is_symlink() => Some(hash(path.read_link()?.as_os_str().as_bytes())),
+        Ok(found) if found.is_symlink() => {
+            Some(stable_hash(path.read_link()?.as_os_str().as_bytes()))
+        }
         Ok(found) if found.is_file() => {
             // The zero distinguishes it from the target of a link.
             let mut bytes = vec![0, u8::from(found.mode() & 0o100 != 0)];
             File::open(path)?
                 .take(BYTES_MAX + 1)
                 .read_to_end(&mut bytes)?;
-            Some(hash(&bytes))
+            Some(stable_hash(&bytes))
         }
         _ => None,
     })
-}
-
-/// FNV-1a. Baselines are stored, so it must never change.
-pub(super) fn hash(bytes: &[u8]) -> u64 {
-    let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, mix)
 }
