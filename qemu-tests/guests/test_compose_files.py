@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 import shutil
 import subprocess
 
@@ -145,9 +146,11 @@ def test_generated_files_are_read_as_by_docker_compose(node, box, rng, tmp_path,
 
 def test_update_applies_edits_and_keeps_mapped_paths(node, box, tmp_path):
     volumes = ["./config:/config", "./large:/large", "./late:/late", "/srv/data:/all", "/srv/data/part:/part"]
+    volumes += ["./uploads:/uploads", "./single:/single", "./written:/written"]
     service = {"image": "box:1", "command": "busybox sleep 600", "stop_signal": "SIGKILL", "volumes": volumes}
     write(tmp_path, {"compose.yaml": json.dumps({"services": {"a": service}})})
     write(tmp_path / "config", dict.fromkeys(["edited", "untouched", "gone/same", "gone/changed", "link"], "old"))
+    write(tmp_path, dict.fromkeys(["uploads/a", "single", "written", "config/both", "config/db", "config/d/a"], "old"))
     write(tmp_path / "large", {"file": "old", "zeros": "\0" * (17 << 20)})
 
     def shell(script):
@@ -158,19 +161,34 @@ def test_update_applies_edits_and_keeps_mapped_paths(node, box, tmp_path):
     install = ["app", "install", tmp_path / "compose.yaml", box, "--name", "edits", "--yes"]
     assert "--map-path '/srv/data=srv-data'" in node.trousseau(*install).stderr
     node.run_json(*install, "--map-path", "/srv/data=srv-data")
-    shell("cd /config; echo own | tee edited untouched gone/changed /part/file; chown 7 edited; ln -sf untouched link")
+    shell("cd /config; echo own | tee both untouched gone/changed /part/file; chown 7 edited; ln -sf untouched link")
+    shell("cd /config; rm -r d; echo own | tee d created db-wal /written")
+    conflicts = ["written", *(f"config/{name}" for name in ["both", "both-wal", "created", "db", "d/a", "link"])]
+    write(tmp_path, dict.fromkeys([*conflicts, "single"], "new"))
+    (tmp_path / "uploads/a").unlink()
     shutil.rmtree(tmp_path / "config/gone")
-    write(tmp_path, dict.fromkeys(["config/edited", "config/link", "config/more/a", "large/file", "late/a"], "new"))
+    write(tmp_path, dict.fromkeys(["config/edited", "config/more/a", "large/file", "late/a"], "new"))
     result = node.trousseau(*install, "--watch", 0)
     assert result.returncode == 0 and "./large is large and writable" in result.stderr, result.stderr
-    assert sorted(shell("grep -r . /all /config /large/file /late")) == [
+    assert sorted(shell("grep . $(find /all /config /large/file /late /single /uploads /written -type f)")) == [
         "/all/part/file:own",
+        "/config/both:own",
+        "/config/created:own",
+        "/config/d:own",
+        "/config/db-wal:own",
+        "/config/db:old",
         "/config/edited:new",
         "/config/gone/changed:own",
-        "/config/link:new",
+        "/config/gone/same:old",
         "/config/more/a:new",
         "/config/untouched:own",
         "/large/file:old",
         "/late/a:new",
+        "/single:new",
+        "/uploads/a:old",
+        "/written:own",
     ]
+    assert shell("readlink /config/link") == ["untouched"]
+    log = node.trousseau("app", "logs", "edits").stdout
+    assert set(re.findall('version of "(.*)"; yours is not applied', log)) == set(conflicts), log
     assert shell("stat -c %u /config/edited") == ["7"]

@@ -78,13 +78,15 @@ impl Supervisor {
         // In a thread, because heartbeats must continue while a large volume is filled.
         let prepared = crate::child::run_in_thread(|| {
             if let Some(program) = &application.program {
-                return program.create_directories().map(|()| application);
+                return program
+                    .create_directories()
+                    .map(|()| (application, Vec::new()));
             }
             rustix::process::umask(0o022.into());
             file_trees::remove(format!("/data/{SCRATCH}").as_ref())?;
-            volumes::prepare(&application).map(|()| application)
+            volumes::prepare(&application).map(|warnings| (application, warnings))
         });
-        let application = prepared?.await.map_err(io::Error::other)??;
+        let (application, warnings) = prepared?.await.map_err(io::Error::other)??;
         let waiting = application
             .containers
             .keys()
@@ -105,6 +107,9 @@ impl Supervisor {
             is_first_start: run_state.is_first_start,
             is_on_trial: Cell::new(is_on_trial),
         });
+        for (name, text) in warnings {
+            log::warn(&name, &text);
+        }
         // A program sees all of `/data`, so it could replace the socket for the command line.
         if supervisor.application.program.is_none() {
             spawn_local(read_syslog().map_err(context(SYSLOG))?);

@@ -74,39 +74,47 @@ pub(crate) fn source_of(application: &Application, mount: &Mount) -> Option<Path
 }
 
 /// Creates the volumes that do not exist yet, and copies the project files that have changed.
-pub(crate) fn prepare(application: &Application) -> io::Result<()> {
-    let mut planned_volumes = Vec::new();
-    for installed in application.containers.values() {
+/// Returns a container's name and a warning for each file that keeps the container's version.
+pub(crate) fn prepare(application: &Application) -> io::Result<Vec<(String, String)>> {
+    let (mut planned_volumes, mut warnings) = (Vec::new(), Vec::new());
+    for (name, installed) in &application.containers {
         for mount in &installed.container.mounts {
             let destination = source_of(application, mount)
                 .filter(|destination| destination.starts_with(volumes()));
-            planned_volumes.extend(
-                destination.map(|destination| {
-                    (destination, content_of(installed, mount), installed, mount)
-                }),
-            );
+            planned_volumes.extend(destination.map(|destination| {
+                (
+                    destination,
+                    content_of(installed, mount),
+                    name,
+                    installed,
+                    mount,
+                )
+            }));
         }
     }
     // Parent directories first. A shared volume is seeded from a container that has content.
     planned_volumes
         .sort_by_key(|(destination, content, ..)| (destination.clone(), content.is_none()));
-    for (destination, content, installed, mount) in planned_volumes {
-        let created = match (&mount.source, content) {
+    for (destination, content, name, installed, mount) in planned_volumes {
+        let kept = match (&mount.source, content) {
             (Source::Project(path), Some(file)) if file.is_file() => {
-                refresh(&file, &destination, path)
+                refresh(&file, &destination, path).map(Vec::from_iter)
             }
             (Source::Project(path), content) => {
                 create(&destination, content.as_deref(), &installed.account)
                     .and_then(|()| refresh_directory(content.as_deref(), &destination, path))
             }
-            (_, content) => create(&destination, content.as_deref(), &installed.account),
+            (_, content) => {
+                create(&destination, content.as_deref(), &installed.account).map(|()| Vec::new())
+            }
         };
-        created.map_err(context(format!(
-            "cannot create the volume at {}",
-            mount.target
-        )))?;
+        let failure = context(format!("cannot create the volume at {}", mount.target));
+        for path in kept.map_err(failure)? {
+            let text = format!("kept the container's version of {path:?}; yours is not applied");
+            warnings.push((name.clone(), text));
+        }
     }
-    Ok(())
+    Ok(warnings)
 }
 
 /// The path of a new volume's initial content.
@@ -121,37 +129,52 @@ fn content_of(installed: &Installed, mount: &Mount) -> Option<PathBuf> {
     }
 }
 
-/// Replaces the copy of a file only if the operator has changed the file, so that the container's
-/// own changes survive other updates.
-fn refresh(file: &Path, copy: &Path, path: &str) -> io::Result<()> {
+/// Replaces the copy of a file if the operator has changed the file. If a container has changed the
+/// copy, too, keeps it and returns `path`.
+fn refresh(file: &Path, copy: &Path, path: &str) -> io::Result<Option<PathBuf>> {
     let original = volumes().join(ORIGINALS).join(path);
-    if copy.exists() && fs::read(&original).ok() == Some(fs::read(file)?) {
-        return Ok(());
+    if copy.exists() {
+        if has_same_content(file, &original)? {
+            return Ok(None);
+        }
+        if !has_same_content(copy, &original)? && !has_same_content(copy, file)? {
+            return Ok(Some(path.into()));
+        }
     }
-    [copy, &original].into_iter().try_for_each(|destination| {
-        create_atomically(destination, |new| file_trees::copy(file, new, OWNERS))
-    })
+    for destination in [copy, &original] {
+        create_atomically(destination, |new| file_trees::copy(file, new, OWNERS))?;
+    }
+    Ok(None)
+}
+
+/// False unless both are regular files.
+fn has_same_content(one: &Path, other: &Path) -> io::Result<bool> {
+    let size = |path: &Path| Some(path.metadata().ok().filter(fs::Metadata::is_file)?.len());
+    Ok(size(one).is_some() && size(one) == size(other) && fs::read(one)? == fs::read(other)?)
 }
 
 /// Applies the edits of a directory to its copy. `source` is `None` if the project lacks it.
-fn refresh_directory(source: Option<&Path>, copy: &Path, path: &str) -> io::Result<()> {
+/// Returns the project paths that keep a container's version.
+fn refresh_directory(source: Option<&Path>, copy: &Path, path: &str) -> io::Result<Vec<PathBuf>> {
     let file = volumes().join(format!("{BASELINES}/{:016x}", stable_hash(path.as_bytes())));
     let stored = fs::read(&file).ok();
     let stored = stored.and_then(|json| serde_json::from_slice::<Vec<_>>(&json).ok());
-    let baseline = stored.map(edits::Listing::from_iter);
+    let stored = stored.map(edits::Listing::from_iter);
     let current = match source.map(edits::list).transpose()? {
         Some(Some(listing)) => listing,
-        // Without a baseline, nothing is deleted if the operator later empties the directory.
-        Some(None) => return file_trees::remove(&file),
-        None => baseline.clone().unwrap_or_default(),
+        Some(None) => return Ok(Vec::new()),
+        None => edits::Listing::new(),
     };
-    match (baseline, source) {
-        (Some(baseline), _) if baseline == current => return Ok(()),
-        (Some(baseline), Some(source)) => edits::apply(source, copy, &baseline, &current)?,
-        _ => {}
+    let mut baseline = stored.clone().unwrap_or_else(|| current.clone());
+    let kept = match source {
+        Some(source) => edits::apply(source, copy, &mut baseline, &current)?,
+        None => Vec::new(),
+    };
+    if stored.as_ref() != Some(&baseline) {
+        let json = serde_json::to_vec(&Vec::from_iter(baseline))?;
+        create_atomically(&file, |new| fs::write(new, json))?;
     }
-    let json = serde_json::to_vec(&Vec::from_iter(current))?;
-    create_atomically(&file, |new| fs::write(new, json))
+    Ok(kept.iter().map(|one| Path::new(path).join(one)).collect())
 }
 
 /// Creates a volume, unless it exists.

@@ -1,9 +1,9 @@
 //! Applies the operator's edits of a project directory to its writable copy.
 //!
-//! A *baseline* describes the directory as it was last applied. Only the entries that differ from
-//! it are touched, so the containers' own changes of the other entries survive.
+//! A *baseline* describes each entry as it was last applied. An entry is replaced only if the
+//! project's version differs from the baseline and the copy does not. Nothing is ever deleted.
 
-use super::refuse_links;
+use super::{STAGING, create_parent, storage};
 use crate::context;
 use container_spec::stable_hash;
 use file_trees::Owners;
@@ -13,7 +13,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, lchown, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// A larger directory holds data, not configuration. To mix two states of a database would corrupt
 /// it, so such a directory is copied only once.
@@ -21,6 +21,8 @@ const ENTRIES_MAX: usize = 900;
 const BYTES_MAX: u64 = 16 << 20;
 /// The fingerprint of every directory.
 const DIRECTORY: u64 = 0;
+/// The suffixes of the files that form one SQLite database.
+const DATABASE_SUFFIXES: [&[u8]; 3] = [b"-wal", b"-journal", b""];
 
 /// The fingerprint of each entry by relative path. A directory comes before its entries.
 pub(super) type Listing = BTreeMap<Vec<u8>, u64>;
@@ -33,7 +35,7 @@ pub fn is_copied_once(directory: &Path) -> bool {
 /// `None` if the directory exceeds the limits.
 pub(super) fn list(root: &Path) -> io::Result<Option<Listing>> {
     let (mut listing, mut bytes) = (Listing::new(), 0);
-    let mut pending = vec![std::path::PathBuf::new()];
+    let mut pending = vec![PathBuf::new()];
     while let Some(directory) = pending.pop() {
         for entry in root.join(&directory).read_dir()? {
             let path = directory.join(entry?.file_name());
@@ -55,61 +57,76 @@ pub(super) fn list(root: &Path) -> io::Result<Option<Listing>> {
     Ok(Some(listing))
 }
 
-/// Applies the difference between `baseline` and `current`, the listing of `source`. Repeating it
-/// after a crash is harmless.
+/// Applies the entries of `current`, the listing of `source`, that differ from `baseline`, and
+/// records them there. Returns the paths that keep a container's version instead. Repeating it after
+/// a crash is harmless.
 pub(super) fn apply(
     source: &Path,
     copy: &Path,
-    baseline: &Listing,
+    baseline: &mut Listing,
     current: &Listing,
-) -> io::Result<()> {
-    for (path, old) in baseline.iter().rev() {
-        let to = copy.join(OsStr::from_bytes(path));
-        if !current.contains_key(path)
-            && refuse_links(to.parent().unwrap_or(copy)).is_ok()
-            && fingerprint(&to)? == Some(*old)
-        {
-            match remove(&to) {
-                Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {}
-                result => result?,
-            }
+) -> io::Result<Vec<PathBuf>> {
+    let mut kept = Vec::new();
+    for (key, new) in current {
+        if baseline.get(key) == Some(new) {
+            continue;
+        }
+        let path = Path::new(OsStr::from_bytes(key));
+        let to = copy.join(path);
+        if is_obstructed(&to, *new == DIRECTORY) {
+            kept.push(path.into());
+        } else if fingerprint(&to)? == Some(*new) {
+            baseline.insert(key.clone(), *new);
+        } else if is_changed_by_container(copy, key, baseline)? {
+            kept.push(path.into());
+        } else {
+            replace(&source.join(path), &to).map_err(context(path.display()))?;
+            baseline.insert(key.clone(), *new);
         }
     }
-    for (path, new) in current {
-        if baseline.get(path) != Some(new) {
-            let path = OsStr::from_bytes(path);
-            replace(&source.join(path), &copy.join(path)).map_err(context(path.display()))?;
-        }
-    }
-    Ok(())
+    Ok(kept)
 }
 
-fn replace(from: &Path, to: &Path) -> io::Result<()> {
-    super::create_parent(to)?;
-    let (new, old) = (from.symlink_metadata()?, to.symlink_metadata().ok());
-    match &old {
-        Some(old) if old.is_dir() && new.is_dir() => return Ok(()),
-        Some(_) => remove(to)?,
-        None => {}
+/// Whether a file or link is in the place of a directory, or the reverse.
+fn is_obstructed(path: &Path, is_directory: bool) -> bool {
+    path.ancestors().any(|part| {
+        let found = part.symlink_metadata();
+        found.is_ok_and(|found| found.is_dir() != (is_directory || part != path))
+    })
+}
+
+/// A database and its journal count as one file, because each is valid only with the other.
+fn is_changed_by_container(copy: &Path, key: &[u8], baseline: &Listing) -> io::Result<bool> {
+    let stem = DATABASE_SUFFIXES
+        .iter()
+        .find_map(|suffix| key.strip_suffix(*suffix));
+    for suffix in DATABASE_SUFFIXES {
+        let key = [stem.unwrap_or(key), suffix].concat();
+        let found = fingerprint(&copy.join(OsStr::from_bytes(&key)))?;
+        if found.is_some_and(|found| baseline.get(&key) != Some(&found)) {
+            return Ok(true);
+        }
     }
+    Ok(false)
+}
+
+/// Atomic, because a partial file would count as a container's version.
+fn replace(from: &Path, to: &Path) -> io::Result<()> {
+    create_parent(to)?;
+    let (new, staging) = (from.symlink_metadata()?, &storage().join(STAGING));
+    file_trees::remove(staging)?;
     if new.is_symlink() {
-        symlink(from.read_link()?, to)?;
+        symlink(from.read_link()?, staging)?;
     } else if new.is_dir() {
-        fs::create_dir(to).and_then(|()| fs::set_permissions(to, new.permissions()))?;
+        fs::create_dir(staging).and_then(|()| fs::set_permissions(staging, new.permissions()))?;
     } else {
-        file_trees::copy(from, to, Owners::Ignored)?;
+        file_trees::copy(from, staging, Owners::Ignored)?;
+        File::open(staging)?.sync_all()?;
     }
     // Many entry points give the files to their user, and only at the first start.
-    let owner = old.unwrap_or(new);
-    lchown(to, Some(owner.uid()), Some(owner.gid()))
-}
-
-/// Fails for a directory that still has entries, because a container has written those.
-fn remove(path: &Path) -> io::Result<()> {
-    match path.symlink_metadata()?.is_dir() {
-        true => fs::remove_dir(path),
-        false => fs::remove_file(path),
-    }
+    let owner = to.symlink_metadata().unwrap_or(new);
+    lchown(staging, Some(owner.uid()), Some(owner.gid()))?;
+    fs::rename(staging, to)
 }
 
 /// Covers the type, the content and whether a file is executable. `None` for a missing entry, and
