@@ -192,3 +192,23 @@ def test_update_applies_edits_and_keeps_mapped_paths(node, box, tmp_path):
     log = node.trousseau("app", "logs", "edits").stdout
     assert set(re.findall('version of "(.*)"; yours is not applied', log)) == set(conflicts), log
     assert shell("stat -c %u /config/edited") == ["7"]
+
+
+def install_stopped(node, box, directory, name, **keys):
+    """Returns the messages, and the file that defines the containers."""
+    write(directory, {"compose.yaml": json.dumps({"services": {"a": {"image": "box:1", "command": "run", **keys}}})})
+    result = node.trousseau("app", "install", directory / "compose.yaml", box, "--name", name, "--no-start", "--yes")
+    assert result.returncode == 0, result.stderr
+    return result.stderr, max(node.data.glob(f"servers.d/{name}.*/.application.json"))
+
+
+def test_generated_password_overrides_another_env_file(node, box, tmp_path):
+    def install(*files):
+        messages, file = install_stopped(node, box, tmp_path, "password", env_file=files)
+        return messages, json.loads(file.read_text())["containers"]["a"]["container"]["environment"]
+
+    write(tmp_path, {"a": "DB_PASSWORD=other", "b": "URL=$DB_PASSWORD", "c": "DB_PASSWORD=own\nOWN=$DB_PASSWORD"})
+    _, before = install("b")
+    messages, after = install("a", "b", "c")
+    assert (after["URL"], after["OWN"]) == (before["URL"], "own")
+    assert "${DB_PASSWORD} is a generated password" in messages

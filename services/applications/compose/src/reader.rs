@@ -299,8 +299,8 @@ impl<'a> Reader<'a> {
         for name in take(&mut self.variables.assigned) {
             if self.variables.generated.contains_key(&name) {
                 self.warn(&format!(
-                    "${{{name}}} is a generated password, not the value in an `env_file`; to choose \
-                     it, set it in `.env`"
+                    "${{{name}}} is a generated password, not the value in an `env_file` or in \
+                     `environment`; to choose it, set it in `.env`"
                 ));
             }
         }

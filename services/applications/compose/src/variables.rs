@@ -23,11 +23,13 @@ pub(crate) struct Variables<'a> {
     dotenv: Environment,
     /// While an environment file is read: the variables that its service has so far.
     scope: Environment,
+    /// The variables that the earlier lines of that file name.
+    earlier_lines: BTreeSet<String>,
     /// The default of `COMPOSE_PROJECT_NAME`.
     pub(crate) project_name: String,
     /// The variables of `--env` that nothing has referred to.
     pub(crate) unused: BTreeSet<String>,
-    /// The variables that a line of an `env_file` sets.
+    /// The variables that a line of an `env_file` sets, or would take from its service.
     pub(crate) assigned: BTreeSet<String>,
     expanded_bytes: usize,
     pub(crate) generated: Environment,
@@ -53,6 +55,7 @@ impl<'a> Variables<'a> {
             settings,
             dotenv: Environment::new(),
             scope: Environment::new(),
+            earlier_lines: BTreeSet::new(),
             project_name: settings.application.clone(),
             unused: settings.variables.keys().cloned().collect(),
             assigned: BTreeSet::new(),
@@ -135,17 +138,20 @@ impl<'a> Variables<'a> {
                 Some(template) if !is_overridden => Some(self.expand(&template, 0)),
                 _ => self.value(&name),
             };
+            self.earlier_lines.insert(name.clone());
             self.scope.extend(value.map(|value| (name, value)));
         }
         *environment = take(&mut self.scope);
+        self.earlier_lines.clear();
         Ok(true)
     }
 
     /// The value of a variable that is set, or that has been generated before.
     pub(crate) fn value(&mut self, name: &str) -> Option<String> {
         self.unused.remove(name);
-        let sources = [&self.settings.variables, &self.dotenv, &self.scope];
+        let sources = [&self.settings.variables, &self.dotenv];
         let value = sources.iter().find_map(|all| all.get(name)).cloned();
+        let value = value.or_else(|| self.value_in_scope(name));
         let value = value.or_else(|| match name {
             "COMPOSE_PROJECT_NAME" => Some(self.project_name.clone()),
             "PWD" => Some(".".into()),
@@ -157,6 +163,20 @@ impl<'a> Variables<'a> {
         let value =
             value.or_else(|| self.keep(name, generated::for_template(name, self.context)?))?;
         self.fits(value.len()).then_some(value)
+    }
+
+    /// A generated password may have initialised a database, so it overrides the values from the
+    /// service's other files and from its `environment`.
+    fn value_in_scope(&mut self, name: &str) -> Option<String> {
+        let value = self.scope.get(name)?.clone();
+        let generated = self.generated.get(name).cloned();
+        match generated.or_else(|| self.context.previously_generated(name)) {
+            Some(password) if password != value && !self.earlier_lines.contains(name) => {
+                self.assigned.insert(name.into());
+                self.keep(name, password)
+            }
+            _ => Some(value),
+        }
     }
 
     /// The value of a variable without a default. Generates a password if the variable is an unset
