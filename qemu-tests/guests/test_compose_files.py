@@ -212,3 +212,17 @@ def test_generated_password_overrides_another_env_file(node, box, tmp_path):
     messages, after = install("a", "b", "c")
     assert (after["URL"], after["OWN"]) == (before["URL"], "own")
     assert "${DB_PASSWORD} is a generated password" in messages
+
+
+def test_first_update_after_0_3_names_the_differences(node, box, tmp_path):
+    write(tmp_path, {"env": "SAME=1\nPASSWORD=hunter2\t# note"})
+    keys = {"env_file": "env", "volumes": ["./data/${COMPOSE_PROJECT_NAME}:/db", "same:/same"]}
+    _, file = install_stopped(node, box, tmp_path, "older", **keys)
+    # Release 0.3 read these values, and did not keep the Compose file.
+    file.write_text(file.read_text().replace(r"\t# note", "").replace("data/older", "data"))
+    file.with_name("compose.yaml").unlink()
+    result = node.trousseau("app", "update", "older")
+    assert result.returncode != 0 and "hunter2" not in result.stderr, result.stderr
+    assert re.findall("a: the (.*) differs", result.stderr) == ["variable PASSWORD", "mount at /db"]
+    assert "differs" in install_stopped(node, box, tmp_path, "older", **keys)[0]
+    assert "differs" not in install_stopped(node, box, tmp_path, "older", environment=["SAME=2"])[0]

@@ -1,6 +1,7 @@
 //! A server's container definitions before their images are resolved, and the root filesystem built
 //! from them.
 
+mod differences;
 mod project;
 
 pub use project::project_file;

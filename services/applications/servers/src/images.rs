@@ -7,6 +7,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use unpacker::{Image, ImageConfig, PATH, Purpose, Unpacked, signal};
 
+/// The prefix of the volumes that only the image of a Compose service declares.
+pub(crate) const IMAGE_VOLUMES: &str = ".anonymous/";
+
 /// An image's volumes below these paths are not persisted, because the kernel or the sandbox
 /// provides the content, or because it must not outlive the container.
 const NOT_PERSISTED: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/tmp"];
@@ -126,7 +129,7 @@ impl ImageJob {
                 continue;
             }
             let volume = match self.is_compose {
-                true => format!(".anonymous/{name}/{}", path.display()),
+                true => format!("{IMAGE_VOLUMES}{name}/{}", path.display()),
                 false => path.display().to_string(),
             };
             mounts.push(volume_at(&target.display().to_string(), volume));

@@ -77,6 +77,11 @@ impl<'a> Catalog<'a> {
         fs::metadata(self.0.join(CHANGE)).is_ok_and(|file| file.len() > 0)
     }
 
+    /// The root filesystem of this version.
+    pub fn tree(self, server: &Server) -> PathBuf {
+        self.0.join(tree_of(server))
+    }
+
     /// The directory with the data of this version.
     pub fn data(self, server: &Server) -> PathBuf {
         self.0.join(data_of(server))
@@ -127,7 +132,7 @@ impl Change<'_> {
 
     /// The root filesystem of this version.
     pub fn tree(&self, server: &Server) -> PathBuf {
-        self.data.join(tree_of(server))
+        Catalog(self.data).tree(server)
     }
 
     /// The directory with the data of this version.

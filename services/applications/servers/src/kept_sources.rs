@@ -10,7 +10,7 @@
 
 use crate::installed::paths_in;
 use crate::{ImageJob, Server};
-use containers::{IMAGES, PROJECT, START_FILE, Start};
+use containers::{APPLICATION_FILE, Application, IMAGES, PROJECT, START_FILE, Start};
 use file_trees::Owners;
 use serde::{Deserialize, Serialize};
 use server_init::CONTROL_DIR;
@@ -50,6 +50,12 @@ impl KeptSources {
     /// `None` if release 0.3 has installed it.
     pub fn compose_file(&self) -> Option<PathBuf> {
         self.find("", COMPOSE_FILE.as_ref())
+    }
+
+    /// The containers that were built from these sources.
+    pub(crate) fn application(&self) -> Option<Application> {
+        let file = self.find("", APPLICATION_FILE.as_ref())?;
+        serde_json::from_slice(&fs::read(file).ok()?).ok()
     }
 
     /// The copy of an entry beside the Compose file.

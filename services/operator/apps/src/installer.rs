@@ -91,6 +91,7 @@ impl<'a> Installer<'a> {
             sources,
             storage,
             stays_in_place,
+            ..
         } = plan;
         self.choose_storage(&mut installation, storage)?;
         self.confirm(&installation)?;

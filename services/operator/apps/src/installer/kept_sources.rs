@@ -44,8 +44,8 @@ impl Installer<'_> {
             options,
             &self.servers,
         )?;
-        plan.installation.is_confirmed |=
-            plan.installation.server.permissions() == server.permissions();
+        plan.installation.is_confirmed |= !plan.differs_from_0_3
+            && plan.installation.server.permissions() == server.permissions();
         plan.stays_in_place = true;
         self.install(plan, registry_storage)
     }

@@ -5,7 +5,7 @@ use super::sources::Sources;
 use crate::progress::warn;
 use crate::{Context, Error, Result};
 use node_client::running_node::{ServiceList, field, query};
-use servers::{Blueprint, Installation, Options, Server, State, Storage};
+use servers::{Blueprint, Catalog, Installation, KeptSources, Options, Server, State, Storage};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -15,6 +15,8 @@ pub(crate) struct Plan {
     pub(super) storage: Storage,
     /// Whether the trial runs on the node that has the application, instead of this node.
     pub(super) stays_in_place: bool,
+    /// Whether it changes variables or mounts that release 0.3 has installed.
+    pub(super) differs_from_0_3: bool,
 }
 
 impl Plan {
@@ -51,9 +53,19 @@ impl Plan {
             sources,
             storage,
             stays_in_place,
+            differs_from_0_3: false,
         };
         if let Some(blueprint) = blueprint(context, &plan.sources, &mut plan.installation.server)? {
             blueprint.warnings().iter().for_each(|text| warn(text));
+            if let Some(previous) = previous {
+                let kept = KeptSources(Catalog(context.data).tree(previous));
+                for subject in blueprint.differences_from_0_3(&kept) {
+                    warn(&format!(
+                        "{subject} differs from what release 0.3 installed"
+                    ));
+                    plan.differs_from_0_3 = true;
+                }
+            }
             blueprint.request_rights(&mut plan.installation);
             if implies_shared_network {
                 crate::progress::notice("`install` means `app install --shared-network`.\n");
