@@ -132,6 +132,20 @@ def test_restore_brings_back_all_sites(node, install):
     assert (visit(node, "first"), visit(node, "second")) == ("one", "two")
 
 
+@pytest.mark.long
+def test_changes_expose_no_port_by_accident(node, install):
+    services = {"db": {"ports": ["5432:6999"]}, "web": {"ports": ["88:8080"], "depends_on": ["db"]}}
+    assert "listen on 0.0.0.0:5432:6999\n" in install(node, "safe", services, "--site", "safe")
+
+    def update(*options):
+        return install(node, "safe", services, "--watch", 0, *options)
+
+    assert "internet at 0.0.0.0:90," in update("--listen", "0.0.0.0:89", "--listen", "0.0.0.0:90:6999")
+    assert "internet at" not in update("--shared-network") + update("--separate-networks")
+    services["db"]["ports"] = ["5432-5471:6999-7038"]
+    assert "5432" not in update()
+
+
 def test_unclear_destination_is_refused(node, install):
     for options, expected in [
         ("--site abc", "one, two all have port 8080; name one of them: --port SERVICE:8080"),

@@ -12,7 +12,7 @@ use crate::manifest::PROCESSES;
 use crate::options::MEMORY_MB;
 use crate::routes::{LISTENERS_MAX, ServicePorts};
 use crate::{Installation, Listen, Server};
-use container_spec::{Condition, Container, Mount, Port, Restart, Source};
+use container_spec::{Condition, Container, Mount, Port, PublishedPort, Restart, Source};
 use containers::{APPLICATION_FILE, Application, IMAGES, Installed, STOP_TIMEOUT_MS};
 use manifests::Limits;
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,7 +105,9 @@ impl Blueprint {
             .map(|all| all.chosen)
             .unwrap_or_default();
         if !chosen.port {
-            server.port = project.web_port.or(only);
+            let needs_port = server.has_separate_networks() && server.needs_main_port();
+            let front = self.published_front_port().filter(|_| needs_port);
+            server.port = project.web_port.or(only).or(front);
         }
         let count = project.containers.len() as u32;
         if !chosen.processes {
@@ -139,6 +141,18 @@ impl Blueprint {
             .collect();
         let previous = std::mem::replace(&mut containers.published, published.clone());
         if !installation.has_listen {
+            // A changed range must not reopen a port that the operator has closed or moved.
+            let is_open = |port: &PublishedPort| {
+                server
+                    .listen
+                    .iter()
+                    .any(|one| one.range.contains(Listen::from(*port).range.first))
+            };
+            let closed = previous
+                .iter()
+                .flat_map(|one| one.ports())
+                .filter(|port| !is_open(port));
+            let closed = BTreeSet::from_iter(closed);
             let removed = Vec::from_iter(
                 previous
                     .difference(&published)
@@ -146,8 +160,9 @@ impl Blueprint {
             );
             server.listen.retain(|one| !removed.contains(one));
             let new = published.difference(&previous).copied();
-            let new = Vec::from_iter(new.filter(|one| !server.has_site_at(*one)));
-            server.listen.extend(new.into_iter().map(Listen::from));
+            let new = new.filter(|one| !one.ports().any(|port| closed.contains(&port)));
+            let new = Vec::from_iter(new.map(Listen::from).filter(|one| !server.has_site_at(one)));
+            server.listen.extend(new);
         }
     }
 
@@ -209,6 +224,18 @@ impl Blueprint {
     pub fn images(&self) -> BTreeSet<&str> {
         let containers = self.project.containers.values();
         containers.map(|one| one.image.as_str()).collect()
+    }
+
+    /// The only TCP port that is published by a service on which no other depends.
+    fn published_front_port(&self) -> Option<u16> {
+        let fronts = self
+            .project
+            .published
+            .iter()
+            .filter(|(name, _)| self.conditions_on(name).is_empty());
+        let ports = fronts.flat_map(|(_, all)| all).flat_map(|one| one.ports());
+        let ports = BTreeSet::from_iter(ports.filter_map(|one| tcp_number(one.inner)));
+        ports.first().copied().filter(|_| ports.len() == 1)
     }
 
     fn conditions_on(&self, name: &str) -> Vec<Condition> {

@@ -254,6 +254,7 @@ impl Options {
         let mut server = next_version(name, installed)?;
         if !is_installed(name, installed) {
             server.shared_network = !self.current_defaults;
+            server.forwards_ports = true;
         }
         self.apply(server, installed)
     }
@@ -335,6 +336,7 @@ impl Options {
         granted.map_err(|conflict| conflict.to_string())?;
         server.shared_network =
             (server.shared_network || self.shared_network) && !self.separate_networks;
+        server.forwards_ports = (server.forwards_ports || has_listen) && !server.shared_network;
         if !self.sites.is_empty() {
             server.sites = self.sites;
         }

@@ -232,11 +232,11 @@ impl Server {
         self.target(site.service.as_ref(), tcp(port), None, option)
     }
 
-    /// Whether a site leads to this published port, which then needs no listener.
-    pub(crate) fn has_site_at(&self, port: PublishedPort) -> bool {
-        let target = self.listener_target(&port.into());
+    /// Whether a site leads to the same port as this listener.
+    pub(crate) fn has_site_at(&self, listen: &Listen) -> bool {
+        let target = self.listener_target(listen);
         let is_same = |site| target.is_ok() && self.site_target(site) == target;
-        !port.inner.is_udp && port.count == 1 && self.sites.iter().any(is_same)
+        !listen.range.first.is_udp && !listen.is_range() && self.sites.iter().any(is_same)
     }
 
     /// `option` shows the operator how to name a service.
@@ -287,10 +287,13 @@ impl Server {
         all
     }
 
-    /// Whether `--open-ports` forwards this listener. Release 0.3 forwarded none, and an upgrade must
-    /// not expose its servers.
+    /// Whether `--open-ports` forwards this listener. A port that a site leads to is left out,
+    /// because its clients would bypass the site's password.
     pub(crate) fn is_forwarded(&self, listen: &Listen) -> bool {
-        self.has_separate_networks() && listen.range.first.address.ip().is_unspecified()
+        self.forwards_ports
+            && self.has_separate_networks()
+            && listen.range.first.address.ip().is_unspecified()
+            && !self.has_site_at(listen)
     }
 }
 

@@ -57,6 +57,10 @@ pub struct Server {
     /// Whether all its containers are in one network namespace, as in release 0.3.
     #[serde(default = "yes")]
     pub shared_network: bool,
+    /// Whether `--open-ports` applies to its listeners. Neither an upgrade nor a conversion to separate
+    /// networks sets it, because these must not expose a port.
+    #[serde(default)]
+    pub(crate) forwards_ports: bool,
     #[serde(default, skip_serializing_if = "Holders::is_empty")]
     pub(crate) holders: Holders,
     /// Whether it sees every client as 127.0.0.1. Release 0.2 had no other mode, and its records
