@@ -3,7 +3,7 @@
 
 use crate::nonce::Secret;
 use crate::router::{History, Router};
-use crate::{Failure, Port, RENEW_INTERVAL, Transport, port_status};
+use crate::{Failure, Lease, Port, RENEW_INTERVAL, Transport, port_status};
 use manifests::{Endpoint, EndpointRange};
 use protocol::port_forwarding::PortMapping;
 use runtime::Bus;
@@ -111,7 +111,8 @@ async fn open(
         }
     }
     for endpoint in range.endpoints() {
-        router.open(port_of(endpoint)).await?;
+        // A permanent mapping could outlive its application.
+        router.open(port_of(endpoint), Lease::Expiring).await?;
         if !mapped.contains(&endpoint) {
             mapped.push(endpoint);
         }

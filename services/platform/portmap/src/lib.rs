@@ -82,8 +82,10 @@ impl Transport {
 /// What happens to a mapping that the router grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Lease {
-    /// It lasts for [`LEASE_S`].
+    /// It lasts for [`LEASE_S`], or for ever if the router supports nothing else.
     Keep,
+    /// It lasts for [`LEASE_S`].
+    Expiring,
     /// It is deleted at once.
     Probe,
 }
@@ -270,7 +272,7 @@ impl State {
         if !ip.is_unspecified() && Some(ip) != router.own_address() {
             return;
         }
-        let result = router.open(port).await;
+        let result = router.open(port, Lease::Keep).await;
         let status = port_status(number, router.public_address(), result);
         let line = match &status.problem {
             None => "is forwarded to this node".to_owned(),
@@ -294,7 +296,7 @@ impl State {
                 internal: listener.port(),
                 transport: Transport::Tcp,
             };
-            let result = router.open(port).await;
+            let result = router.open(port, Lease::Keep).await;
             let mut opened = port_status(port.external, router.public_address(), result);
             opened.was_forgotten = opened.problem.is_none() && router.history.resets.is_recent();
             all.push(opened);

@@ -79,8 +79,8 @@ impl<'a> Router<'a> {
     }
 
     /// Opens or renews a port.
-    pub(crate) async fn open(&mut self, port: Port) -> Result<(), Failure> {
-        let result = self.request(port, Lease::Keep).await;
+    pub(crate) async fn open(&mut self, port: Port, lease: Lease) -> Result<(), Failure> {
+        let result = self.request(port, lease).await;
         let is_low = port.external.min(port.internal) <= LOW_PORT_MAX;
         let is_unexplained = matches!(result, Err(Failure::Unavailable | Failure::Other(_)));
         if is_low && is_unexplained && self.forbids_low_ports().await {

@@ -96,7 +96,7 @@ impl UpnpClient {
             self.call("AddPortMapping", &arguments).await
         };
         let mut added = add(LEASE_S).await?;
-        if added == Err(upnp::ONLY_PERMANENT) {
+        if added == Err(upnp::ONLY_PERMANENT) && lease != Lease::Expiring {
             added = add(0).await?;
         }
         if added.is_ok() && lease == Lease::Probe {
