@@ -44,4 +44,4 @@ pub use routes::RouteError;
 pub use server::{KeptVersion, REPLICATED_USERS, Server, State};
 pub use site::Site;
 pub use storage::{Storage, StorageOptions};
-pub use tree::{add_volume_mount_point, unpack, update_access_key};
+pub use tree::{add_volume_mount_point, record_service_ports, unpack, update_access_key};

@@ -2,6 +2,7 @@
 
 use crate::Server;
 use crate::installed::at;
+use crate::routes::ServicePorts;
 use container_spec::Port;
 use containers::{START_FILE, Start};
 use file_trees::remove;
@@ -79,6 +80,31 @@ impl Server {
         self.sites.iter().any(crate::Site::uses_main_port)
             || self.listen.iter().any(|one| one.inner(None).is_none())
     }
+}
+
+/// Records the ports of containers that release 0.3 has installed in `tree`.
+///
+/// # Errors
+/// `tree` is not the root filesystem of containers.
+pub fn record_service_ports(tree: &Path, server: &mut Server) -> io::Result<()> {
+    let Some(recorded) = server
+        .containers
+        .as_mut()
+        .filter(|all| all.service_ports.is_empty())
+    else {
+        return Ok(());
+    };
+    let bytes = fs::read(tree.join(containers::APPLICATION_FILE))?;
+    let application: containers::Application = serde_json::from_slice(&bytes)?;
+    let mut project = compose::Project::default();
+    for (name, installed) in application.containers {
+        project.containers.insert(name, installed.container);
+    }
+    let all = project.containers.iter();
+    recorded.service_ports = all
+        .filter_map(|(name, one)| ServicePorts::of(name, one, &project))
+        .collect();
+    Ok(())
 }
 
 /// Updates a restored root filesystem with this version's access key.

@@ -68,6 +68,8 @@ impl Installer<'_> {
             new.storage.apply(&mut new.server, Some(old))?;
         }
         self.choose_storage(&mut new, storage)?;
+        servers::record_service_ports(&self.change.tree(old), &mut new.server)
+            .map_err(Error::CopyFiles)?;
         self.check_policy(&new.server)?;
         new.is_confirmed |= new.server.permissions() == old.permissions();
         self.confirm(&new)?;
