@@ -110,6 +110,7 @@ def test_rollback_undoes_settings_and_data_but_no_withdrawal(node):
     assert shell(node, "wiki", "web", "cat /srv/words") == "old\nnew\n"
     assert "99 MiB" in row_of(node, "wiki")["rights"][0]
     app(node, "set", "wiki", "--yes", status=2)
+    assert "no longer return to version 1" in app(node, "set", "wiki", "--env", "WORD=newer", status=1)
     app(node, "withdraw", "wiki", "--internet")
     assert "discards all that it has written to its data since" in app(node, "rollback", "wiki", status=1)
     app(node, "rollback", "wiki", "--yes", "--watch", 0)
@@ -120,7 +121,7 @@ def test_rollback_undoes_settings_and_data_but_no_withdrawal(node):
 @pytest.mark.long
 def test_stop_of_a_single_program_survives_a_reboot():
     with Home.start(user="nobody") as home:
-        install(home, "plain", image(home.directory / "a.tar", f"echo started $WORD | tee -a /srv/starts; {HTTPD}"))
+        install(home, "plain", image(home.directory / "a.tar", f"echo started $NOTE | tee -a /srv/starts; {HTTPD}"))
         app(home, "stop", "plain")
         home.stop()
         home.run()
@@ -128,7 +129,7 @@ def test_stop_of_a_single_program_survives_a_reboot():
         app(home, "start", "plain")
         assert (home.data / "server:plain:1/srv/starts").read_text() == "started\n" * 2
         assert "started" in app(home, "logs", "plain")
-        for options in [["--env", "WORD=set"], ["--unset-env", "WORD"]]:
+        for options in [["--env", "NOTE=set"], ["--unset-env", "NOTE", "--yes"]]:
             app(home, "set", "plain", *options, "--watch", 0)
         assert (home.data / "server:plain:3/srv/starts").read_text().endswith("started set\nstarted\n")
 

@@ -9,6 +9,7 @@ pub(crate) mod services;
 use crate::host::Request;
 use crate::installer::run_state::Action;
 use crate::installer::{Installer, Refresh};
+use crate::progress::{ask_yes_no, notice};
 use crate::{Context, Error, Result};
 use app_commands::{
     AppCommand, AppRestoreOptions, ApplicationCommand, Command, ServiceCommand, SetOptions,
@@ -87,7 +88,17 @@ fn set(context: Context<'_>, options: SetOptions) -> Result<Output> {
             "give an option to change; see `trousseau app set --help`".into(),
         ));
     }
-    Installer::open(context)?.reinstall(&options.name, server, Refresh::Nothing)
+    let installer = Installer::open(context)?;
+    if let Some(kept) = installer.find(&options.name)?.kept_version {
+        let version = kept.server.version;
+        notice(&format!(
+            "After this change, `app rollback` can no longer return to version {version} and its data.\n"
+        ));
+        if !server.yes && !ask_yes_no("Continue?") {
+            return Err(Error::Declined);
+        }
+    }
+    installer.reinstall(&options.name, server, Refresh::Nothing)
 }
 
 fn restore(context: Context<'_>, mut options: AppRestoreOptions) -> Result<Output> {
