@@ -91,11 +91,14 @@ def test_jobs_do_not_overlap_and_unhealthy_containers_restart(node):
     services = {
         "job": {"command": [job], "x-schedule": "@every 1s"},
         "clock": {"command": ["echo tick"], "x-schedule": "@every 1s"},
+        "once": {"command": ["echo prepared"]},
         "web": {"healthcheck": check, "x-restart-unhealthy": True},
     }
     deploy(node, "jobs", services)
     wait_until(lambda: app(node, "logs", "jobs").partition("begins")[2].count("tick") >= 3, 60, node.log)
     assert app(node, "logs", "jobs").count("begins") == 1
+    app(node, "start", "jobs", "--service", "once")
+    wait_until(lambda: app(node, "logs", "jobs", "--service", "once").count("prepared") == 2, 60, node.log)
     assert "already running" in app(node, "run", "jobs", "--service", "job", status=1)
     node.trousseau("app", "exec", "jobs", "--service", "web", "--", "busybox", "touch", "/srv/go", "/sick")
     wait_until(lambda: "web has failed its health check; restarting it" in node.log(), 60, node.log)

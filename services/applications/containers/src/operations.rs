@@ -14,7 +14,7 @@ use tokio::net::unix::pipe;
 use tokio::time::{Instant, sleep, timeout};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long `app exec` waits for a container that is about to start.
+/// How long a request waits for a container that is about to start.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +49,14 @@ impl Answer for Supervisor {
 }
 
 impl Supervisor {
+    /// Has containers stop or start, without waiting for them.
+    pub fn order(&self, stop: &BTreeSet<String>, start: &BTreeSet<String>) {
+        self.stopped.send_modify(|all| {
+            all.extend(stop.iter().map(|name| (name.clone(), 0)));
+            all.retain(|name, _| !start.contains(name));
+        });
+    }
+
     async fn perform(
         &self,
         request: &[u8],
@@ -75,12 +83,12 @@ impl Supervisor {
                     .await?
                     .into());
             }
-            Request::Switch { stop, start } => {
-                self.stopped
-                    .send_modify(|all| all.extend(stop.iter().map(|name| (name.clone(), 0))));
+            Request::Switch { mut stop, start } => {
+                let has_completed = |name: &&String| self.state(name) == Some(State::Completed);
+                stop.extend(start.iter().filter(has_completed).cloned());
+                self.order(&stop, &BTreeSet::new());
                 self.wait_stopped(&stop).await;
-                self.stopped
-                    .send_modify(|all| all.retain(|name, _| !start.contains(name)));
+                self.order(&BTreeSet::new(), &start);
             }
             Request::WaitUp(names) => self.wait_up(&names, &|| true, hang_up).await?,
             Request::Log(query) => {
@@ -117,7 +125,8 @@ impl Supervisor {
         condition: &dyn Fn() -> bool,
         mut hang_up: HangUp<'_>,
     ) -> Result<(), Error> {
-        let mut up_since = Instant::now();
+        let begin = Instant::now();
+        let mut up_since = begin;
         while !names.is_empty() && up_since.elapsed() < STARTUP_DELAY {
             if timeout(POLL_INTERVAL, hang_up.as_mut()).await.is_ok() {
                 return Err(Error::HungUp);
@@ -125,7 +134,9 @@ impl Supervisor {
             for name in names {
                 match self.state(name) {
                     None => return Err(Error::Unknown(name.clone())),
-                    _ if self.is_stopped(name) => return Err(Error::NotRunning(name.clone())),
+                    _ if self.is_stopped(name) && begin.elapsed() > START_TIMEOUT => {
+                        return Err(Error::NotRunning(name.clone()));
+                    }
                     _ if self.crashing.borrow().contains(name) => {
                         return Err(Error::Crashing(name.clone()));
                     }

@@ -45,7 +45,7 @@ pub enum Request {
     Switch {
         /// The containers to stop. The response waits for them.
         stop: BTreeSet<String>,
-        /// The containers to start afterwards.
+        /// The containers to start afterwards. A completed one runs again.
         start: BTreeSet<String>,
     },
     /// Waits until these containers run and are healthy.

@@ -12,7 +12,7 @@ use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// The control file directory, relative to the server's root filesystem.
 pub const CONTROL_DIR: &str = ".orders";
@@ -22,6 +22,12 @@ pub const PAUSE_FILE: &str = ".orders/pause";
 pub const RIGHTS_FILE: &str = ".orders/rights.json";
 /// The keys of the nodes whose operators may send requests, one per line.
 pub const TRUSTED_FILE: &str = ".orders/trusted";
+
+/// The containers that are stopped on their own, in JSON. It can be missing if there are none.
+pub const STOPPED_FILE: &str = ".orders/stopped.json";
+
+/// Shares the watch of [`LiveRights`], because the host limits inotify instances.
+static MAY_HAVE_CHANGED: Notify = Notify::const_new();
 
 /// A kind of connection.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -85,6 +91,7 @@ impl LiveRights {
                 // Before the read, so that no change is missed.
                 let watched = changes.as_ref().filter(|changes| changes.watch().is_ok());
                 let now = sender.borrow().after_read(fs::read(RIGHTS_FILE));
+                MAY_HAVE_CHANGED.notify_one();
                 let is_readable = now != Rights::Unreadable;
                 if now != *sender.borrow() {
                     sender.send_replace(now);
@@ -163,6 +170,19 @@ impl Changes {
             rustix::io::read(events, &mut buffer).map_err(io::Error::from)
         };
         let _ = self.0.async_io(Interest::READABLE, discard).await;
+    }
+}
+
+/// Applies each change of [`STOPPED_FILE`], even if the command that made it was interrupted.
+pub(crate) async fn follow_stopped(workload: std::rc::Rc<containers::Supervisor>) {
+    let read = || serde_json::from_slice::<BTreeSet<String>>(&fs::read(STOPPED_FILE).ok()?).ok();
+    let mut last = read().unwrap_or_default();
+    loop {
+        MAY_HAVE_CHANGED.notified().await;
+        if let Some(now) = read() {
+            workload.order(&(&now - &last), &(&last - &now));
+            last = now;
+        }
     }
 }
 

@@ -39,7 +39,7 @@ mod tunnel_server;
 mod tunnel_socket;
 
 pub use clients::LoopbackClients;
-pub use control::{CONTROL_DIR, PAUSE_FILE, RIGHTS_FILE, Right, TRUSTED_FILE};
+pub use control::{CONTROL_DIR, PAUSE_FILE, RIGHTS_FILE, Right, STOPPED_FILE, TRUSTED_FILE};
 pub use egress::{Outgoing, S3_HOST, S3_PORT};
 pub use network::Connectivity;
 pub use remote_requests::RemoteRequests;
@@ -160,6 +160,9 @@ pub fn run(mut given: Given) -> Result<(), Error> {
             started = start => started?,
             stopped = flusher.supervise() => return Ok(stopped?),
         };
+        if !run_state.is_stopped {
+            spawn_local(control::follow_stopped(workload.clone()));
+        }
         let operator = Rc::new(remote_requests::server::Server(workload.clone()));
         let conversations = clients.and::<Tunnel, _>(gate.clone()).and(operator);
         spawn_local(runtime::answer_door(door, conversations));

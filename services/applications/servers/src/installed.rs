@@ -11,7 +11,7 @@
 //! If power fails during a change, the previous version and its data stay intact.
 
 use crate::Server;
-use server_init::{CONTROL_DIR, PAUSE_FILE, RIGHTS_FILE, TRUSTED_FILE};
+use server_init::{CONTROL_DIR, PAUSE_FILE, RIGHTS_FILE, STOPPED_FILE, TRUSTED_FILE};
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
@@ -265,6 +265,12 @@ impl Change<'_> {
 
     /// Sends a committed version's rights to its init, and waits long enough for init to read them.
     pub fn announce(&self, server: &Server) -> Result<(), String> {
+        let stopped = &server.run_state.stopped;
+        if !stopped.is_empty() || self.tree(server).join(STOPPED_FILE).exists() {
+            self.write_control_file(server, STOPPED_FILE, |file| {
+                Ok(serde_json::to_writer(file, stopped)?)
+            })?;
+        }
         self.write_control_file(server, RIGHTS_FILE, |file| {
             Ok(serde_json::to_writer(file, &server.connections())?)
         })?;

@@ -66,7 +66,10 @@ pub(crate) fn list(data: &Path) -> Result<Output> {
                 .map(|name| (name.as_str(), CRASHING)),
         );
         for name in names.filter(|name| server.run_state.stops(name)) {
-            states.insert(name, STOPPED);
+            let state = states.entry(name).or_insert(STOPPED);
+            if *state == CRASHING {
+                *state = STOPPED;
+            }
         }
         let is_stopped = server.run_state.is_stopped;
         crashing.retain(|name| !server.run_state.stops(name));

@@ -2,7 +2,7 @@
 //!
 //! Each is a revision of the definition, so it is signed, durable, and reaches whichever node runs
 //! the application. A new generation makes that node restart the init, which then reads what to run.
-//! For single containers, the init keeps running and gets a request instead.
+//! For single containers, the init keeps running and follows a control file; a request awaits it.
 
 use super::Installer;
 use super::replicated::Placement;
@@ -36,7 +36,7 @@ impl Installer<'_> {
         let before = self.find(name)?;
         let mut server = before.clone();
         let start = self.plan_run_state(&mut server, action, target.service.as_ref())?;
-        let (verb, outcome) = match action {
+        let (command, outcome) = match action {
             Action::Stop => ("app stop", "Stopped"),
             Action::Start => ("app start", "Started"),
             Action::Restart => ("app restart", "Restarted"),
@@ -45,13 +45,15 @@ impl Installer<'_> {
             .service
             .as_ref()
             .map_or(name.clone(), |one| format!("{one} of {name}"));
-        query(data, &["note", verb, &subject])?;
+        query(data, &["note", command, &subject])?;
         if server != before {
             server = server.revised();
             self.publish(&server, true)?;
             self.commit(&server)?;
             self.apply(&server)?;
         }
+        // The rest can take minutes, in which other commands and syncs need the lock.
+        drop(self);
         wait_for_node(data, &server, false, until)?;
         let state = &server.run_state;
         let has_containers = server.container_names().is_some() && !state.is_stopped;
@@ -60,11 +62,10 @@ impl Installer<'_> {
             let stop = target.service.iter().filter(|_| action != Action::Start);
             send(Request::Switch {
                 stop: stop.cloned().collect(),
-                start: start.clone(),
+                // A job that the control file has started must not run twice.
+                start: &start - &before.run_state.stopped,
             })?;
         }
-        // A start can take minutes, in which the operator must be able to stop it again.
-        drop(self);
         let failure = |why: Error| Error::NotUp(why.into(), name.clone());
         if has_containers && action != Action::Stop {
             send(Request::WaitUp(start)).map_err(failure)?;
