@@ -172,18 +172,25 @@ impl Supervisor {
             number,
             is_udp: false,
         };
+        let mut owners = Vec::from_iter(&self.application.containers);
+        owners.retain(|(name, one)| {
+            let own = match &one.container.network_mode {
+                container_spec::NetworkMode::Service(other) => other,
+                _ => *name,
+            };
+            network.is_none_or(|network| network == own)
+        });
+        let is_declared = owners
+            .iter()
+            .any(|(_, one)| one.container.ports.contains(&port));
+        owners.retain(|(_, one)| !is_declared || one.container.ports.contains(&port));
         let may_be_stopped = |stopped: &BTreeMap<String, usize>| {
-            let mut all = self.application.containers.iter();
-            !stopped.is_empty()
-                && all.all(|(name, one)| {
-                    let own = match &one.container.network_mode {
-                        container_spec::NetworkMode::Service(other) => other,
-                        _ => name,
-                    };
-                    network.is_some_and(|network| network != own)
-                        || stopped.contains_key(name)
-                        || !one.container.ports.contains(&port)
-                })
+            let count = owners
+                .iter()
+                .filter(|(name, _)| stopped.contains_key(*name))
+                .count();
+            // In doubt, a trial must not accept a version that never listens.
+            count > 0 && (count == owners.len() || !(is_declared || self.is_on_trial.get()))
         };
         let _ = self.stopped.subscribe().wait_for(may_be_stopped).await;
     }
