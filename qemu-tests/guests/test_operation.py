@@ -68,6 +68,7 @@ def test_application_is_prepared_started_and_stopped(node):
     assert node.trousseau("restart", "shop").returncode == 1
     prepare = "until wget -qO /srv/key http://db:5432/db; do sleep 0.1; done; touch /mark; exit 7"
     app(node, "run", "shop", "--service", "web", "--", prepare, status=7)
+    assert "wget" not in node.trousseau("logs", "--audit").stdout
     app(node, "start", "shop")
     assert get(address, "key") == "rows\n"
 

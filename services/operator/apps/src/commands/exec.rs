@@ -34,7 +34,7 @@ type Perform<'a> = &'a dyn Fn(&[OwnedFd; 3]) -> Result<u8>;
 /// Runs a command in a container, and returns its exit status.
 pub fn exec(data: &Path, options: ExecOptions) -> Result<u8> {
     let server = find(data, &options.name)?;
-    let exec = prepare(data, &server, "exec", options)?;
+    let exec = prepare(data, &server, "exec", options, true)?;
     if server.run_state.stops(&exec.container) {
         return Err(Error::ContainerStopped(exec.container));
     }
@@ -47,16 +47,32 @@ pub fn exec(data: &Path, options: ExecOptions) -> Result<u8> {
 /// Runs a command in a new container, and returns its exit status.
 pub fn run_one_off(data: &Path, options: RunOptions) -> Result<u8> {
     let server = find(data, &options.exec.name)?;
-    let exec = prepare(data, &server, "app run", options.exec)?;
+    let exec = prepare(
+        data,
+        &server,
+        "app run",
+        options.exec,
+        options.no_entrypoint,
+    )?;
     attach(data, &server, &Request::Run(exec, !options.no_entrypoint))
 }
 
 /// Chooses the container, and adds the command to the audit log.
-fn prepare(data: &Path, server: &Server, verb: &str, options: ExecOptions) -> Result<Exec> {
+fn prepare(
+    data: &Path,
+    server: &Server,
+    action: &str,
+    options: ExecOptions,
+    has_program: bool,
+) -> Result<Exec> {
     let container = choose_container(server, options.service.as_ref())?;
     // The audit log omits the arguments, which can contain passwords.
-    let program = options.command.first().map_or("", String::as_str);
-    query(data, &["note", verb, &server.name, &container, program])?;
+    let program = options
+        .command
+        .first()
+        .filter(|_| has_program)
+        .map_or("", String::as_str);
+    query(data, &["note", action, &server.name, &container, program])?;
     Ok(Exec {
         container,
         command: options.command,
