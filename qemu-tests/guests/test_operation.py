@@ -162,6 +162,8 @@ def test_every_command_works_from_another_node(tmp_path):
         first, second, third = cluster
         deploy(first, "shop", {"db": DATABASE, "web": WEB}, "--no-start", "--disk", 128)
         wait_until(lambda: first.services()["shop"]["state"] == "idle", 60, first.log)
+        app(first, "volume", "export", "shop", tmp_path / "export")
+        wait_until(lambda: first.services()["shop"]["state"] == "idle", 60, first.log)
         data, run = os.urandom(3 << 20), ["run", "shop", "--service", "web", "--"]
         pipes = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
         with in_background(second, *run, "cat; echo key | tee /srv/key >&2; exit 7", **pipes) as process:

@@ -57,12 +57,20 @@ pub(crate) fn call(
             Err(requests::Error::NotDelivered(_)) if begin.elapsed() < patience => {}
             result => return result.map_err(|error| Error::Request(name.into(), error)),
         }
-        if next_wake <= Instant::now() && ServiceList::fetch(data)?.get(name).is_some_and(is_idle) {
-            let _ = query(data, &["restart", "--process", name]); // fails if it is starting
+        if next_wake <= Instant::now() && wake_if_idle(data, name)? {
             next_wake = Instant::now() + WAKE_INTERVAL;
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+/// Starts an idle init or proxy, without waiting for it. Returns whether it was idle.
+pub(crate) fn wake_if_idle(data: &Path, name: &str) -> Result<bool> {
+    let was_idle = ServiceList::fetch(data)?.get(name).is_some_and(is_idle);
+    if was_idle {
+        let _ = query(data, &["restart", "--process", name]); // fails if it is starting
+    }
+    Ok(was_idle)
 }
 
 fn is_idle(row: &Value) -> bool {

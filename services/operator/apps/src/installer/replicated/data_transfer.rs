@@ -96,6 +96,7 @@ impl Installer<'_> {
         let _pause = self.change.pause(&server)?;
         self.move_here(name)?;
         stop_process(self.data, name)?;
+        crate::running_application::wake_if_idle(self.data, name)?;
         let mount = self.wait_for_mount(&server)?;
         let owners = server
             .container_names()
