@@ -79,8 +79,10 @@ const actions = ({name, node, replicated, can_restart_on: standbys, details}) =>
     args: ({target}) => ["trousseau", "app", "move", name, target, "--no-wait"],
   }),
   menu(t("More actions"), () => [
-    allows("applications") ? jobButton(t("Restart"), "restart", name, "refresh", t("Stops the application, and starts it again."))
-      : node === me().node && commandButton(t("Restart"), ["restart", name], {icon: "refresh", description: t("Stops the application, and starts it again.")}),
+    // `restart` needs no permission, and also works beside nodes of release 0.3.
+    details?.state !== "stopped" && (node === me().node
+      ? commandButton(t("Restart"), ["restart", name], {icon: "refresh", description: t("Stops the application, and starts it again.")})
+      : allows("applications") && jobButton(t("Restart"), "restart", name, "refresh", t("Stops the application, and starts it again."))),
     allows("applications") && details?.state !== "stopped" && jobButton(t("Stop"), "stop", name, "pause", t("It stays stopped until you start it, and keeps its data.")),
     linkButton(t("Change"), viewUrl("install", {name}), {icon: "edit"}),
     button(t("Uninstall"), () => openJob(t("Uninstall"), {
@@ -93,8 +95,8 @@ const actions = ({name, node, replicated, can_restart_on: standbys, details}) =>
 /** @param {Application["details"]} details */
 const hasStopped = details => [details?.state, ...Object.values(details?.containers ?? {})].includes("stopped");
 
-/** @param {string} label @param {string} verb @param {string} name @param {import("../ui/icons.js").IconName} icon @param {string} description */
-const jobButton = (label, verb, name, icon, description) => button(label, () => openJob(label, {description, words: () => ["app", verb, name]}), {icon});
+/** @param {string} label @param {string} subcommand @param {string} name @param {import("../ui/icons.js").IconName} icon @param {string} description */
+const jobButton = (label, subcommand, name, icon, description) => button(label, () => openJob(label, {description, words: () => ["app", subcommand, name]}), {icon});
 
 /** Without `--yes`, an update that needs other rights fails, and lists them. @param {string} name */
 const openUpdate = name => openJob(t("Update"), {
