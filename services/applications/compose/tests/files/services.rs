@@ -260,7 +260,7 @@ fn keys_are_refused_by_name_with_the_reason() {
         ("ports: ['1:2', '1:3']", "published twice"),
         ("ports: ['$PORT:$PORT']", "(PORT is not set)"),
         ("ports: [65536]", "not a port"),
-        ("expose: [1-65535]", "more than 1024 ports"),
+        ("expose: [1-65535]", "more than 4096 ports"),
         ("healthcheck: {interval: 5}", "not a duration"),
         ("healthcheck: {tset: x}", "unknown key `tset`"),
         ("command: a 'b", "a quote is not closed"),
