@@ -1,4 +1,4 @@
-"""Sites, listeners and port ranges each lead to one container, as docs/operations/ports.md says."""
+"""Sites, listeners and port ranges each forward to one container, as docs/operations/ports.md says."""
 
 import http.client
 import json

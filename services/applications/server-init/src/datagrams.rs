@@ -235,7 +235,7 @@ impl Flow {
     }
 }
 
-/// In a shared network, all addresses lead to the same programs, and a response can have any source.
+/// In a shared network, all addresses reach the same programs, and a response can have any source.
 fn is_shared_network(addresses: &[SocketAddr]) -> bool {
     addresses.first().is_some_and(|one| one.ip().is_loopback())
 }

@@ -232,7 +232,7 @@ impl Server {
         self.target(site.service.as_ref(), tcp(port), None, option)
     }
 
-    /// Whether a site leads to the same port as this listener.
+    /// Whether a site forwards to the same port as this listener.
     pub(crate) fn has_site_at(&self, listen: &Listen) -> bool {
         let target = self.listener_target(listen);
         let is_same = |site| target.is_ok() && self.site_target(site) == target;
@@ -287,7 +287,7 @@ impl Server {
         all
     }
 
-    /// Whether `--open-ports` forwards this listener. A port that a site leads to is left out,
+    /// Whether `--open-ports` forwards this listener. A port that a site forwards to is left out,
     /// because its clients would bypass the site's password.
     pub(crate) fn is_forwarded(&self, listen: &Listen) -> bool {
         self.forwards_ports

@@ -82,7 +82,7 @@ impl Transport {
 /// What happens to a mapping that the router grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Lease {
-    /// It lasts for [`LEASE_S`], or for ever if the router supports nothing else.
+    /// It lasts for [`LEASE_S`], or permanently if the router supports nothing else.
     Keep,
     /// It lasts for [`LEASE_S`].
     Expiring,

@@ -102,7 +102,7 @@ impl Homes {
     /// is IPv4, adds the IPv4 addresses of the other sites, which proxy the connections. If nothing
     /// is reachable, the tests may be wrong, so all addresses of its nodes are used.
     ///
-    /// A router that lacks a port of an application is left out while another one forwards all.
+    /// A router that refuses a port of an application is left out while another one forwards all.
     pub(crate) fn records(&self, domain: &String) -> Vec<IpAddr> {
         let serving = self.all().filter(|node| node.home.domains.contains(domain));
         let mut found: BTreeSet<IpAddr> = serving.clone().flat_map(Node::reachable).collect();
