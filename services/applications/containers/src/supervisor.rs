@@ -223,7 +223,9 @@ impl Supervisor {
         self.stopped
             .send_replace(all.clone().map(|(name, _)| (name.clone(), 0)).collect());
         join_all(all.map(|(name, one)| self.stop_container(name, &one.container))).await;
-        sleep(LOG_DELAY).await;
+        if !self.children.borrow().is_empty() {
+            sleep(LOG_DELAY).await;
+        }
         if let Some(log) = &self.log {
             log.flush().await;
         }

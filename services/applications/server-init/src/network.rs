@@ -8,7 +8,7 @@ use crate::proxy::Proxy;
 use crate::routes::{Listener, Routes, Target};
 use crate::{Error, POLL_INTERVAL, datagrams, splice, tls};
 use containers::Application;
-use containers::network::{Topology, shared_names};
+use containers::network::{Namespace, Topology, shared_names};
 use nix::sys::socket::{setsockopt, sockopt};
 use protocol::bus::Accept;
 use protocol::handshakes::Handshakes;
@@ -57,8 +57,8 @@ pub(crate) struct Network {
     https: Link<Handshakes>,
     granted: Connectivity,
     pub(crate) loopback_clients: LoopbackClients,
-    /// Where the programs may listen, each with the containers that have this address.
-    targets: Vec<(Option<Vec<String>>, IpAddr)>,
+    /// Where the programs may listen, each with the namespace that has this address.
+    targets: Vec<(Option<Namespace>, IpAddr)>,
     /// When the main port began to accept connections.
     listening_since: Cell<Instant>,
     pub(crate) rights: LiveRights,
@@ -101,13 +101,14 @@ impl Network {
 
     /// Returns when the program accepts connections at its main port, if it has one.
     pub(crate) async fn wait_until_listening(&self) {
+        let start = Instant::now();
         while let Some(main) = &self.granted.routes.main
             && self
                 .connect_from(self.loopback_clients.own_address().into(), main)
                 .await
                 .is_err()
         {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL.min(start.elapsed() / 2)).await;
         }
         self.listening_since.set(Instant::now());
     }
@@ -158,11 +159,13 @@ impl Network {
         connected
     }
 
-    /// The IPv4 and IPv6 addresses at which this container, or any, may listen.
+    /// The IPv4 and IPv6 addresses at which this container, or any that is not internal, may listen.
     pub(crate) fn targets(&self, container: Option<&str>) -> impl Iterator<Item = IpAddr> {
-        self.targets.iter().filter_map(move |(owners, address)| {
-            let named = owners.as_ref().zip(container);
-            let is_match = named.is_none_or(|(owners, name)| owners.iter().any(|one| one == name));
+        self.targets.iter().filter_map(move |(namespace, address)| {
+            let is_match = namespace.as_ref().is_none_or(|namespace| match container {
+                Some(name) => namespace.containers.iter().any(|one| one == name),
+                None => !namespace.is_internal,
+            });
             is_match.then_some(*address)
         })
     }
@@ -323,18 +326,17 @@ impl Network {
 fn targets(
     application: Option<&Application>,
     is_separate: bool,
-) -> Vec<(Option<Vec<String>>, IpAddr)> {
+) -> Vec<(Option<Namespace>, IpAddr)> {
     let mut all = Vec::new();
     if let Some(application) = application.filter(|_| is_separate) {
         for namespace in Topology::of(application.definitions()).namespaces() {
             let both = namespace
                 .address()
                 .map(|at| [at.ipv4().into(), at.ipv6().into()]);
-            let owners = Some(namespace.containers.clone());
             all.extend(
                 both.into_iter()
                     .flatten()
-                    .map(|at: IpAddr| (owners.clone(), at)),
+                    .map(|at: IpAddr| (Some(namespace.clone()), at)),
             );
         }
         return all;

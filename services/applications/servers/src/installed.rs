@@ -270,6 +270,8 @@ impl Change<'_> {
             self.write_control_file(server, STOPPED_FILE, |file| {
                 Ok(serde_json::to_writer(file, stopped)?)
             })?;
+        } else if self.is_announced(server) {
+            return Ok(());
         }
         self.write_control_file(server, RIGHTS_FILE, |file| {
             Ok(serde_json::to_writer(file, &server.connections())?)

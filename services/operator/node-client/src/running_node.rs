@@ -114,13 +114,13 @@ fn poll_services<T>(
     timeout: Duration,
     found: impl Fn(ServiceList) -> Option<T>,
 ) -> Option<T> {
-    let until = Instant::now() + timeout;
-    while Instant::now() < until {
+    let start = Instant::now();
+    while start.elapsed() < timeout {
         // The node does not respond while it starts.
         if let Some(value) = ServiceList::fetch(data).ok().and_then(&found) {
             return Some(value);
         }
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL.min(start.elapsed() / 2));
     }
     None
 }
