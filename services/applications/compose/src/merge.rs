@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The keys of a service whose values add up even if neither is written as a list.
 const ADDITIVE_KEYS: &str = "env_file environment tmpfs";
 
-/// `path` has the keys that lead to both values from the top of the file.
+/// `path` has the keys of both values, from the top of the file.
 ///
 /// A list and a mapping result in a list that has the mapping as an item. The handlers of such
 /// keys read item by item, and the last one wins.

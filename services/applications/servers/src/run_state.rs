@@ -15,7 +15,7 @@ impl Server {
         }
     }
 
-    /// The run state of the next version, which starts anew anyway.
+    /// The run state of the next version, which restarts anyway.
     pub(crate) fn next_run_state(&self) -> RunState {
         RunState {
             generation: 0,

@@ -172,7 +172,7 @@ fn job_may_call(policy: &Policy, name: &str, service: &Manifest) -> bool {
     })
 }
 
-/// Whether a socket can lead to one of the manifest's own destinations.
+/// Whether a socket can be connected to one of the manifest's own destinations.
 fn is_destination(manifest: &Manifest, own: &str, peer: SocketAddr) -> bool {
     let has = |is_udp| {
         (is_public_address(peer.ip()) && manifest.has_public_port(peer.port(), is_udp))

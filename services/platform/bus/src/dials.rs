@@ -177,7 +177,7 @@ impl Broker {
         }
     }
 
-    /// A public address of the cluster leads to this node's web sites, or to the client's own
+    /// A public address of the cluster stands for this node's web sites, or for the client's own
     /// listener. It is never dialled, because a router may show its settings there to its LAN.
     fn own_listener(&self, dial: &Dial, source: IpAddr, is_this_host: bool) -> Option<SocketAddr> {
         let client = self

@@ -20,7 +20,7 @@ pub(super) struct Route {
     /// What the bus dials.
     pub(super) destination: String,
     /// For a right that names no host: the address that the program has chosen. The bus tries it
-    /// first. The name may still lead to the host, for example by IPv6.
+    /// first. If that fails, the name may have an IPv6 address.
     pub(super) any_host: Option<String>,
 }
 

@@ -100,17 +100,18 @@ pub(super) fn blueprint(
             .container_names()
             .map(|_| Blueprint::of_image(server)));
     };
-    let site_url = server
-        .sites
-        .first()
-        .map(|servers::Site { name: site, .. }| {
+    let site_url = server.sites.first().map(
+        |servers::Site {
+             name: site, path, ..
+         }| {
             let reply = query(context.data, &["site-url", site]).unwrap_or_default();
             match field(&reply, "url") {
                 // The node does not run, or does not serve web sites yet.
-                "" => format!("http://{site}.web.localhost"),
-                url => url.into(),
+                "" => format!("http://{site}.web.localhost{path}"),
+                url => format!("{url}{path}"),
             }
-        });
+        },
+    );
     let find = |path: &str| file.find(context.host, path);
     Ok(
         Blueprint::of_compose(&file.path.local, &file.path.name, server, site_url, &find)
