@@ -3,7 +3,7 @@
 use crate::routes::is_service_name;
 use container_spec::{Port, PublishedPort};
 use manifests::{Endpoint, EndpointRange};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
@@ -138,26 +138,11 @@ impl From<Listen> for String {
 }
 
 /// The stored form. Release 0.2 writes `null` or a single address, and cannot read a list.
-#[derive(Serialize, Deserialize)]
-#[serde(untagged)]
-enum Stored {
-    One(Option<Listen>),
-    Several(Vec<Listen>),
-}
-
 pub(crate) fn serialize<S: Serializer>(all: &[Listen], to: S) -> Result<S::Ok, S::Error> {
     match all {
-        [] | [_] => Stored::One(all.first().cloned()),
-        _ => Stored::Several(all.into()),
+        [] | [_] => all.first().serialize(to),
+        _ => all.serialize(to),
     }
-    .serialize(to)
-}
-
-pub(crate) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Vec<Listen>, D::Error> {
-    Ok(match Stored::deserialize(from)? {
-        Stored::One(one) => Vec::from_iter(one),
-        Stored::Several(all) => all,
-    })
 }
 
 #[cfg(test)]

@@ -36,10 +36,12 @@ pub struct Server {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) port_service: Option<String>,
     /// Where clients reach it.
-    #[serde(with = "crate::listen")]
+    #[serde(serialize_with = "crate::listen::serialize")]
+    #[serde(deserialize_with = "one_or_several")]
     pub listen: Vec<Listen>,
     /// The web sites that it serves.
-    #[serde(default, rename = "site", with = "crate::site")]
+    #[serde(default, rename = "site", serialize_with = "crate::site::serialize")]
+    #[serde(deserialize_with = "one_or_several")]
     pub sites: Vec<Site>,
     /// The host directory that it may read.
     pub folder: Option<String>,
@@ -374,6 +376,22 @@ impl Server {
             ..Self::default()
         }
     }
+}
+
+/// Reads a list that earlier releases stored as `null` or as its only item.
+fn one_or_several<'a, D: serde::Deserializer<'a>, T: Deserialize<'a>>(
+    from: D,
+) -> Result<Vec<T>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Stored<T> {
+        One(Option<T>),
+        Several(Vec<T>),
+    }
+    Ok(match Stored::deserialize(from)? {
+        Stored::One(one) => Vec::from_iter(one),
+        Stored::Several(all) => all,
+    })
 }
 
 fn yes() -> bool {

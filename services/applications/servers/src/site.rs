@@ -1,7 +1,7 @@
 //! One value of `--site`.
 
 use crate::routes::{is_service_name, service_and_port};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
@@ -93,25 +93,11 @@ pub(crate) fn fits_0_3(all: &[Site]) -> bool {
 }
 
 /// The stored form. Release 0.3 reads `null` or a name. It refuses a list, so it misreads nothing.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Stored {
-    One(Option<Site>),
-    Several(Vec<Site>),
-}
-
 pub(crate) fn serialize<S: Serializer>(all: &[Site], to: S) -> Result<S::Ok, S::Error> {
     match fits_0_3(all) {
         true => all.first().serialize(to),
         false => all.serialize(to),
     }
-}
-
-pub(crate) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Vec<Site>, D::Error> {
-    Ok(match Stored::deserialize(from)? {
-        Stored::One(one) => Vec::from_iter(one),
-        Stored::Several(all) => all,
-    })
 }
 
 #[cfg(test)]
