@@ -18,6 +18,7 @@ from router import Router
 LAN_HOST, OWN_PUBLIC = "192.168.7.1", "9.9.5.5"
 SERVER = "hostname >/srv/index.html; httpd -p 127.0.0.1:81 -h /srv; exec httpd -f -p 80 -h /srv"
 PEER = b"#!/bin/busybox sh\necho; echo $REMOTE_ADDR"
+VISITOR = b"#!/bin/busybox sh\necho; echo $HTTP_X_REAL_IP"
 COMPOSE = """services:
   web: {image: "box:1", networks: [front], ports: ["[::]:8080:80"]}
   app: {image: "box:1", networks: {front: {}, back: {aliases: [backend]}}}
@@ -59,7 +60,8 @@ def node():
         with router.lan.entered(), Home.start(options=options) as home:
             home.sources = [home.directory / "compose.yaml", home.directory / "box.tar"]
             home.sources[0].write_text(COMPOSE)
-            image(home.sources[1], SERVER, {"srv/cgi-bin/peer": PEER}, name="box:1", ExposedPorts={})
+            scripts = {"srv/cgi-bin/peer": PEER, "srv/cgi-bin/visitor": VISITOR}
+            image(home.sources[1], SERVER, scripts, name="box:1", ExposedPorts={})
             home.run_json("bucket", "create", "media")
             options = ["--name", "shop", "--site", "shop", "--listen", "[::]:8080", "--yes"]
             home.run_json("app", "install", *home.sources, *options, *RIGHTS)
@@ -93,6 +95,10 @@ def is_greeted(node, service, address, port):
         connection.connect((address, port))
         return connection.recv(9) == b"ready"
     return False
+
+
+def curl(*words):
+    return subprocess.check_output(["curl", "-sg", "-m", "30", "--noproxy", "*", *words], text=True)
 
 
 def resolve(node, service, name):
@@ -181,11 +187,12 @@ def test_own_public_address_leads_only_to_its_site_and_its_listener(node):
 
 
 def test_clients_keep_their_addresses_and_cannot_pose_as_the_proxy(node):
-    def seen(host):
-        page = subprocess.check_output(["curl", "-sg", "--noproxy", "*", f"http://{host}/cgi-bin/peer"], text=True)
+    def seen(host, script="peer"):
+        page = curl(f"http://{host}/cgi-bin/{script}", "-H", "X-Real-IP: 192.0.2.1")
         return page.strip("[]\n").removeprefix("::ffff:")
 
     assert seen("shop.web.localhost:3902") == "172.18.0.1"
+    assert seen("shop.web.localhost:3902", "visitor") == "127.0.0.1"
     assert seen(f"{OWN_PUBLIC}:8080") == OWN_PUBLIC
     assert seen("[2a01:9:7::20]:8080") == "2a01:9:7::20"
     assert seen("127.0.0.1:8080") == "240.0.0.1"
@@ -216,9 +223,12 @@ def test_released_spelling_shares_one_network_until_it_is_converted(node, tmp_pa
 
     services = {"db": {"image": "box:1"}, "cron": {"image": "box:1", "command": ["exec sleep 9999"]}}
     (compose := tmp_path / "compose.yaml").write_text(json.dumps({"services": services}))
-    words = ["install", compose, node.sources[1], "--name", "old", "--yes", "--watch", 0]
+    words = ["install", compose, node.sources[1], "--name", "old", "--site", "old", "--port", 80, "--yes", "--watch", 0]
     assert "`install` means `app install --shared-network`" in node.trousseau(*words).stderr
     node.run_json("app", *words)
     wait_until(lambda: state() == (["db", "db"], True), 30, state)
     node.run_json("app", "set", "old", "--separate-networks", "--yes", "--watch", 0)
     wait_until(lambda: state() == (["db"], False), 30, state)
+    for action, status in ("stop", "503"), ("start", "200"):
+        node.run_json("app", action, "old")
+        wait_until(lambda: curl("-w", "%{http_code}", "http://old.web.localhost:3902/").endswith(status), 30, action)

@@ -197,6 +197,9 @@ pub(super) fn web(&Facts { node, policy, .. }: &Facts<'_>) -> web::Settings {
             .and_then(|one| one.sites.get(site).cloned())
             .unwrap_or_default(),
         stops_when_idle: policy.get(server).is_some_and(|one| one.stops_when_idle),
+        is_stopped: policy
+            .get(server)
+            .is_some_and(|one| one.settings.contains_key("stopped")),
         is_local: policy.get(server).is_some_and(|one| one.volume.is_none()),
     });
     web::Settings {

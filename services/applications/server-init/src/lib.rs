@@ -112,7 +112,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
     let (service, runs_on) = (given.service().to_owned(), given.setting(RUNS_ON).ok());
     let is_replicated = given.parsed("replicated")?;
     // `status` and `config` read these from the manifest.
-    for name in ["kept_version", "places", "shared_network"] {
+    for name in ["kept_version", "places", "shared_network", "stopped"] {
         let _ = given.setting(name);
     }
     let _ = given.setting("generation"); // a change makes `app-spawner` restart this process

@@ -76,7 +76,7 @@ pub(crate) fn head(received: &Parts, uri: &Uri, host: &str, client: Client) -> P
     let target = uri.path_and_query().cloned();
     head.uri = target.map(Uri::from).unwrap_or_default();
     remove_hop_by_hop(&mut head.headers);
-    for name in ["expect", "forwarded", "x-forwarded-host", "x-real-ip"] {
+    for name in ["expect", "forwarded", "x-forwarded-host"] {
         head.headers.remove(name);
     }
     let uses_tls = client.uses_tls == Some(true);
@@ -84,6 +84,7 @@ pub(crate) fn head(received: &Parts, uri: &Uri, host: &str, client: Client) -> P
         ("host", host),
         ("connection", "close"),
         ("x-forwarded-for", &client.address.to_string()),
+        ("x-real-ip", &client.address.to_string()),
         ("x-forwarded-proto", if uses_tls { "https" } else { "http" }),
         (TRIGGER, "web"),
     ] {

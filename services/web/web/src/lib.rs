@@ -77,6 +77,8 @@ pub struct ServerSite {
     pub paths: Vec<String>,
     /// Whether a request may have to wait for the server's start.
     pub stops_when_idle: bool,
+    /// Whether the operator has stopped it, so that requests must not wait for it.
+    pub is_stopped: bool,
     /// Whether the server runs on this node only, and so needs no majority of the cluster.
     pub is_local: bool,
 }

@@ -120,6 +120,9 @@ impl Server {
         mut head: Parts,
         body: Incoming,
     ) -> Response {
+        if self.site.is_stopped.load(Ordering::Relaxed) {
+            return forward::unavailable("it is stopped");
+        }
         let Some(admission) = self.site.admit() else {
             return overloaded();
         };

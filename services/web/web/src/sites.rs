@@ -30,6 +30,8 @@ pub(crate) struct Site {
     paths: Vec<String>,
     /// See [`ServerSite::stops_when_idle`].
     pub(crate) stops_when_idle: AtomicBool,
+    /// See [`ServerSite::is_stopped`].
+    pub(crate) is_stopped: AtomicBool,
     /// See [`ServerSite::is_local`].
     pub(crate) is_local: AtomicBool,
     /// The last lookup of its password. The lock is held during a lookup.
@@ -83,6 +85,7 @@ impl Sites {
             };
             site.stops_when_idle
                 .store(server.stops_when_idle, Ordering::Relaxed);
+            site.is_stopped.store(server.is_stopped, Ordering::Relaxed);
             site.is_local.store(server.is_local, Ordering::Relaxed);
             all.push(site);
         }
@@ -95,6 +98,7 @@ impl Sites {
         if let Some(site) = self.lock().iter_mut().find(|site| Arc::ptr_eq(site, old)) {
             *site = Arc::new(Site {
                 stops_when_idle: old.stops_when_idle.load(Ordering::Relaxed).into(),
+                is_stopped: old.is_stopped.load(Ordering::Relaxed).into(),
                 is_local: old.is_local.load(Ordering::Relaxed).into(),
                 ..Site::new(
                     old.name.clone(),
@@ -116,6 +120,7 @@ impl Site {
             service,
             paths,
             stops_when_idle: AtomicBool::default(),
+            is_stopped: AtomicBool::default(),
             is_local: AtomicBool::default(),
             password: tokio::sync::Mutex::default(),
             connections: AtomicUsize::new(0),
@@ -190,6 +195,7 @@ mod tests {
             service: service.into(),
             paths: vec![String::new()],
             stops_when_idle: false,
+            is_stopped: false,
             is_local: true,
         });
         sites.replace(servers.collect(), ConnectionLimits::EXTENDED);
