@@ -1,7 +1,7 @@
 # A Matrix homeserver: Synapse with PostgreSQL, and media in a bucket. See docs/operations/matrix.md.
 #
 #   trousseau bucket create matrix-media
-#   trousseau app install matrix.yaml --site matrix --bucket matrix-media --env SERVER_NAME=example.org
+#   trousseau app install matrix.yaml --site matrix --bucket synapse=matrix-media --env SERVER_NAME=example.org
 #
 # Trousseau generates the secrets in this file at the first installation, and keeps them.
 name: matrix

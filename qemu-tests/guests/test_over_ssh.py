@@ -119,8 +119,7 @@ def test_administrator_cannot_access_host_files(node, tmp_path):
         assert error in server_command(node.ssh, command, files and upload(tmp_path, files), fails=True), command
     install(node, "owners", file, "--folder", folder)
     node.run_json("backup", "--server", "owners")
-    file.write_text("An update that reads this file fails.")
-    assert "using the installed copy" in server_command(node.ssh, "update owners --watch 0")
+    assert "is not available here" in server_command(node.ssh, "update owners", fails=True)
     server_command(node.ssh, "uninstall owners")
     assert "only a command on the host" in server_command(node.ssh, "restore owners --at now --yes", fails=True)
 

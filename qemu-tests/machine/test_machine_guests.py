@@ -93,11 +93,13 @@ def test_compose_file_is_pulled_and_served_without_node_restarts(machine, tmp_pa
     file, before = image(tmp_path / "image.tar", f"({facts}) >/srv/facts; {HTTPD}"), processes()
     with Registry(tmp_path / "registry", certificate=REGISTRY_CA.issue_cert(HOST_AS_SEEN_BY_GUESTS)) as registry:
         reference = registry.push(file, "team/web:1").replace("127.0.0.1", HOST_AS_SEEN_BY_GUESTS)
-        (compose := tmp_path / "compose.yaml").write_text(f"services:\n  web:\n    image: {reference}\n")
-        server(machine, "install --site root --memory 32 --yes", compose)
+        services = {"web": {"image": reference, "depends_on": ["peer"]}, "peer": {"image": reference}}
+        (compose := tmp_path / "compose.yaml").write_text(json.dumps({"services": services}))
+        server(machine, "install --site root --separate-networks --memory 32 --yes", compose)
     (root := tmp_path / "root.pem").write_text(machine.ssh(ssh_key(), "certificate authority").stdout)
     assert browse(machine.https_port, "root.localhost", root, "/facts")[1].split() == [b"0", b"33554432", b"ptmx", b"7"]
-    assert "uid=0" in server(machine, "exec root -- busybox id")
+    assert "uid=0" in server(machine, "exec root --service web -- busybox id")
+    assert "ptmx" in server(machine, "exec root --service peer -- busybox wget -qO- http://web:8080/facts")
     assert "ready" in machine.ssh(ssh_key(), "server apps").stdout
     server(machine, "uninstall root")
     assert before.items() <= processes().items()
