@@ -77,6 +77,7 @@ fn stream(caller: &Channel) -> UnixStream {
         (ConnectAnswer::Opened, _) => panic!("it does not run here"),
         (ConnectAnswer::OpenedWithKeys(_), _) => panic!("its manifest has no `session_keys`"),
         (ConnectAnswer::OpenedFrom(_), _) => panic!("it has dialled no UDP peer"),
+        (ConnectAnswer::Listening, _) => panic!("it has asked for no listener"),
     }
 }
 
