@@ -137,7 +137,6 @@ pub(crate) fn run(arguments: Vec<String>) -> ExitCode {
         let definitions = definitions().args(SharedOptions::definitions());
         let cli_args = command_first(&definitions, cli_args);
         let cli_args = backup::with_old_target(&definitions, cli_args, Path::is_dir);
-        let cli_args = restore::with_default_time(cli_args);
         match parse(definitions, &cli_args) {
             Ok(parsed) => dispatch(parsed, &shared, &Place::Host.resolve(&cli_args)),
             Err(status) => Ok(status),

@@ -11,17 +11,6 @@ use std::process::ExitCode;
 /// The options that apply only to object store backups.
 const STORE_OPTIONS: [&str; 5] = ["backup", "name", "with_keys", "dry_run", "passphrase_file"];
 
-/// Gives `app rollback` its default time. It is declared as `restore`, which without `--at` restores
-/// the store.
-pub(super) fn with_default_time(mut cli_args: Vec<String>) -> Vec<String> {
-    if cli_args.iter().take(2).eq(["app", "rollback"])
-        && !cli_args.iter().any(|word| word == "--at")
-    {
-        cli_args.insert(2, "--at=previous".into());
-    }
-    cli_args
-}
-
 fn only_with_at(group: clap::ArgGroup) -> clap::ArgGroup {
     group.requires("at").conflicts_with_all(STORE_OPTIONS)
 }

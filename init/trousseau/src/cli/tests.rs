@@ -111,6 +111,12 @@ fn spellings_resolve_to_the_released_words() {
             "app exec db -- app list",
             "exec db -- app list",
         ),
+        (Place::Host, "app rollback db", "restore db --at=previous"),
+        (
+            Place::Host,
+            "app rollback db --at now",
+            "restore db --at now",
+        ),
         (Place::Host, "node install", "node install"),
         (Place::Node, "node install", "install"),
         (
@@ -226,7 +232,8 @@ fn options_that_would_have_no_effect_are_refused() {
         "function logs f --public",
         "withdraw db",
         "withdraw db --site --internet",
-        "app rollback db",
+        "app rollback db --dry-run",
+        "restore t --in-zone z",
         "app backup",
         "app backup db --bucket b",
         "backup create t --server db",

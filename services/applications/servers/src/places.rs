@@ -1,17 +1,13 @@
 //! The nodes on which a replicated application may run.
 
-use clap::Args;
 use serde::{Deserialize, Serialize};
 
 /// A list of nodes and zones. An empty one allows all nodes.
-#[derive(Args, Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Places {
-    /// With a replicated volume: run it only on this node. Repeat it, or add --in-zone, to allow more
-    /// nodes.
-    #[arg(long = "on-node", value_name = "NODE", conflicts_with_all = ["local", "anywhere"])]
+    /// The values of `--on-node`.
     pub on_nodes: Vec<String>,
-    /// With a replicated volume: run it only on the nodes of this zone. Can be repeated.
-    #[arg(long = "in-zone", value_name = "ZONE", conflicts_with_all = ["local", "anywhere"])]
+    /// The values of `--in-zone`.
     pub in_zones: Vec<String>,
 }
 

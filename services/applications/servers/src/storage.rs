@@ -30,9 +30,15 @@ pub struct StorageOptions {
     /// The default is 1d.
     #[arg(long, value_name = "DURATION", value_parser = crate::options::seconds_or_never)]
     snapshots: Option<u32>,
-    #[command(flatten)]
+    /// With a replicated volume: run it only on this node. Repeat it, or add --in-zone, to allow more
+    /// nodes.
+    #[arg(long = "on-node", value_name = "NODE", conflicts_with_all = ["local", "anywhere"])]
     #[serde(default)]
-    places: Places,
+    on_nodes: Vec<String>,
+    /// With a replicated volume: run it only on the nodes of this zone. Can be repeated.
+    #[arg(long = "in-zone", value_name = "ZONE", conflicts_with_all = ["local", "anywhere"])]
+    #[serde(default)]
+    in_zones: Vec<String>,
     /// Let every node run it again, after --on-node or --in-zone.
     #[arg(long)]
     #[serde(default)]
@@ -51,6 +57,13 @@ pub enum Storage {
 }
 
 impl StorageOptions {
+    fn places(&self) -> Places {
+        Places {
+            on_nodes: self.on_nodes.clone(),
+            in_zones: self.in_zones.clone(),
+        }
+    }
+
     /// The storage that the options and the `previous` version require.
     ///
     /// # Errors
@@ -59,7 +72,7 @@ impl StorageOptions {
         let wants_volume = self.replicated
             || self.write_lag.is_some()
             || self.snapshots.is_some()
-            || !self.places.is_anywhere();
+            || !self.places().is_anywhere();
         let Some(Server {
             name,
             volume,
@@ -107,8 +120,8 @@ impl StorageOptions {
             .snapshots
             .map_or(volume.snapshot_interval_ms, |s| u64::from(s) * 1_000);
         volume.restore_from = None;
-        if self.anywhere || !self.places.is_anywhere() {
-            server.places = self.places.clone();
+        if self.anywhere || !self.places().is_anywhere() {
+            server.places = self.places();
         }
         Ok(())
     }

@@ -11,7 +11,7 @@
 //! | `SPELLING = DECLARED` | lists a command under another name |
 //! | `SPELLING = HOST \| NODE` | the same for each [`Place`]; an empty side changes nothing |
 //! | `SPELLING ~ …` | the same, but not listed |
-//! | `… + OPTION` | the spelling also implies this option |
+//! | `… + OPTION` | the spelling also implies this option, unless the operator gives it |
 //!
 //! The table is text, because every process would have to relocate an array of strings.
 
@@ -78,7 +78,14 @@ impl Place {
             .iter()
             .position(|word| word == "--")
             .unwrap_or(words.len());
-        words.splice(end..end, spelling.implied.map(Into::into));
+        let is_missing = |option: &&str| {
+            words
+                .iter()
+                .take(end)
+                .all(|word| word.split('=').next() != option.split('=').next())
+        };
+        let implied = spelling.implied.filter(is_missing);
+        words.splice(end..end, implied.map(Into::into));
         words
     }
 
