@@ -1,4 +1,4 @@
-"""Sites, listeners and port ranges each forward to one container, as docs/operations/ports.md says."""
+"""Listeners, port ranges and sites of containers: docs/operations/ports.md."""
 
 import http.client
 import json
