@@ -420,6 +420,8 @@ impl Disk {
             let _ = thread.join();
         }
         drop(self.database.borrow_mut().take());
+        // The callbacks hold references to this disk, which would keep its files locked.
+        drop(self.pending.take());
     }
 
     /// Discards the jobs that the writer thread has not taken yet, and writes nothing more.
