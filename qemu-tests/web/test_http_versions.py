@@ -159,14 +159,15 @@ def test_unknown_site_in_sni_is_not_found(node):
 
 @VERSIONS
 def test_application_gets_an_http1_request(node, version):
-    sent = [("cookie", "a=1"), ("te", "trailers"), ("cookie", "b=2"), ("x-forwarded-for", "192.0.2.1")]
+    sent = [("cookie", "a=1"), ("te", "trailers"), ("cookie", "b=2"), ("x-forwarded-for", "192.0.2.1"),
+            ("x-real-ip", "192.0.2.1")]
     with client(node, version, APP) as browser:
         response = browser.fetch("/head?a=b", headers=sent)
         first, *lines = response.body.decode().strip().split("\r\n")
         assert first == "GET /head?a=b HTTP/1.1"
         assert sorted(line for line in lines if "trigger" not in line) == [
             "connection: close", "cookie: a=1; b=2", f"host: {APP}:{node.https_port}",
-            "x-forwarded-for: 127.0.0.1", "x-forwarded-proto: https",
+            "x-forwarded-for: 127.0.0.1", "x-forwarded-proto: https", "x-real-ip: 127.0.0.1",
         ]
         assert not {"connection", "keep-alive", "x-hop"} & set(response.headers)
         body = bytes_of(MIB + KIB)
