@@ -109,14 +109,18 @@ def wheels(name):
 
 
 def archive(files):
-    """A tar archive. Each value is file content, or a Path as the target of a link."""
+    """A tar archive. Each value is file content, a Path as the target of a link, or a pair of
+    content and PAX headers."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as tar:
         for name, value in files.items():
             entry, content = tarfile.TarInfo(name), value
             if isinstance(value, Path):
                 entry.type, entry.linkname, content = tarfile.SYMTYPE, str(value), b""
-            entry.size, entry.mode = len(content), 0o4700
+            entry.mode = 0o4700
+            if isinstance(value, tuple):
+                (content, entry.pax_headers), entry.mode = value, 0o755
+            entry.size = len(content)
             tar.addfile(entry, io.BytesIO(content))
     return buffer.getvalue()
 

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import struct
 import subprocess
 from functools import partial
 
@@ -90,7 +91,11 @@ def test_compose_file_is_pulled_and_served_without_node_restarts(machine, tmp_pa
         return permanent_pids(item for item in services if item["name"] != "root")
 
     facts = "id -u; cat /sys/fs/cgroup/memory.max; ls /dev/pts; touch /new; chown 7 /new; stat -c %u /new"
-    file, before = image(tmp_path / "image.tar", f"({facts}) >/srv/facts; {HTTPD}"), processes()
+    may_chown = {"SCHILY.xattr.security.capability": struct.pack("<5I", 0x0200_0001, 1, 0, 0, 0).decode()}
+    files = subprocess.check_output(["dpkg-deb", "--fsys-tarfile", *packages("busybox-static")])
+    busybox = subprocess.check_output(["tar", "-xO", "--wildcards", "*/bin/busybox"], input=files)
+    layer = {"opt/cat": (busybox, may_chown)}
+    file, before = image(tmp_path / "image.tar", f"({facts}) >/srv/facts; {HTTPD}", layer), processes()
     with Registry(tmp_path / "registry", certificate=REGISTRY_CA.issue_cert(HOST_AS_SEEN_BY_GUESTS)) as registry:
         reference = registry.push(file, "team/web:1").replace("127.0.0.1", HOST_AS_SEEN_BY_GUESTS)
         services = {"web": {"image": reference, "depends_on": ["peer"]}, "peer": {"image": reference}}
@@ -99,6 +104,8 @@ def test_compose_file_is_pulled_and_served_without_node_restarts(machine, tmp_pa
     (root := tmp_path / "root.pem").write_text(machine.ssh(ssh_key(), "certificate authority").stdout)
     assert browse(machine.https_port, "root.localhost", root, "/facts")[1].split() == [b"0", b"33554432", b"ptmx", b"7"]
     assert "uid=0" in server(machine, "exec root --service web -- busybox id")
+    as_user = "exec root --service web --user 7 -- /opt/cat /proc/self/status /proc/cgroups"
+    assert re.search(r"CapEff:\s0+1\s.*\ncpuset\s", server(machine, as_user), re.S)
     assert "ptmx" in server(machine, "exec root --service peer -- busybox wget -qO- http://web:8080/facts")
     assert "ready" in machine.ssh(ssh_key(), "server apps").stdout
     server(machine, "uninstall root")
