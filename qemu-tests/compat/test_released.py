@@ -119,6 +119,10 @@ def test_users_site_and_application_from_release_0_3_work(name):
         check_site(home)
         run_command(home, "restore", "pair", "--at", before_start, "--yes", "--watch", 0)
         assert next_counts(home) == [3, 3]
+        if name == RELEASE_0_3:
+            result = home.trousseau("app", "set", "pair", "--separate-networks", "--yes", "--watch", "0")
+            assert result.returncode == 0 and "did not read `networks`" in result.stderr, result.stderr
+            wait_until(lambda: home.visit("pair.localhost", "/count")[2].strip() == b"4", 30, "it keeps its data")
 
 
 def test_backup_of_release_0_3_restores_completely(tmp_path):

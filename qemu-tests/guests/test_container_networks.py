@@ -227,6 +227,8 @@ def test_released_spelling_shares_one_network_until_it_is_converted(node, tmp_pa
     assert "`install` means `app install --shared-network`" in node.trousseau(*words).stderr
     node.run_json("app", *words)
     wait_until(lambda: state() == (["db", "db"], True), 30, state)
+    both_ways = ["--listen", "0.0.0.0:3479:3478/udp", "--connect", "*:3478/udp", "--yes"]
+    assert "has the same port as *:3478/udp" in node.trousseau("app", "set", "old", *both_ways).stderr
     node.run_json("app", "set", "old", "--separate-networks", "--yes", "--watch", 0)
     wait_until(lambda: state() == (["db"], False), 30, state)
     for action, status in ("stop", "503"), ("start", "200"):

@@ -64,15 +64,23 @@ impl Listener {
 impl Routes {
     /// The TCP ports to which clients are passed.
     pub fn tcp_ports(&self) -> impl Iterator<Item = u16> {
-        let listeners = self.listeners.iter().filter(|one| !one.range.first.is_udp);
         let others = self
             .main
             .iter()
             .chain(self.sites.iter().map(|(_, target)| target));
+        self.listener_ports(false)
+            .chain(others.map(|target| target.port))
+    }
+
+    /// The UDP or TCP ports to which the clients of listeners are passed.
+    pub fn listener_ports(&self, is_udp: bool) -> impl Iterator<Item = u16> {
+        let listeners = self
+            .listeners
+            .iter()
+            .filter(move |one| one.range.first.is_udp == is_udp);
         listeners
             .flat_map(Listener::ports)
             .map(|(_, target)| target.port)
-            .chain(others.map(|target| target.port))
     }
 
     /// The number of listening sockets.

@@ -12,7 +12,7 @@ use protocol::server_connections::Port;
 use protocol::tunnel::Tunnel;
 use serde_json::{Value, json};
 use server_init::{Connectivity, Listener};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The default process limit for one program or container.
 pub(crate) const PROCESSES: u32 = 512;
@@ -83,7 +83,7 @@ fn connectivity<'a>(
     used: impl Iterator<Item = &'a Server>,
 ) -> Result<Connectivity, String> {
     let routes = server.routes().map_err(|error| error.to_string())?;
-    let own_ports = BTreeSet::from_iter(routes.tcp_ports());
+
     let mut servers = BTreeMap::new();
     for other in used {
         servers.insert(
@@ -92,7 +92,7 @@ fn connectivity<'a>(
         );
     }
     let outgoing = server
-        .outgoing(own_ports, &servers)
+        .outgoing(&routes, &servers)
         .map_err(|conflict| conflict.to_string())?;
     Ok(Connectivity { routes, outgoing })
 }

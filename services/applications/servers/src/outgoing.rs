@@ -5,7 +5,7 @@ use container_spec::Container;
 use containers::network::{Address, Namespace, Topology};
 use manifests::{Connections, ContainerRights, Destination, port_of_any_host, split_udp};
 use serde::{Deserialize, Serialize};
-use server_init::{Outgoing, S3_HOST, S3_PORT};
+use server_init::{Outgoing, Routes, S3_HOST, S3_PORT};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
@@ -90,6 +90,12 @@ impl Server {
     /// Whether each of its containers has a network of its own.
     pub fn has_separate_networks(&self) -> bool {
         self.containers.is_some() && !self.shared_network
+    }
+
+    /// Whether it has separate networks, but release 0.3 read its Compose file and dropped `networks`.
+    pub fn has_unread_networks(&self) -> bool {
+        let mut containers = self.containers.iter().filter(|_| !self.shared_network);
+        containers.any(|all| all.is_compose && all.topology.is_none())
     }
 
     /// Whether several containers reach each other's loopback ports.
@@ -244,23 +250,31 @@ impl Server {
         all
     }
 
-    /// The settings of its init. `own_ports` are the TCP ports that its clients reach, and `servers`
-    /// the running servers that it uses, with their ports.
+    /// The settings of its init. `servers` are the running servers that it uses, with their ports.
     pub(crate) fn outgoing(
         &self,
-        mut own_ports: BTreeSet<u16>,
+        routes: &Routes,
         servers: &BTreeMap<&str, u16>,
     ) -> Result<Outgoing, Conflict> {
         self.check_networks()?;
-        let mut taken = BTreeMap::new();
+        let mut own_ports = BTreeSet::from_iter(routes.tcp_ports());
+        let (mut taken, mut udp_conflict) = (BTreeMap::new(), None);
         if !self.has_separate_networks() {
-            let hosts = self.hosts.iter().filter(|one| !split_udp(one).1);
-            taken.extend(hosts.filter_map(|one| Some((manifests::port_of(one)?, one.as_str()))));
+            let hosts = self
+                .hosts
+                .iter()
+                .filter_map(|one| Some((manifests::port_of(one)?, one.as_str())));
+            let (udp, tcp): (BTreeMap<_, _>, _) = hosts.partition(|(_, one)| split_udp(one).1);
+            udp_conflict = routes
+                .listener_ports(true)
+                .find_map(|port| udp.get(&port).copied());
+            taken = tcp;
             taken.extend(servers.iter().map(|(name, port)| (*port, *name)));
             taken.extend(self.buckets.first().map(|_| (S3_PORT, S3_HOST)));
         }
-        if let Some(other) = own_ports.iter().find_map(|port| taken.get(port)) {
-            return Err(Conflict::SamePort(self.name.clone(), (*other).into()));
+        let tcp_conflict = own_ports.iter().find_map(|port| taken.get(port).copied());
+        if let Some(other) = tcp_conflict.or(udp_conflict) {
+            return Err(Conflict::SamePort(self.name.clone(), other.into()));
         }
         // An image can expose a port on which it does not listen.
         let declared = self.containers.iter().flat_map(|all| &all.ports);
