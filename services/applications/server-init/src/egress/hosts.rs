@@ -74,10 +74,15 @@ impl Hosts {
 
     /// The names with this address, most recently resolved first.
     pub(super) fn names_of(&mut self, address: IpAddr) -> Vec<String> {
-        let entries = std::mem::take(&mut self.entries).into_iter();
-        let (found, others): (Vec<_>, Vec<_>) = entries.partition(|one| one.address == address);
-        let names = found.iter().map(|one| one.name.clone()).collect();
-        self.entries.extend(found.into_iter().chain(others));
+        let (entries, mut names) = (self.entries.make_contiguous(), Vec::new());
+        for at in 0..entries.len() {
+            if let Some(skipped) = entries.get_mut(names.len()..=at)
+                && let Some(found) = skipped.last().filter(|one| one.address == address)
+            {
+                names.push(found.name.clone());
+                skipped.rotate_right(1);
+            }
+        }
         names
     }
 
