@@ -170,7 +170,7 @@ impl<'a> Daemons<'a> {
         let (opened, is_incomplete) = self.resources.retry_listeners();
         let listeners = &self.resources.guest_listeners;
         self.listeners_due = is_incomplete.then(|| Instant::now() + LISTEN_RETRY_DELAY);
-        if let Some(bus) = self.all.iter().find(|one| one.name() == "bus") {
+        if let Some(bus) = self.all.iter_mut().find(|one| one.name() == "bus") {
             attach(bus, listeners.open(|at| opened.contains(at)));
         }
     }
@@ -413,12 +413,15 @@ pub(crate) fn starts_services(daemon: &str) -> bool {
 
 /// Sends listeners to the bus in separate messages, because they might not all fit into the start
 /// message.
-fn attach<'a>(bus: &SupervisedProcess, listeners: impl Iterator<Item = (String, BorrowedFd<'a>)>) {
+fn attach<'a>(
+    bus: &mut SupervisedProcess,
+    listeners: impl Iterator<Item = (String, BorrowedFd<'a>)>,
+) {
     // The channel holds only a few hundred messages.
     for batch in Vec::from_iter(listeners).chunks(protocol::channel::DESCRIPTORS_MAX) {
         let (names, listeners): (Vec<_>, Vec<_>) = batch.iter().cloned().unzip();
         let name = names.join(" ");
-        bus.send(&SupervisorMessage::Attach { name }, &listeners);
+        bus.send_or_restart(&SupervisorMessage::Attach { name }, &listeners);
     }
 }
 

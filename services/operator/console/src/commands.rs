@@ -37,7 +37,7 @@ pub(crate) enum Command {
     /// Show what each process was granted, and what it holds.
     #[command(add = inspect("caps\ncaps --can web metadata:keys"))]
     Caps(can::CapsOptions),
-    /// List all open descriptors.
+    /// List open descriptors, with up to 64 listeners for each process.
     #[command(add = inspect("service fds metadata"))]
     Fds {
         /// Show only this service's descriptors.

@@ -245,8 +245,13 @@ impl SupervisedProcess {
             grants,
             settings,
         });
+        self.send_or_restart(&update, &descriptors);
+    }
+
+    /// Sends a message that the process must not miss, and whose content it also gets at its start.
+    pub fn send_or_restart(&mut self, order: &SupervisorMessage, descriptors: &[BorrowedFd<'_>]) {
         let running = self.running.as_ref();
-        if running.is_some_and(|running| running.send(&update, &descriptors).is_err()) {
+        if running.is_some_and(|running| running.send(order, descriptors).is_err()) {
             self.restart(self.stop_timeout);
         }
     }
