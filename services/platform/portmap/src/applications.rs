@@ -3,14 +3,19 @@
 
 use crate::nonce::Secret;
 use crate::router::{History, Router};
-use crate::{Failure, Lease, Port, RENEW_INTERVAL, Transport, port_status};
+use crate::{Failure, LEASE_S, Lease, Port, RENEW_INTERVAL, Transport, port_status};
 use manifests::{Endpoint, EndpointRange};
 use protocol::port_forwarding::PortMapping;
 use runtime::Bus;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::convert::Infallible;
+use std::time::{Duration, Instant};
 use tokio::sync::Notify;
+
+/// Between these renewals, only the first port of a range is requested, which detects a restart of
+/// the router.
+const RANGE_RENEW_INTERVAL: Duration = Duration::from_secs(LEASE_S as u64 / 2);
 
 /// One listener of an application, on all addresses of the host.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,8 +68,8 @@ impl Applications {
             if !(wanted.is_empty() && mapped.is_empty()) {
                 let mut router = Router::connect(bus, secret, &mut history).await;
                 let is_removed =
-                    |at: &mut Endpoint| !wanted.iter().any(|one| one.range.contains(*at));
-                for endpoint in mapped.extract_if(.., is_removed) {
+                    |(at, _): &mut (Endpoint, _)| !wanted.iter().any(|one| one.range.contains(*at));
+                for (endpoint, _) in mapped.extract_if(.., is_removed) {
                     router.close(port_of(endpoint)).await;
                 }
                 for ports in wanted {
@@ -96,7 +101,7 @@ async fn open(
     bus: &Bus,
     router: &mut Router<'_>,
     range: EndpointRange,
-    mapped: &mut Vec<Endpoint>,
+    mapped: &mut Vec<(Endpoint, Instant)>,
 ) -> Result<(), Failure> {
     // A mapping would expose the program that holds the port instead.
     if !bus.is_listening(range.to_string()).await {
@@ -111,11 +116,19 @@ async fn open(
         }
     }
     for endpoint in range.endpoints() {
+        let resets = &router.history.resets;
+        let is_fresh = |at: Instant| at.elapsed() < RANGE_RENEW_INTERVAL && !resets.is_after(at);
+        if endpoint != range.first
+            && mapped
+                .iter()
+                .any(|(one, at)| *one == endpoint && is_fresh(*at))
+        {
+            continue;
+        }
         // A permanent mapping could outlive its application.
         router.open(port_of(endpoint), Lease::Expiring).await?;
-        if !mapped.contains(&endpoint) {
-            mapped.push(endpoint);
-        }
+        mapped.retain(|(one, _)| *one != endpoint);
+        mapped.push((endpoint, Instant::now()));
     }
     Ok(())
 }

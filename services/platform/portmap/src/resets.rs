@@ -22,6 +22,11 @@ impl Resets {
         self.last.is_some_and(|at| at.elapsed() < REPORT_PERIOD)
     }
 
+    /// Whether a loss was detected after this time.
+    pub(crate) fn is_after(&self, time: Instant) -> bool {
+        self.last > Some(time)
+    }
+
     /// Detects an epoch that is lower than expected, with the tolerance of RFC 6886, 3.6.
     pub(crate) fn record_epoch(&mut self, epoch_s: u32) {
         let before = self.epoch.replace((epoch_s, Instant::now()));

@@ -152,7 +152,7 @@ impl<'a> Router<'a> {
             return Ok(());
         }
         let result = client.open(port, entry, lease).await;
-        if lease == Lease::Keep {
+        if lease != Lease::Probe {
             self.history.resets.record_upnp(port, entry, result.is_ok());
         }
         result
