@@ -9,11 +9,13 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 TEST_OPTIONS = ["--quiet", "--include-ignored", "--skip=cost_per_operation"]  # That one is a measurement.
+TIME_LIMIT = "20m"
 
 
 def passes(built):
     crate = Path(built["manifest_path"]).parent
-    done = subprocess.run([built["executable"], *TEST_OPTIONS], cwd=crate, capture_output=True, errors="replace")
+    command = ["timeout", "--verbose", "--foreground", TIME_LIMIT, built["executable"], *TEST_OPTIONS]
+    done = subprocess.run(command, cwd=crate, capture_output=True, errors="replace")
     output = done.stderr + done.stdout if done.returncode else done.stdout.strip().rpartition("\n")[2]
     print(f"{crate.name} {built['target']['name']}: {output}", flush=True)
     return done.returncode == 0
