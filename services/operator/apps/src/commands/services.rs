@@ -22,13 +22,16 @@ pub(crate) fn read(host: &dyn Host, manifests: &[PathBuf]) -> Result<Vec<extra_s
     Ok(new)
 }
 
-pub(super) fn run(context: Context<'_>, manifests: &[PathBuf]) -> Result<Output> {
+/// Checks that the node can run the `new` services beside its other guests, and returns its policy.
+pub(crate) fn check_addition(
+    context: Context<'_>,
+    new: &[extra_services::Service],
+) -> Result<Policy> {
     let Context { data, built_in, .. } = context;
-    let new = read(context.host, manifests)?;
     let running = ServiceList::fetch(data)?;
     let stored = StoredServices::of(data);
     let (mut others, _) = stored.read();
-    for service in &new {
+    for service in new {
         if !stored.has(&service.name) && running.get(&service.name).is_some() {
             let (file, name) = (service.file.clone(), service.name.clone());
             return Err(Error::ServiceExists(file, name));
@@ -44,6 +47,13 @@ pub(super) fn run(context: Context<'_>, manifests: &[PathBuf]) -> Result<Output>
     {
         return Err(Error::BuiltInName(service.file.clone()));
     }
+    Ok(policy)
+}
+
+pub(super) fn run(context: Context<'_>, manifests: &[PathBuf]) -> Result<Output> {
+    let (data, new) = (context.data, read(context.host, manifests)?);
+    let stored = StoredServices::of(data);
+    let policy = check_addition(context, &new)?;
     for service in &new {
         stored.store(service)?;
     }
@@ -56,13 +66,10 @@ pub(super) fn run(context: Context<'_>, manifests: &[PathBuf]) -> Result<Output>
     Ok((texts.concat(), json!({"running": fields})))
 }
 
-pub(super) fn stop(context: Context<'_>, names: &[String]) -> Result<Output> {
+/// Checks that no other guest of the node depends on these services.
+pub(crate) fn check_removal(context: Context<'_>, names: &[String]) -> Result<()> {
     let Context { data, built_in, .. } = context;
-    let stored = StoredServices::of(data);
-    if let Some(name) = names.iter().find(|name| !stored.has(name)) {
-        return Err(Error::NoService(name.clone()));
-    }
-    let (mut others, _) = stored.read();
+    let (mut others, _) = StoredServices::of(data).read();
     let were_consistent = extra_services::policy_with(built_in, &others).is_ok();
     others.retain(|other| !names.contains(&other.name));
     if let (true, Err(error)) = (
@@ -71,6 +78,15 @@ pub(super) fn stop(context: Context<'_>, names: &[String]) -> Result<Output> {
     ) {
         return Err(Error::HasDependents(error));
     }
+    Ok(())
+}
+
+pub(super) fn stop(context: Context<'_>, names: &[String]) -> Result<Output> {
+    let (data, stored) = (context.data, StoredServices::of(context.data));
+    if let Some(name) = names.iter().find(|name| !stored.has(name)) {
+        return Err(Error::NoService(name.clone()));
+    }
+    check_removal(context, names)?;
     names.iter().try_for_each(|name| stored.remove(name))?;
     reload(data)?;
     let text = format!("Removed {}. Any stored data is kept.\n", names.join(", "));

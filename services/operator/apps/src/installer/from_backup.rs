@@ -31,19 +31,12 @@ impl<'a> Installer<'a> {
             .all()?
             .iter()
             .any(|one| one.name == *name && catalog.has_local_data(one));
-        // This can take hours, so other applications can still be changed meanwhile.
-        if has_target {
-            context.host.request(Request::Stage(wanted.clone()))?;
-        } else {
-            stage_scheduled(data, &wanted)?;
-        }
-        let take = async |node: &Node| Staged::take(node, name).await;
         let Staged {
             backup,
             volume,
             warnings,
-        } = Node::run(connect_for_backup(data)?, take)?;
-        warnings.iter().for_each(|text| warn(text));
+            ..
+        } = stage(context, &wanted, has_target)?;
         notice(&format!(
             "This replaces the program and the data of {name} with those in backup {backup}. Any current data is kept.\n"
         ));
@@ -73,6 +66,23 @@ impl<'a> Installer<'a> {
             }),
         ))
     }
+}
+
+/// Copies from a backup into the store. This can take hours, so the caller must not hold the lock.
+pub(super) fn stage(
+    context: Context<'_>,
+    wanted: &StageApplication,
+    has_target: bool,
+) -> Result<Staged> {
+    if has_target {
+        context.host.request(Request::Stage(wanted.clone()))?;
+    } else {
+        stage_scheduled(context.data, wanted)?;
+    }
+    let take = async |node: &Node| Staged::take(node, &wanted.name).await;
+    let staged = Node::run(connect_for_backup(context.data)?, take)?;
+    staged.warnings.iter().for_each(|text| warn(text));
+    Ok(staged)
 }
 
 /// Has `backup-writer` read the target, because only that service has its secrets.

@@ -105,7 +105,7 @@ impl Installer<'_> {
         ));
         if let Some((feature, way_out)) =
             server.needs_newer_than_0_3().or(server.volume.and(excess))
-            && let Some(node) = self.records().member_before_0_4(server)?
+            && let Some(node) = self.records().member_before_0_4(server.volume.is_some())?
         {
             return Err(Error::OldMember {
                 name: server.name.clone(),

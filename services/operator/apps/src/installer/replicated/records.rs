@@ -58,8 +58,10 @@ impl Record {
     }
 }
 
-/// A [`Record`] as stored in the vault.
+/// A definition as stored in the vault.
 pub(super) struct SignedRecord {
+    /// The prefix of its entry. The signature covers it, so one kind cannot pass for another.
+    prefix: &'static str,
     name: String,
     /// The header, which the signature does not cover.
     pub(super) header: Header,
@@ -68,8 +70,14 @@ pub(super) struct SignedRecord {
 }
 
 impl SignedRecord {
-    pub(super) fn from_backup(name: &str, header: Header, signed: Vec<u8>) -> Self {
+    pub(super) fn from_backup(
+        prefix: &'static str,
+        name: &str,
+        header: Header,
+        signed: Vec<u8>,
+    ) -> Self {
         Self {
+            prefix,
             name: name.into(),
             header,
             revision: 0,
@@ -87,13 +95,17 @@ impl SignedRecord {
     }
 
     fn verify(&self) -> Option<(NodeKey, &[u8])> {
-        verify(&format!("{RECORD_PREFIX}{}", self.name), &self.signed)
+        verify(&format!("{}{}", self.prefix, self.name), &self.signed)
     }
 
-    /// Parses the record. The caller must have accepted its signer.
+    /// The signed text. The caller must have accepted its signer.
+    pub(super) fn content(&self) -> Option<Vec<u8>> {
+        zstd::bulk::decompress(self.verify()?.1, RECORD_BYTES_MAX).ok()
+    }
+
+    /// Parses the record of an application. The caller must have accepted its signer.
     pub(super) fn open(&self) -> Result<Record> {
-        let record = self.verify().and_then(|(_, content)| {
-            let json = zstd::bulk::decompress(content, RECORD_BYTES_MAX).ok()?;
+        let record = self.content().and_then(|json| {
             let json = json.strip_prefix(NEWER_THAN_0_3).unwrap_or(&json);
             serde_json::from_slice::<Record>(json).ok()
         });
@@ -177,14 +189,27 @@ impl Records<'_> {
     /// All applications, including uninstalled ones. This node's copy of the vault answers, which
     /// can lag behind for a moment.
     pub(super) fn headers(self) -> Result<BTreeMap<String, Header>> {
+        self.headers_in(RECORD_PREFIX)
+    }
+
+    pub(super) fn headers_in(self, prefix: &str) -> Result<BTreeMap<String, Header>> {
         let parse = |value: Vec<u8>| serde_json::from_slice(&value).unwrap_or_default();
-        let all = self.list(RECORD_PREFIX)?.into_iter();
+        let all = self.list(prefix)?.into_iter();
         Ok(all.map(|(name, value)| (name, parse(value))).collect())
     }
 
     pub(super) fn record(self, name: &str) -> Result<Option<SignedRecord>> {
-        let entry = self.get(format!("{RECORD_PREFIX}{name}"))?;
+        self.record_in(RECORD_PREFIX, name)
+    }
+
+    pub(super) fn record_in(
+        self,
+        prefix: &'static str,
+        name: &str,
+    ) -> Result<Option<SignedRecord>> {
+        let entry = self.get(format!("{prefix}{name}"))?;
         Ok(entry.map(|(revision, value, signed)| SignedRecord {
+            prefix,
             name: name.into(),
             header: serde_json::from_slice(&value).unwrap_or_default(),
             revision,
@@ -195,22 +220,31 @@ impl Records<'_> {
     /// Signs a record and stores it, provided that the current record's serial number is
     /// `replaced`.
     pub(super) fn publish(self, record: &Record, replaced: u64) -> Result<()> {
-        let (name, header) = (
-            &record.server.name,
-            serde_json::to_vec(&record.header()).unwrap_or_default(),
-        );
-        let (entry, json) = (format!("{RECORD_PREFIX}{name}"), record.encode());
-        let content = zstd::bulk::compress(&json, 0)?;
+        let (name, json) = (&record.server.name, record.encode());
+        self.publish_in(RECORD_PREFIX, name, record.header(), &json, replaced)
+    }
+
+    /// Like [`Self::publish`], for any kind of definition.
+    pub(super) fn publish_in(
+        self,
+        prefix: &'static str,
+        name: &str,
+        header: Header,
+        json: &[u8],
+        replaced: u64,
+    ) -> Result<()> {
+        let (entry, header) = (format!("{prefix}{name}"), serde_json::to_vec(&header)?);
+        let content = zstd::bulk::compress(json, 0)?;
         let signed = self.identity()?.sign(&entry, &content);
         if signed.len() > VAULT_SECRET_BYTES_MAX || json.len() > RECORD_BYTES_MAX {
-            return Err(Error::RecordTooLarge(name.clone()));
+            return Err(Error::RecordTooLarge(name.into()));
         }
         let (serial, revision) = self
-            .record(name)?
+            .record_in(prefix, name)?
             .map_or((0, 0), |one| (one.header.serial, one.revision));
         match serial == replaced && self.put(entry, revision, header, signed)? {
             true => Ok(()),
-            false => Err(Error::Conflict(name.clone())),
+            false => Err(Error::Conflict(name.into())),
         }
     }
 
@@ -233,10 +267,11 @@ impl Records<'_> {
             .collect())
     }
 
-    /// The name of a member that is known to run a release before 0.4, and could run `server`.
-    pub(super) fn member_before_0_4(self, server: &Server) -> Result<Option<String>> {
+    /// The name of a member that is known to run a release before 0.4. Unless `is_replicated`,
+    /// only this node counts.
+    pub(super) fn member_before_0_4(self, is_replicated: bool) -> Result<Option<String>> {
         let rows = query(self.context.data, &["members"])?;
-        let count = server.volume.map_or(1, |_| usize::MAX); // This node comes first.
+        let count = if is_replicated { usize::MAX } else { 1 }; // This node comes first.
         let old = rows
             .as_array()
             .into_iter()
@@ -397,6 +432,7 @@ mod tests {
                 ..record.header()
             };
             SignedRecord {
+                prefix: RECORD_PREFIX,
                 name: stored_as.into(),
                 header,
                 revision: 1,

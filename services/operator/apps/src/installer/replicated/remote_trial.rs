@@ -109,7 +109,12 @@ impl Installer<'_> {
         let is_replicated = self
             .find(&server.name)
             .is_ok_and(|old| old.volume.is_some());
-        if !is_replicated || self.records().member_before_0_4(server)?.is_some() {
+        if !is_replicated
+            || self
+                .records()
+                .member_before_0_4(server.volume.is_some())?
+                .is_some()
+        {
             return Ok(None);
         }
         let own = self.own_name()?;

@@ -10,7 +10,7 @@ use node_client::control::connect_for_backup;
 use node_client::output::Output;
 use protocol::metadata::request::Snapshots;
 use protocol::volumes::{
-    DATA_PREFIX, DEPLOYMENT_KEY, OWNER_KEY, STAGED_PREFIX, UNDO_SNAPSHOT, bucket_of,
+    DATA_PREFIX, DEPLOYMENT_KEY, OWNER_KEY, RECORD_PREFIX, STAGED_PREFIX, UNDO_SNAPSHOT, bucket_of,
 };
 use s3_wire::dates::iso8601;
 use serde_json::json;
@@ -24,7 +24,7 @@ impl Installer<'_> {
         staged: StagedVolume,
         options: Options,
     ) -> Result<Output> {
-        let stored = SignedRecord::from_backup(name, staged.header, staged.signed);
+        let stored = SignedRecord::from_backup(RECORD_PREFIX, name, staged.header, staged.signed);
         let trusted = self.records().exchange_trust()?;
         if !stored.is_signed_by(&trusted) {
             warn_unsigned(name);
