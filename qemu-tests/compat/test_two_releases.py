@@ -17,7 +17,7 @@ import time
 import pytest
 
 from cluster import Writers
-from guests import HTTPD, image, install
+from guests import HTTPD, counter_in, image, install
 from history import FAILED
 from home import Home, program, wait_until
 from mixed_cluster import RECOVERY_TIMEOUT, MixedCluster
@@ -195,6 +195,8 @@ def test_nodes_of_two_releases_join_each_other(old_program, tmp_path):
             check_that_users_wait_for_the_upgrade(cluster[0])
         else:
             check_that_users_work_on_both_releases(cluster)
+            refusal = cluster[0].trousseau("service", "install", counter_in(tmp_path)[0]).stderr
+            assert "needs release 0.4 on all nodes" in refusal and "service run" in refusal
             check_that_an_application_moves_between_releases(cluster, tmp_path)
 
 

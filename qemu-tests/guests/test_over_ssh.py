@@ -200,6 +200,12 @@ def test_one_command_has_the_output_and_status_of_its_job(node, tmp_path):
     assert f"127.0.0.1:{port}" in with_file(node, "service run counter.toml", upload(tmp_path, files)).stdout
     assert node.ssh("service stop counter").returncode == 0
 
+    assert "version 1" in with_file(node, "service install counter.toml", upload(tmp_path, files)).stdout
+    assert get(f"127.0.0.1:{port}") and "installed" in node.ssh("service status").stdout
+    assert "not in the" in with_file(node, f"service install {manifest}", upload(tmp_path, files)).stderr
+    assert "needs a shell" in node.ssh(f"service restore counter --from {tmp_path}").stderr
+    assert node.ssh("service uninstall counter").returncode == 0
+
 
 def test_job_shows_progress_and_outlives_its_client(node, tmp_path):
     file = image(tmp_path / "image.tar", f"until [ -e /srv/go ]; do sleep 0.1; done; {HTTPD}")

@@ -75,6 +75,8 @@ def test_web_console_has_the_same_limits(home):
         "app restore a": "console.allow+=applications",
         "app exec a -- ls": "console.allow+=applications",
         "service run manifest.toml": "console.allow+=host",
+        "service install manifest.toml": "console.allow+=host",
+        "service restore a": "console.allow+=host",
         "node install": "console.allow+=host",
         "disk recovery-key replace": "console.allow+=host",
         "service trace metadata": "may not use",

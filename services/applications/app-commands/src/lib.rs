@@ -6,6 +6,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod backups;
+mod cluster_services;
 mod events;
 mod exec;
 mod install;
@@ -13,6 +14,7 @@ mod operation;
 mod volume;
 
 pub use backups::{AppRestoreOptions, BackupOptions, RestoreOptions};
+pub use cluster_services::{ClusterServiceCommand, ServiceRestoreOptions};
 pub use events::{Event, Progress, State};
 pub use exec::{ExecOptions, RunOptions};
 pub use install::{InstallOptions, Right, UpdateOptions, WithdrawOptions};
@@ -111,6 +113,20 @@ pub enum ServiceCommand {
         #[arg(required = true, value_name = "SERVICE")]
         names: Vec<String>,
     },
+    /// Manage services of your own for the whole cluster.
+    #[command(subcommand)]
+    Service(ClusterServiceCommand),
+}
+
+impl ServiceCommand {
+    /// The manifest files that it reads.
+    pub fn manifests(&self) -> &[PathBuf] {
+        match self {
+            Self::Run { manifests }
+            | Self::Service(ClusterServiceCommand::Install { manifests }) => manifests,
+            _ => &[],
+        }
+    }
 }
 
 impl Command {
@@ -132,7 +148,8 @@ impl Command {
     pub fn takes_upload(&self) -> bool {
         match self {
             Self::Application(ApplicationCommand::Install(options)) => options.takes_upload,
-            other => matches!(other, Self::Service(ServiceCommand::Run { .. })),
+            Self::Service(command) => !command.manifests().is_empty(),
+            _ => false,
         }
     }
 

@@ -4,7 +4,9 @@
 use crate::host::{Host, OwnFiles, Request};
 use crate::session::{Call, Order, Reply, receive, send, socket_path};
 use crate::{Context, Error, RegistryAccess, Result, execute, extra_services, interrupt, progress};
-use app_commands::{AppCommand, ApplicationCommand, Command, ServiceCommand, VolumeCommand};
+use app_commands::{
+    AppCommand, ApplicationCommand, ClusterServiceCommand, Command, ServiceCommand, VolumeCommand,
+};
 use backup_repository::{Arguments, read_passphrase};
 use manifests::BuiltIn;
 use node_client::control::{self, UNKNOWN_COMMAND};
@@ -41,8 +43,8 @@ pub fn submit(
     if !is_read_only(&command) {
         if let Err(why) = ServiceList::fetch(data) {
             // An author can check a manifest without a node.
-            if let Command::Service(ServiceCommand::Run { manifests }) = &command {
-                crate::commands::services::read(host, manifests)?;
+            if let Command::Service(command) = &command {
+                crate::commands::services::read(host, command.manifests())?;
             }
             return Err(why.into());
         }
@@ -75,6 +77,7 @@ fn is_read_only(command: &Command) -> bool {
 fn is_ignored_by_0_3(command: &Command) -> bool {
     match command {
         Command::Application(ApplicationCommand::Install(options)) => options.no_start,
+        Command::Service(ServiceCommand::Service(_)) => true,
         Command::Application(ApplicationCommand::App(command)) => {
             !matches!(**command, AppCommand::Restore(_))
         }
@@ -82,20 +85,24 @@ fn is_ignored_by_0_3(command: &Command) -> bool {
     }
 }
 
-/// The target of `app restore --from`. Its passphrase and its keys stay in this process.
+/// The target of `--from`. Its passphrase and its keys stay in this process.
 fn backup_target(command: &Command) -> Result<Option<Arguments>> {
-    let Command::Application(ApplicationCommand::App(command)) = command else {
-        return Ok(None);
-    };
-    let AppCommand::Restore(options) = &**command else {
-        return Ok(None);
+    let (from, passphrase_file) = match command {
+        Command::Application(ApplicationCommand::App(command)) => match &**command {
+            AppCommand::Restore(options) => (&options.from, &options.passphrase_file),
+            _ => return Ok(None),
+        },
+        Command::Service(ServiceCommand::Service(ClusterServiceCommand::Restore(options))) => {
+            (&options.from, &options.passphrase_file)
+        }
+        _ => return Ok(None),
     };
     let read = |file| {
         read_passphrase(file)
             .map_err(|why| Error::Usage(format!("--passphrase-file: {file}: {why}")))
     };
-    let passphrase = options.passphrase_file.as_deref().map(read).transpose()?;
-    Ok(options.from.clone().map(|target| Arguments {
+    let passphrase = passphrase_file.as_deref().map(read).transpose()?;
+    Ok(from.clone().map(|target| Arguments {
         target,
         passphrase,
         ..Arguments::default()
@@ -194,7 +201,7 @@ fn is_named(data: &Path, command: &Command, request: &Request) -> bool {
     use VolumeCommand::{Export, Import};
     let is_in = |sources: &[String], path: &Path| sources.iter().any(|one| path == Path::new(one));
     match (command, request) {
-        (_, CheckFolder(_)) | (Application(App(_)), Stage(_)) => true,
+        (_, CheckFolder(_)) | (Application(App(_)) | Service(_), Stage(_)) => true,
         (Application(Install(options)), File(path) | ProjectFile { compose: path, .. }) => {
             is_in(&options.sources, path)
         }
@@ -206,7 +213,8 @@ fn is_named(data: &Path, command: &Command, request: &Request) -> bool {
         }
         (Application(Volume(Import { directory, .. })), Directory(path))
         | (Application(Volume(Export { directory, .. })), NewDirectory(path)) => directory == path,
-        (Service(ServiceCommand::Run { manifests }), File(path)) => {
+        (Service(command), File(path)) => {
+            let manifests = command.manifests();
             // A pipe cannot be read a second time.
             let has_program = |manifest: &PathBuf| {
                 !manifest.is_file()

@@ -8,7 +8,7 @@ pub(crate) mod services;
 
 use crate::host::Request;
 use crate::installer::run_state::Action;
-use crate::installer::{Installer, Refresh};
+use crate::installer::{Installer, Refresh, replicated};
 use crate::progress::{ask_yes_no, notice};
 use crate::{Context, Error, Result};
 use app_commands::{
@@ -27,6 +27,9 @@ pub(crate) fn execute(context: Context<'_>, command: Command) -> Result<Output> 
         Command::Application(command) => application(context, command),
         Command::Service(ServiceCommand::Run { manifests }) => services::run(context, &manifests),
         Command::Service(ServiceCommand::Stop { names }) => services::stop(context, &names),
+        Command::Service(ServiceCommand::Service(command)) => {
+            replicated::services::execute(context, command)
+        }
         Command::Backup(options) => {
             let retention = Retention {
                 keep: options.keep.unwrap_or(NonZeroUsize::MAX),

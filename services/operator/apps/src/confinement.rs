@@ -3,7 +3,9 @@
 //! A request that starts jobs or opens a mounted volume keeps /proc and the capabilities for that.
 //! They lead back to the host, so for such a request the view only guards against a wrong path.
 
-use app_commands::{AppCommand, ApplicationCommand, Command, ServiceCommand, VolumeCommand};
+use app_commands::{
+    AppCommand, ApplicationCommand, ClusterServiceCommand, Command, ServiceCommand, VolumeCommand,
+};
 use nix::sched::{CloneFlags, unshare};
 use rustix::fs::{CWD, FileType, fstat};
 use rustix::mount::{
@@ -67,8 +69,10 @@ pub(crate) fn needs_privileges(command: &Command) -> bool {
         command,
         Command::Application(
             Install(_) | Update(_) | Volume(Replicate { .. } | Import { .. } | Export { .. })
-        ) | Command::Service(ServiceCommand::Run { .. })
-            | Command::Backup(_)
+        ) | Command::Service(
+            ServiceCommand::Run { .. }
+                | ServiceCommand::Service(ClusterServiceCommand::Install { .. })
+        ) | Command::Backup(_)
     )
 }
 

@@ -343,6 +343,8 @@ pub enum Error {
     HasDependents(ManifestError),
     #[error("{0}\nThe node keeps retrying; `trousseau service stop {1}` removes it")]
     ServiceNotReady(String, String),
+    #[error(transparent)]
+    ClusterService(#[from] crate::installer::replicated::services::Error),
 
     // The job, and its connection to the command line.
     #[error("the installer cannot enter its sandbox: {0}")]

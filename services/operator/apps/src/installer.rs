@@ -75,6 +75,7 @@ impl<'a> Installer<'a> {
         for server in running.filter(|one| !change.is_announced(one)) {
             let _ = change.announce(server); // `uninstall` must work even on a full disk
         }
+        StoredServices::of(data).end_trial()?;
         reload(data)?;
         Ok(Self {
             context,

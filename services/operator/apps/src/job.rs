@@ -27,7 +27,7 @@ pub struct Task {
     /// The canonical path of the node's data directory.
     #[serde(with = "system_service::any_path")]
     pub data: PathBuf,
-    /// Whether node.toml permits `server run`.
+    /// Whether node.toml permits custom services that come from ssh, a browser or another node.
     pub may_run_services: bool,
     /// The name servers of an appliance; `None` on a host, which has its own.
     pub nameservers: Option<Vec<IpAddr>>,
@@ -86,7 +86,7 @@ fn perform(task: &Task, context: Context<'_>) -> Result<Output> {
         }
         Request::Sync => {
             confine(false)?;
-            sync::run(context).map(|()| Output::default())
+            sync::run(context, task.may_run_services).map(|()| Output::default())
         }
         Request::Command(json) => remote::run(context, confine_for(json)?, task.may_run_services),
         Request::Owner(socket) => {

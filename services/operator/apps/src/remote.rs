@@ -5,7 +5,9 @@
 
 use crate::installer::is_image_name;
 use crate::{Context, Error, Result, UPLOAD, execute, extra_services};
-use app_commands::{AppCommand, ApplicationCommand, Command, ServiceCommand, VolumeCommand};
+use app_commands::{
+    AppCommand, ApplicationCommand, ClusterServiceCommand, Command, ServiceCommand, VolumeCommand,
+};
 use manifests::{Grant, Manifest};
 use node_client::output::Output;
 use rustix::process::{Resource, Rlimit, setrlimit};
@@ -33,7 +35,7 @@ pub(crate) fn run(
         Command::Application(ApplicationCommand::Install(options)) => {
             options.takes_upload && !options.dry_run
         }
-        other => matches!(other, Command::Service(ServiceCommand::Run { .. })),
+        other => other.takes_upload(),
     };
     let result =
         restrict(data, &mut command, may_run_services).and_then(|()| execute(context, command));
@@ -47,16 +49,23 @@ pub(crate) fn run(
 /// Points the command to the uploaded files, and refuses all other paths. There is no wildcard, so
 /// that each new command needs a decision.
 fn restrict(data: &Path, command: &mut Command, may_run_services: bool) -> Result<()> {
+    use ClusterServiceCommand::{Install, Restore, Status, Uninstall};
+    use ServiceCommand::{Run, Service, Stop};
     match command {
         Command::Application(command) => restrict_application(data, command),
-        Command::Service(ServiceCommand::Run { .. }) if !may_run_services => {
+        Command::Service(Run { .. } | Service(Install { .. } | Restore(_)))
+            if !may_run_services =>
+        {
             Err(Error::ServicesNotAllowed)
         }
-        Command::Service(ServiceCommand::Run { manifests }) => {
+        Command::Service(Run { manifests } | Service(Install { manifests })) => {
             *manifests = unpack_services(data, manifests)?;
             Ok(())
         }
-        Command::Service(ServiceCommand::Stop { .. })
+        Command::Service(Service(Restore(options))) if options.from.is_some() => {
+            Err(Error::TargetNeedsShell)
+        }
+        Command::Service(Stop { .. } | Service(Restore(_) | Status | Uninstall { .. }))
         | Command::Backup(_)
         | Command::Restore(_)
         | Command::Invalid(_) => Ok(()),
@@ -185,7 +194,7 @@ fn unpack_services(data: &Path, manifests: &[PathBuf]) -> Result<Vec<PathBuf>> {
 
 /// Enforces the guest restrictions. Other profiles could connect a listener socket to any address,
 /// and the node's own listeners would expose the owner's commands to the service.
-fn check_manifest(manifest: &Manifest) -> Result<()> {
+pub(crate) fn check_manifest(manifest: &Manifest) -> Result<()> {
     let is_node_listener = |grant: &Grant| grant.listen.is_some() && grant.own_address().is_none();
     match manifest.profile == GUEST_PROFILE && !manifest.grants.iter().any(is_node_listener) {
         true => Ok(()),

@@ -1,5 +1,5 @@
-//! The services that `trousseau run` has added to a node: a manifest and a program each, below the
-//! data directory. Every start of the node runs them.
+//! The services that commands have added to a node: a manifest and a program each, below the data
+//! directory. Every start of the node runs them.
 //!
 //! `services.d/NAME.toml` is the manifest as its author wrote it, `services.d/NAME` the program.
 //! Service names cannot contain a dot, so this directory never collides with a service's data
@@ -9,6 +9,8 @@ use crate::extra_services::{self, Error, Service};
 use crate::host::PathError;
 use manifests::{BuiltIn, ManifestError, Policy};
 use servers::{Secrets, replace};
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::{self, File, Permissions};
 use std::io::{ErrorKind, Result as IoResult};
 use std::os::unix::fs::PermissionsExt;
@@ -16,6 +18,8 @@ use std::path::{Path, PathBuf};
 
 const DIRECTORY: &str = "services.d";
 const MANIFEST: &str = "toml";
+/// A subdirectory with uncommitted versions, which run instead of the stored ones.
+const TRIAL: &str = ".trial";
 
 /// The added services of one node.
 pub struct StoredServices {
@@ -56,8 +60,14 @@ impl StoredServices {
     /// Reads the stored services, with a warning for each unreadable one.
     pub(crate) fn read_custom_services(&self) -> (Vec<Service>, Vec<String>) {
         let (mut services, mut warnings) = (Vec::new(), Vec::new());
-        for path in self.manifests() {
-            match self.load(&path) {
+        let (trial, mut paths) = (self.trial(), BTreeMap::new());
+        for source in [self, &trial] {
+            for path in source.manifests() {
+                paths.insert(path.file_name().map(OsString::from), (source, path));
+            }
+        }
+        for (source, path) in paths.into_values() {
+            match source.load(&path) {
                 Ok(service) => services.push(service),
                 Err(why) => warnings.push(skip_warning(&name_of(&path), &why.to_string())),
             }
@@ -121,8 +131,7 @@ impl StoredServices {
     pub(crate) fn store(&self, service: &Service) -> Result<(), Error> {
         let program = service.path()?;
         let store = || -> IoResult<()> {
-            fs::create_dir_all(&self.directory)?;
-            fs::set_permissions(&self.directory, Permissions::from_mode(0o700))?;
+            self.create()?;
             // Write the program first: a manifest without its program would be a service that
             // cannot start.
             replace(&self.program(&service.name), |new| {
@@ -138,6 +147,39 @@ impl StoredServices {
             self.sync()
         };
         store().map_err(|error| self.context(error))
+    }
+
+    /// The uncommitted versions. Only the holder of the installer's lock may store one.
+    pub(crate) fn trial(&self) -> Self {
+        Self {
+            directory: self.directory.join(TRIAL),
+            ..Self::of(&self.data)
+        }
+    }
+
+    pub(crate) fn has_trial(&self) -> bool {
+        self.trial().directory.exists()
+    }
+
+    /// Returns to the stored versions at the next reload.
+    pub(crate) fn end_trial(&self) -> Result<(), Error> {
+        file_trees::remove(&self.trial().directory).map_err(|error| self.context(error))
+    }
+
+    /// The file with the cluster's definition that this node has last accepted.
+    pub(crate) fn definition(&self, name: &str) -> PathBuf {
+        self.directory.join(format!("{name}.json"))
+    }
+
+    pub(crate) fn store_definition(&self, name: &str, json: &[u8]) -> Result<(), Error> {
+        self.create()
+            .and_then(|()| replace(&self.definition(name), |new| fs::write(new, json)))
+            .map_err(|error| self.context(error))
+    }
+
+    fn create(&self) -> IoResult<()> {
+        fs::create_dir_all(&self.directory)?;
+        fs::set_permissions(&self.directory, Permissions::from_mode(0o700))
     }
 
     /// Whether there is a service of this name, readable or not.
@@ -164,11 +206,11 @@ impl StoredServices {
         File::open(self.directory.join(".."))?.sync_all()
     }
 
-    fn manifest(&self, name: &str) -> PathBuf {
+    pub(crate) fn manifest(&self, name: &str) -> PathBuf {
         self.directory.join(format!("{name}.{MANIFEST}"))
     }
 
-    fn program(&self, name: &str) -> PathBuf {
+    pub(crate) fn program(&self, name: &str) -> PathBuf {
         self.directory.join(name)
     }
 

@@ -124,6 +124,9 @@ pub(crate) enum ServerCommand {
     /// Over ssh: start `stop`.
     #[command(add = admin("server stop hello"))]
     Stop(Arguments),
+    /// Over ssh: start `service install`, `uninstall`, `restore` or `status`.
+    #[command(add = admin("server service uninstall hello"))]
+    Service(Arguments),
     /// Show the result of the last `app` or `service` command that was started over ssh.
     #[command(add = admin_unaudited("app result"))]
     Result,
@@ -188,6 +191,7 @@ impl ServerCommand {
             Self::App(arguments) => ("app", arguments),
             Self::Run(arguments) => ("run", arguments),
             Self::Stop(arguments) => ("stop", arguments),
+            Self::Service(arguments) => ("service", arguments),
         };
         match waits {
             true => run_to_end(console, arguments.with_command(name), input).await,
@@ -238,7 +242,9 @@ async fn start(console: &Console, name: &str, arguments: Arguments, input: Optio
 }
 
 fn is_quick(args: &[String]) -> bool {
-    prints_output(args) || args.iter().any(|word| word == "--dry-run")
+    prints_output(args)
+        || args == ["service", "status"]
+        || args.iter().any(|word| word == "--dry-run")
 }
 
 /// Whether the command's result is the output of a container.

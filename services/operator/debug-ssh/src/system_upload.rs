@@ -22,7 +22,7 @@ pub(crate) fn is_for_job(line: &CommandLine) -> bool {
     match words[..] {
         _ if options.any(|word| ["--help", "-h"].contains(word)) => false,
         ["app", "install", first, ..] => first.starts_with('-'),
-        ["service", "run", _, ..] => true,
+        ["service", "run" | "install", _, ..] => true,
         _ => false,
     }
 }

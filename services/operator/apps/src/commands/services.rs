@@ -1,6 +1,7 @@
 //! `trousseau run` and `stop`: the operator's custom services, on a running node.
 
 use crate::host::{Host, Request};
+use crate::installer::replicated::services::check_local;
 use crate::stored_services::StoredServices;
 use crate::{Context, Error, Result, extra_services};
 use manifests::{EndpointRange, Manifest, Policy};
@@ -53,6 +54,8 @@ pub(crate) fn check_addition(
 pub(super) fn run(context: Context<'_>, manifests: &[PathBuf]) -> Result<Output> {
     let (data, new) = (context.data, read(context.host, manifests)?);
     let stored = StoredServices::of(data);
+    new.iter()
+        .try_for_each(|one| check_local(data, &one.name))?;
     let policy = check_addition(context, &new)?;
     for service in &new {
         stored.store(service)?;
@@ -86,6 +89,7 @@ pub(super) fn stop(context: Context<'_>, names: &[String]) -> Result<Output> {
     if let Some(name) = names.iter().find(|name| !stored.has(name)) {
         return Err(Error::NoService(name.clone()));
     }
+    names.iter().try_for_each(|name| check_local(data, name))?;
     check_removal(context, names)?;
     names.iter().try_for_each(|name| stored.remove(name))?;
     reload(data)?;

@@ -11,6 +11,7 @@ mod records;
 mod remote_trial;
 mod repair;
 mod restored;
+pub(crate) mod services;
 mod snapshots;
 pub(crate) mod sync;
 
@@ -140,6 +141,13 @@ impl Installer<'_> {
                 false => Ok(()),
             };
         };
+        if self
+            .previous(name)
+            .is_none_or(|one| one.state != State::Serves)
+            && self.has_cluster_service(name)?
+        {
+            return Err(services::Error::NameOfService(name.clone()).into());
+        }
         let current = self
             .records()
             .record(name)?

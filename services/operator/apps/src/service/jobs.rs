@@ -3,6 +3,7 @@
 
 use super::Settings;
 use crate::Task;
+use crate::stored_services::StoredServices;
 use jobs::{Grants, Job};
 use node_data::Keys;
 use servers::Catalog;
@@ -98,7 +99,8 @@ impl AppsJobs {
         // A job outlives its killed command line for a moment, in which `reload` still sees its
         // trial. A sync waits for the catalogue's lock, and reloads the committed versions.
         if has_command_ended
-            && Catalog(&settings.data).has_proposal()
+            && (Catalog(&settings.data).has_proposal()
+                || StoredServices::of(&settings.data).has_trial())
             && !self.0.contains_key(&Kind::Sync)
             && let Err(error) = self.start(Request::Sync, settings, init)
         {

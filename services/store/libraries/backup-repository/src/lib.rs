@@ -32,6 +32,7 @@ mod repository;
 mod restore;
 mod scheduled;
 mod secret;
+mod services;
 mod sites;
 mod snapshots;
 mod storage;
@@ -47,6 +48,7 @@ pub use directories::{DirectoryBackup, DirectoryBackups};
 pub use node::{Node, call_metadata};
 pub use restore::staging::{Staged, StagedVolume};
 pub use scheduled::{ScheduledBackup, ScheduledTarget};
+pub use services::{SERVICE_FILES_PREFIX, SERVICE_RECORD_PREFIX, service_files};
 pub use snapshots::terminating_signals;
 
 use s3_client::{Failure, Result, with_context};

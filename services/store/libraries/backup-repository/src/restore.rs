@@ -137,6 +137,8 @@ pub(crate) async fn restore(
             None => restore.objects(repository, destination, true).await?,
         }
         if destination.bucket.name == SERVERS_BUCKET {
+            let services = crate::services::restore_note(&backup.vault);
+            restore.result.notes.extend(services);
             restore.result.notes.push(format!(
                 "Bucket {SERVERS_BUCKET} holds only copies of applications. To run one from its copy: `trousseau app restore NAME --from TARGET`"
             ));

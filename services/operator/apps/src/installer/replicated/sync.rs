@@ -3,7 +3,9 @@
 use super::records::{Record, Records, SignedRecord};
 use super::{CALL_TIMEOUT, check_node};
 use crate::installer::Installer;
+use crate::stored_services::StoredServices;
 use crate::{Context, Error, Result, trust};
+use backup_repository::SERVICE_RECORD_PREFIX;
 use node_client::running_node::{enable_web, reload};
 use protocol::applications::VolumeSpec;
 use protocol::cluster::NodeKey;
@@ -17,19 +19,32 @@ use std::time::Duration;
 const FULL_SYNC_MAX: usize = 16;
 
 /// Applies the cluster's definitions, after one of them has changed.
-pub(crate) fn run(context: Context<'_>) -> Result<()> {
+pub(crate) fn run(context: Context<'_>, may_run_services: bool) -> Result<()> {
     let (catalog, timeout) = (Catalog(context.data), CALL_TIMEOUT);
     let records = Records { context, timeout };
     let is_unused = !catalog.has_proposal()
         && catalog.all()?.iter().all(|one| one.volume.is_none())
-        && records.headers()?.is_empty();
+        && records.headers()?.is_empty()
+        && records.headers_in(SERVICE_RECORD_PREFIX)?.is_empty();
     if is_unused {
         // The node that vouches for the others may be revoked before the first installation.
         let _lock = catalog.change()?;
-        return records.exchange_trust().map(drop);
+        // Checked only now, because the lock's last holder may have been interrupted.
+        if !StoredServices::of(context.data).has_trial() {
+            return records.exchange_trust().map(drop);
+        }
     }
     let mut installer = Installer::open_local(context)?;
-    let synced = installer.sync(timeout);
+    let synced = match (
+        installer.sync(timeout),
+        installer.sync_services(may_run_services),
+    ) {
+        (Err(Error::Sync(mut problems)), Err(Error::Sync(more))) => {
+            problems.extend(more);
+            Err(Error::Sync(problems))
+        }
+        (applications, services) => applications.and(services),
+    };
     synced
         .and(installer.run_requested_trials())
         .and(installer.repair_crashing())

@@ -10,6 +10,7 @@ use crate::node::{Node, unexpected};
 use crate::record_parts::Detail;
 use crate::records::{Backup, Loss};
 use crate::repository::Repository;
+use crate::services::{self, SERVICE_FILES_PREFIX, service_files};
 use crate::volumes::{Application, is_key_of, secret_of};
 use crate::{Failure, Result, backup, catalog};
 use protocol::backup_writer::StageApplication;
@@ -35,6 +36,9 @@ pub struct Staged {
     pub backup: String,
     /// `None` for a local server, whose own backups are staged in [`SERVERS_BUCKET`].
     pub volume: Option<StagedVolume>,
+    /// The signed definition of a custom service; empty for an application.
+    #[serde(skip)]
+    pub service: Vec<u8>,
     /// Sentences for the operator.
     pub warnings: Vec<String>,
 }
@@ -59,7 +63,7 @@ impl Staged {
             name,
             value: encode(&self)?,
             due_ms: None,
-            secret: VaultSecret::Plain(self.volume.map(|one| one.signed).unwrap_or_default()),
+            secret: VaultSecret::Plain(self.volume.map_or(self.service, |one| one.signed)),
         };
         node.get(PutVaultEntry(entry)).await
     }
@@ -73,8 +77,9 @@ impl Staged {
             .filter(|one| !one.value.is_empty())
             .ok_or_else(unexpected)?;
         let mut staged: Self = decode(&entry.value)?;
-        if let Some(volume) = &mut staged.volume {
-            volume.signed = secret_of(&entry).into();
+        match &mut staged.volume {
+            Some(volume) => volume.signed = secret_of(&entry).into(),
+            None => staged.service = secret_of(&entry).into(),
         }
         (entry.value, entry.secret) = (Vec::new(), VaultSecret::Plain(Vec::new()));
         node.put_vault_entry(entry).await.map(|()| staged)
@@ -82,7 +87,7 @@ impl Staged {
 }
 
 /// Stages the application from the newest matching backup that has it, for [`Staged::take`].
-/// Returns the name of that backup.
+/// Returns the name of that backup. A name after [`SERVICE_FILES_PREFIX`] selects a custom service.
 pub(crate) async fn stage(
     node: &Node,
     repository: &mut Repository,
@@ -105,7 +110,8 @@ pub(crate) async fn stage(
             )));
         };
         let volume = staging.volume(&backup).await?;
-        if volume.is_some() || staging.local_server(&backup).await? {
+        let service = staging.service(&backup).await?;
+        if volume.is_some() || service.is_some() || staging.local_server(&backup).await? {
             let mut warnings = staging.warnings;
             if !staging.repository.files.damage().is_empty() {
                 warnings.push("The target has damaged files; run `trousseau backup check`.".into());
@@ -113,10 +119,16 @@ pub(crate) async fn stage(
             let staged = Staged {
                 backup: name.clone(),
                 volume,
+                service: service.unwrap_or_default(),
                 warnings,
             };
             return staged.store(node, &wanted.name).await.map(|()| name);
         }
+    }
+    if let Some(name) = wanted.name.strip_prefix(SERVICE_FILES_PREFIX) {
+        return Err(Failure(format!(
+            "found no backup of the service {name}. A backup includes it only after `trousseau service install`"
+        )));
     }
     Err(Failure(format!(
         "found no backup of the application {0}. If its data is on one node, a backup includes it only after `trousseau app backup {0}`",
@@ -162,6 +174,26 @@ impl Staging<'_> {
             header: application.header,
             signed: secret_of(application.record).into(),
         }))
+    }
+
+    /// Returns the signed definition; `None` if the backup has no such service.
+    async fn service(&mut self, backup: &Backup) -> Result<Option<Vec<u8>>> {
+        let wanted = self.wanted.name.strip_prefix(SERVICE_FILES_PREFIX);
+        let found = services::installed(&backup.vault).find(|(name, ..)| Some(*name) == wanted);
+        let mut buckets = backup.buckets.iter();
+        let copy = buckets.find(|one| one.bucket.name == SERVERS_BUCKET);
+        let Some(((name, header, record), copy)) = found.zip(copy) else {
+            return Ok(None);
+        };
+        let prefix = service_files(name, &header);
+        let saved = Selection::read(self.repository, copy, |key| key.starts_with(&prefix))?;
+        if saved.etags.is_empty() && saved.lost.is_empty() {
+            return Ok(None); // It was uninstalled during this backup.
+        }
+        let bucket = open_bucket(self.node, SERVERS_BUCKET).await?;
+        self.copy(&saved, &bucket, &format!("{STAGED_PREFIX}{prefix}"))
+            .await?;
+        Ok(Some(secret_of(record).into()))
     }
 
     /// Returns false if the backup has no copy of such a server.
@@ -219,6 +251,7 @@ impl Staging<'_> {
         let (name, objects) = (&self.wanted.name, count(lost.len(), "object"));
         let problem = format!("{objects} of {name} cannot be restored (first: {first})");
         let other_way = match lost.iter().all(is_tolerable) {
+            _ if name.starts_with(SERVICE_FILES_PREFIX) => "",
             true if self.wanted.accepts_damage => {
                 self.warnings
                     .push(format!("{problem}. Lost parts of a volume read as zeros."));
