@@ -3,7 +3,7 @@
 use super::sources::{ComposeFile, is_compose_file};
 use super::{Installer, Plan, Prepared, Sources, is_image_name, watch};
 use crate::host::Request;
-use crate::progress::notice;
+use crate::progress::{notice, warn};
 use crate::{Error, Result, UPLOAD, remote};
 use node_client::output::Output;
 use servers::{KeptSources, Options, Server, Storage};
@@ -71,6 +71,11 @@ impl Installer<'_> {
         servers::record_service_ports(&self.change.tree(old), &mut new.server)
             .map_err(Error::CopyFiles)?;
         self.check_policy(&new.server)?;
+        if new.server.has_unread_networks() {
+            warn(
+                "all its containers reach each other, because release 0.3 did not read `networks` and `internal`. To enforce these, install its Compose file again",
+            );
+        }
         new.is_confirmed |= new.server.permissions() == old.permissions();
         self.confirm(&new)?;
         self.begin_deployment(&mut new.server)?;

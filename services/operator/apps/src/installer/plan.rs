@@ -71,11 +71,6 @@ impl Plan {
                 crate::progress::notice("`install` means `app install --shared-network`.\n");
             }
         }
-        if plan.installation.server.has_unread_networks() {
-            warn(&format!(
-                "all containers of {name} reach each other, because release 0.3 did not read `networks` and `internal`. To enforce these, install its Compose file again"
-            ));
-        }
         let checked = plan.installation.server.check_networks();
         checked.map_err(|conflict| Error::Usage(conflict.to_string()))?;
         Ok(plan)
