@@ -33,7 +33,11 @@ pub(crate) enum Command {
     Cluster(reconnect::ClusterCommand),
     /// List the processes: state, restarts, denied system calls, reason for the last exit.
     #[command(add = inspect("service list"))]
-    Services,
+    Services {
+        /// Report only what the supervisors know. Process ids are those of the node's namespace.
+        #[arg(long, hide = true)]
+        states: bool,
+    },
     /// Show what each process was granted, and what it holds.
     #[command(add = inspect("caps\ncaps --can web metadata:keys"))]
     Caps(can::CapsOptions),
@@ -144,7 +148,8 @@ impl Command {
             Self::Invite(options) => crate::invitation::invite(console, options).await,
             Self::Node(command) => command.run(console).await,
             Self::Cluster(command) => command.run(console).await,
-            Self::Services => node::services(console).await,
+            Self::Services { states: false } => node::services(console).await,
+            Self::Services { states: true } => node::states(console).await,
             Self::Caps(options) => match options.question() {
                 Some((from, to)) => can::reach(&console.grants().policy, from, to),
                 None => node::caps(console).await,

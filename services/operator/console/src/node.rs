@@ -127,6 +127,17 @@ pub(crate) async fn services(console: &Console) -> Answer {
     Ok(Report::Table(columns, rows))
 }
 
+/// `services --states`, which commands poll. It neither measures the memory of each process nor asks
+/// another node.
+pub(crate) async fn states(console: &Console) -> Answer {
+    let rows = supervised(console).await?.into_iter().map(|service| {
+        let mut row = row(&service, &[]);
+        insert(&mut row, "pid", (service.pid != 0).then_some(service.pid));
+        row
+    });
+    Ok(Report::Table(&["name", "state"], rows.collect()))
+}
+
 /// Whether a service is healthy: it is ready or idle, or runs on another node because the cluster
 /// has placed it there.
 pub(crate) fn is_healthy(state: &str) -> bool {

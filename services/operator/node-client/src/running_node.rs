@@ -17,8 +17,19 @@ const AT_NEXT_START: &str =
 pub struct ServiceList(Vec<Value>);
 
 impl ServiceList {
-    /// Asks the node that runs in `data`.
+    /// Asks the node that runs in `data` for their states. A `pid` only tells one process of a service
+    /// from the next.
     pub fn fetch(data: &Path) -> Result<Self, String> {
+        let (_, text) = control::call(data, &["services", "--states"], true, None)?;
+        // Release 0.3 lacks the option.
+        serde_json::from_str(&text)
+            .map(Self)
+            .or_else(|_| Self::measure(data))
+    }
+
+    /// Like [`Self::fetch`], with the host's process ids and the memory in use. The node reads the
+    /// page tables of all its processes for this.
+    pub fn measure(data: &Path) -> Result<Self, String> {
         let rows = query(data, &["services"])?;
         Ok(Self(rows.as_array().cloned().unwrap_or_default()))
     }

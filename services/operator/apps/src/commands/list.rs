@@ -28,7 +28,7 @@ const CRASHING: &str = "crashing";
 const STOPPED: &str = "stopped";
 
 pub(crate) fn list(data: &Path) -> Result<Output> {
-    let (services, members) = (ServiceList::fetch(data)?, query(data, &["members"])?);
+    let (services, members) = (ServiceList::measure(data)?, query(data, &["members"])?);
     let node = members.get(0).map_or("", |own| field(own, "name"));
     let mut servers = Catalog(data).all()?;
     servers.retain(|server| server.state != servers::State::Stopped);
