@@ -58,6 +58,7 @@ impl Catalogue for GuestReader {
         }
         Ok(Guests {
             manifests: Vec::from_iter(services.into_iter().map(|one| (one.file, one.manifest))),
+            policy,
             programs,
             web: node_client::web_address::chosen_web(&self.data),
             warnings,

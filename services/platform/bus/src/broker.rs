@@ -51,6 +51,8 @@ pub(crate) struct WaitingCall {
 /// The state of the bus.
 pub(crate) struct Broker {
     pub(crate) policy: Policy,
+    /// The guests' manifests of the last update, packed. Most updates repeat them.
+    guests: Option<String>,
     pub(crate) sockets: Sockets,
     pub(crate) doors: Doors,
     pub(crate) connections: Connections,
@@ -78,6 +80,7 @@ impl Broker {
     ) -> Self {
         let mut broker = Self {
             policy,
+            guests: None,
             sockets,
             doors: Doors::default(),
             connections: Connections::default(),
@@ -193,7 +196,11 @@ impl Broker {
     /// Applies a changed guest list. A removed guest keeps its connections until it exits.
     fn update(&mut self, mut given: Given, built_in: BuiltIn<'_>) -> Result<(), Error> {
         let settings: Settings = serde_json::from_str(&given.setting(ENCODED_SETTINGS)?)?;
-        self.policy = crate::policy_of(&mut given, built_in)?;
+        let guests = crate::guests_of(&mut given);
+        if self.guests.as_ref() != Some(&guests) {
+            self.policy = crate::policy_of(&guests, built_in)?;
+            self.guests = Some(guests);
+        }
         self.sockets.outside = settings.destinations;
         let unavailable = given.settings_named(UNAVAILABLE_PREFIX);
         self.sockets.apply_policy(&self.policy, unavailable);

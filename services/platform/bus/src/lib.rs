@@ -133,7 +133,7 @@ pub fn run(mut given: Given, settings: Settings, built_in: BuiltIn<'_>) -> Resul
         .filter_map(|(name, listener)| Some((name.strip_prefix(LISTENER)?.to_owned(), listener)));
     let inherited = inherited.collect();
     let routes = given.descriptors_named(ROUTES).into_iter().next();
-    let policy = policy_of(&mut given, built_in);
+    let policy = policy_of(&guests_of(&mut given), built_in);
     let supervisor = given.finish()?;
 
     let ready = policy.and_then(|policy| {
@@ -193,11 +193,15 @@ fn identity(seed: &OwnedFd) -> Result<Identity, Error> {
     Identity::from_seed(&bytes).map_err(|_| Error::Identity(Errno::INVAL))
 }
 
-/// The policy of the built-in manifests and of the guests' manifests in `given`.
-fn policy_of(given: &mut Given, built_in: BuiltIn<'_>) -> Result<Policy, Error> {
-    let packed = given
+/// See [`manifests::GUEST_MANIFESTS`].
+fn guests_of(given: &mut Given) -> String {
+    given
         .setting(manifests::GUEST_MANIFESTS)
-        .unwrap_or_default();
-    let guests: Vec<_> = packed_text::unpack(&packed)?;
+        .unwrap_or_default()
+}
+
+/// The policy of the built-in manifests and of the `packed` manifests of the guests.
+fn policy_of(packed: &str, built_in: BuiltIn<'_>) -> Result<Policy, Error> {
+    let guests: Vec<_> = packed_text::unpack(packed)?;
     Policy::with_extra(built_in, &guests).map_err(Error::Manifest)
 }

@@ -15,10 +15,9 @@ impl Node<'_> {
             .warnings
             .iter()
             .for_each(|one| runtime::warn!("{one}"));
-        let policy = self.program.policy(&guests.manifests)?;
         let is_root = self.init.board.first_user != 0;
         self.data
-            .prepare_services(&policy, is_root)
+            .prepare_services(&guests.policy, is_root)
             .map_err(fatal)?;
         guests.programs.sort_by_key(|(_, new)| new.is_none());
         let (names, programs): (_, Vec<_>) = guests.programs.into_iter().unzip();
@@ -40,7 +39,7 @@ impl Node<'_> {
                 Some(why) => runtime::warn!("service web was not started: {why}"),
             }
         }
-        (self.policy, self.state.applied.manifests) = (policy, guests.manifests);
+        (self.policy, self.state.applied.manifests) = (guests.policy, guests.manifests);
         Ok(())
     }
 
@@ -77,11 +76,16 @@ impl Node<'_> {
             // It announces the node's capacity.
             restarts.push("membership".into());
         }
+        let guests = &self.state.applied.manifests;
+        let packed = (!guests.is_empty()).then(|| packed_text::pack(guests));
         for daemon in self.daemons() {
-            self.init.call(Call::Settings(
-                daemon.into(),
-                self.settings_of(daemon, &facts),
-            ))?;
+            let encoded = self.settings_of(daemon, &facts);
+            let mut settings = Vec::from_iter(encoded.map(|text| (ENCODED_SETTINGS.into(), text)));
+            // These daemons check the policy.
+            if matches!(daemon, "bus" | "orchestrator" | APP_SPAWNER) {
+                settings.extend(packed.clone().map(|text| (GUEST_MANIFESTS.into(), text)));
+            }
+            self.init.call(Call::Settings(daemon.into(), settings))?;
         }
         let (manifests, mut listeners) = (self.policy.all(), Vec::new());
         for manifest in &manifests {
@@ -189,18 +193,11 @@ impl Node<'_> {
         wanted.filter(|name| self.policy.get(name).is_some_and(Manifest::is_built_in))
     }
 
-    /// The daemons that check the policy also get the guests' manifests.
-    fn settings_of(&self, daemon: &str, facts: &Facts<'_>) -> Vec<(String, String)> {
-        let encoded = match (daemon, &self.state.setup) {
+    fn settings_of(&self, daemon: &str, facts: &Facts<'_>) -> Option<String> {
+        match (daemon, &self.state.setup) {
             ("setup", Some(session)) => serde_json::to_string(&session.settings()).ok(),
             _ => (self.program.settings_of)(daemon, facts),
-        };
-        let mut settings = Vec::from_iter(encoded.map(|text| (ENCODED_SETTINGS.into(), text)));
-        let guests = &self.state.applied.manifests;
-        if matches!(daemon, "bus" | "orchestrator" | APP_SPAWNER) && !guests.is_empty() {
-            settings.push((GUEST_MANIFESTS.into(), packed_text::pack(guests)));
         }
-        settings
     }
 
     fn disks(&self) -> &[Disk] {

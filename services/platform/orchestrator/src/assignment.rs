@@ -7,13 +7,14 @@ use runtime::Given;
 use rustix::fs::{AtFlags, statat};
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::rc::Rc;
 
 /// A manifest's setting with this value is replaced by [`GUEST_MANIFESTS`].
 const MANIFESTS: &str = "$manifests";
 
 /// The policy, and the services to run with their programs and settings.
 pub(crate) struct Assignment {
-    pub(crate) policy: Policy,
+    pub(crate) policy: Rc<Policy>,
     /// The programs of services that are not built in, as `program:<service>`.
     programs: Vec<(String, OwnedFd)>,
     /// See [`Settings::services`].
@@ -62,16 +63,24 @@ pub fn startup_fields(manifest: &Manifest, encoded: &str) -> String {
 }
 
 impl Assignment {
-    /// Takes the manifests and programs from `given`.
+    /// Takes the manifests and programs from `given`. Unchanged manifests keep the policy of
+    /// `previous`.
     pub(crate) fn new(
         given: &mut Given,
         settings: Settings,
         built_in: BuiltIn<'_>,
+        previous: Option<&Self>,
     ) -> Result<Self, Error> {
         let manifests = given.setting(GUEST_MANIFESTS).unwrap_or_default();
-        let guests: Vec<_> = packed_text::unpack(&manifests)?;
+        let policy = match previous.filter(|one| one.manifests == manifests) {
+            Some(previous) => previous.policy.clone(),
+            None => {
+                let guests: Vec<_> = packed_text::unpack(&manifests)?;
+                Rc::new(Policy::with_extra(built_in, &guests).map_err(Error::Manifest)?)
+            }
+        };
         Ok(Self {
-            policy: Policy::with_extra(built_in, &guests).map_err(Error::Manifest)?,
+            policy,
             programs: given.descriptors_named("program:"),
             services: settings.services,
             excluded: settings.excluded,
@@ -82,9 +91,13 @@ impl Assignment {
     }
 
     /// Like [`Assignment::new`], but from an update that init sends later.
-    pub(crate) fn from_update(mut given: Given, built_in: BuiltIn<'_>) -> Result<Self, Error> {
+    pub(crate) fn with_update(
+        &self,
+        mut given: Given,
+        built_in: BuiltIn<'_>,
+    ) -> Result<Self, Error> {
         let settings = serde_json::from_str(&given.setting(ENCODED_SETTINGS)?)?;
-        Self::new(&mut given, settings, built_in)
+        Self::new(&mut given, settings, built_in, Some(self))
     }
 
     /// The services to run, in order of rank.

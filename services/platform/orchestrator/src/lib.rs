@@ -111,7 +111,7 @@ pub fn run(mut given: Given, settings: Settings, built_in: BuiltIn<'_>) -> Resul
             },
             data: given.descriptor("data")?,
         },
-        services: services::Services::new(Assignment::new(&mut given, settings, built_in)?)?,
+        services: services::Services::new(Assignment::new(&mut given, settings, built_in, None)?)?,
         sandboxes: Default::default(),
         built_in,
     };

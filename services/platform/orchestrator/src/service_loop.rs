@@ -52,7 +52,7 @@ impl ServiceLoop<'_> {
                 *stopping |= order == SupervisorMessage::Stop;
                 if let SupervisorMessage::Packed(grants) = order {
                     let update = supervisor.update(grants, descriptors)?;
-                    services.assign(Assignment::from_update(update, built_in)?)?;
+                    services.assign(services.assignment.with_update(update, built_in)?)?;
                 }
             }
             Ok::<_, Error>(())

@@ -63,14 +63,18 @@ impl Policy {
     pub fn parse<'a>(
         texts: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, ManifestError> {
+        Self::combine(&mut texts.into_iter().map(parse_file))
+    }
+
+    fn combine(parsed: &mut dyn Iterator<Item = ParsedFile<'_>>) -> Result<Self, ManifestError> {
         let mut policy = Self {
             manifests: BTreeMap::new(),
             jobs: BTreeMap::new(),
             replaced: Vec::new(),
         };
         let (mut files, mut diagnostics) = (BTreeMap::new(), Vec::new());
-        for (file, text) in texts {
-            let manifest = match Manifest::parse(file, text) {
+        for (file, manifest) in parsed {
+            let manifest = match manifest {
                 Ok(manifest) => manifest,
                 Err(error) => {
                     diagnostics.extend(error.diagnostics);
@@ -239,10 +243,11 @@ impl Policy {
     /// must fit the guests' envelope.
     pub fn with_guests<'a>(
         built_in: BuiltIn<'a>,
-        guests: impl Iterator<Item = (&'a str, &'a str)> + Clone,
+        guests: impl Iterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, ManifestError> {
-        let diagnostics = Vec::from_iter(guests.clone().filter_map(|(file, text)| {
-            let what = crate::envelope::excess(&Manifest::parse(file, text).ok()?, built_in)?;
+        let guests = Vec::from_iter(guests.map(parse_file));
+        let diagnostics = Vec::from_iter(guests.iter().filter_map(|(file, manifest)| {
+            let what = crate::envelope::excess(manifest.as_ref().ok()?, built_in)?;
             Some(Diagnostic::new(
                 file,
                 0,
@@ -250,7 +255,7 @@ impl Policy {
             ))
         }));
         match diagnostics.is_empty() {
-            true => Self::parse(built_in.iter().copied().chain(guests)),
+            true => Self::combine(&mut built_in.iter().copied().map(parse_file).chain(guests)),
             false => Err(ManifestError { diagnostics }),
         }
     }
@@ -406,6 +411,13 @@ impl Policy {
             serves.map(|serve| (manifest.name.as_str(), serve))
         })
     }
+}
+
+/// A file's name, and its manifest.
+type ParsedFile<'a> = (&'a str, Result<Manifest, ManifestError>);
+
+fn parse_file<'a>((file, text): (&'a str, &str)) -> ParsedFile<'a> {
+    (file, Manifest::parse(file, text))
 }
 
 /// The conflicts of `manifest` with the earlier manifest `other`.

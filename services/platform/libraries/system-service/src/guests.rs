@@ -1,6 +1,6 @@
 //! How `config` learns the guests, whose files belong to a higher layer.
 
-use manifests::{BuiltIn, ManifestError};
+use manifests::{BuiltIn, ManifestError, Policy};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::net::SocketAddr;
@@ -10,6 +10,8 @@ use std::os::fd::OwnedFd;
 pub struct Guests {
     /// Their manifests: file name and text.
     pub manifests: Vec<(String, String)>,
+    /// The policy of these and the built-in manifests.
+    pub policy: Policy,
     /// The custom services, each with its sealed program unless init has that already. A service
     /// restarts when it gets another.
     pub programs: Vec<(String, Option<OwnedFd>)>,
