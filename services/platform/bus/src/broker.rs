@@ -1,7 +1,7 @@
 //! The main loop of the bus: handles the requests of services, and cuts the connections of services
 //! that have exited.
 
-use crate::connections::{Connections, hung_up};
+use crate::connections::{Connections, have_events};
 use crate::doors::Doors;
 use crate::host_names::HostNames;
 use crate::remote_nodes::{RELAY, RemoteNodes};
@@ -281,10 +281,6 @@ impl Broker {
     /// Cuts the connections of processes that have exited. Their peers see a hang-up at once, and
     /// connect again.
     fn remove_exited(&mut self) {
-        let doors = self.doors.descriptors();
-        if !hung_up(doors.chain(self.connections.descriptors())) {
-            return;
-        }
         for server in self.doors.take_closed() {
             self.connections.cut(&server);
             if server == RELAY {
@@ -305,7 +301,13 @@ impl Broker {
     }
 
     fn answer_clients(&mut self, buffer: &mut ReceiveBuffer) {
-        let names: Vec<String> = self.clients.keys().cloned().collect();
+        let readable = have_events(self.clients.values().map(AsFd::as_fd), PollFlags::IN);
+        let callers = self
+            .clients
+            .keys()
+            .zip(readable)
+            .filter(|(_, has_call)| *has_call);
+        let names = Vec::from_iter(callers.map(|(name, _)| name.clone()));
         for client in names {
             for _ in 0..CALLS_PER_ITERATION_MAX {
                 let Some(channel) = self.clients.get(&client) else {

@@ -12,6 +12,9 @@ use rustix::net::{Shutdown, shutdown};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Instant;
 
+/// poll(2) reports only hang-ups and errors if no event is requested.
+pub(crate) const HANG_UP: PollFlags = PollFlags::empty();
+
 /// One connection of a service: to another service, to an address outside the node, or from another
 /// node.
 struct Connection {
@@ -192,8 +195,9 @@ impl Connections {
 
     /// Forgets the connections whose client has hung up, and failed outbound connections.
     pub(crate) fn remove_closed(&mut self) {
+        let mut closed = have_events(self.descriptors(), HANG_UP).into_iter();
         for one in &mut self.all {
-            one.duplicates.retain(|end| !hung_up([end.as_fd()]));
+            one.duplicates.retain(|_| closed.next() != Some(true));
         }
         self.all.retain(|one| !one.duplicates.is_empty());
     }
@@ -212,12 +216,15 @@ impl Connections {
     }
 }
 
-/// Whether any of the connections was closed by its peer, or has failed.
-pub(crate) fn hung_up<'a>(ends: impl IntoIterator<Item = BorrowedFd<'a>>) -> bool {
-    // poll(2) reports only hang-ups and errors if no event is requested.
-    let watch = |end| PollFd::from_borrowed_fd(end, PollFlags::empty());
-    let mut set: Vec<_> = ends.into_iter().map(watch).collect();
-    poll(&mut set, Some(&Timespec::default())).is_ok_and(|count| count > 0)
+/// For each socket: whether it has one of `events`, was closed by its peer, or has failed.
+pub(crate) fn have_events<'a>(
+    ends: impl Iterator<Item = BorrowedFd<'a>>,
+    events: PollFlags,
+) -> Vec<bool> {
+    let mut set = Vec::from_iter(ends.map(|end| PollFd::from_borrowed_fd(end, events)));
+    // After a failure, the events are still pending in the next iteration.
+    let _ = poll(&mut set, Some(&Timespec::default()));
+    set.iter().map(|one| !one.revents().is_empty()).collect()
 }
 
 #[cfg(test)]

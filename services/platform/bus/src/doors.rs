@@ -1,6 +1,6 @@
 //! The doors through which the bus delivers connections to running servers.
 
-use crate::connections::hung_up;
+use crate::connections::{HANG_UP, have_events};
 use protocol::Channel;
 use protocol::bus::{Accept, Door, Origin};
 use protocol::channel::MessageError;
@@ -76,7 +76,8 @@ impl Doors {
 
     /// Removes the doors of servers that have exited, and returns their names.
     pub(crate) fn take_closed(&mut self) -> Vec<String> {
-        let ended = self.all.extract_if(.., |_, door| hung_up([door.as_fd()]));
+        let mut closed = have_events(self.descriptors(), HANG_UP).into_iter();
+        let ended = self.all.extract_if(.., |_, _| closed.next() == Some(true));
         ended.map(|(server, _)| server).collect()
     }
 

@@ -5,6 +5,7 @@
 //! failing. Closing the connection then releases the processes that cannot exit because they are
 //! blocked in I/O.
 
+use crate::poll_result::PollResult;
 use manifests::{Manifest, Policy, VOLUME_MOUNT};
 use protocol::Channel;
 use protocol::applications::{VOLUME_STEP_BYTES, VolumeSettings};
@@ -185,11 +186,16 @@ impl AttachedVolume {
 
     /// Handles the helpers' events, and logs them for the application `name`. Returns the reason if
     /// one of them has exited unexpectedly.
-    pub(crate) fn turn(&mut self, name: &str, buffer: &mut ReceiveBuffer) -> Option<String> {
+    pub(crate) fn turn(
+        &mut self,
+        name: &str,
+        polled: &PollResult,
+        buffer: &mut ReceiveBuffer,
+    ) -> Option<String> {
         let mut failure = None;
         for helper in [&mut self.service, &mut self.mounter] {
             let mut why = "cannot start".to_owned();
-            for event in helper.turn(Instant::now(), buffer) {
+            for event in polled.turn(helper, buffer) {
                 match event {
                     Event::Line(line) => {
                         runtime::log::line(name, format_args!("{line} ({})", helper.name()))

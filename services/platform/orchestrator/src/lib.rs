@@ -20,6 +20,7 @@ mod disk_use;
 mod lease;
 mod managed_service;
 mod node_resources;
+mod poll_result;
 mod replica;
 mod rolling_restart;
 mod service_loop;

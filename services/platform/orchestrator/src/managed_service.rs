@@ -4,6 +4,7 @@ use crate::assignment::Definition;
 use crate::attached_volume::AttachedVolume;
 use crate::disk_use::DiskUse;
 use crate::lease::{Lease, Renewal};
+use crate::poll_result::PollResult;
 use crate::replica::{NextStep, Replica};
 use manifests::Manifest;
 use protocol::channel::ReceiveBuffer;
@@ -232,10 +233,11 @@ impl ManagedService {
     }
 
     /// Handles the events of its process: forwards its log, and logs its starts and exits.
-    pub(crate) fn turn(&mut self, buffer: &mut ReceiveBuffer) {
+    pub(crate) fn turn(&mut self, polled: &PollResult, buffer: &mut ReceiveBuffer) {
         // Only the first socket of a port range is here, so its clients would not be noticed.
         let has_range = || self.manifest().own_addresses().any(|range| range.count > 1);
-        if self.wake_descriptors().any(is_readable) || (self.process.is_idle() && has_range()) {
+        let has_client = |one| polled.has_event(one) && is_readable(one);
+        if self.wake_descriptors().any(has_client) || (self.process.is_idle() && has_range()) {
             self.process.wake();
         }
         let name = &self.definition.manifest.name;
@@ -247,7 +249,7 @@ impl ManagedService {
                 "it stores more than {mb_max} MiB: raise the limit with --disk or disk_mb"
             )));
         }
-        for event in self.process.turn(Instant::now(), buffer) {
+        for event in polled.turn(&mut self.process, buffer) {
             match event {
                 Event::Line(line) => runtime::log::line(name, format_args!("{line}")),
                 Event::Ready(about) => runtime::info!("{name} is ready {about}"),
@@ -265,13 +267,13 @@ impl ManagedService {
                 Event::Ended(reason) => runtime::error!("{name} ended: {reason}"),
             }
         }
-        self.turn_replica(buffer);
+        self.turn_replica(polled, buffer);
     }
 
     /// See [`Replica::turn`].
-    pub(crate) fn turn_replica(&mut self, buffer: &mut ReceiveBuffer) {
+    pub(crate) fn turn_replica(&mut self, polled: &PollResult, buffer: &mut ReceiveBuffer) {
         if let Some(replica) = &mut self.replica {
-            replica.turn(&mut self.process, buffer, runtime::since_boot_ms());
+            replica.turn(&mut self.process, polled, buffer, runtime::since_boot_ms());
         }
     }
 

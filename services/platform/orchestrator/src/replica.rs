@@ -5,6 +5,7 @@
 //! while it has clients.
 
 use crate::attached_volume::{AttachedVolume, Stage};
+use crate::poll_result::PollResult;
 use crate::start_attempts::StartAttempts;
 use manifests::Manifest;
 use protocol::applications::{Activity, ApplicationOffer, Assignment};
@@ -98,6 +99,7 @@ impl Replica {
     pub(crate) fn turn(
         &mut self,
         process: &mut SupervisedProcess,
+        polled: &PollResult,
         buffer: &mut ReceiveBuffer,
         now_ms: u64,
     ) {
@@ -108,7 +110,7 @@ impl Replica {
             process.forget_exit();
         }
         if let Some(mut volume) = self.volume.take() {
-            let failure = volume.turn(process.name(), buffer);
+            let failure = volume.turn(process.name(), polled, buffer);
             match (volume.stage, failure) {
                 (Stage::Aborting(_), _) => {}
                 (_, Some(why)) => {

@@ -9,6 +9,7 @@ use crate::cluster_schedule::ClusterSchedule;
 use crate::disk_use::DiskUse;
 use crate::managed_service::ManagedService;
 use crate::node_resources::NodeResources;
+use crate::poll_result::PollResult;
 use crate::replica::NextStep;
 use crate::services::Services;
 use manifests::{BuiltIn, Manifest};
@@ -66,10 +67,10 @@ impl ServiceLoop<'_> {
                 services.for_each(ManagedService::retry_missing_listeners);
             }
             self.start_due(now)?;
-            self.wait(supervisor, heartbeat, stopping)?;
+            let polled = self.wait(supervisor, heartbeat, stopping)?;
             read_supervisor(&mut self.services, &mut stopping)?;
             for service in &mut self.services.all {
-                service.turn(&mut buffer);
+                service.turn(&polled, &mut buffer);
             }
             self.services.remove_exited();
             let mut read_result = Ok(());
@@ -85,7 +86,7 @@ impl ServiceLoop<'_> {
                 return Ok(());
             }
             self.serve_sandboxes(&mut buffer);
-            self.serve_applications(&mut buffer, stopping);
+            self.serve_applications(&polled, &mut buffer, stopping);
             self.apply_schedule(&mut schedule, &mut buffer, stopping)?;
             if let Some(number) = schedule.take_new_restart() {
                 supervisor.renew(number)?;
@@ -130,14 +131,19 @@ impl ServiceLoop<'_> {
 
     /// Applies the assignment of replicated applications. Their leases are renewed even during
     /// shutdown, so that they can flush their volumes.
-    fn serve_applications(&mut self, buffer: &mut ReceiveBuffer, stopping: bool) {
+    fn serve_applications(
+        &mut self,
+        polled: &PollResult,
+        buffer: &mut ReceiveBuffer,
+        stopping: bool,
+    ) {
         let services = &mut self.services.all;
         self.server.answer::<Applications>(buffer, |_, call, _| {
             answer_applications(services, &self.services.assignment.excluded, call, stopping)
         });
         services
             .iter_mut()
-            .for_each(|service| service.turn_replica(buffer));
+            .for_each(|service| service.turn_replica(polled, buffer));
     }
 
     /// Applies scheduling commands and ends expired leases. During shutdown, no commands are read,
@@ -173,7 +179,7 @@ impl ServiceLoop<'_> {
         supervisor: &Supervisor,
         heartbeat: Instant,
         stopping: bool,
-    ) -> Result<(), Error> {
+    ) -> Result<PollResult, Error> {
         let services = &self.services.all;
         let sandboxes = self.sandboxes.iter().flatten();
         let has_replicas = services.iter().any(|service| service.replica.is_some());
@@ -192,7 +198,7 @@ impl ServiceLoop<'_> {
             .iter()
             .filter_map(|service| service.deadline(now, now_ms))
             .fold(heartbeat, Instant::min);
-        runtime::wait(descriptors, deadline).map_err(Error::Poll)
+        PollResult::wait(descriptors, deadline).map_err(Error::Poll)
     }
 
     /// Starts each service whose start is due. A failed start is logged and retried later. Reserves
