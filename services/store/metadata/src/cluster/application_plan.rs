@@ -49,7 +49,11 @@ impl Host<'_> {
     }
 
     fn has_room(&self, schedule: &Services) -> bool {
-        self.used_mb(schedule) + u64::from(self.offer.memory_mb) <= self.all.memory_mb
+        self.fits_beside(self.used_mb(schedule))
+    }
+
+    fn fits_beside(&self, used_mb: u64) -> bool {
+        used_mb + u64::from(self.offer.memory_mb) <= self.all.memory_mb
     }
 
     fn has_partner(&self, schedule: &Services) -> bool {
@@ -116,6 +120,8 @@ impl<'a> Plan<'a> {
 
     /// The state of each application, without its last failover.
     pub(crate) fn status(&self, name_of: impl Fn(&NodeKey) -> String) -> Vec<ApplicationStatus> {
+        // The same for all applications of which a node is a standby.
+        let mut used_mb = BTreeMap::new();
         let status = |name: &str| {
             let hosts = self.hosts(name);
             let alive = || hosts.iter().filter(|host| host.node.alive);
@@ -134,10 +140,9 @@ impl<'a> Plan<'a> {
                 serial: running.map_or(0, |host| host.offer.serial),
                 standbys: standbys
                     .map(|host| {
-                        (
-                            name_of(&host.node.key),
-                            host.has_room(self.current_schedule),
-                        )
+                        let sum = || host.used_mb(self.current_schedule);
+                        let used_mb = *used_mb.entry(host.node.key).or_insert_with(sum);
+                        (name_of(&host.node.key), host.fits_beside(used_mb))
                     })
                     .collect(),
                 last_failover: None,
