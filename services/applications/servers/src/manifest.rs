@@ -3,7 +3,7 @@
 
 use crate::installed::{data_of, tree_of};
 use crate::{Secrets, Server, State, script_runtime};
-use manifests::{CONTAINER_PROFILE, Outside};
+use manifests::{CONTAINER_PROFILE, ContainerRights, Outside};
 use protocol::Conversation;
 use protocol::applications::VOLUME_MB_MAX;
 use protocol::handshakes::Handshakes;
@@ -81,6 +81,7 @@ fn rank(server: &Server, all: &[Server]) -> Result<usize, String> {
 fn connectivity<'a>(
     server: &Server,
     used: impl Iterator<Item = &'a Server>,
+    rights: &BTreeMap<String, ContainerRights>,
 ) -> Result<Connectivity, String> {
     let routes = server.routes().map_err(|error| error.to_string())?;
 
@@ -92,7 +93,7 @@ fn connectivity<'a>(
         );
     }
     let outgoing = server
-        .outgoing(&routes, &servers)
+        .outgoing(&routes, &servers, rights)
         .map_err(|conflict| conflict.to_string())?;
     Ok(Connectivity { routes, outgoing })
 }
@@ -109,7 +110,8 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
         .map(|other| other.name.as_str())
         .chain(server.sites.first().map(|_| "web"))
         .collect();
-    let connectivity = connectivity(server, used.clone())?;
+    let rights = server.container_rights();
+    let connectivity = connectivity(server, used.clone(), &rights)?;
     let mut grants = vec![json!({"name": "bus", "kind": "bus", "why": WHY})];
     let (mut serves, mut dials) = (Vec::new(), Vec::new());
     for (number, listen) in server.listen.iter().enumerate() {
@@ -177,7 +179,7 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
         "profile": containers.map_or("server", |_| CONTAINER_PROFILE),
         "rank": rank, "user": server.user, "root": data_of(server), "tree": tree_of(server),
         "folder": folder,
-        "containers": server.has_separate_networks().then(|| server.container_rights()),
+        "containers": server.has_separate_networks().then_some(rights),
         "volume": server.volume, "sites": server.site_paths(), "tls_site": server.tls_site(),
         "stops_when_idle": (server.init_idle_s() > 0).then_some(true),
         "limits": {

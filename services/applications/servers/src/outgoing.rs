@@ -182,10 +182,13 @@ impl Server {
         if let Some(host) = self.hosts.iter().find(is_hidden) {
             return Err(Conflict::OwnSubnet(host.clone()));
         }
+        let Some(first) = self.holders.0.keys().next() else {
+            return Ok(());
+        };
+        let topology = self
+            .topology()
+            .ok_or(Conflict::SharedNetwork(first.clone()))?;
         for (right, containers) in self.holders.0.clone() {
-            let topology = self
-                .topology()
-                .ok_or(Conflict::SharedNetwork(right.clone()))?;
             for name in containers {
                 match topology
                     .namespaces()
@@ -251,10 +254,12 @@ impl Server {
     }
 
     /// The settings of its init. `servers` are the running servers that it uses, with their ports.
+    /// `containers` are its [`Self::container_rights`].
     pub(crate) fn outgoing(
         &self,
         routes: &Routes,
         servers: &BTreeMap<&str, u16>,
+        containers: &BTreeMap<String, ContainerRights>,
     ) -> Result<Outgoing, Conflict> {
         self.check_networks()?;
         let mut own_ports = BTreeSet::from_iter(routes.tcp_ports());
@@ -279,11 +284,11 @@ impl Server {
         // An image can expose a port on which it does not listen.
         let declared = self.containers.iter().flat_map(|all| &all.ports);
         own_ports.extend(declared.filter(|port| !taken.contains_key(port)));
-        let containers = self.container_rights().into_iter();
         Ok(Outgoing {
             all: self.connections_of(None),
             containers: containers
-                .map(|(name, rights)| (name, rights.connections))
+                .iter()
+                .map(|(name, rights)| (name.clone(), rights.connections.clone()))
                 .collect(),
             server_ports: servers.values().copied().collect(),
             own_ports,
