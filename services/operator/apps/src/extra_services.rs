@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 /// at most four cgroup directories.
 const EXTRA_SERVICES_MAX: usize = protocol::channel::DESCRIPTORS_MAX - 9;
 /// The maximum number of installed servers of a node, including all replicated ones.
+/// The limits of `volume-mount` must allow as many volumes.
 const SERVERS_MAX: usize = 256;
 /// The maximum size of all guests' manifests after packing. They travel in one start message.
 const EXTRA_MANIFESTS_BYTES_MAX: usize = protocol::wire::MESSAGE_BYTES_MAX / 2;
