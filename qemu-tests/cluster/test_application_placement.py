@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from cluster import Cluster
-from guests import app_install, install
+from guests import app_install, image, install
 from home import Home, wait_until
 from registry import Registry
 from replicated import output, owner, shell_image, state_of
@@ -182,6 +182,23 @@ def test_application_moves_if_its_container_keeps_restarting(cluster, tmp_path):
     wait_until(lambda: "the files of loop are intact" in second.log(), 120, second.log)
     wait_until(lambda: state_of(first, "loop").get("serving"), 300, second.log)
     assert owner(cluster, "loop") != 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("restart", ["no", "always"])
+def test_application_without_a_port_moves_if_it_cannot_start(cluster, tmp_path, restart):
+    first, second, _ = cluster
+    name = f"worker-{restart}"
+    (tmp_path / "compose.yaml").write_text(f"services: {{job: {{image: 'job:1', init: true, restart: '{restart}'}}}}")
+    script = "sleep 1; test -e /fault && exit 1; exec sleep 9999"
+    file = image(tmp_path / "job.tar", script, name="job:1", ExposedPorts={})
+    app_install(first, name, tmp_path / "compose.yaml", file, "--disk", 128)
+    owner(cluster, name)
+    (second.data / f"servers.d/{name}.1/images/0/fault").touch()
+    first.run_json("app", "move", name, "n1", "--no-wait")
+    wait_until(lambda: f"{name} is ready \n" in second.log(), 120, second.log)
+    wait_until(lambda: state_of(first, name).get("node") in ("n0", "n2"), 300, second.log)
+    assert owner(cluster, name) != 1
 
 
 @pytest.mark.long

@@ -116,6 +116,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         let _ = given.setting(name);
     }
     let _ = given.setting("generation"); // a change makes `app-spawner` restart this process
+    let _ = given.setting("portless"); // tells `app-spawner` that being ready proves nothing
     let run_state = serde_json::from_str(&given.setting("run_state")?)?;
     let supervisor = given.finish()?;
     let flusher = Flusher::new(supervisor.clone(), has_images, is_replicated);

@@ -138,10 +138,8 @@ impl Replica {
             self.is_switching = true;
             process.restart(process.stop_timeout());
         }
-        if process.is_ready() && self.volume.is_some() {
-            self.attempts = StartAttempts::default();
-        } else if self.volume.is_some() && !process.describe(Vec::new()).crash_loops.is_empty() {
-            self.attempts.record_crash_loop(Instant::now());
+        if self.volume.is_some() {
+            self.attempts.observe(process, Instant::now());
         }
         if self.is_local() {
             self.is_on_demand = false;

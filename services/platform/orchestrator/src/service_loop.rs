@@ -308,7 +308,12 @@ fn start(
     assignment: &Assignment,
 ) {
     if let Some(replica) = service.replica.as_mut().filter(|one| one.volume.is_some()) {
-        replica.attempts.record(Instant::now());
+        let is_portless = service
+            .definition
+            .manifest
+            .settings
+            .contains_key("portless");
+        replica.attempts.record(Instant::now(), is_portless);
     }
     let manifest = &Manifest {
         stops_when_idle: service.manifest().stops_when_idle || service.is_proxy(),
