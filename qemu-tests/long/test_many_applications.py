@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import time
 
 import pytest
 
@@ -52,10 +53,15 @@ def test_one_node_starts_and_lists_all(tmp_path):
 def test_cluster_runs_each_once_and_survives_a_node(tmp_path):
     file = shell_image(tmp_path / "shell.tar")
     with Sites.of(3) as cluster:
+        began = time.monotonic()
         for number, name in enumerate(NAMES):
             install(cluster[number % 3], name, file, "--site", name, "--disk", 128, "--memory", 16)
             run(cluster[number % 3], name, f"echo {name} >/srv/name; sync")
+        print(f"{len(NAMES)} installations: {time.monotonic() - began:.0f} s")
         assert sorted(name for home in cluster for name in processes(home)) == sorted(NAMES)
         wait_until(lambda: all(set(NAMES) <= set(home.services()) for home in cluster), 300, "all nodes have all")
         cluster[0].kill_tree()
+        began = time.monotonic()
         assert [run(cluster[1], name, "cat /srv/name") for name in NAMES] == NAMES
+        print(f"all have answered {time.monotonic() - began:.0f} s after the kill")
+        assert [row["name"] for row in cluster[2].run_json("app", "list") if row["node"] in ("n1", "n2")] == NAMES
