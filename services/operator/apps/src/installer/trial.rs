@@ -171,18 +171,26 @@ impl Installer<'_> {
         Ok(filled)
     }
 
-    /// Rolls back to the committed version. The new one is removed first, because it may fill the
-    /// disk.
+    /// Rolls back to the committed version. The new one needs its files until it has stopped, but
+    /// they may fill the disk, so the committed one starts only after their removal.
     fn undo(&self, server: &Server) -> Result<()> {
-        // A replicated server needs its files until its volume is unmounted.
-        if server.volume.is_none() {
-            let _ = self.change.discard(server);
-        }
+        let local = self
+            .find(&server.name)
+            .ok()
+            .filter(|_| server.volume.is_none());
+        let pause = local.map(|old| self.change.pause(&old)).transpose();
         if Catalog(self.data).all()? != self.servers {
             self.change.propose(None)?;
-            reload(self.data)?;
+            if pause.is_err() || reload(self.data).is_err() {
+                // The disk may be full. A replicated volume must be unmounted first in any case.
+                if server.volume.is_none() {
+                    let _ = self.change.discard(server);
+                }
+                reload(self.data)?;
+            }
         }
         let discarded = self.change.discard(server);
+        drop(pause);
         self.delete_key(server)?;
         Ok(discarded?)
     }
