@@ -44,9 +44,9 @@ impl Server {
             ),
             // Operation.
             (
-                self.run_state != Default::default(),
-                "`app stop` or `app restart`",
-                "use `trousseau restart` on the node that runs it",
+                self.run_state.is_stopped || !self.run_state.stopped.is_empty(),
+                "`app stop`",
+                "leave it running",
             ),
             (
                 self.containers.iter().any(|all| all.has_extended_policy),
@@ -62,5 +62,28 @@ impl Server {
         ];
         let used = features.iter().find(|(is_used, ..)| *is_used);
         used.map(|&(_, feature, way_out)| (feature, way_out))
+    }
+
+    /// The same for the step from `before` to this revision. Release 0.3 would ignore a restart,
+    /// but can run the application afterwards.
+    pub fn step_needs_newer_than_0_3(&self, before: &Self) -> Option<(&'static str, &'static str)> {
+        (self.run_state.generation > before.run_state.generation).then_some((
+            "`app restart`",
+            "use `trousseau restart` on the node that runs it",
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restart_needs_0_4_only_while_it_happens() {
+        let (before, mut after) = (Server::default(), Server::default());
+        after.run_state.generation += 1;
+        assert!(after.step_needs_newer_than_0_3(&before).is_some());
+        assert_eq!(after.step_needs_newer_than_0_3(&after), None);
+        assert_eq!(after.needs_newer_than_0_3(), None);
     }
 }

@@ -104,8 +104,11 @@ impl Installer<'_> {
             "the cluster's 25th replicated volume",
             "install it with --local",
         ));
-        if let Some((feature, way_out)) =
-            server.needs_newer_than_0_3().or(server.volume.and(excess))
+        let step = || server.step_needs_newer_than_0_3(self.previous(&server.name)?);
+        if let Some((feature, way_out)) = server
+            .needs_newer_than_0_3()
+            .or_else(step)
+            .or(server.volume.and(excess))
             && let Some(node) = self.records().member_before_0_4(server.volume.is_some())?
         {
             return Err(Error::OldMember {
