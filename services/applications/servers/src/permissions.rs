@@ -11,24 +11,64 @@ use std::fmt;
 #[serde(tag = "code", content = "parameters", rename_all = "kebab-case")]
 #[allow(missing_docs, reason = "the text of each variant describes it")]
 pub enum Permission {
-    RunFunctions { language: Language, memory_mb: u32 },
-    RunProgram { memory_mb: u32 },
-    RunContainers { names: Vec<String>, memory_mb: u32 },
-    LocalData { disk_mb: u32 },
-    ReplicatedData { disk_mb: u32 },
-    PlacedData { disk_mb: u32, names: Vec<String> },
-    Listen { addresses: Vec<String> },
-    ForwardedPorts { addresses: Vec<String> },
-    Site { site: String },
-    Tls { site: String },
+    RunFunctions {
+        language: Language,
+        memory_mb: u32,
+    },
+    RunProgram {
+        memory_mb: u32,
+    },
+    RunContainers {
+        names: Vec<String>,
+        memory_mb: u32,
+    },
+    LocalData {
+        disk_mb: u32,
+    },
+    ReplicatedData {
+        disk_mb: u32,
+    },
+    PlacedData {
+        disk_mb: u32,
+        names: Vec<String>,
+    },
+    Listen {
+        addresses: Vec<String>,
+    },
+    ForwardedPorts {
+        addresses: Vec<String>,
+    },
+    Site {
+        site: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        service: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        port: Option<u16>,
+    },
+    Tls {
+        site: String,
+    },
     LoopbackClients {},
-    ProjectFiles { names: Vec<String> },
-    Folder { path: String },
-    Servers { names: Vec<String> },
-    Buckets { names: Vec<String> },
-    Hosts { names: Vec<String> },
+    ProjectFiles {
+        names: Vec<String>,
+    },
+    Folder {
+        path: String,
+    },
+    Servers {
+        names: Vec<String>,
+    },
+    Buckets {
+        names: Vec<String>,
+    },
+    Hosts {
+        names: Vec<String>,
+    },
     Internet {},
-    OnlyContainers { option: String, names: Vec<String> },
+    OnlyContainers {
+        option: String,
+        names: Vec<String>,
+    },
 }
 
 impl Server {
@@ -68,8 +108,13 @@ impl Server {
                 addresses: forwarded,
             }),
         ];
-        let sites = self.sites.iter().map(ToString::to_string);
-        let sites = sites.map(|site| Some(Permission::Site { site }));
+        let sites = self.sites.iter().map(|one| {
+            Some(Permission::Site {
+                site: one.location(),
+                service: one.service.clone(),
+                port: one.port,
+            })
+        });
         let all = [
             self.tls_site()
                 .cloned()
@@ -155,7 +200,18 @@ impl fmt::Display for Permission {
                 "be reached from the internet at {}, on nodes with --open-ports",
                 addresses.join(", ")
             ),
-            Self::Site { site } => write!(f, "serve the web site {site} to all visitors"),
+            Self::Site {
+                site,
+                service,
+                port,
+            } => {
+                write!(f, "serve the web site {site} to all visitors")?;
+                service
+                    .iter()
+                    .try_for_each(|name| write!(f, ", from the container {name}"))?;
+                port.iter()
+                    .try_for_each(|number| write!(f, ", at its port {number}"))
+            }
             Self::Tls { site } => write!(
                 f,
                 "accept TLS connections for the host names of the site {site}"

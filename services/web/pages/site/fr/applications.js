@@ -134,6 +134,8 @@ export default {
   "listen on {}": "écouter sur {}",
   "be reached from the internet at {}, on nodes with --open-ports": "être joignable depuis Internet sur {}, sur les nœuds avec --open-ports",
   "serve the web site {} to all visitors": "servir le site web {} à tous les visiteurs",
+  "from the container {}": "depuis le conteneur {}",
+  "at its port {}": "sur son port {}",
   "accept TLS connections for the host names of the site {}":
     "accepter des connexions TLS pour les noms d’hôte du site {}",
   "see all its clients as 127.0.0.1, which many programs trust without a password":
