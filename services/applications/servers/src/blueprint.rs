@@ -10,7 +10,7 @@ use crate::images::{ImageJob, volume_at};
 use crate::installed::at;
 use crate::manifest::PROCESSES;
 use crate::options::MEMORY_MB;
-use crate::routes::{LISTENERS_MAX, ServicePorts};
+use crate::routes::{LISTENERS_MAX, RouteError, ServicePorts};
 use crate::{Installation, Listen, Server};
 use container_spec::{Condition, Container, Mount, Port, PublishedPort, Restart, Source};
 use containers::{APPLICATION_FILE, Application, IMAGES, Installed, STOP_TIMEOUT_MS};
@@ -226,6 +226,40 @@ impl Blueprint {
         containers.map(|one| one.image.as_str()).collect()
     }
 
+    /// Checks the ports as far as the Compose file declares them. Returns false if the main port
+    /// depends on the images.
+    ///
+    /// # Errors
+    /// Several ports or services could get the same clients.
+    pub fn check_declared_ports(&self, server: &Server) -> Result<bool, RouteError> {
+        let mut server = server.clone();
+        if self.directory.is_none() {
+            return Ok(true);
+        }
+        let needs_images = server.port.is_none() && server.needs_main_port();
+        if needs_images {
+            match self.front_ports(self.project.containers.iter()) {
+                several if several.len() > 1 => return Err(RouteError::ChooseMainPort(several)),
+                ports => server.port = ports.first().copied(),
+            }
+        }
+        // An image's port can take precedence over those of dependencies.
+        let is_front = |name: &String| self.conditions_on(name).is_empty();
+        match server.routes() {
+            Err(why) if matches!(&why, RouteError::Ambiguous { services, .. } if services.iter().any(is_front)) => {
+                Err(why)
+            }
+            _ => Ok(!needs_images),
+        }
+    }
+
+    /// The TCP ports of the services on which no other depends.
+    fn front_ports<'a>(&self, all: impl Iterator<Item = (&'a String, &'a Container)>) -> Vec<u16> {
+        let fronts = all.filter(|(name, _)| self.conditions_on(name).is_empty());
+        let ports = fronts.flat_map(|(_, one)| one.ports.iter().copied());
+        Vec::from_iter(BTreeSet::from_iter(ports.filter_map(tcp_number)))
+    }
+
     /// The only TCP port that is published by a service on which no other depends.
     fn published_front_port(&self) -> Option<u16> {
         let fronts = self
@@ -280,15 +314,9 @@ impl Blueprint {
         if self.directory.is_none() {
             server.choose_port(&ports, notice);
         } else if server.port.is_none() && server.needs_main_port() {
-            let frontends = all().filter(|(name, _)| self.conditions_on(name).is_empty());
-            let frontends = frontends.flat_map(|(_, one)| one.ports.iter().copied());
-            match Vec::from_iter(BTreeSet::from_iter(frontends.filter_map(tcp_number))).as_slice() {
+            match self.front_ports(application.definitions()).as_slice() {
                 [only] => server.port = Some(*only),
-                several => {
-                    return Err(format!(
-                        "choose its main port with --port N; its containers expose {several:?}"
-                    ));
-                }
+                several => return Err(RouteError::ChooseMainPort(several.into()).to_string()),
             }
         }
         let stop_ms = all().map(|(_, one)| one.stop_timeout_ms.unwrap_or(STOP_TIMEOUT_MS));

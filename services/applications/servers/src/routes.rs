@@ -18,6 +18,8 @@ const SITES_MAX: usize = 32;
 pub enum RouteError {
     #[error("{0} has no main port; install it with --port N")]
     NoMainPort(String),
+    #[error("choose its main port with --port N; its containers expose {0:?}")]
+    ChooseMainPort(Vec<u16>),
     #[error("{0} may listen on at most {LISTENERS_MAX} addresses or port ranges")]
     TooManyListeners(String),
     #[error("the applications of a node may listen on at most {NODE_PORTS_MAX} ports in all")]

@@ -78,6 +78,14 @@ impl Plan {
 
     /// The server with the storage that an installation would choose. Changes nothing.
     pub(crate) fn preview(mut self, context: Context<'_>, installed: &[Server]) -> Result<Server> {
+        let server = &mut self.installation.server;
+        if let Some(blueprint) = blueprint(context, &self.sources, server)?
+            && !blueprint.check_declared_ports(server)?
+        {
+            crate::progress::notice(
+                "Its main port depends on its images; the installation may ask for --port.\n",
+            );
+        }
         if ServiceList::fetch(context.data).is_ok() {
             choose_storage(context, installed, &mut self.installation, self.storage)?;
         } else if self.storage == Storage::Any && self.installation.server.runtime.is_none() {
