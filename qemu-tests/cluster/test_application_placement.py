@@ -58,7 +58,8 @@ def test_update_needs_no_original_files_and_does_not_move(cluster, tmp_path):
         install_project(first, "blog", tmp_path / "blog", registry)
         assert owner(cluster, "blog") == 0
         shutil.rmtree(tmp_path / "blog")
-        second.run_json("app", "update", "blog", "--watch", 0)
+        assert "is up to date" in second.trousseau("app", "update", "blog").stdout
+        second.run_json("app", "update", "blog", "--watch", 0, "--restart-all")
     assert owner(cluster, "blog") == 0
     assert [home.services()["blog"]["pid"] for home in (second, third)] == [None, None]
     assert run(third, "blog", "cat /srv/starts").split() == ["kept", "kept"]

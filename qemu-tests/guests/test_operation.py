@@ -203,3 +203,116 @@ def test_every_command_works_from_another_node(tmp_path):
         shell(third, "shop", "web", "touch /srv/later")
         app(second, "rollback", "shop", "--yes", "--watch", 0)
         assert (shell(second, "shop", "web", "ls /srv"), row_of(second, "shop")["rights"]) == ("key\n", rights)
+
+
+def deploy_pair(home, name, *options, page=b"1"):
+    """`web` has its own image and logs its starts. `db` counts in one volume, and then in another."""
+    count = "n=0; while :; do n=$$((n + 1)); echo $$n >>/a/n; echo $$n >>/b/n; sleep 0.01; done"
+    db = {"image": "db:1", "command": [count], "volumes": ["a:/a", "b:/b", "./config:/config:ro"]}
+    start = f"echo $WORD$$(cat /page) >>/srv/starts; test $WORD != bad && {HTTPD}"
+    web = {"image": "web:1", "command": [start], "volumes": ["data:/srv", "$WORD:/new"], "depends_on": ["db"]}
+    services = {key: item | {"stop_signal": "SIGKILL"} for key, item in {"db": db, "web": web}.items()}
+    (home.directory / "config").mkdir(exist_ok=True)
+    (home.directory / "config/file").write_text("mounted")
+    (compose := home.directory / "pair.yaml").write_text(json.dumps({"services": services}))
+    images = [image(home.directory / "db.tar", HTTPD, {"file": b"image "}, name="db:1")]
+    images.append(image(home.directory / "web.tar", HTTPD, {"page": page}, name="web:1"))
+    return change(home, "install", compose, *images, "--name", name, *options)
+
+
+def change(home, *words, status=0):
+    result = home.trousseau("app", *words, "--yes", "--watch", 0, within=300)
+    assert result.returncode == status, result
+    return result.stdout + result.stderr
+
+
+def starts(home, name):
+    return shell(home, name, "web", "cat /srv/starts").split()
+
+
+def test_update_restarts_only_the_changed_container(node):
+    address = f"127.0.0.1:{free_port()}"
+    deploy_pair(node, "pair", "--env", "WORD=old", "--listen", address)
+    shell(node, "pair", "db", "touch /mark /a/before")
+    assert "Only these containers restart: web\n" in deploy_pair(node, "pair", page=b"2")
+    assert "is up to date" in change(node, "update", "pair")
+    assert get(address, "starts") == "old1\nold2\n"
+    shell(node, "pair", "db", "rm /mark /a/before")
+    change(node, "rollback", "pair")
+    assert starts(node, "pair") == ["old1", "old1"]
+    shell(node, "pair", "db", "rm /a/before")
+    app(node, "uninstall", "pair")
+    assert [path.name for path in node.data.glob("servers.d/pair.*")] == ["pair.json"]
+
+
+def check_partial_updates(first, second, interrupt):
+    """`first` runs the application until `interrupt` is called."""
+    first.run_json("bucket", "create", "media")
+    deploy_pair(first, "pair", "--env", "WORD=old", "--disk", 128, "--bucket", "media", "--port", 8080)
+    shell(first, "pair", "db", "touch /mark")
+    deploy_pair(second, "pair", page=b"2")
+    change(first, "set", "pair", "--env", "WORD=new")
+    assert "The data was not reset" in change(second, "set", "pair", "--env", "WORD=bad", status=1)
+    assert starts(second, "pair") == ["old1", "old2", "new2", "bad2", "new2"]
+    assert not (first.data / "servers.d/pair.1/images").exists()
+    assert shell(second, "pair", "db", "cat /mark /file /config/file; sync") == "image mounted"
+    assert str(first.run_json("key", "list")).count("server-pair-") == 1
+    interrupt()
+    wait_until(lambda: starts(second, "pair")[3:] == ["bad2", "new2", "new2"], 120, second.log)
+    change(second, "rollback", "pair")
+    assert starts(second, "pair") == ["old1", "old2", "new2", "new2"]
+    change(second, "set", "pair", "--env", "WORD=last")
+    second.run_json("backup", "--server", "pair")
+    assert "All of pair restarts, because its rights" in change(second, "set", "pair", "--memory", 99)
+    for options in [], ["--at", "now"]:
+        change(second, "rollback", "pair", *options)
+        assert starts(second, "pair")[4:] == ["last2", "last2"]
+
+
+@pytest.mark.long
+def test_partial_updates_survive_a_reboot():
+    with Home.start() as home:
+        check_partial_updates(home, home, lambda: (home.stop(), home.run()))
+
+
+@pytest.mark.long
+def test_partial_updates_survive_a_failover():
+    with Cluster.of(3) as cluster:
+        check_partial_updates(cluster[0], cluster[1], cluster[0].stop)
+
+
+@pytest.mark.long
+def test_data_of_running_containers_is_copied_at_one_instant(node):
+    deploy_pair(node, "busy", "--env", "WORD=old")
+    shell(node, "busy", "db", "for d in /a /b; do cd $d; seq 3000 | xargs touch; done")
+    change(node, "set", "busy", "--env", "WORD=new")
+    a, b = (len((node.data / f"server:busy:1.kept/volumes/{name}/n").read_text().split()) for name in "ab")
+    assert a - b in (0, 1)
+    app(node, "uninstall", "busy")
+
+
+@pytest.mark.long
+def test_identical_update_of_a_program_keeps_the_rollback(node, tmp_path):
+    for word in "old", "new":
+        install(node, "same", image(tmp_path / "a.tar", f"echo {word}; {HTTPD}"), "--single-user", "--watch", 0)
+    pid = node.pid("same")
+    assert "is up to date" in change(node, "update", "same") and node.pid("same") == pid
+    assert "of version 1" in app(node, "rollback", "same", status=1)
+
+
+@pytest.mark.long
+def test_failed_installation_keeps_its_files_until_it_stops(node):
+    script = "trap 'ls /bin | sed s/^/stops-with-/; exit' TERM; while :; do sleep 0.1; done"
+    deploy(node, "deaf", {"a": {"command": [script], "stop_signal": "SIGTERM"}}, "--port", 1, "--wait", 10, fails=True)
+    wait_until(lambda: "stops-with-busybox" in node.log(), 30, node.log)
+
+
+def test_dry_run_checks_the_ports_and_describes_sites(node, tmp_path):
+    def dry_run(ports, site, status):
+        services = {name: {"image": "a:1", "expose": [port]} for name, port in zip("ab", ports, strict=True)}
+        (compose := tmp_path / "compose.yaml").write_text(json.dumps({"services": services}))
+        return app(node, "install", compose, "--site", site, "--dry-run", status=status)
+
+    assert "--port N; its containers expose [80, 81]" in dry_run([80, 81], "pad", 1)
+    assert "--port SERVICE:80" in dry_run([80, 80], "pad", 1)
+    assert "site pad to all visitors, from the container b, at its port 80\n" in dry_run([80, 80], "pad=b:80", 0)

@@ -119,7 +119,7 @@ def test_changes_affect_only_the_guest_concerned(node, tmp_path):
         for command in [
             ["install", file, "--name", "box", "--listen", address, "--site", "box", "--use", "echo", "--yes"],
             ["run", manifest],
-            ["update", "box", "--watch", "0"],
+            ["update", "box", "--watch", "0", "--restart-all"],
             ["withdraw", "box", "--site"],
             ["backup", "--server", "box"],
             ["restore", "box", "--at", "now", "--yes", "--watch", "0"],

@@ -113,9 +113,12 @@ def exercise_apps(node, directory):
     with serving(REGISTRY, image(directory / "shop.tar", script)) as registry:
         reference = f"{registry.address}/shop:latest"
         web = {"image": reference, "volumes": ["./link:/page:ro"]}
-        files = {"compose.yaml": json.dumps({"services": {"web": web}}).encode(), "a/page": b"1"}
-        run(f"install --name shop --listen [::]:{free_port()} --yes", files | {"link": Path("a/../a/page")})
-        run("update shop --watch 0")
+        job = {"image": reference, "command": ["echo ${WORD:-old}"]}
+        files = {"compose.yaml": json.dumps({"services": {"web": web, "job": job}}).encode(), "a/page": b"1"}
+        options = f"--listen [::]:{free_port()} --separate-networks --port web:8080"
+        run(f"install --name shop {options} --yes", files | {"link": Path("a/../a/page")})
+        run("update shop --watch 0 --restart-all")
+        node.run_json("app", "set", "shop", "--env", "WORD=new", "--watch", 0, "--yes")
         run(f"install {reference} --name single --single-user --yes")
     assert "refused" in server_command(node.ssh, f"install 127.0.0.1:{free_port()}/absent:1 --yes", fails=True)
     run("backup --server single")
@@ -124,7 +127,7 @@ def exercise_apps(node, directory):
     run("backup --server single")
     node.run_json("volume", "export", "single", directory / "exported")
     node.run_json("volume", "import", "single", directory / "exported", "--yes")
-    run("exec shop -- busybox true")
+    run("exec shop --service web -- busybox true")
     run("uninstall shop")
     manifest, _ = counter_in(directory)
     run("run counter.toml", {"counter.toml": manifest.read_bytes(), "counter": (directory / "counter").read_bytes()})

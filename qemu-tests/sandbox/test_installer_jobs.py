@@ -105,7 +105,7 @@ def test_unpacker_has_one_directory_and_its_death_changes_nothing(node, options)
         assert_confined(unpacker, node.user, FILE_CAPABILITIES if has_id_range else 0, has_files=True)
         _, first, count = map(int, (unpacker / "uid_map").read_text().split())
         assert (first > 0x7000_0000, count) == ((True, 65_536) if has_id_range else (False, 1))
-        [tree] = node.data.glob("servers.d/blocked.[0-9]*")
+        [tree] = node.data.glob("servers.d/staging")
         assert any((unpacker / "root").samefile(one) for one in (tree.glob("*/0") if has_id_range else [tree]))
         os.kill(int(unpacker.name), signal.SIGKILL)
     assert "unpacker ended: crash SIGKILL" in result.result().stderr

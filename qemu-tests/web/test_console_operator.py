@@ -188,7 +188,7 @@ def test_compose_file_is_reviewed_installed_and_removed(home, run, refusal, tmp_
         assert run(*install, "--yes", input=text) == {"running": True}
         assert "result" in run("server", "apps"), "the list works during an installation"
         assert finish(run)["result"]["name"] == "shop" and get(address, "note") == "1"
-        run("server", "update", "shop", "--watch", "0")
+        run("server", "update", "shop", "--watch", "0", "--restart-all")
         finish(run)
     (row,) = run("server", "apps")["result"]
     assert (row["name"], row["state"], row["version"]) == ("shop", "ready", 2)

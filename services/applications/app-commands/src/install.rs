@@ -58,6 +58,10 @@ pub struct UpdateOptions {
     /// Let the registry refer to this server, although its address is more private.
     #[arg(long, value_name = "HOST:PORT")]
     pub registry_storage: Vec<String>,
+    /// Update it with a trial that restarts all containers, even unchanged ones.
+    #[arg(long)]
+    #[serde(default)]
+    pub restart_all: bool,
     /// Skip the confirmation prompt, which appears only if its rights change.
     #[arg(long)]
     pub yes: bool,

@@ -55,6 +55,7 @@ impl Child {
         request: Launch,
         [input, output, errors]: [OwnedFd; 3],
     ) -> io::Result<Self> {
+        let _not_paused = crate::pause::STARTS.read().await;
         let mut command = Command::new("/proc/self/exe");
         command.arg0(LAUNCH).arg(serde_json::to_string(&request)?);
         command.stdin(input).stdout(output).stderr(errors);

@@ -58,11 +58,13 @@ pub(crate) async fn watch(
             command: check.command.clone().unwrap_or_default(),
             ..Exec::default()
         };
+        let pauses = crate::pause::count();
         match run(container, exec, time(check.timeout_ms, TIMEOUT_MS)).await {
             Ok(()) => {
                 (was_healthy, failures) = (true, 0);
                 report(Ok(()));
             }
+            Err(_) if pauses != crate::pause::count() => {}
             Err(why) => {
                 failures += 1;
                 if failures >= retries && (was_healthy || Instant::now() > deadline) {

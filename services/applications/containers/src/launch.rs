@@ -83,7 +83,7 @@ pub fn launch(request: &str) -> ExitCode {
     })
 }
 
-fn find<'a>(application: &'a Application, name: &str) -> io::Result<&'a Installed> {
+pub(crate) fn find<'a>(application: &'a Application, name: &str) -> io::Result<&'a Installed> {
     let found = application.containers.get(name);
     found.ok_or_else(|| io::Error::other(format!("no container is named {name:?}")))
 }

@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `/images/N` | an unpacked image, read-only |
 //! | `/project` | the files next to the Compose file, read-only |
+//! | `/.orders/versions/N` | both of them, after a partial update to version N |
 //! | `/data/volumes` | everything that persists |
 //! | `/volume/volumes` | the same, for a replicated application |
 //! | `/data/log` or `/volume/log` | the [`log`] |
@@ -27,20 +28,24 @@ mod lifecycle;
 pub mod log;
 pub mod network;
 mod operations;
+mod pause;
 mod program;
 pub mod requests;
 mod root;
 mod run_state;
 mod special_files;
 mod supervisor;
+mod update;
 mod volumes;
 
 pub use accounts::Account;
 pub use launch::{LAUNCH, launch};
+pub use pause::{PAUSE_FILE, wait_while_paused};
 pub use program::{INITIAL, START_FILE, Start};
 pub use run_state::RunState;
 pub use special_files::{FileCapabilities, SPECIAL_FILES_MAX, SpecialFile, SpecialFiles};
 pub use supervisor::{State, Supervisor};
+pub use update::{VERSION_FILE, VERSIONS, current_version, version_directory};
 pub use volumes::{is_copied_once, volumes};
 
 use container_spec::Container;
@@ -85,10 +90,13 @@ pub struct Application {
     /// Set if the only container is the sandbox itself.
     #[serde(skip)]
     program: Option<program::Program>,
+    /// See [`current_version`].
+    #[serde(skip)]
+    version: Option<u32>,
 }
 
 /// One container with its image.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Installed {
     /// The container with the image's defaults applied: `command` is the whole command line, and
     /// `entrypoint` is unused.
@@ -98,6 +106,9 @@ pub struct Installed {
     pub entry_point_words: usize,
     /// The number that names its image's directory in [`IMAGES`].
     pub image: usize,
+    /// Identifies the partial update that has last changed it.
+    #[serde(default)]
+    pub revision: u64,
     /// Its user.
     pub account: Account,
     /// `None` if release 0.3 installed it. Such a container never gains privileges, because that
@@ -114,8 +125,12 @@ impl Application {
     /// # Errors
     /// Its file is damaged.
     pub fn read() -> io::Result<Self> {
-        let bytes = std::fs::read(format!("/{APPLICATION_FILE}"))?;
-        let mut application: Self = serde_json::from_slice(&bytes)?;
+        let version = current_version("/".as_ref())?;
+        let bytes = std::fs::read(version_directory("/".as_ref(), version).join(APPLICATION_FILE))?;
+        let mut application = Self {
+            version,
+            ..serde_json::from_slice(&bytes)?
+        };
         if let Some(holders) = &application.key_holders {
             let variables = std::mem::take(&mut application.environment);
             for (_, one) in application
@@ -136,11 +151,14 @@ impl Application {
             .iter()
             .map(|(name, one)| (name, &one.container))
     }
-}
 
-impl Installed {
-    fn image_directory(&self) -> PathBuf {
-        format!("/{IMAGES}/{}", self.image).into()
+    fn directory(&self) -> PathBuf {
+        version_directory("/".as_ref(), self.version)
+    }
+
+    fn image_directory(&self, installed: &Installed) -> PathBuf {
+        self.directory()
+            .join(format!("{IMAGES}/{}", installed.image))
     }
 }
 

@@ -39,7 +39,6 @@ impl Supervisor {
     pub(crate) async fn supervise(
         &self,
         name: &str,
-        container: &Container,
         on_crash: &dyn Fn(&str),
     ) -> Result<Infallible, End> {
         loop {
@@ -48,9 +47,21 @@ impl Supervisor {
                 self.wait_for_order(name, false).await;
             }
             self.set(name, State::Waiting);
+            let application = self.application();
+            let installed = crate::launch::find(&application, name);
+            let container = &installed
+                .map_err(|why| End::NotStarted(name.into(), why))?
+                .container;
             if let Some(end) = self.keep_running(name, container, on_crash).await {
-                log::record(name, &end.to_string());
-                return Err(end);
+                if !self.update.borrow().unproven.contains(name) {
+                    log::record(name, &end.to_string());
+                    return Err(end);
+                }
+                // The other containers keep running while the command takes the update back.
+                log::warn(name, &end.to_string());
+                on_crash(name);
+                self.crashing.borrow_mut().insert(name.into());
+                self.unless_stopped(name, sleep(RESTART_DELAY_MAX)).await;
             }
             self.stop_container(name, container).await;
             self.crashing.borrow_mut().remove(name);
@@ -60,7 +71,7 @@ impl Supervisor {
     /// Stops a container, after those of its dependents that are stopping, too.
     pub(crate) async fn stop_container(&self, name: &str, container: &Container) {
         let child = |name: &str| self.children.borrow().get(name).cloned();
-        for (other, one) in &self.application.containers {
+        for (other, one) in &self.application().containers {
             if one.container.depends_on.contains_key(name)
                 && self.is_stopped(other)
                 && let Some(dependent) = child(other)
@@ -211,11 +222,12 @@ impl Supervisor {
         &self,
         name: &str,
     ) -> io::Result<(Child, Option<impl Future<Output = ()>>)> {
-        let prefix = match self.application.containers.len() {
+        let prefix = match self.application().containers.len() {
             1 => String::new(),
             _ => format!("{name} | "),
         };
-        let program = self.application.program.as_ref();
+        let application = self.application();
+        let program = application.program.as_ref();
         let readiness = program.map(Program::readiness).transpose()?;
         let request = match program {
             Some(program) => Launch::StartProgram(name.into(), program.listener),

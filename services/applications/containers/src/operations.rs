@@ -13,12 +13,12 @@ use std::time::Duration;
 use tokio::net::unix::pipe;
 use tokio::time::{Instant, sleep, timeout};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a request waits for a container that is about to start.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
-enum Error {
+pub(crate) enum Error {
     #[error("the request is invalid, or needs a newer release")]
     Invalid,
     #[error("{STOPPING}")]
@@ -91,6 +91,21 @@ impl Supervisor {
                 self.order(&BTreeSet::new(), &start);
             }
             Request::WaitUp(names) => self.wait_up(&names, &|| true, hang_up).await?,
+            Request::Pause => crate::pause::begin(admission).await?,
+            Request::Flush => {
+                let storage = std::fs::File::open(crate::volumes::storage())?;
+                let flushed =
+                    run_in_thread(|| rustix::fs::syncfs(storage).map_err(io::Error::from));
+                flushed?.await.map_err(io::Error::other)??;
+            }
+            Request::WaitUpdated {
+                version,
+                names,
+                period,
+            } => tokio::select! {
+                result = self.wait_updated(version, &names, period) => result?,
+                () = hang_up => return Err(Error::HungUp),
+            },
             Request::Log(query) => {
                 let (log, [_, output, _]) = (self.log.as_ref().ok_or(Error::Invalid)?, stdio?);
                 tokio::select! {
@@ -102,13 +117,13 @@ impl Supervisor {
         Ok(Value::Null)
     }
 
-    fn find(&self, name: &str) -> Result<&Installed, Error> {
-        let found = self.application.containers.get(name);
+    fn find(&self, name: &str) -> Result<Installed, Error> {
+        let found = self.application().containers.get(name).cloned();
         found.ok_or_else(|| Error::Unknown(name.into()))
     }
 
     /// Returns when those of these containers that must stop have done so.
-    async fn wait_stopped(&self, names: &BTreeSet<String>) {
+    pub(crate) async fn wait_stopped(&self, names: &BTreeSet<String>) {
         let is_stopping = |name: &String| {
             self.is_stopped(name)
                 && self
@@ -173,7 +188,7 @@ impl Supervisor {
         mut hang_up: HangUp<'_>,
     ) -> Result<u8, Error> {
         let container = &self.find(&exec.container)?.container;
-        let mut needed = self.application.dependencies(&exec.container);
+        let mut needed = self.application().dependencies(&exec.container);
         needed.retain(|name| {
             self.stopped.borrow().contains_key(name) || self.state(name) == Some(State::Waiting)
         });

@@ -74,6 +74,7 @@ impl Application {
         };
         let notify = ("NOTIFY_SOCKET".into(), NOTIFY_SOCKET.into());
         Ok(Self {
+            version: None,
             containers: [(name.into(), installed)].into(),
             environment: BTreeMap::from_iter(start.notify.then_some(notify)),
             key_holders: None,
@@ -96,12 +97,13 @@ impl Program {
 
     /// Call this before the program starts. The future ends when the program is ready, as far as
     /// its open port does not show that.
-    pub(crate) fn readiness(&self) -> io::Result<impl Future<Output = ()>> {
+    pub(crate) fn readiness(&self) -> io::Result<impl Future<Output = ()> + use<>> {
         let ready = self.notifies.then(notifications).transpose()?;
+        let has_listener = self.listener.is_some();
         Ok(async move {
             match ready {
                 Some(mut ready) => drop(ready.changed().await),
-                None if self.listener.is_some() => tokio::time::sleep(STARTUP_DELAY).await,
+                None if has_listener => tokio::time::sleep(STARTUP_DELAY).await,
                 None => {}
             }
         })

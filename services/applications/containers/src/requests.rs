@@ -52,6 +52,19 @@ pub enum Request {
     WaitUp(BTreeSet<String>),
     /// Comes with the same descriptors as `Exec`, and writes [`log::Line`]s to stdout, a pipe.
     Log(log::Query),
+    /// Suspends all containers for as long as [`crate::PAUSE_FILE`] is locked.
+    Pause,
+    /// Makes all writes to the volumes durable.
+    Flush,
+    /// Waits until a partial update has taken effect.
+    WaitUpdated {
+        /// The new version.
+        version: u32,
+        /// The containers that it replaces.
+        names: BTreeSet<String>,
+        /// How long they must run without a crash.
+        period: Duration,
+    },
 }
 
 /// Why a request has no result.

@@ -48,8 +48,8 @@ pub(crate) fn enter(
     }
     mounts.sort_by_key(|(mount, _)| Path::new(&mount.target));
     let devices = open_devices()?;
-    let root =
-        mount_layers(layer, installed).map_err(context("cannot mount its image with overlayfs"))?;
+    let root = mount_layers(layer, &application.image_directory(installed))
+        .map_err(context("cannot mount its image with overlayfs"))?;
     rustix::process::pivot_root(&root, format!("{root}{OLD_ROOT}"))?;
     std::env::set_current_dir("/")?;
     // The kernel allows a new proc or sysfs mount only while an existing one is visible.
@@ -83,14 +83,13 @@ pub(crate) fn enter(
 
 /// Mounts an overlay with an empty writable layer over the image. Only this mount honours
 /// set-user-ID bits, and only in this user namespace.
-fn mount_layers(name: &str, installed: &Installed) -> io::Result<String> {
+fn mount_layers(name: &str, lower: &Path) -> io::Result<String> {
     let scratch = format!("/data/{SCRATCH}/{name}");
     file_trees::remove(scratch.as_ref())?;
     for directory in ["work", "root", &format!("upper{OLD_ROOT}")] {
         fs::create_dir_all(format!("{scratch}/{directory}"))?;
     }
     // `volatile`: a layer that is discarded needs no sync.
-    let lower = installed.image_directory();
     let options = format!(
         "lowerdir={},upperdir={scratch}/upper,workdir={scratch}/work,userxattr,volatile",
         lower.display()

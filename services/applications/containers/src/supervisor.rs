@@ -45,7 +45,8 @@ pub enum State {
 
 /// The running containers.
 pub struct Supervisor {
-    pub(crate) application: Application,
+    pub(crate) application: RefCell<Rc<Application>>,
+    pub(crate) update: RefCell<crate::update::Progress>,
     pub(crate) states: watch::Sender<BTreeMap<String, State>>,
     /// The most recent PID 1 of each container.
     pub(crate) children: RefCell<BTreeMap<String, Child>>,
@@ -84,7 +85,7 @@ impl Supervisor {
             }
             rustix::process::umask(0o022.into());
             file_trees::remove(format!("/data/{SCRATCH}").as_ref())?;
-            volumes::prepare(&application).map(|warnings| (application, warnings))
+            volumes::prepare(&application, false).map(|warnings| (application, warnings))
         });
         let (application, warnings) = prepared?.await.map_err(io::Error::other)??;
         let waiting = application
@@ -99,7 +100,8 @@ impl Supervisor {
             states: watch::Sender::new(waiting.collect()),
             stopped: watch::Sender::new(stopped.map(|name| (name.clone(), 0)).collect()),
             log: application.program.is_none().then(Log::start),
-            application,
+            update: crate::update::Progress::finished(application.version).into(),
+            application: Rc::new(application).into(),
             children: RefCell::default(),
             crashing: RefCell::default(),
             layers: RefCell::default(),
@@ -111,7 +113,7 @@ impl Supervisor {
             log::warn(&name, &text);
         }
         // A program sees all of `/data`, so it could replace the socket for the command line.
-        if supervisor.application.program.is_none() {
+        if supervisor.application().program.is_none() {
             spawn_local(read_syslog().map_err(context(SYSLOG))?);
             spawn_local(requests::serve(supervisor.clone()).map_err(context(requests::SOCKET))?);
         }
@@ -121,8 +123,11 @@ impl Supervisor {
     /// Runs all containers. Returns why the application cannot continue. `on_crash` gets the name of
     /// each container that has crashed and will be restarted.
     pub async fn run(&self, on_crash: &dyn Fn(&str)) -> String {
-        let all = self.application.containers.iter();
-        let all = all.map(|(name, one)| self.supervise(name, &one.container, on_crash));
+        let application = self.application();
+        let all = application
+            .containers
+            .keys()
+            .map(|name| self.supervise(name, on_crash));
         let mut states = self.states.subscribe();
         let why = tokio::select! {
             failed = try_join_all(all) => failed.err().map(|why| why.to_string()),
@@ -139,7 +144,7 @@ impl Supervisor {
     /// A container of a version on trial is unhealthy.
     pub async fn wait_started(&self, has_port: bool) -> Result<(), String> {
         let mut states = self.states.subscribe();
-        let must_be_ready = self.is_on_trial.get() || self.application.program.is_some();
+        let must_be_ready = self.is_on_trial.get() || self.application().program.is_some();
         loop {
             let mut is_settled = true;
             for (name, state) in states.borrow_and_update().iter() {
@@ -155,7 +160,7 @@ impl Supervisor {
                     _ => {}
                 }
             }
-            let port_shows_readiness = has_port && self.application.containers.len() == 1;
+            let port_shows_readiness = has_port && self.application().containers.len() == 1;
             let needs_delay = self.is_on_trial.get() && !port_shows_readiness;
             if !is_settled {
                 let _ = states.changed().await;
@@ -172,7 +177,8 @@ impl Supervisor {
             number,
             is_udp: false,
         };
-        let mut owners = Vec::from_iter(&self.application.containers);
+        let application = self.application();
+        let mut owners = Vec::from_iter(&application.containers);
         owners.retain(|(name, one)| {
             let own = match &one.container.network_mode {
                 container_spec::NetworkMode::Service(other) => other,
@@ -202,7 +208,8 @@ impl Supervisor {
 
     /// Whether it serves a request, or has a scheduled job.
     pub fn is_busy(&self) -> bool {
-        let mut all = self.application.containers.iter();
+        let application = self.application();
+        let mut all = application.containers.iter();
         self.requests
             .borrow()
             .iter()
@@ -219,7 +226,8 @@ impl Supervisor {
     /// have been dropped.
     pub async fn stop(&self) {
         self.requests.take();
-        let all = self.application.containers.iter();
+        let application = self.application();
+        let all = application.containers.iter();
         self.stopped
             .send_replace(all.clone().map(|(name, _)| (name.clone(), 0)).collect());
         join_all(all.map(|(name, one)| self.stop_container(name, &one.container))).await;
@@ -231,8 +239,17 @@ impl Supervisor {
         }
     }
 
+    /// The current definitions. An update never adds or removes a container.
+    pub(crate) fn application(&self) -> Rc<Application> {
+        self.application.borrow().clone()
+    }
+
     /// Whether a container must not run now.
     pub(crate) fn is_stopped(&self, name: &str) -> bool {
+        self.is_stopped_by_operator(name) || self.update.borrow().stopping.contains(name)
+    }
+
+    fn is_stopped_by_operator(&self, name: &str) -> bool {
         self.stopped.borrow().get(name) == Some(&0)
     }
 
@@ -260,7 +277,8 @@ impl Supervisor {
     /// stop its dependents, so they also start without it.
     pub(crate) fn may_start(&self, container: &Container) -> bool {
         container.depends_on.iter().all(|(other, condition)| {
-            self.is_stopped(other) || self.state(other).is_none_or(|one| one.meets(*condition))
+            self.is_stopped_by_operator(other)
+                || self.state(other).is_none_or(|one| one.meets(*condition))
         })
     }
 }

@@ -45,8 +45,8 @@ fn join_path(directory: PathBuf, path: &str) -> PathBuf {
     directory.join(path).components().collect()
 }
 
-fn in_project(path: &str) -> PathBuf {
-    join_path(Path::new("/").join(PROJECT), path)
+fn in_project(application: &Application, path: &str) -> PathBuf {
+    join_path(application.directory().join(PROJECT), path)
 }
 
 /// The path of a mount's source in the sandbox; `None` for an in-memory mount.
@@ -64,8 +64,8 @@ pub(crate) fn source_of(application: &Application, mount: &Mount) -> Option<Path
     match &mount.source {
         Source::Volume(name) => Some(join_path(volumes(), name)),
         // Mounted directly, so that every update takes effect.
-        Source::Project(path) if !is_writable(path) && in_project(path).exists() => {
-            Some(in_project(path))
+        Source::Project(path) if !is_writable(path) && in_project(application, path).exists() => {
+            Some(in_project(application, path))
         }
         Source::Project(path) => Some(join_path(volumes().join(COPIES), path)),
         Source::Folder => Some("/folder".into()),
@@ -75,16 +75,23 @@ pub(crate) fn source_of(application: &Application, mount: &Mount) -> Option<Path
 
 /// Creates the volumes that do not exist yet, and copies the project files that have changed.
 /// Returns a container's name and a warning for each file that keeps the container's version.
-pub(crate) fn prepare(application: &Application) -> io::Result<Vec<(String, String)>> {
+/// While containers are running, the project files are left alone.
+pub(crate) fn prepare(
+    application: &Application,
+    is_running: bool,
+) -> io::Result<Vec<(String, String)>> {
     let (mut planned_volumes, mut warnings) = (Vec::new(), Vec::new());
     for (name, installed) in &application.containers {
         for mount in &installed.container.mounts {
+            if is_running && matches!(mount.source, Source::Project(_)) {
+                continue;
+            }
             let destination = source_of(application, mount)
                 .filter(|destination| destination.starts_with(volumes()));
             planned_volumes.extend(destination.map(|destination| {
                 (
                     destination,
-                    content_of(installed, mount),
+                    content_of(application, installed, mount),
                     name,
                     installed,
                     mount,
@@ -118,12 +125,12 @@ pub(crate) fn prepare(application: &Application) -> io::Result<Vec<(String, Stri
 }
 
 /// The path of a new volume's initial content.
-fn content_of(installed: &Installed, mount: &Mount) -> Option<PathBuf> {
+fn content_of(application: &Application, installed: &Installed, mount: &Mount) -> Option<PathBuf> {
     match &mount.source {
-        Source::Project(path) => Some(in_project(path)).filter(|path| path.exists()),
+        Source::Project(path) => Some(in_project(application, path)).filter(|path| path.exists()),
         _ => Some(
-            installed
-                .image_directory()
+            application
+                .image_directory(installed)
                 .join(installed.initial.get(&mount.target)?),
         ),
     }

@@ -7,7 +7,7 @@ use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use tokio::io::Interest;
@@ -16,8 +16,6 @@ use tokio::sync::{Notify, watch};
 
 /// The control file directory, relative to the server's root filesystem.
 pub const CONTROL_DIR: &str = ".orders";
-/// The program does not start while this file is locked, so that its data can be copied.
-pub const PAUSE_FILE: &str = ".orders/pause";
 /// The server's [`Right`]s, in JSON. The file is created when this version is committed.
 pub const RIGHTS_FILE: &str = ".orders/rights.json";
 /// The keys of the nodes whose operators may send requests, one per line.
@@ -28,6 +26,8 @@ pub const STOPPED_FILE: &str = ".orders/stopped.json";
 
 /// Shares the watch of [`LiveRights`], because the host limits inotify instances.
 static MAY_HAVE_CHANGED: Notify = Notify::const_new();
+/// The same, for [`containers::VERSION_FILE`].
+pub(crate) static VERSION_MAY_HAVE_CHANGED: Notify = Notify::const_new();
 
 /// A kind of connection.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -92,6 +92,7 @@ impl LiveRights {
                 let watched = changes.as_ref().filter(|changes| changes.watch().is_ok());
                 let now = sender.borrow().after_read(fs::read(RIGHTS_FILE));
                 MAY_HAVE_CHANGED.notify_one();
+                VERSION_MAY_HAVE_CHANGED.notify_one();
                 let is_readable = now != Rights::Unreadable;
                 if now != *sender.borrow() {
                     sender.send_replace(now);
@@ -183,11 +184,5 @@ pub(crate) async fn follow_stopped(workload: std::rc::Rc<containers::Supervisor>
             workload.order(&(&now - &last), &(&last - &now));
             last = now;
         }
-    }
-}
-
-pub(crate) async fn wait_while_paused() {
-    while File::open(PAUSE_FILE).is_ok_and(|file| file.try_lock_shared().is_err()) {
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

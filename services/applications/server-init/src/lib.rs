@@ -39,7 +39,7 @@ mod tunnel_server;
 mod tunnel_socket;
 
 pub use clients::LoopbackClients;
-pub use control::{CONTROL_DIR, PAUSE_FILE, RIGHTS_FILE, Right, STOPPED_FILE, TRUSTED_FILE};
+pub use control::{CONTROL_DIR, RIGHTS_FILE, Right, STOPPED_FILE, TRUSTED_FILE};
 pub use egress::{Outgoing, S3_HOST, S3_PORT};
 pub use network::Connectivity;
 pub use remote_requests::RemoteRequests;
@@ -154,7 +154,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         let containers = has_images.then_some(&application);
         egress::start(bus, outgoing, network.rights.clone(), containers)?;
         let start = async {
-            control::wait_while_paused().await;
+            containers::wait_while_paused().await;
             containers::Supervisor::new(application, &run_state, is_on_trial).await
         };
         let workload = tokio::select! {
@@ -169,12 +169,16 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         spawn_local(runtime::answer_door(door, conversations));
         // Outlives `serve`, so that open connections last until the program has stopped.
         let tasks = &mut tokio::task::JoinSet::new();
-        let serve = async {
-            workload.wait_started(port.is_some()).await?;
+        let listening = async || {
             tokio::select! {
                 () = network.wait_until_listening() => {}
                 () = workload.wait_port_stopped(container.as_deref(), port.unwrap_or_default()) => {}
             }
+        };
+        let updates = workload.follow_updates(&control::VERSION_MAY_HAVE_CHANGED, &listening);
+        let serve = async {
+            workload.wait_started(port.is_some()).await?;
+            listening().await;
             supervisor.ready(
                 port.map(|port| format!("on port {port}"))
                     .unwrap_or_default(),
@@ -199,6 +203,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         let result = tokio::select! {
             result = serve => result,
             stopped = flusher.supervise() => stopped.map_err(Error::from),
+            why = updates, if has_images => Err(why.into()),
             why = workload.run(&on_crash) => Err(why.into()),
         };
         // Stops the workload even after a failure, so that the database in another container stops

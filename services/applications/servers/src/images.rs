@@ -110,6 +110,7 @@ impl ImageJob {
             container: settings,
             entry_point_words,
             image: self.number,
+            revision: 0,
             account,
             special_files: Some(image.special_files.clone()),
         })

@@ -8,10 +8,15 @@
 //! | `scratch:NAME:VERSION` | its non-persistent data, if it has a replicated volume |
 //! | `servers.d/change` | a [`Server`] that overrides `NAME.json`, only while this file is locked |
 //!
+//! A partial update keeps the directories of an earlier version: see [`shared_sandbox`].
+//!
 //! If power fails during a change, the previous version and its data stay intact.
 
+mod shared_sandbox;
+
 use crate::Server;
-use server_init::{CONTROL_DIR, PAUSE_FILE, RIGHTS_FILE, STOPPED_FILE, TRUSTED_FILE};
+use containers::PAUSE_FILE;
+use server_init::{CONTROL_DIR, RIGHTS_FILE, STOPPED_FILE, TRUSTED_FILE};
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
@@ -21,7 +26,7 @@ const DIRECTORY: &str = "servers.d";
 const CHANGE: &str = "servers.d/change";
 
 pub(crate) fn tree_of(server: &Server) -> String {
-    format!("{DIRECTORY}/{}.{}", server.name, server.version)
+    format!("{DIRECTORY}/{}.{}", server.name, server.sandbox_version())
 }
 
 pub(crate) fn data_of(server: &Server) -> String {
@@ -30,7 +35,10 @@ pub(crate) fn data_of(server: &Server) -> String {
     } else {
         "server"
     };
-    format!("{kind}:{}:{}", server.name, server.version)
+    match server.has_copied_data {
+        true => format!("{kind}:{}:{}.kept", server.name, server.version),
+        false => format!("{kind}:{}:{}", server.name, server.sandbox_version()),
+    }
 }
 
 /// The servers of the node with this data directory.
@@ -79,7 +87,10 @@ impl<'a> Catalog<'a> {
 
     /// The root filesystem of this version.
     pub fn tree(self, server: &Server) -> PathBuf {
-        self.0.join(tree_of(server))
+        containers::version_directory(
+            &self.0.join(tree_of(server)),
+            shared_sandbox::nested_version(server),
+        )
     }
 
     /// The directory with the data of this version.
@@ -153,6 +164,11 @@ impl Change<'_> {
         self.data.join(DIRECTORY).join("downloads")
     }
 
+    /// The directory in which a tree is built, which does not exist between commands.
+    pub fn staging(&self) -> PathBuf {
+        self.data.join(DIRECTORY).join("staging")
+    }
+
     /// Makes the node run this version from its next reload until this `Change` is dropped. `None`
     /// withdraws the proposal.
     pub fn propose(&self, server: Option<&Server>) -> Result<(), String> {
@@ -178,8 +194,8 @@ impl Change<'_> {
         prepare: impl FnOnce(&File) -> io::Result<()>,
     ) -> Result<File, String> {
         let (directory, path) = (
-            self.tree(server).join(CONTROL_DIR),
-            self.tree(server).join(name),
+            self.sandbox(server).join(CONTROL_DIR),
+            self.sandbox(server).join(name),
         );
         let write = |new: &Path| {
             // An image unpacked by release 0.2 may have symlinks at these paths. The host would
@@ -265,8 +281,10 @@ impl Change<'_> {
 
     /// Sends a committed version's rights to its init, and waits long enough for init to read them.
     pub fn announce(&self, server: &Server) -> Result<(), String> {
+        self.switch_version(server)
+            .map_err(at(&self.sandbox(server)))?;
         let stopped = &server.run_state.stopped;
-        if !stopped.is_empty() || self.tree(server).join(STOPPED_FILE).exists() {
+        if !stopped.is_empty() || self.sandbox(server).join(STOPPED_FILE).exists() {
             self.write_control_file(server, STOPPED_FILE, |file| {
                 Ok(serde_json::to_writer(file, stopped)?)
             })?;
@@ -282,7 +300,7 @@ impl Change<'_> {
 
     /// Tells a version's init from which nodes it may accept requests. `keys` has one per line.
     pub fn announce_trust(&self, server: &Server, keys: &str) -> Result<(), String> {
-        let (tree, path) = (self.tree(server), self.tree(server).join(TRUSTED_FILE));
+        let (tree, path) = (self.tree(server), self.sandbox(server).join(TRUSTED_FILE));
         // A missing tree must stay so, until it is fetched again.
         if !tree.exists() || fs::read(path).is_ok_and(|known| known == keys.as_bytes()) {
             return Ok(());
@@ -294,11 +312,11 @@ impl Change<'_> {
 
     /// Whether [`Change::announce`] was called for these rights.
     pub fn is_announced(&self, server: &Server) -> bool {
-        let path = self.tree(server).join(RIGHTS_FILE);
+        let path = self.sandbox(server).join(RIGHTS_FILE);
         let announced = path
             .is_file()
             .then(|| serde_json::from_slice(&fs::read(path).ok()?).ok());
-        announced.flatten() == Some(server.connections())
+        announced.flatten() == Some(server.connections()) && self.has_switched(server)
     }
 
     /// Removes a version's root filesystem and data, unless it is the committed one.
@@ -313,18 +331,31 @@ impl Change<'_> {
     /// Removes a version's root filesystem and its data directory.
     pub fn remove_files(&self, server: &Server) -> Result<(), String> {
         let data = self.data(server);
+        if self
+            .other_versions(server)?
+            .iter()
+            .any(|other| self.data(other) == data)
+        {
+            return self.remove_tree(server);
+        }
         self.remove_tree(server)
             .and(file_trees::remove(&data).map_err(at(&data)))
     }
 
     /// Whether this version's root filesystem is left over from an interrupted installation.
     pub fn was_never_committed(&self, server: &Server) -> bool {
-        self.tree(server).exists() && !self.tree(server).join(RIGHTS_FILE).exists()
+        self.tree(server).exists() && !self.sandbox(server).join(RIGHTS_FILE).exists()
     }
 
     /// Removes the files of a version, and leaves its data.
     pub fn remove_tree(&self, server: &Server) -> Result<(), String> {
-        file_trees::remove(&self.tree(server)).map_err(at(&self.tree(server)))
+        let sandbox = self.sandbox(server);
+        let needs_it =
+            |other: &Server| other.state != crate::State::Stopped && self.sandbox(other) == sandbox;
+        match self.other_versions(server)?.iter().any(needs_it) {
+            true => Ok(()),
+            false => file_trees::remove(&sandbox).map_err(at(&sandbox)),
+        }
     }
 
     fn record_path(&self, server: &Server) -> PathBuf {

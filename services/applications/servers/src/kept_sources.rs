@@ -14,6 +14,7 @@ use containers::{APPLICATION_FILE, Application, IMAGES, PROJECT, START_FILE, Sta
 use file_trees::Owners;
 use serde::{Deserialize, Serialize};
 use server_init::CONTROL_DIR;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 use unpacker::{Image, Unpacked};
@@ -63,6 +64,28 @@ impl KeptSources {
         self.find(PROJECT, path.as_ref())
     }
 
+    pub(crate) fn image_directory(&self, container: &containers::Installed) -> Option<PathBuf> {
+        self.find(IMAGES, container.image.to_string().as_ref())
+    }
+
+    /// Gives the `changed` containers this revision, and the others the one that they have in `old`.
+    pub fn set_revisions(
+        &self,
+        old: &Self,
+        changed: &BTreeSet<String>,
+        revision: u64,
+    ) -> io::Result<()> {
+        let (mut new, old) = self
+            .application()
+            .zip(old.application())
+            .ok_or(io::ErrorKind::InvalidData)?;
+        for (name, one) in &mut new.containers {
+            let same = old.containers.get(name).filter(|_| !changed.contains(name));
+            one.revision = same.map_or(revision, |same| same.revision);
+        }
+        fs::write(self.0.join(APPLICATION_FILE), serde_json::to_vec(&new)?)
+    }
+
     /// The image with this name.
     pub fn image(&self, name: &str) -> Option<KeptImage> {
         self.images().find(|image| image.name == name)
@@ -109,7 +132,7 @@ impl KeptSources {
     }
 
     /// Resolves `path` within `directory`. A project or a backup can have links to the node's files.
-    fn find(&self, directory: &str, path: &Path) -> Option<PathBuf> {
+    pub(crate) fn find(&self, directory: &str, path: &Path) -> Option<PathBuf> {
         let directory = self.0.canonicalize().ok()?.join(directory);
         let found = directory.join(path).canonicalize().ok()?;
         found.starts_with(directory).then_some(found)

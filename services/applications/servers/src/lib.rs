@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod blueprint;
+mod comparison;
 mod folder;
 mod images;
 mod installed;
@@ -28,6 +29,7 @@ mod storage;
 mod tree;
 
 pub use blueprint::{Blueprint, project_file};
+pub use comparison::{Difference, Version};
 pub use container_spec::Architecture;
 pub use folder::{Secrets, UPLOADED_PROJECTS};
 pub use images::ImageJob;
@@ -41,7 +43,7 @@ pub use permissions::Permission;
 pub use places::Places;
 pub use retention::{Origin, Retention};
 pub use routes::RouteError;
-pub use server::{KeptVersion, REPLICATED_USERS, Server, State};
+pub use server::{KeptVersion, PartialUpdate, REPLICATED_USERS, Server, State};
 pub use site::Site;
 pub use storage::{Storage, StorageOptions};
 pub use tree::{add_volume_mount_point, record_service_ports, unpack, update_access_key};

@@ -131,6 +131,10 @@ pub struct Options {
     /// an update or a restore, and otherwise 0.
     #[arg(long, value_name = "SECONDS", value_parser = number(0..=u32::MAX))]
     pub watch: Option<u32>,
+    /// Update it with a trial that restarts all containers, even unchanged ones.
+    #[arg(long)]
+    #[serde(default)]
+    pub restart_all: bool,
     /// Skip the confirmation prompt.
     #[arg(long)]
     pub yes: bool,

@@ -107,6 +107,22 @@ pub struct Server {
     /// The version that the last update has replaced. Release 0.3 ignores this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_version: Option<Box<KeptVersion>>,
+    /// Set if it runs in the sandbox of an earlier version. This requires separate networks, so
+    /// release 0.3 never gets such a definition.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partial_update: Option<PartialUpdate>,
+    /// Set in a kept version whose successor has taken over its data directory.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_copied_data: bool,
+}
+
+/// An update that has left the unchanged containers running.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartialUpdate {
+    /// The version that names the sandbox's root filesystem and data directory.
+    pub sandbox: u32,
+    /// A random number, because two nodes can prepare the same version.
+    pub id: u64,
 }
 
 /// A replaced version, whose files and data are kept until the next update.
@@ -197,6 +213,12 @@ impl Server {
     pub fn revised(mut self) -> Self {
         self.volume.iter_mut().for_each(|volume| volume.serial += 1);
         self
+    }
+
+    /// See [`PartialUpdate::sandbox`].
+    pub fn sandbox_version(&self) -> u32 {
+        self.partial_update
+            .map_or(self.version, |update| update.sandbox)
     }
 
     /// Whether its replicated volume has been deleted.
@@ -317,6 +339,8 @@ impl Server {
             version: self.version + 1,
             key: None,
             kept_version: None,
+            partial_update: None,
+            has_copied_data: false,
             run_state: self.next_run_state(),
             ..self.in_state(State::Serves)
         }
@@ -353,6 +377,8 @@ impl Server {
         Self {
             name: self.name,
             version: self.version,
+            partial_update: self.partial_update,
+            has_copied_data: self.has_copied_data,
             user: self.user,
             state: State::Stopped,
             runtime: self.runtime,

@@ -124,6 +124,14 @@ pub enum Error {
         "{0}\nThe change may still take effect; see `trousseau app list`, and repeat the command if necessary."
     )]
     Uncertain(Box<Self>),
+    #[error(
+        "{0}\nThe previous containers and settings are back; see `trousseau app logs {1}`. The data was not reset, because other containers kept running. `trousseau app rollback {1}` returns to the data from before the update."
+    )]
+    TakenBack(Box<Self>, String),
+    #[error(
+        "The update could not be taken back: {0}\n`trousseau app rollback {1}` returns to the previous version and its data."
+    )]
+    NotTakenBack(Box<Self>, String),
     #[error("{0}\nIf it needs more time to start, use --wait SECONDS.")]
     NotReady(String),
     #[error("{}", .0.trim_end())]

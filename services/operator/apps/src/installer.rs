@@ -6,6 +6,7 @@ mod from_backup;
 mod image_sources;
 mod kept_sources;
 mod kept_version;
+mod partial_update;
 mod plan;
 mod pull;
 pub(crate) mod replicated;
@@ -31,7 +32,7 @@ use serde_json::json;
 use servers::{Catalog, Change, Installation, KeptSources, Secrets, Server, State};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use trial::{Outcome, Prepared};
 
@@ -92,6 +93,7 @@ impl<'a> Installer<'a> {
             sources,
             storage,
             stays_in_place,
+            restarts_all,
             ..
         } = plan;
         self.choose_storage(&mut installation, storage)?;
@@ -119,9 +121,8 @@ impl<'a> Installer<'a> {
             )?,
             None => BTreeMap::new(),
         };
-        let previous = self.previous(&installation.server.name);
-        let make = |server: &mut Server| {
-            let (tree, mut is_slow) = (self.change.tree(server), sources.compose.is_some());
+        let mut is_slow = sources.compose.is_some();
+        self.stage(&mut installation.server, |server, tree| {
             match blueprint {
                 None => match &sources.kept {
                     Some(kept) => self.copy_program(kept, server)?,
@@ -138,7 +139,46 @@ impl<'a> Installer<'a> {
                 KeptSources(tree).set_compose_file(&file.path.local)?;
             }
             drop(downloads);
-            self.check_policy(server)?;
+            self.check_policy(server)
+        })?;
+        if stays_in_place
+            && !restarts_all
+            && let Some(output) = self.update_changed(&installation)?
+        {
+            return Ok(output);
+        }
+        self.try_staged(&installation, stays_in_place, is_slow)
+    }
+
+    /// Creates the key of a new version, and has `build` write its tree to [`Change::staging`].
+    fn stage(
+        &self,
+        server: &mut Server,
+        build: impl FnOnce(&mut Server, PathBuf) -> Result<()>,
+    ) -> Result<()> {
+        crate::progress::block_signals();
+        // An interrupted command may have left these.
+        self.change.discard(server)?;
+        file_trees::remove(&self.change.staging())?;
+        let built = self
+            .create_key(server)
+            .and_then(|()| build(server, self.change.staging()));
+        built.map_err(|why| {
+            let _ = file_trees::remove(&self.change.staging());
+            self.abandon(server, why)
+        })
+    }
+
+    /// Replaces the whole sandbox by that of the staged version.
+    fn try_staged(
+        &self,
+        installation: &Installation,
+        stays_in_place: bool,
+        is_slow: bool,
+    ) -> Result<Output> {
+        let previous = self.previous(&installation.server.name);
+        let make = |server: &mut Server| {
+            std::fs::rename(self.change.staging(), self.change.tree(server))?;
             Ok(Prepared {
                 import: None,
                 is_uploaded: false,
@@ -159,8 +199,8 @@ impl<'a> Installer<'a> {
             })
         };
         let mut outcome = match stays_in_place {
-            true => self.replace_in_place(&installation, make)?,
-            false => self.replace(&installation, make)?,
+            true => self.replace_in_place(installation, make)?,
+            false => self.replace(installation, make)?,
         };
         let kept = previous.map(|previous| self.retire(previous, &installation.server));
         outcome.text += &kept.transpose()?.unwrap_or_default();

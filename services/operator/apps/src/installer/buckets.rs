@@ -77,6 +77,19 @@ impl Installer<'_> {
         }
     }
 
+    /// Whether the key of `old` has the rights that the key of `new` has just been given.
+    pub(super) fn can_keep_key(&self, old: &Server, new: &Server) -> bool {
+        let rights = |server: &Server| {
+            let (key, _) = server.key.as_ref()?;
+            let keys = query(self.data, &["key", "list", "--search", key]).ok()?;
+            items(Some(&keys))
+                .find(|one| field(one, "access_key") == key)?
+                .get("rights")
+                .cloned()
+        };
+        new.key.is_none() || rights(old).is_some_and(|own| Some(own) == rights(new))
+    }
+
     /// The buckets on which the server's key has a right; `None` if there is no such key.
     fn granted_buckets(&self, server: &Server) -> Result<Option<Vec<String>>> {
         let Some((key, _)) = &server.key else {

@@ -154,8 +154,7 @@ impl Installer<'_> {
 
     /// Writes the root filesystem of a server without containers from that of its previous version.
     pub(super) fn copy_program(&self, kept: &KeptSources, server: &Server) -> Result<()> {
-        let copied =
-            kept.copy_program(&self.find(&server.name)?, server, &self.change.tree(server));
+        let copied = kept.copy_program(&self.find(&server.name)?, server, &self.change.staging());
         match copied.map_err(Error::CopyFiles)? {
             true => Ok(()),
             false => Err(Error::SourcesNotKept(server.name.clone())),

@@ -70,10 +70,7 @@ impl Installer<'_> {
         Ok(match (is_kept, old.state) {
             (false, _) => String::new(),
             (true, State::Stopped) => self.describe_data(old),
-            (true, _) => format!(
-                "The previous version and its data are kept until the next update; `trousseau app rollback {}` returns to them.\n",
-                old.name
-            ),
+            (true, _) => describe(&old.name),
         })
     }
 
@@ -153,6 +150,13 @@ impl Installer<'_> {
 pub(super) fn of(server: &Server) -> Result<&KeptVersion> {
     let kept = server.kept_version.as_deref();
     kept.ok_or(Error::NoKeptVersion(server.name.clone()))
+}
+
+/// A line that offers the rollback.
+pub(super) fn describe(name: &str) -> String {
+    format!(
+        "The previous version and its data are kept until the next update; `trousseau app rollback {name}` returns to them.\n"
+    )
 }
 
 fn can_keep(old: &Server, new: &Server) -> bool {

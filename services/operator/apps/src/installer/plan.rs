@@ -15,6 +15,8 @@ pub(crate) struct Plan {
     pub(super) storage: Storage,
     /// Whether the trial runs on the node that has the application, instead of this node.
     pub(super) stays_in_place: bool,
+    /// Whether it restarts even what has not changed.
+    pub(super) restarts_all: bool,
     /// Whether it changes variables or mounts that release 0.3 has installed.
     pub(super) differs_from_0_3: bool,
 }
@@ -33,7 +35,7 @@ impl Plan {
             None => default_name(&sources, &options, installed)?,
         };
         let implies_shared_network = options.implies_shared_network(&name, installed);
-        let stays_in_place = options.current_defaults;
+        let (stays_in_place, restarts_all) = (options.current_defaults, options.restart_all);
         let mut installation = options.install(&name, installed).map_err(Error::Usage)?;
         installation.server.sources = sources.recorded.clone();
         installation.server.architecture = servers::Architecture::HOST;
@@ -53,6 +55,7 @@ impl Plan {
             sources,
             storage,
             stays_in_place,
+            restarts_all,
             differs_from_0_3: false,
         };
         if let Some(blueprint) = blueprint(context, &plan.sources, &mut plan.installation.server)? {

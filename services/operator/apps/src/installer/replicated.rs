@@ -437,7 +437,11 @@ fn files_name(server: &Server) -> String {
     format!(
         "{}-{}/",
         server.version,
-        server.volume.unwrap_or_default().deployment
+        server
+            .partial_update
+            .map_or(server.volume.unwrap_or_default().deployment, |update| {
+                update.id
+            })
     )
 }
 

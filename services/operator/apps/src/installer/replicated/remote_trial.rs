@@ -68,7 +68,10 @@ impl Installer<'_> {
         make: impl FnOnce(&mut Server) -> Result<Prepared>,
     ) -> Result<Outcome> {
         let mut server = options.server.clone();
-        let Some(node) = self.other_runner(&server)? else {
+        let Some(node) = self
+            .other_runner(&server)
+            .map_err(|why| self.abandon(&server, why))?
+        else {
             return self.replace(options, make);
         };
         block_signals();
@@ -137,7 +140,7 @@ impl Installer<'_> {
     }
 
     /// Removes the key and the stored files of a version that no node will run.
-    fn abandon(&self, server: &Server, why: Error) -> Error {
+    pub(in crate::installer) fn abandon(&self, server: &Server, why: Error) -> Error {
         self.delete_files(server, |_, is_own| is_own);
         match self.delete_key(server) {
             Ok(()) => Error::Undone(why.into()),

@@ -34,7 +34,12 @@ impl Installer<'_> {
 
     fn repair(&self, server: &Server) -> Result<()> {
         let (name, tree) = (&server.name, self.change.tree(server));
-        let verified_at = tree.join(STAMP).metadata().and_then(|one| one.modified());
+        let verified_at = self
+            .change
+            .sandbox(server)
+            .join(STAMP)
+            .metadata()
+            .and_then(|one| one.modified());
         if verified_at.is_ok_and(|at| at.elapsed().is_ok_and(|age| age < INTERVAL_MIN)) {
             return Ok(());
         }

@@ -185,6 +185,7 @@ impl Installer<'_> {
                 one.files_hash != server.files_hash || one.version != server.version
             })
         {
+            self.change.prepare_sandbox(server)?;
             self.download_files(server, "", &tree)?;
         }
         if !server.sites.is_empty() {
