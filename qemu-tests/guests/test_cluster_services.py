@@ -49,7 +49,10 @@ def running(home, name="hello"):
 
 
 def expect(homes, *versions, name="hello"):
-    wait_until(lambda: tuple(running(home, name) for home in homes) == versions, 90, f"the nodes run {versions}")
+    def found():
+        return tuple(running(home, name) for home in homes)
+
+    wait_until(lambda: found() == versions, 50, lambda: f"{found()}\n{homes[0].trousseau('service', 'status').stdout}")
 
 
 def expect_problem(home, node, text):

@@ -202,7 +202,7 @@ def test_one_command_has_the_output_and_status_of_its_job(node, tmp_path):
 
     assert "version 1" in with_file(node, "service install counter.toml", upload(tmp_path, files)).stdout
     assert get(f"127.0.0.1:{port}") and "installed" in node.ssh("service status").stdout
-    assert "not in the" in with_file(node, f"service install {manifest}", upload(tmp_path, files)).stderr
+    assert "has no file" in with_file(node, f"service install {manifest}", upload(tmp_path, files)).stderr
     assert "needs a shell" in node.ssh(f"service restore counter --from {tmp_path}").stderr
     assert node.ssh("service uninstall counter").returncode == 0
 
