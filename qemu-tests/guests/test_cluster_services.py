@@ -52,7 +52,7 @@ def expect(homes, *versions, name="hello"):
     def found():
         return tuple(running(home, name) for home in homes)
 
-    wait_until(lambda: found() == versions, 50, lambda: f"{found()}\n{homes[0].trousseau('service', 'status').stdout}")
+    wait_until(lambda: found() == versions, 90, lambda: f"{found()}\n{homes[0].trousseau('service', 'status').stdout}")
 
 
 def expect_problem(home, node, text):

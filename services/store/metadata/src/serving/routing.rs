@@ -218,6 +218,7 @@ impl Service {
             || is_read_of_release_0_4(&call.operation);
         loop {
             let is_local_read = matches!(read, Some(ReadTarget::Registry))
+                && !is_list_for_installer(scope, &call.operation)
                 && self.registry_lease.covers(&call.operation);
             let found = if is_local_read || group.is_leader() {
                 Ok(Leader::Here)
@@ -392,6 +393,13 @@ impl Service {
             _ => return None,
         })
     }
+}
+
+/// The leader answers these. It may have answered the poll that has started a sync, and with an
+/// older list that sync would miss a definition until the next change.
+fn is_list_for_installer(scope: &str, operation: &Operation) -> bool {
+    scope == protocol::metadata::scope::BACKUP
+        && matches!(operation, Operation::ListVault { prefix, .. } if prefix.starts_with(VAULT_PREFIX))
 }
 
 /// Whether this is one of the regular polls between nodes. Polls do not affect

@@ -186,8 +186,7 @@ impl Records<'_> {
         }
     }
 
-    /// All applications, including uninstalled ones. This node's copy of the vault answers, which
-    /// can lag behind for a moment.
+    /// All applications, including uninstalled ones.
     pub(super) fn headers(self) -> Result<BTreeMap<String, Header>> {
         self.headers_in(RECORD_PREFIX)
     }
