@@ -206,7 +206,7 @@ def test_every_command_works_from_another_node(tmp_path):
 
 
 def deploy_pair(home, name, *options, page=b"1"):
-    """`web` has its own image and logs its starts. `db` counts in one volume, and then in another."""
+    """`web` has its own image and logs its starts. `db` counts in one volume, then another."""
     count = "n=0; while :; do n=$$((n + 1)); echo $$n >>/a/n; echo $$n >>/b/n; sleep 0.01; done"
     db = {"image": "db:1", "command": [count], "volumes": ["a:/a", "b:/b", "./config:/config:ro"]}
     start = f"echo $WORD$$(cat /page) >>/srv/starts; test $WORD != bad && {HTTPD}"
@@ -258,15 +258,17 @@ def check_partial_updates(first, second, interrupt):
     assert shell(second, "pair", "db", "cat /mark /file /config/file; sync") == "image mounted"
     assert str(first.run_json("key", "list")).count("server-pair-") == 1
     interrupt()
-    wait_until(lambda: starts(second, "pair")[3:] == ["bad2", "new2", "new2"], 120, second.log)
+    read = ["app", "exec", "pair", "--service", "web", "--", "busybox", "cat", "/srv/starts"]
+    wait_until(lambda: second.trousseau(*read, within=120).stdout.endswith("bad2\nnew2\nnew2\n"), 120, second.log)
     change(second, "rollback", "pair")
     assert starts(second, "pair") == ["old1", "old2", "new2", "new2"]
     change(second, "set", "pair", "--env", "WORD=last")
-    second.run_json("backup", "--server", "pair")
     assert "All of pair restarts, because its rights" in change(second, "set", "pair", "--memory", 99)
-    for options in [], ["--at", "now"]:
-        change(second, "rollback", "pair", *options)
-        assert starts(second, "pair")[4:] == ["last2", "last2"]
+    change(second, "rollback", "pair")
+    change(second, "set", "pair", "--env", "WORD=saved")
+    second.run_json("backup", "--server", "pair")
+    change(second, "rollback", "pair", "--at", "now")
+    assert starts(second, "pair")[4:] == ["last2", "last2", "saved2", "saved2"]
 
 
 @pytest.mark.long
