@@ -24,8 +24,9 @@ use app_commands::ClusterServiceCommand;
 use backup_repository::SERVICE_RECORD_PREFIX;
 use definition::{Definition, check_guest};
 use node_client::output::Output;
-use node_client::running_node::{READY_TIMEOUT, query, reload, wait_ready};
+use node_client::running_node::{READY_TIMEOUT, ServiceList, field, query, reload, wait_ready};
 use protocol::cluster::NodeKey;
+use protocol::inspect::ELSEWHERE;
 use protocol::volumes::Header;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -100,8 +101,8 @@ impl Installer<'_> {
         let node = reload(self.data)?;
         result?;
         let installed = Vec::from_iter(plans.into_iter().map(|one| one.definition));
-        self.report_services(&node, &installed, &mut Vec::new())?;
-        Ok(installed)
+        let failed = self.report_services(&node, &installed, &[])?;
+        reports::into_result(failed).map(|()| installed)
     }
 
     fn plan_service<'a>(
@@ -112,7 +113,7 @@ impl Installer<'_> {
         let name = &service.name;
         let stored = self.records().record_in(SERVICE_RECORD_PREFIX, name)?;
         let header = stored.as_ref().map(|one| one.header).unwrap_or_default();
-        let next = Definition::removal(self.data, name, header).installing(service)?;
+        let next = Definition::removal(self.data, name, header)?.installing(service)?;
         let same = stored
             .filter(|one| one.is_signed_by(trusted))
             .and_then(|one| Definition::open(name, &one).ok())
@@ -136,6 +137,14 @@ impl Installer<'_> {
         for plan in plans {
             wait_ready(self.data, &node, &plan.service.name, READY_TIMEOUT)
                 .map_err(Error::Trial)?;
+            // Otherwise an untried program would replace every working replica.
+            let name = &plan.service.name;
+            if plan.replaced.is_some_and(|old| old.is_installed)
+                && let Some(row) = ServiceList::fetch(self.data)?.get(name)
+                && let Some(nodes) = field(row, "state").strip_prefix(ELSEWHERE)
+            {
+                return Err(Error::RunsElsewhere(name.clone(), nodes.into()).into());
+            }
         }
         Ok(())
     }
@@ -146,13 +155,16 @@ impl Installer<'_> {
             self.upload_service(&mut plan.definition)?;
         }
         crate::progress::block_signals();
-        for plan in plans {
-            if let Some(replaced) = plan.replaced {
-                plan.definition.publish(self.records(), replaced)?;
-                self.prune_programs(&plan.definition, replaced);
-            }
+        let changed = || {
+            plans
+                .iter()
+                .filter_map(|one| Some((&one.definition, one.replaced?)))
+        };
+        changed().try_for_each(|(new, old)| new.publish(self.records(), old))?;
+        for plan in plans.iter() {
             self.store_service(&plan.definition, plan.service)?;
         }
+        changed().for_each(|(new, old)| self.prune_programs(new, old));
         Ok(())
     }
 
@@ -173,7 +185,7 @@ impl Installer<'_> {
         crate::progress::block_signals();
         let mut removed = Vec::new();
         let result = current.into_iter().try_for_each(|(name, header)| {
-            let definition = Definition::removal(self.data, name, header);
+            let definition = Definition::removal(self.data, name, header)?;
             definition.publish(self.records(), header)?;
             self.remove_service(&definition)?;
             self.prune_programs(&definition, header);
@@ -182,7 +194,7 @@ impl Installer<'_> {
         });
         let node = reload(self.data)?;
         result?;
-        self.report_services(&node, &removed, &mut Vec::new())?;
+        self.report_services(&node, &removed, &[])?;
         Ok(removed)
     }
 

@@ -32,18 +32,22 @@ pub(super) struct Definition {
 
 impl Definition {
     /// The removal that follows both the cluster's `current` version and this node's.
-    pub(super) fn removal(data: &Path, name: &str, current: Header) -> Self {
+    pub(super) fn removal(data: &Path, name: &str, current: Header) -> Result<Self> {
         let own = Self::accepted(data, name).map_or(0, |one| one.header.serial);
         let header = Header {
-            serial: current.serial.max(own).saturating_add(1),
+            serial: current
+                .serial
+                .max(own)
+                .checked_add(1)
+                .ok_or(DamagedRecord)?,
             deployment: runtime::random_u64(),
             ..Header::default()
         };
-        Self {
+        Ok(Self {
             name: name.into(),
             header,
             ..Self::default()
-        }
+        })
     }
 
     /// The same version, but it installs `service`.
@@ -165,7 +169,7 @@ mod tests {
             (SERVICE_RECORD_PREFIX, "a", "a", 2, false),
             (SERVICE_RECORD_PREFIX, "../a", "../a", 1, false),
         ] {
-            let definition = Definition::removal(data.path(), name, Header::default());
+            let definition = Definition::removal(data.path(), name, Header::default()).unwrap();
             let json = serde_json::to_vec(&definition).unwrap();
             let content = zstd::bulk::compress(&json, 0).unwrap();
             let signed = node.sign(&format!("{prefix}{name}"), &content);

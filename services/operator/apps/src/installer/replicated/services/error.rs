@@ -27,6 +27,10 @@ pub enum Error {
     NotInstalled(String),
     #[error("{0}\nNothing was changed.")]
     Trial(String),
+    #[error(
+        "{0} does not run on this node, so its update cannot be tried. Repeat the command on {1}"
+    )]
+    RunsElsewhere(String, String),
 
     // Why a node does not follow the cluster's definition.
     #[error(

@@ -32,13 +32,13 @@ const REMOVED: &str = "removed";
 pub(super) type Problem = (String, Header, crate::Error);
 
 impl Installer<'_> {
-    /// Adds the `applied` services that do not start to `problems`, and reports on all.
+    /// Reports on all these services. Returns the `applied` ones that do not start.
     pub(super) fn report_services(
         &self,
         node: &ServiceList,
         applied: &[Definition],
-        problems: &mut Vec<Problem>,
-    ) -> Result<()> {
+        problems: &[Problem],
+    ) -> Result<Vec<Problem>> {
         let records = self.records();
         let prefix = format!("{PREFIX}{}/", records.identity()?.node());
         let earlier = records.list(&prefix)?;
@@ -48,23 +48,36 @@ impl Installer<'_> {
             if earlier.get(name) != Some(&value) {
                 let entry = format!("{prefix}{name}");
                 let revision = records.get(entry.clone())?.map_or(0, |found| found.0);
-                records.put(entry, revision, value, Vec::new())?;
+                if !records.put(entry, revision, value, Vec::new())? {
+                    return Err(crate::Error::Conflict(name.into()));
+                }
             }
             Ok(())
         };
+        let mut failed = Vec::new();
         for Definition { name, header, .. } in applied {
             let start = || wait_ready(self.data, node, name, START_TIMEOUT);
             if let Some(Err(why)) = header.is_installed.then(start) {
                 // The other lines are the service's log.
                 let why = Error::NotStarted(why.lines().take(1).collect());
-                problems.push((name.clone(), *header, why.into()));
+                failed.push((name.clone(), *header, why.into()));
             } else {
                 report(name, header, "")?;
             }
         }
-        problems
-            .iter()
-            .try_for_each(|(name, header, why)| report(name, header, &why.to_string()))
+        for (name, header, why) in problems.iter().chain(&failed) {
+            report(name, header, &why.to_string())?;
+        }
+        Ok(failed)
+    }
+}
+
+/// An error that lists the problems, if there are any.
+pub(super) fn into_result(problems: Vec<Problem>) -> Result<()> {
+    let problems = Vec::from_iter(problems.into_iter().map(|(name, _, why)| (name, why)));
+    match problems.is_empty() {
+        true => Ok(()),
+        false => Err(crate::Error::Sync(problems)),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Makes this node's custom services follow the cluster's definitions.
 
-use super::reports::Problem;
+use super::reports::{self, Problem};
 use super::{Definition, Error as Refusal};
 use crate::commands::services::check_addition;
 use crate::extra_services::Service;
@@ -45,12 +45,9 @@ impl Installer<'_> {
         let stored = self.with_scratch(|_| self.store_together(pending, &mut problems));
         let node = reload(self.data)?;
         applied.extend(stored?);
-        self.report_services(&node, &applied, &mut problems)?;
-        let problems = Vec::from_iter(problems.into_iter().map(|(name, _, why)| (name, why)));
-        match problems.is_empty() {
-            true => Ok(()),
-            false => Err(Error::Sync(problems)),
-        }
+        // The supervisor restarts a service that fails, so that needs no further sync.
+        self.report_services(&node, &applied, &problems)?;
+        reports::into_result(problems)
     }
 
     /// Verifies a record, and applies it at once if it is a removal.
