@@ -226,6 +226,7 @@ impl Supervisor {
         if !self.layers.borrow_mut().insert(layer.clone()) {
             return Err(Error::JobRunning(layer));
         }
+        let _versions = crate::update::hold_versions();
         let request = Launch::Run {
             exec,
             layer: layer.clone(),

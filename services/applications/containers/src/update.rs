@@ -4,6 +4,7 @@ use crate::child::run_in_thread;
 use crate::operations::{Error, POLL_INTERVAL};
 use crate::{Application, STARTUP_DELAY, State, Supervisor, log, volumes};
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -54,6 +55,12 @@ pub fn version_directory(root: &Path, version: Option<u32>) -> PathBuf {
     })
 }
 
+/// Keeps the installer from deleting the files of any version, until the result is dropped.
+pub(crate) fn hold_versions() -> Option<File> {
+    let directory = File::open(Path::new("/").join(VERSIONS).parent()?).ok()?;
+    directory.lock_shared().ok().map(|()| directory)
+}
+
 impl Supervisor {
     /// Applies each change of [`VERSION_FILE`], which `changes` signals. `listening` returns when
     /// the main port is open. Returns why the application cannot continue.
@@ -75,6 +82,7 @@ impl Supervisor {
 
     async fn replace_changed(&self) -> io::Result<()> {
         let _admission = self.admit_request();
+        let _versions = hold_versions();
         let prepared = run_in_thread(|| {
             let new = Application::read()?;
             volumes::prepare(&new, true).map(|_| new)

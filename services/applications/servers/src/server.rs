@@ -123,6 +123,9 @@ pub struct PartialUpdate {
     pub sandbox: u32,
     /// A random number, because two nodes can prepare the same version.
     pub id: u64,
+    /// Whether it has brought back the containers from before a failed update.
+    #[serde(default)]
+    pub is_take_back: bool,
 }
 
 /// A replaced version, whose files and data are kept until the next update.
@@ -213,6 +216,15 @@ impl Server {
     pub fn revised(mut self) -> Self {
         self.volume.iter_mut().for_each(|volume| volume.serial += 1);
         self
+    }
+
+    /// Adds the passwords that were generated for `other`, whose data it takes over.
+    pub fn with_passwords_of(&self, other: &Self) -> Self {
+        let mut server = self.clone();
+        if let (Some(own), Some(other)) = (&mut server.containers, &other.containers) {
+            own.generated.extend(other.generated.clone());
+        }
+        server
     }
 
     /// See [`PartialUpdate::sandbox`].

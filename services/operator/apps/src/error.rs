@@ -132,6 +132,10 @@ pub enum Error {
         "The update could not be taken back: {0}\n`trousseau app rollback {1}` returns to the previous version and its data."
     )]
     NotTakenBack(Box<Self>, String),
+    #[error(
+        "this version of {0} is already installed, but it does not keep running; see `trousseau app logs {0}`. Use `trousseau app rollback {0}` to undo the last update, or --restart-all to install it again"
+    )]
+    UnchangedAndFailing(String),
     #[error("{0}\nIf it needs more time to start, use --wait SECONDS.")]
     NotReady(String),
     #[error("{}", .0.trim_end())]

@@ -16,10 +16,14 @@ use containers::{
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use server_init::CONTROL_DIR;
 use std::collections::BTreeMap;
-use std::fs::{self, Permissions};
+use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::path::{Path, PathBuf};
+
+/// Exists during [`exchange_mounted_files`]. After an interruption, any tree may hold mounted files,
+/// so this file and all trees stay for as long as the sandbox does.
+const EXCHANGE_MARKER: &str = ".orders/exchanging";
 
 impl Change<'_> {
     /// The root filesystem of the sandbox in which this version runs.
@@ -56,7 +60,8 @@ impl Change<'_> {
         }
     }
 
-    pub(super) fn has_switched(&self, server: &Server) -> bool {
+    /// Whether the sandbox has been told to run this version.
+    pub fn has_switched(&self, server: &Server) -> bool {
         server.partial_update.is_none()
             || current_version(&self.sandbox(server)).ok() == Some(nested_version(server))
     }
@@ -71,13 +76,24 @@ impl Change<'_> {
             version_directory(&sandbox, current_version(&sandbox)?),
             self.tree(server),
         );
-        // The exchange follows the write, which can fail: a second exchange would undo the first.
+        let marker = sandbox.join(EXCHANGE_MARKER);
+        let was_interrupted = marker.try_exists()?;
+        // Init holds this lock while it has one-off containers, or replaced ones that are stopping.
+        let may_use_older_trees = File::open(sandbox.join(CONTROL_DIR))?.try_lock().is_err();
         let written = self.write_control_file(server, VERSION_FILE, |file| {
             serde_json::to_writer(file, &server.version)?;
             file.sync_all()?;
+            File::create(&marker)?;
             exchange_mounted_files(&old, &new)
         });
         written.map_err(io::Error::other)?;
+        if was_interrupted {
+            return Ok(());
+        }
+        file_trees::remove(&marker)?;
+        if may_use_older_trees {
+            return Ok(());
+        }
         // The replaced containers still need the old tree while they stop.
         let needed = [
             Some(old),

@@ -99,7 +99,11 @@ pub(crate) fn list(data: &Path) -> Result<Output> {
 }
 
 /// See [`protocol::inspect::Service::crash_loops`]. A replicated server may run on another node.
-fn crash_loops(server: &Server, service: &Value, placement: Option<&Placement>) -> Vec<String> {
+pub(crate) fn crash_loops(
+    server: &Server,
+    service: &Value,
+    placement: Option<&Placement>,
+) -> Vec<String> {
     let names = match server.volume.and(placement) {
         Some(placement) => placement.crash_loops.get(&server.name).cloned(),
         None => service

@@ -6,15 +6,18 @@
 
 use super::replicated::Placement;
 use super::{APPLICATION_TIMEOUT, Installer, watch};
+use crate::commands::list::crash_loops;
 use crate::progress::notice;
 use crate::running_application::call;
 use crate::{Error, Result};
-use containers::requests::Request;
+use containers::requests::{self, Request};
 use node_client::output::Output;
 use node_client::running_node::{ServiceList, field};
 use servers::{Difference, Installation, KeptSources, KeptVersion, PartialUpdate, Server, Version};
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 impl Installer<'_> {
     /// Says what the staged version restarts. Installs it, unless it needs a new sandbox.
@@ -33,6 +36,9 @@ impl Installer<'_> {
             Difference::Nothing => {
                 file_trees::remove(&self.change.staging())?;
                 self.delete_key(new)?;
+                if self.is_failing(&old)? {
+                    return Err(Error::UnchangedAndFailing(name.clone()));
+                }
                 let text = format!("{name} is up to date. Nothing was restarted.\n");
                 Ok(Some((text, self.report(&old).1)))
             }
@@ -54,8 +60,30 @@ impl Installer<'_> {
             Difference::Containers(_) if !self.is_serving(old) => {
                 Difference::Sandbox("it is not running")
             }
+            // The kept version may have the only undamaged data, and a failed trial preserves it.
+            Difference::Containers(_)
+                if old.partial_update.is_some_and(|last| last.is_take_back) =>
+            {
+                Difference::Sandbox("its last update failed")
+            }
             difference => difference,
         }
+    }
+
+    fn is_failing(&self, server: &Server) -> Result<bool> {
+        let services = ServiceList::fetch(self.data)?;
+        let placement = server
+            .volume
+            .map(|_| Placement::fetch(self.data))
+            .transpose()?;
+        let row = services
+            .get(&server.name)
+            .unwrap_or(&serde_json::Value::Null);
+        Ok(!server.run_state.is_stopped
+            && (field(row, "state").starts_with("failed")
+                || crash_loops(server, row, placement.as_ref())
+                    .iter()
+                    .any(|name| !server.run_state.stops(name))))
     }
 
     fn is_serving(&self, server: &Server) -> bool {
@@ -82,7 +110,7 @@ impl Installer<'_> {
             list if list.is_empty() => "No container has changed, so none restarts.\n".into(),
             list => format!("Only these containers restart: {list}\n"),
         });
-        let new = self.commit_staged(old, &options.server, names, !names.is_empty())?;
+        let new = self.commit_staged(old, &options.server, names, false)?;
         let period = options.watch.unwrap_or(watch::PERIOD) * u32::from(!names.is_empty());
         // Meanwhile, this node must apply the changes of other nodes.
         self.change.unlocked(|| {
@@ -90,6 +118,9 @@ impl Installer<'_> {
             let Err(why) = self.wait_updated(&new, names, period, timeout) else {
                 return Ok(());
             };
+            if names.is_empty() {
+                return Err(Error::Uncertain(why.into()));
+            }
             let taken_back = Installer::open(self.context)
                 .and_then(|current| current.take_back(old, &new, names));
             Err(
@@ -112,18 +143,22 @@ impl Installer<'_> {
     }
 
     /// Commits the staged tree with these `settings` as the version after `old`, in its sandbox.
-    /// `keeps_old` makes `old` the kept version.
+    /// `old` becomes the kept version if containers change, unless it is being taken back.
     fn commit_staged(
         &self,
         old: &Server,
         settings: &Server,
         names: &BTreeSet<String>,
-        keeps_old: bool,
+        is_take_back: bool,
     ) -> Result<Server> {
         let (sandbox, id) = (old.sandbox_version(), runtime::random_u64());
         let mut new = settings.in_sandbox_of(old).revised();
         new.version += 1;
-        new.partial_update = Some(PartialUpdate { sandbox, id });
+        new.partial_update = Some(PartialUpdate {
+            sandbox,
+            id,
+            is_take_back,
+        });
         let tree = self.change.tree(&new);
         let mut prepare = || -> Result<()> {
             self.change.prepare_sandbox(&new)?;
@@ -138,7 +173,7 @@ impl Installer<'_> {
             if new.volume.is_some() {
                 self.upload_files(&mut new)?;
             }
-            if keeps_old {
+            if !is_take_back && !names.is_empty() {
                 new.kept_version = Some(self.save_running(old)?.into());
             }
             Ok(())
@@ -184,7 +219,7 @@ impl Installer<'_> {
         notice("All containers pause while the data is copied for `app rollback`.\n");
         let _pause = self.change.pause(old)?;
         // Without retries: an init that starts now waits for the end of the pause.
-        let paused = containers::requests::call(
+        let paused = requests::call(
             &self.change.data(old),
             &Request::Pause,
             &[],
@@ -217,14 +252,16 @@ impl Installer<'_> {
             names: names.clone(),
             period,
         };
-        call(
-            self.data,
-            &new.name,
-            &request,
-            &[],
-            Some(timeout + 2 * period),
-        )
-        .map(drop)
+        let (begin, limit) = (Instant::now(), timeout + 2 * period);
+        loop {
+            match call(self.data, &new.name, &request, &[], Some(limit)) {
+                // A failover says nothing about the new version.
+                Err(Error::Request(_, requests::Error::Interrupted)) if begin.elapsed() < limit => {
+                    std::thread::sleep(RETRY_DELAY)
+                }
+                result => return result.map(drop),
+            }
+        }
     }
 
     /// Commits the files and settings of `old` again, unless another command has followed `failed`.
@@ -235,6 +272,6 @@ impl Installer<'_> {
         file_trees::remove(&self.change.staging())?;
         file_trees::copy(&self.change.tree(old), &self.change.staging(), old.owners())
             .map_err(Error::CopyFiles)?;
-        self.commit_staged(failed, old, names, false)
+        self.commit_staged(failed, &old.with_passwords_of(failed), names, true)
     }
 }

@@ -28,9 +28,11 @@ pub(crate) fn run(context: Context<'_>, may_run_services: bool) -> Result<()> {
         && records.headers_in(SERVICE_RECORD_PREFIX)?.is_empty();
     if is_unused {
         // The node that vouches for the others may be revoked before the first installation.
-        let _lock = catalog.change()?;
+        let change = catalog.change()?;
         // Checked only now, because the lock's last holder may have been interrupted.
-        if !StoredServices::of(context.data).has_trial() {
+        let has_switched = |one: &Server| one.state != State::Serves || change.has_switched(one);
+        if !StoredServices::of(context.data).has_trial() && catalog.all()?.iter().all(has_switched)
+        {
             return records.exchange_trust().map(drop);
         }
     }
