@@ -588,5 +588,12 @@ requests!(
             /// The `next` of the previous page.
             after: Option<PolicyHolder>,
         },
+        /// `Refused` unless all members are known to run this release or a later one. Never
+        /// forwarded. Read.
+        #[reply(())]
+        RequireRelease {
+            /// A constant of [`crate::release`].
+            release: u32,
+        },
     }
 );

@@ -34,6 +34,10 @@ impl VolumeSession {
         if operation == Operation::OpenVolume {
             return self.open(service).await.map(Reply::Volume);
         }
+        if let Operation::RequireRelease { release } = operation {
+            let reply = service.proposer.all_support(release).then_some(Reply::Done);
+            return reply.ok_or_else(|| refused("a member may run an earlier release"));
+        }
         let bucket = match self.bucket.get() {
             Some(bucket) => bucket,
             None => self.open(service).await?.bucket,
