@@ -318,3 +318,39 @@ def test_dry_run_checks_the_ports_and_describes_sites(node, tmp_path):
     assert "--port N; its containers expose [80, 81]" in dry_run([80, 81], "pad", 1)
     assert "--port SERVICE:80" in dry_run([80, 80], "pad", 1)
     assert "site pad to all visitors, from the container b, at its port 80\n" in dry_run([80, 80], "pad=b:80", 0)
+
+
+@pytest.mark.long
+def test_identical_update_of_a_crashing_application_fails(node):
+    web = {"command": ["until test -e /srv/$WORD; do sleep 0.1; done; exit 1"], "restart": "always"}
+    deploy(node, "loop", {"db": {"command": [HTTPD]}, "web": web}, "--env", "WORD=old")
+    words = "set", "loop", "--env", "WORD=new"
+    change(node, *words)
+    assert "is up to date" in change(node, *words)
+    shell(node, "loop", "db", "touch /srv/new")
+    wait_until(lambda: row_of(node, "loop")["state"] == "crashing", 60, node.log)
+    assert "does not keep running" in change(node, *words, status=1)
+    assert "of version 1" in app(node, "rollback", "loop", status=1)
+    app(node, "uninstall", "loop")
+
+
+@pytest.mark.long
+def test_second_failed_update_keeps_the_undamaged_data(node):
+    deploy_pair(node, "retry", "--env", "WORD=old", "--port", 8080)
+    for text in "The data was not reset", "because its last update failed":
+        assert text in change(node, "set", "retry", "--env", "WORD=bad", status=1)
+    change(node, "rollback", "retry")
+    assert starts(node, "retry") == ["old1", "old1"]
+    app(node, "uninstall", "retry")
+
+
+@pytest.mark.long
+def test_partial_updates_keep_the_image_of_a_one_off_container(node):
+    deploy_pair(node, "held", "--env", "WORD=old")
+    words = "run", "held", "--service", "web", "--", "echo up; read line; cat /page"
+    with in_background(node, *words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        assert process.stdout.readline() == b"up\n"
+        for page in b"2", b"3":
+            deploy_pair(node, "held", page=page)
+        assert process.communicate(b"\n", timeout=60)[0] == b"1"
+    app(node, "uninstall", "held")
