@@ -11,6 +11,9 @@ use tokio::time::Instant;
 /// Client blocks of up to this size are sent in one message, and bypass the windows.
 pub(super) const SMALL_BYTES_MAX: u32 = 128 << 10;
 
+/// The same for a volume, which divides large records into blocks of 48 KiB.
+const SMALL_VOLUME_BYTES_MAX: u32 = 16 << 10;
+
 /// The kind of a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
@@ -32,8 +35,8 @@ impl Lane {
     /// The lane of a client's block.
     pub(crate) fn of(length: u32, is_volume: bool) -> Self {
         match length {
+            _ if is_volume && length > SMALL_VOLUME_BYTES_MAX => Self::Volume,
             ..=SMALL_BYTES_MAX => Self::Small,
-            _ if is_volume => Self::Volume,
             _ if u64::from(length) < BLOCK_BYTES_MAX => Self::Medium,
             _ => Self::Bulk,
         }

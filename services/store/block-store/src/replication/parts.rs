@@ -59,9 +59,10 @@ impl<D: Disk> Replication<D> {
         block: &BlockRef,
         lane: Lane,
     ) -> Result<CopyAnswer, PeerError> {
-        let source = &match block.place {
-            BlockLocation::File => self.files.open_unverified(&block.id).await?,
-            BlockLocation::Packed { .. } => self.open_ranges(block).await?,
+        let source = &match (self.upload_of(&block.id), block.place) {
+            (Some(upload), _) => upload.into(),
+            (None, BlockLocation::File) => self.files.open_unverified(&block.id).await?,
+            (None, BlockLocation::Packed { .. }) => self.open_ranges(block).await?,
         };
         let (queue, block) = (
             self.transfer_queue(node),

@@ -9,7 +9,7 @@ use super::window::{BaseDelay, Policy, Window};
 use crate::charge::Charge;
 use crate::disk::Disk;
 use crate::peers::PeerError;
-use protocol::block::{BlockError, BlockId, BlockRef, Epoch};
+use protocol::block::{BlockError, BlockId, BlockRef, Epoch, HashKey};
 use protocol::copies::{CopyAnswer, CopyCall, TransferId};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -261,6 +261,11 @@ impl<D: Disk> Replication<D> {
         }
     }
 
+    /// A client's small block, which may not be on this disk yet.
+    pub(super) fn upload_of(&self, id: &BlockId) -> Option<(HashKey, Vec<u8>)> {
+        self.uploads.get(id)?.get().cloned()
+    }
+
     pub(super) async fn send_whole(
         &self,
         node: &str,
@@ -276,11 +281,7 @@ impl<D: Disk> Replication<D> {
             Lane::Small => None,
             _ => queue.whole_blocks.admit(block.length).await,
         };
-        let upload = self
-            .uploads
-            .get(&id)
-            .and_then(|upload| upload.get().cloned());
-        let (key, bytes) = match upload {
+        let (key, bytes) = match self.upload_of(&id) {
             Some(upload) => upload,
             None => self.read_block(block).await?,
         };
