@@ -285,6 +285,11 @@ impl AnyChange {
                 ..
             } => FORMAT_0_4,
             Self::Schedule(change) if change.next.needs_release_0_4() => FORMAT_0_4,
+            Self::Client(change) | Self::Witnessed { change, .. }
+                if writes_volume_index(change) =>
+            {
+                FORMAT_0_4
+            }
             Self::CountUploads { .. }
             | Self::Counted { .. }
             | Self::Users { .. }
@@ -310,6 +315,12 @@ fn format_of_setting(kind: SettingKind) -> u32 {
     } else {
         FORMAT
     }
+}
+
+/// Release 0.3 would report such a volume as damaged.
+fn writes_volume_index(change: &Change) -> bool {
+    is_fenced(change)
+        && matches!(change, Change::PutObject { key, .. } if key.starts_with("data/index/"))
 }
 
 /// Whether the change takes effect only while its sender owns a volume.
