@@ -3,11 +3,12 @@
 //! Given: `fuse`, the mount of a volume service, and `spawner`, a channel on which it sends the
 //! mount and then the result of each resize (the new size, or 0 after a failure). The FUSE mount
 //! and the ext4 mount are both detached, and the loop device between them clears itself. So nothing
-//! is left behind when the processes are killed.
+//! but the [`queue`] settings is left behind when the processes are killed.
 
 #![deny(unsafe_code)]
 
 mod ext4;
+mod queue;
 mod sys;
 
 use protocol::Channel;
@@ -56,16 +57,20 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         given.parsed_with("volume", |text| serde_json::from_str(text))?;
     let (fuse, spawner) = (given.descriptor("fuse")?, given.channel("spawner")?);
     let supervisor = given.finish()?;
-    let root =
+    let (root, _queue) =
         prepare(&fuse, &settings, &spawner).inspect_err(|error| drop(supervisor.failed(error)))?;
     supervisor.ready("")?;
     serve(&supervisor, &spawner, &root, settings.bytes)?;
     // Closing `root` unmounts, unless another process still has a file open.
-    syncfs(root).map_err(step("write the file system back"))
+    syncfs(&root).map_err(step("write the file system back"))
 }
 
 /// Sends the mount to `spawner`, and returns its root directory.
-fn prepare(fuse: &OwnedFd, settings: &VolumeSettings, spawner: &Channel) -> Result<OwnedFd, Error> {
+fn prepare(
+    fuse: &OwnedFd,
+    settings: &VolumeSettings,
+    spawner: &Channel,
+) -> Result<(OwnedFd, Vec<queue::Setting>), Error> {
     let file = openat(
         fuse,
         VOLUME_FILE,
@@ -89,7 +94,8 @@ fn prepare(fuse: &OwnedFd, settings: &VolumeSettings, spawner: &Channel) -> Resu
         }
         Some(_) => {}
     }
-    let mount = mount(&file)?;
+    let (mount, device) = mount(&file)?;
+    let queue = queue::shorten(&device);
     let root = openat(
         &mount,
         ".",
@@ -100,10 +106,11 @@ fn prepare(fuse: &OwnedFd, settings: &VolumeSettings, spawner: &Channel) -> Resu
     spawner
         .send(b"mount", &[mount.as_fd()], SendFlags::empty())
         .map_err(step("send the mount"))?;
-    Ok(root)
+    Ok((root, queue))
 }
 
-fn mount(file: &File) -> Result<OwnedFd, Error> {
+/// Also returns the path of the loop device.
+fn mount(file: &File) -> Result<(OwnedFd, String), Error> {
     let (_device, path) = sys::attach_loop_device(file).map_err(step("attach a loop device"))?;
     let mount = || {
         let context = fsopen("ext4", FsOpenFlags::FSOPEN_CLOEXEC)?;
@@ -118,7 +125,7 @@ fn mount(file: &File) -> Result<OwnedFd, Error> {
             | MountAttrFlags::MOUNT_ATTR_NOATIME;
         fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, flags)
     };
-    mount().map_err(step("mount the file system"))
+    Ok((mount().map_err(step("mount the file system"))?, path))
 }
 
 /// Grows the mounted file system from `bytes` whenever the supervisor sends a new size. Returns
