@@ -1,9 +1,11 @@
 //! Writes the content of an object to the block-store, and reads it back.
 
+use crate::objects::TRANSFERS_MAX;
 use crate::retry::Failure;
+use futures_util::stream::{self, StreamExt};
 use protocol::block::{
-    BLOCK_BYTES_MAX, BlockAnswer, BlockCall, BlockId, BlockLocation, BlockRef, Blocks, HashKey,
-    PACKED_BYTES_MAX,
+    BLOCK_BYTES_MAX, BlockAnswer, BlockCall, BlockError, BlockId, BlockLocation, BlockRef, Blocks,
+    HashKey, PACKED_BYTES_MAX,
 };
 use runtime::Client;
 use std::fs::File;
@@ -26,21 +28,32 @@ impl Drop for Pinned {
     }
 }
 
-/// Writes `bytes` as blocks. Returns when a majority of replicas has all of them on disk.
+/// Writes frames, each from the start of a block. Returns when a majority of replicas has all of
+/// them on disk.
 pub(crate) async fn write(
     client: Client<Blocks>,
     key: HashKey,
-    bytes: &[u8],
+    frames: &[Vec<u8>],
 ) -> Result<Pinned, Failure> {
     let mut pinned = Pinned {
-        client,
+        client: client.clone(),
         blocks: Vec::new(),
     };
-    for piece in bytes.chunks(BLOCK_BYTES_MAX as usize) {
-        let block = write_block(&pinned.client, key, piece).await?;
-        pinned.blocks.push(block);
+    let pieces = frames
+        .iter()
+        .flat_map(|frame| frame.chunks(BLOCK_BYTES_MAX as usize));
+    let mut results = stream::iter(pieces)
+        .map(|piece| write_block(&client, key, piece))
+        .buffered(TRANSFERS_MAX);
+    // A call that is abandoned would leave its block pinned.
+    let mut failure = None;
+    while let Some(result) = results.next().await {
+        match result {
+            Ok(block) => pinned.blocks.push(block),
+            Err(error) => failure = Some(error),
+        }
     }
-    Ok(pinned)
+    failure.map_or(Ok(pinned), Err)
 }
 
 async fn write_block(
@@ -86,7 +99,8 @@ async fn write_block(
     }
 }
 
-/// The concatenated blocks. Set `recheck` if an earlier read has failed.
+/// The concatenated blocks; empty if no node has an intact copy of one. Set `recheck` if an earlier
+/// read has failed.
 pub(crate) async fn read(
     client: &Client<Blocks>,
     blocks: &[BlockRef],
@@ -94,16 +108,16 @@ pub(crate) async fn read(
 ) -> Result<Vec<u8>, Failure> {
     let mut all = Vec::new();
     for &block in blocks {
-        match call(
-            client,
-            BlockCall::Open {
-                block,
-                next: None,
-                recheck,
-            },
-        )
-        .await?
-        {
+        let open = BlockCall::Open {
+            block,
+            next: None,
+            recheck,
+        };
+        let (answer, mut files) = client.call(&open, &[]).await?;
+        if matches!(answer, Err(BlockError::Damaged)) {
+            return Ok(Vec::new());
+        }
+        match (answer?, files.pop().map(File::from)) {
             (BlockAnswer::Bytes(bytes), _) => all.extend(bytes),
             (BlockAnswer::File { length }, Some(file)) => {
                 let start = all.len();

@@ -1,31 +1,28 @@
-//! The single writer's access to the volume's bucket: objects are compressed, encrypted and fenced.
+//! The single writer's access to the volume's bucket: each write is fenced.
 //!
 //! The ETag of the object [`OWNER_KEY`] is `EPOCH-HOLDER`, and metadata applies a write only if the
 //! write specifies that ETag. A new writer increments the epoch before it reads anything. A writer
 //! also increments it when the outcome of one of its own writes is unknown: otherwise that write
 //! could take effect after a later one.
 
-use crate::disk::Objects;
+mod contents;
+
+use crate::Error;
+use crate::objects::TRANSFERS_MAX;
 use crate::retry::{Failure, retry};
-use crate::{Error, blocks};
-use object_encryption::{SALT_BYTES, Secret, open_secret, seal_secret};
 use protocol::applications::VolumeSettings;
 use protocol::block::{Blocks, scope::OBJECT_BLOCKS};
-use protocol::metadata::request::{DeleteObject, GetObject, ListObjects, OpenVolume, PutObject};
+use protocol::metadata::request::{GetObject, ListObjects, OpenVolume, PutObject};
 use protocol::metadata::{
-    After, BucketId, Call, Content, Entry, EventKind, INLINE_BYTES_MAX, Metadata, MetadataError,
-    NewObject, Object, PAGE_MAX, Precondition, Request, scope,
+    After, BucketId, Call, Content, Entry, EventKind, Metadata, MetadataError, NewObject, Object,
+    PAGE_MAX, Precondition, Request, scope,
 };
 use protocol::volumes::{Header, OWNER_KEY, VolumeAccess};
 use runtime::{Bus, Link};
-use std::cell::Cell;
-use tokio::sync::Mutex;
-
-/// The fastest regular level of zstd.
-const COMPRESSION_LEVEL: i32 = 1;
-
-/// Larger than any record.
-const PLAIN_BYTES_MAX: usize = 32 << 20;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use tokio::sync::{Mutex, Semaphore};
 
 pub(crate) struct Bucket {
     metadata: Link<Metadata>,
@@ -36,6 +33,10 @@ pub(crate) struct Bucket {
     epoch: Cell<u64>,
     /// Held while the epoch is incremented.
     raising: Mutex<()>,
+    /// Most recently used first.
+    cache: RefCell<VecDeque<Rc<contents::Opened>>>,
+    uploads: Semaphore,
+    all_run_0_4: Cell<bool>,
 }
 
 impl Bucket {
@@ -50,6 +51,9 @@ impl Bucket {
             holder: hex::encode(runtime::random::<12>()),
             epoch: Cell::new(0),
             raising: Mutex::new(()),
+            cache: RefCell::default(),
+            uploads: Semaphore::new(TRANSFERS_MAX),
+            all_run_0_4: Cell::new(false),
         };
         let previous = retry(async |_| bucket.head(OWNER_KEY).await).await?;
         bucket
@@ -190,96 +194,6 @@ impl Bucket {
             Entry::Prefix(_) => None,
         });
         Ok((objects.collect(), page.next.is_some()))
-    }
-
-    /// Builds the stored form: a salt, followed by the length and the compressed bytes, both
-    /// encrypted. The object's key is authenticated as associated data.
-    fn seal(&self, key: &str, salt: [u8; SALT_BYTES], plain: &[u8]) -> Option<Vec<u8>> {
-        let compressed = zstd::bulk::compress(plain, COMPRESSION_LEVEL).ok()?;
-        let framed = [&(plain.len() as u32).to_le_bytes(), &compressed[..]].concat();
-        let sealed =
-            seal_secret(&Secret(self.access.key.0), &salt, key.as_bytes(), &framed).ok()?;
-        Some([&salt, &sealed[..]].concat())
-    }
-
-    fn unseal(&self, key: &str, stored: &[u8]) -> Option<Vec<u8>> {
-        let (salt, sealed) = stored.split_first_chunk()?;
-        let framed = open_secret(&Secret(self.access.key.0), salt, key.as_bytes(), sealed).ok()?;
-        let (length, compressed) = framed.split_first_chunk()?;
-        zstd::bulk::decompress(
-            compressed,
-            PLAIN_BYTES_MAX.min(u32::from_le_bytes(*length) as usize),
-        )
-        .ok()
-    }
-}
-
-impl Objects for Bucket {
-    async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, Error> {
-        retry(async |has_failed| {
-            let stored = match self.head(key).await?.map(|object| object.content) {
-                None => return Ok(None),
-                Some(Content::Inline(bytes)) => bytes,
-                Some(Content::Blocks(list)) => {
-                    blocks::read(&self.blocks.client().await?, &list, has_failed).await?
-                }
-                Some(Content::Parts { .. } | Content::Remote(_)) => Vec::new(),
-            };
-            match self.unseal(key, &stored) {
-                None if has_failed => Err(Error::Damaged(key.into()).into()),
-                None => Err(Failure::Temporary(format!("cannot decrypt {key}"))),
-                plain => Ok(plain),
-            }
-        })
-        .await
-    }
-
-    async fn put(&self, key: &str, plain: &[u8]) -> Result<(), Error> {
-        let salt = runtime::random();
-        let stored = self
-            .seal(key, salt, plain)
-            .ok_or_else(|| Error::Store(format!("cannot encrypt {key}")))?;
-        retry(async |_| {
-            let pinned = match stored.len() > INLINE_BYTES_MAX {
-                true => Some(
-                    blocks::write(self.blocks.client().await?, self.access.hash_key, &stored)
-                        .await?,
-                ),
-                false => None,
-            };
-            let content = match &pinned {
-                Some(pinned) => Content::Blocks(pinned.blocks.clone()),
-                None => Content::Inline(stored.clone()),
-            };
-            // The random salt identifies this content. `-1` tells S3 clients that it is not an MD5.
-            let etag = format!("{}-1", hex::encode(salt.split_at(16).0));
-            let object = new_object(etag, stored.len() as u64, content);
-            self.fenced(|owner| self.put_request(key, object, false, owner))
-                .await
-        })
-        .await
-    }
-
-    async fn delete(&self, key: &str) -> Result<(), Error> {
-        let request = |precondition| DeleteObject {
-            bucket: self.id(),
-            key: key.into(),
-            version: None,
-            precondition,
-            bypass: false,
-        };
-        retry(async |_| self.fenced(request).await).await
-    }
-
-    async fn list(&self, prefix: &str) -> Result<Vec<String>, Error> {
-        let mut keys: Vec<String> = Vec::new();
-        loop {
-            let (page, has_more) = self.page(prefix, keys.last().map(String::as_str)).await?;
-            keys.extend(page.into_iter().map(|(key, _)| key));
-            if !has_more {
-                return Ok(keys);
-            }
-        }
     }
 }
 

@@ -4,7 +4,8 @@
 //! Source: fuse(4), and `include/uapi/linux/fuse.h` of the kernel, protocol version 7.31.
 
 use crate::Error;
-use crate::disk::{Disk, Objects};
+use crate::disk::Disk;
+use crate::objects::Objects;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use protocol::applications::{VOLUME_BLOCK_BYTES, VOLUME_FILE, VOLUME_MB_MAX};
 use runtime::AsyncChannel;
@@ -98,7 +99,13 @@ async fn answer<O: Objects>(
     let reply = match opcode {
         FORGET | BATCH_FORGET | INTERRUPT => return Ok(()),
         READ => match blocks(size.into()) {
-            Ok((start, count)) => Ok(disk.read(start, count).await?),
+            Ok((start, count)) => match disk.read(start, count).await {
+                Err(error @ Error::Damaged(_)) => {
+                    runtime::error!("{error}");
+                    Err(Errno::IO)
+                }
+                read => Ok(read?),
+            },
             Err(errno) => Err(errno),
         },
         WRITE => match (blocks(size.into()), body.get(HEADER_BYTES..)) {

@@ -5,19 +5,24 @@
 //!
 //! Modules: [`fuse`] receives the kernel's requests, [`disk`] turns them into a log and chunks,
 //! [`bucket`] encrypts and fences each object, and [`snapshots`] takes and restores snapshots. It
-//! never parses the file system, stores nothing on the node, and never reports an I/O error: it
-//! exits instead, and `app-spawner` kills the application.
+//! never parses the file system, and stores nothing on the node. Only a read of damaged data gets an
+//! I/O error. After any other failure it exits, and `app-spawner` kills the application.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod blocks;
 mod bucket;
+mod compaction;
 mod disk;
+mod frames;
 mod fuse;
+mod index;
+mod objects;
 mod patch;
 mod retry;
 mod snapshots;
+mod window;
 
 use bucket::Bucket;
 use disk::Disk;

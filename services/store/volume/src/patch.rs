@@ -19,7 +19,7 @@ const PATCH_BYTES: usize = 128;
 const ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
 
 /// The changed blocks of one chunk.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Default)]
 pub(crate) struct Patch {
     changed: u64,
     /// The changed blocks that are not all zeros.
@@ -29,9 +29,19 @@ pub(crate) struct Patch {
 impl Patch {
     /// Sets `count` blocks starting at `first` to `bytes`. Missing bytes are zeros.
     pub(crate) fn new(first: usize, count: usize, bytes: &[u8]) -> Self {
-        let blocks = (first as u8..).zip(bytes.chunks_exact(BLOCK_BYTES));
+        Self::of_blocks(
+            mask(first, count),
+            (first as u8..).zip(bytes.chunks_exact(BLOCK_BYTES)),
+        )
+    }
+
+    /// Sets the blocks in the mask `changed` to these numbered `blocks`, or else to zeros.
+    pub(crate) fn of_blocks<'a>(
+        changed: u64,
+        blocks: impl Iterator<Item = (u8, &'a [u8])>,
+    ) -> Self {
         Self {
-            changed: mask(first, count),
+            changed,
             blocks: blocks
                 .filter(|(_, block)| **block != ZEROS)
                 .map(|(at, block)| (at, block.into()))
@@ -42,11 +52,6 @@ impl Patch {
     /// Whether the patch covers all of these blocks.
     pub(crate) fn covers(&self, first: usize, count: usize) -> bool {
         !self.changed & mask(first, count) == 0
-    }
-
-    /// Whether it sets the whole chunk to zeros.
-    pub(crate) fn is_hole(&self) -> bool {
-        self.covers(0, CHUNK_BLOCKS) && self.blocks.is_empty()
     }
 
     /// Whether it replaces the whole chunk, mostly with data. Logging it would double the traffic.
@@ -81,63 +86,47 @@ impl Patch {
             .for_each(|block| record.extend_from_slice(block));
     }
 
-    /// Takes the first entry of a record.
-    fn decode(record: &mut &[u8]) -> Option<(u32, Self)> {
-        let chunk = u32::from_le_bytes(take(record)?);
-        let [changed, with_data] = [take(record)?, take(record)?].map(u64::from_le_bytes);
-        let numbers = (0..CHUNK_BLOCKS as u8).filter(|at| with_data >> at & 1 == 1);
-        let blocks = numbers.map(|at| Some((at, record.split_off(..BLOCK_BYTES)?.into())));
-        let blocks = blocks.collect::<Option<_>>()?;
-        (with_data & !changed == 0).then_some((chunk, Self { changed, blocks }))
-    }
-
-    fn memory_bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         PATCH_BYTES + self.blocks.len() * BLOCK_BYTES
     }
 }
 
-/// The patches of several chunks.
-#[derive(Debug, Default)]
-pub(crate) struct Layer {
-    patches: BTreeMap<u32, Patch>,
-    memory_bytes: usize,
+/// An entry of a record, without the bytes of its blocks.
+pub(crate) struct Entry {
+    pub(crate) chunk: u32,
+    pub(crate) changed: u64,
+    with_data: u64,
+    offset: u32,
 }
 
-impl Layer {
-    pub(crate) fn patches(&self) -> &BTreeMap<u32, Patch> {
-        &self.patches
-    }
-
-    pub(crate) fn memory_bytes(&self) -> usize {
-        self.memory_bytes
-    }
-
-    pub(crate) fn merge(&mut self, chunk: u32, newer: &Patch) {
-        let mut patch = self.remove(chunk).unwrap_or_default();
-        patch.merge(newer);
-        self.memory_bytes += patch.memory_bytes();
-        self.patches.insert(chunk, patch);
-    }
-
-    pub(crate) fn remove(&mut self, chunk: u32) -> Option<Patch> {
-        let patch = self.patches.remove(&chunk)?;
-        self.memory_bytes -= patch.memory_bytes();
-        Some(patch)
-    }
-
-    /// Applies a record. `None` if it is malformed.
-    pub(crate) fn replay(&mut self, mut record: &[u8]) -> Option<()> {
-        while !record.is_empty() {
-            match Patch::decode(&mut record)? {
-                (chunk, patch) if patch.changed == 0 => drop(self.remove(chunk)),
-                (chunk, patch) => self.merge(chunk, &patch),
-            }
-        }
-        Some(())
+impl Entry {
+    /// The number of each stored block, and its offset in the record.
+    pub(crate) fn blocks(&self) -> impl Iterator<Item = (u8, u32)> {
+        let numbers = (0..CHUNK_BLOCKS as u8).filter(|at| self.with_data >> at & 1 == 1);
+        numbers.zip((self.offset..).step_by(BLOCK_BYTES))
     }
 }
 
-fn mask(first: usize, count: usize) -> u64 {
+/// Parses a record. `None` if it is malformed.
+pub(crate) fn entries(record: &[u8]) -> Option<Vec<Entry>> {
+    let (mut rest, mut all) = (record, Vec::new());
+    while !rest.is_empty() {
+        let chunk = u32::from_le_bytes(take(&mut rest)?);
+        let [changed, with_data] = [take(&mut rest)?, take(&mut rest)?].map(u64::from_le_bytes);
+        let offset = (record.len() - rest.len()).try_into().ok()?;
+        rest = rest.get(with_data.count_ones() as usize * BLOCK_BYTES..)?;
+        all.push((with_data & !changed == 0).then_some(Entry {
+            chunk,
+            changed,
+            with_data,
+            offset,
+        })?);
+    }
+    Some(all)
+}
+
+/// One bit for each of `count` blocks starting at `first`.
+pub(crate) fn mask(first: usize, count: usize) -> u64 {
     (((1_u128 << count) - 1) << first) as u64
 }
 

@@ -7,7 +7,7 @@
 
 use crate::Error;
 use crate::bucket::Bucket;
-use crate::disk::{CALLS_MAX, Objects, each};
+use crate::objects::{CALLS_MAX, Objects, each};
 use crate::retry::{Failure, retry};
 use protocol::applications::{VolumeSettings, VolumeSpec};
 use protocol::metadata::request::{DropSnapshot, SnapshotVersions, Snapshots, TakeSnapshot};
@@ -83,10 +83,11 @@ async fn begin(
         Some(take(bucket, UNDO_SNAPSHOT).await?)
     } else {
         // The installer has checked that any data is left over from a failed first installation.
-        each(bucket.list(DATA_PREFIX).await?, CALLS_MAX, async |key| {
-            bucket.delete(&key).await
-        })
-        .await?;
+        let mut keys = Vec::new();
+        bucket
+            .list(DATA_PREFIX, None, |key| keys.push(key.into()))
+            .await?;
+        bucket.delete_all(keys).await?;
         None
     };
     let deployment = Deployment {

@@ -1,79 +1,21 @@
 //! Random workloads on a store with random delays. A power cut is simulated after every write.
 
+mod costs;
+mod memory;
+
+use super::checkpoints::IDLE_TIMEOUT;
 use super::*;
+use crate::objects::{CHECKPOINT_KEY, CHUNK_PREFIX, chunk_key};
+use memory::{Memory, Stored};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use std::cell::Cell;
-use std::collections::BTreeMap;
-use tokio::time::sleep;
+use protocol::applications::VOLUME_BLOCK_BYTES as BLOCK_BYTES;
+use tokio::time::{Instant, sleep, timeout};
 
 const BLOCKS: u64 = 3 * CHUNK_BLOCKS as u64;
 
-type Stored = BTreeMap<String, Rc<Vec<u8>>>;
-
-/// The content of a device: each block is filled with one byte.
+/// The content of a device: the value of each block.
 type Content = Vec<u8>;
-
-#[derive(Default)]
-struct Memory {
-    objects: RefCell<Stored>,
-    /// The state of a random number generator; 0: no delays.
-    random: Cell<u64>,
-    /// The number of steps whose flush has returned.
-    acknowledged: Cell<usize>,
-    /// The objects after each change, with `acknowledged` at that moment.
-    history: RefCell<Vec<(Stored, usize)>>,
-}
-
-impl Memory {
-    async fn delay(&self) {
-        self.random
-            .update(|state| state.wrapping_mul(6_364_136_223_846_793_005));
-        sleep(Duration::from_millis(self.random.get() >> 59)).await;
-    }
-
-    async fn change(&self, key: &str, bytes: Option<&[u8]>) -> Result<(), Error> {
-        self.delay().await;
-        match bytes {
-            Some(bytes) => self
-                .objects
-                .borrow_mut()
-                .insert(key.into(), bytes.to_vec().into()),
-            None => self.objects.borrow_mut().remove(key),
-        };
-        self.history
-            .borrow_mut()
-            .push((self.objects.borrow().clone(), self.acknowledged.get()));
-        self.delay().await;
-        Ok(())
-    }
-}
-
-impl Objects for Memory {
-    async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, Error> {
-        let bytes = self.objects.borrow().get(key).map(|bytes| bytes.to_vec());
-        self.delay().await;
-        Ok(bytes)
-    }
-
-    async fn put(&self, key: &str, bytes: &[u8]) -> Result<(), Error> {
-        self.change(key, Some(bytes)).await
-    }
-
-    async fn delete(&self, key: &str) -> Result<(), Error> {
-        self.change(key, None).await
-    }
-
-    async fn list(&self, prefix: &str) -> Result<Vec<String>, Error> {
-        Ok(self
-            .objects
-            .borrow()
-            .keys()
-            .filter(|key| key.starts_with(prefix))
-            .cloned()
-            .collect())
-    }
-}
 
 /// One workload step: a write or discard, an optional flush, and a pause.
 #[derive(Debug, Clone)]
@@ -88,6 +30,7 @@ struct Step {
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let range = prop_oneof![
         (0..BLOCKS, 1..4_u64),
+        (0..BLOCKS, 1..20_u64),
         (0..BLOCKS, 1..BLOCKS),
         (0..3_u64).prop_map(|chunk| (chunk * 64, 64))
     ];
@@ -110,7 +53,18 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 async fn content(disk: &Disk<Memory>) -> Content {
     let bytes = disk.read(0, BLOCKS).await.unwrap();
-    bytes.chunks(BLOCK_BYTES).map(|block| block[0]).collect()
+    let value = |(at, block): (u8, &[u8])| {
+        assert!(
+            block[0] == block[BLOCK_BYTES - 1] && (block[0] == 0 || block[1] == at),
+            "block {at} is misplaced"
+        );
+        block[0]
+    };
+    (0..).zip(bytes.chunks(BLOCK_BYTES)).map(value).collect()
+}
+
+fn filled(value: u8, blocks: u64) -> Vec<u8> {
+    vec![value; blocks as usize * BLOCK_BYTES]
 }
 
 async fn reopen(objects: Stored) -> Result<Disk<Memory>, Error> {
@@ -125,18 +79,19 @@ async fn reopen(objects: Stored) -> Result<Disk<Memory>, Error> {
 }
 
 /// Runs the steps. Returns the content before the first step and after each.
-async fn run(disk: &Disk<Memory>, steps: &[Step]) -> Vec<Content> {
-    let mut expected = vec![vec![0; BLOCKS as usize]];
+async fn run(disk: &Disk<Memory>, steps: &[Step], first_value: u8) -> Vec<Content> {
+    let mut expected = vec![content(disk).await];
     for (number, step) in (1..).zip(steps) {
-        let fill = if step.is_discard { 0 } else { number };
-        let bytes = vec![
-            fill;
-            if step.is_discard {
-                0
-            } else {
-                step.count as usize * BLOCK_BYTES
-            }
-        ];
+        let fill = if step.is_discard {
+            0
+        } else {
+            first_value + number
+        };
+        let mut bytes = filled(fill, if step.is_discard { 0 } else { step.count });
+        bytes
+            .chunks_mut(BLOCK_BYTES)
+            .zip(step.start..)
+            .for_each(|(block, at)| block[1] = at as u8);
         disk.write(step.start, step.count, &bytes).await;
         let mut next = expected.last().unwrap().clone();
         next[step.start as usize..][..step.count as usize].fill(fill);
@@ -154,26 +109,50 @@ async fn run(disk: &Disk<Memory>, steps: &[Step]) -> Vec<Content> {
     expected
 }
 
-/// After a power cut, a disk contains all writes up to some flush, and any subset of the writes
-/// between that flush and the next.
+/// Runs the steps twice: a second writer continues after one of the first one's power cuts.
 async fn check(steps: &[Step], seed: u64, lag: Option<Duration>) {
-    let disk = Disk::open(
-        Memory {
-            random: (seed | 1).into(),
-            ..Memory::default()
-        },
-        lag,
-    )
-    .await
-    .unwrap();
+    let store = |objects: Stored, upgrade_step| Memory {
+        objects: objects.into(),
+        random: (seed | 1).into(),
+        upgrade_step,
+        ..Memory::default()
+    };
+    let upgrade_step = [0, 0, steps.len() / 2, usize::MAX][seed as usize % 4];
+    let mut cuts = check_writer(store(Stored::new(), upgrade_step), steps, 0, lag).await;
+    for (objects, _) in cuts.iter().filter(|(_, step)| *step < upgrade_step) {
+        let is_known = |(key, bytes): (&String, &Rc<Vec<u8>>)| {
+            key.starts_with(CHUNK_PREFIX)
+                || key.starts_with(LOG_PREFIX)
+                || (key == CHECKPOINT_KEY && bytes.len() == 8)
+        };
+        assert!(
+            objects.iter().all(is_known),
+            "release 0.3 cannot read {:?}",
+            objects.keys()
+        );
+    }
+    let (objects, _) = cuts.swap_remove(seed as usize / 4 % cuts.len());
+    check_writer(store(objects, 0), &steps[steps.len() / 2..], 100, lag).await;
+}
+
+/// After a power cut, a disk contains all writes up to some flush, and any subset of the writes
+/// between that flush and the next. Returns the store's history.
+async fn check_writer(
+    store: Memory,
+    steps: &[Step],
+    first_value: u8,
+    lag: Option<Duration>,
+) -> Vec<(Stored, usize)> {
+    let disk = Disk::open(store, lag).await.unwrap();
     let expected = tokio::select! {
         biased;
-        expected = run(&disk, steps) => expected,
+        expected = run(&disk, steps, first_value) => expected,
         failure = disk.run() => panic!("{failure:?}"),
     };
     let flushes = (1..=steps.len()).filter(|number| steps[number - 1].has_flush);
     let bounds = Vec::from_iter([0].into_iter().chain(flushes).chain([steps.len()]));
-    for (objects, acknowledged) in disk.objects.history.take() {
+    let history = disk.objects.history.take();
+    for (objects, acknowledged) in history.clone() {
         let found = content(&reopen(objects).await.unwrap()).await;
         let is_possible = |bounds: &[usize]| {
             let versions = &expected[bounds[0]..=bounds[1]];
@@ -187,6 +166,18 @@ async fn check(steps: &[Step], seed: u64, lag: Option<Duration>) {
     }
     let last = reopen(disk.objects.objects.take()).await.unwrap();
     assert_eq!(Some(&content(&last).await), expected.last());
+    history
+}
+
+fn with_running_disk(test: impl AsyncFnOnce(&Disk<Memory>)) {
+    in_simulated_time(async {
+        let disk = reopen(Stored::new()).await.unwrap();
+        tokio::select! {
+            biased;
+            failure = disk.run() => panic!("{failure:?}"),
+            () = test(&disk) => {}
+        }
+    });
 }
 
 fn in_simulated_time(test: impl Future<Output = ()>) {
@@ -214,30 +205,45 @@ proptest! {
 
     #[test]
     fn malformed_record_does_not_panic(record in prop::collection::vec(prop_oneof![Just(0), any::<u8>()], 0..64)) {
-        let is_valid = Layer::default().replay(&record).is_some();
+        let is_valid = Index::default().apply(Source(1), &record).is_some();
         prop_assert!(!is_valid || record.len() % 20 == 0);
+    }
+
+    #[test]
+    fn index_page_is_refused_or_usable(rest in prop::collection::vec(0..128_u8, 0..8)) {
+        // One overlay with one location.
+        let (page, mut index) = ([&[0, 1, 0, 1, 1], &rest[..]].concat(), Index::default());
+        prop_assert_eq!(index.load(&page).is_some(), matches!(rest[..], [0..64, _, _, _, ..]));
+        prop_assert!(crate::compaction::plan(&index, 128, 0, &Default::default()).jobs.len() <= 1);
     }
 }
 
 #[test]
-fn discarded_data_is_freed_and_an_idle_disk_writes_nothing() {
-    in_simulated_time(async {
-        let disk = reopen(Stored::new()).await.unwrap();
-        let test = async {
-            disk.write(0, BLOCKS, &vec![1; BLOCKS as usize * BLOCK_BYTES])
-                .await;
+fn missing_piece_is_an_error_and_the_rest_stays_usable() {
+    with_running_disk(async |disk| {
+        for (start, blocks) in [(0, BLOCKS), (64, 10)].into_iter().chain([(128, 1); 20]) {
+            disk.write(start, blocks, &filled(1, blocks)).await;
             disk.flush().await;
-            disk.write(0, BLOCKS, &[]).await;
-            sleep(3 * IDLE_TIMEOUT).await;
-            assert_eq!(disk.objects.list("").await.unwrap(), [CHECKPOINT_KEY]);
-            disk.objects.history.take();
-            disk.flush().await;
-            sleep(100 * IDLE_TIMEOUT).await;
-            assert!(disk.objects.history.borrow().is_empty());
-        };
-        tokio::select! {
-            () = test => {}
-            failure = disk.run() => panic!("{failure:?}"),
+        }
+        sleep(IDLE_TIMEOUT).await;
+        let lost = [
+            (0, chunk_key(0)),
+            (64, disk.overlay(1).locations[0].source.key()),
+        ];
+        for (block, key) in lost {
+            disk.objects.delete(&key).await.unwrap();
+            // These make a checkpoint try to rewrite the chunk.
+            for _ in 0..4 {
+                disk.write(block + 10, 50, &filled(2, 50)).await;
+                disk.flush().await;
+            }
+            sleep(IDLE_TIMEOUT).await;
+            let next = reopen(disk.objects.objects.clone().take()).await.unwrap();
+            assert!(
+                matches!(next.read(block, 1).await, Err(Error::Damaged(found)) if found == key)
+            );
+            assert!(next.read(block + 10, 50).await.unwrap() == filled(2, 50));
+            assert!(next.read(128, 64).await.unwrap() == filled(1, 64));
         }
     });
 }
@@ -267,9 +273,9 @@ fn flush_waits_when_the_lag_is_exceeded() {
 #[test]
 fn missing_record_is_reported_as_damage() {
     in_simulated_time(async {
-        let objects = [1, 3].map(|number| (record_key(number), Rc::default()));
+        let objects = [1, 3].map(|number| (Source(number).key(), Rc::default()));
         assert!(
-            matches!(reopen(objects.into()).await, Err(Error::Damaged(key)) if key == record_key(2))
+            matches!(reopen(objects.into()).await, Err(Error::Damaged(key)) if key == Source(2).key())
         );
     });
 }

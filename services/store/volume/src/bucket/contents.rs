@@ -1,0 +1,239 @@
+//! Reads and writes the objects of a bucket as [frames](crate::frames).
+
+use super::{Bucket, new_object};
+use crate::Error;
+use crate::blocks::{self, Pinned};
+use crate::frames::Frames;
+use crate::objects::{CHUNK_PREFIX, Objects, TRANSFERS_MAX};
+use crate::retry::{Failure, retry};
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use object_encryption::Secret;
+use protocol::metadata::request::{DeleteObject, RequireRelease};
+use protocol::metadata::{Content, INLINE_BYTES_MAX};
+use protocol::release;
+use protocol::volumes::OWNER_KEY;
+use std::ops::Range;
+use std::rc::Rc;
+use tokio::sync::OnceCell;
+
+/// The number of objects whose decrypted frames stay in memory. The kernel caches the files
+/// themselves.
+const CACHED_OBJECTS_MAX: usize = 16;
+
+/// An object, and those of its frames that have been read.
+pub(super) struct Opened {
+    frames: Frames,
+    content: Content,
+    plain: Vec<OnceCell<Vec<u8>>>,
+}
+
+pub(crate) struct Staged {
+    frames: Frames,
+    sealed: Vec<Vec<u8>>,
+    /// `None` for an inline object.
+    pinned: Option<Pinned>,
+}
+
+impl Bucket {
+    async fn read(
+        &self,
+        key: &str,
+        range: Range<usize>,
+        uses_cache: bool,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        retry(async |has_failed| {
+            if has_failed {
+                self.uncache(key);
+            }
+            let Some(mut opened) = self.open(key).await? else {
+                return Ok(None);
+            };
+            if uses_cache {
+                // Concurrent readers share one entry, and so load each frame once.
+                opened = self.uncache(key).unwrap_or(opened);
+                let mut cache = self.cache.borrow_mut();
+                cache.truncate(CACHED_OBJECTS_MAX - 1);
+                cache.push_front(opened.clone());
+            }
+            let read = async |(number, cell): (usize, &OnceCell<Vec<u8>>)| {
+                let part = opened.frames.part(number, &range);
+                if part.is_empty() {
+                    return Ok(Vec::new());
+                }
+                let plain = cell
+                    .get_or_try_init(|| self.read_frame(&opened, number, has_failed))
+                    .await?;
+                Ok(plain
+                    .get(part.start..part.end.min(plain.len()))
+                    .unwrap_or_default()
+                    .to_vec())
+            };
+            let parts = stream::iter(opened.plain.iter().enumerate()).map(&read);
+            parts.buffered(TRANSFERS_MAX).try_concat().await.map(Some)
+        })
+        .await
+    }
+
+    async fn open(&self, key: &str) -> Result<Option<Rc<Opened>>, Failure> {
+        if let Some(cached) = self.uncache(key) {
+            return Ok(Some(cached));
+        }
+        Ok(self.head(key).await?.map(|object| {
+            let frames = Frames {
+                key: key.into(),
+                etag: object.etag,
+            };
+            Rc::new(Opened {
+                plain: vec![OnceCell::new(); frames.count()],
+                frames,
+                content: object.content,
+            })
+        }))
+    }
+
+    async fn read_frame(
+        &self,
+        Opened {
+            frames, content, ..
+        }: &Opened,
+        number: usize,
+        has_failed: bool,
+    ) -> Result<Vec<u8>, Failure> {
+        let stored = match content {
+            Content::Inline(bytes) => bytes.clone(),
+            Content::Blocks(all) => {
+                let own = match frames.count() {
+                    1 => all,
+                    _ => all.get(number..=number).unwrap_or_default(),
+                };
+                blocks::read(&self.blocks.client().await?, own, has_failed).await?
+            }
+            Content::Parts { .. } | Content::Remote(_) => Vec::new(),
+        };
+        frames
+            .open(&Secret(self.access.key.0), number, &stored)
+            .ok_or_else(|| match has_failed {
+                true => Error::Damaged(frames.key.clone()).into(),
+                false => Failure::Temporary(format!("cannot decrypt {}", frames.key)),
+            })
+    }
+
+    fn uncache(&self, key: &str) -> Option<Rc<Opened>> {
+        let mut cache = self.cache.borrow_mut();
+        let position = cache.iter().position(|one| one.frames.key == key)?;
+        cache.remove(position)
+    }
+
+    async fn upload(&self, sealed: &[Vec<u8>]) -> Result<Option<Pinned>, Failure> {
+        if matches!(sealed, [only] if only.len() <= INLINE_BYTES_MAX) {
+            return Ok(None);
+        }
+        let _permit = self.uploads.acquire().await;
+        blocks::write(self.blocks.client().await?, self.access.hash_key, sealed)
+            .await
+            .map(Some)
+    }
+}
+
+impl Objects for Bucket {
+    type Staged = Staged;
+
+    async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, Error> {
+        self.read(key, 0..usize::MAX, false).await
+    }
+
+    async fn get_range(&self, key: &str, range: Range<usize>) -> Result<Option<Vec<u8>>, Error> {
+        self.read(key, range, true).await
+    }
+
+    async fn stage(&self, key: &str, plain: &[u8]) -> Result<Staged, Error> {
+        // A chunk stays one block, because small blocks cannot go to extra disks.
+        let may_divide = self.all_run_0_4.get() && !key.starts_with(CHUNK_PREFIX);
+        let (frames, sealed) = Frames::seal(&Secret(self.access.key.0), key, plain, may_divide)
+            .ok_or_else(|| Error::Store(format!("cannot encrypt {key}")))?;
+        let pinned = retry(async |_| self.upload(&sealed).await).await?;
+        Ok(Staged {
+            frames,
+            sealed,
+            pinned,
+        })
+    }
+
+    async fn commit(
+        &self,
+        Staged {
+            frames,
+            sealed,
+            pinned,
+        }: Staged,
+    ) -> Result<(), Error> {
+        self.uncache(&frames.key);
+        retry(async |has_failed| {
+            // Metadata may have refused the blocks as stale.
+            let renewed = match has_failed {
+                true => self.upload(&sealed).await?,
+                false => None,
+            };
+            let content = match renewed.as_ref().or(pinned.as_ref()) {
+                Some(pinned) => Content::Blocks(pinned.blocks.clone()),
+                None => Content::Inline(sealed.concat()),
+            };
+            let size = sealed.iter().map(|one| one.len() as u64).sum();
+            let object = new_object(frames.etag.clone(), size, content);
+            self.fenced(|owner| self.put_request(&frames.key, object, false, owner))
+                .await
+        })
+        .await
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), Error> {
+        self.uncache(key);
+        let request = |precondition| DeleteObject {
+            bucket: self.id(),
+            key: key.into(),
+            version: None,
+            precondition,
+            bypass: false,
+        };
+        retry(async |_| self.fenced(request).await).await
+    }
+
+    async fn list(
+        &self,
+        prefix: &str,
+        mut after: Option<String>,
+        mut visit: impl FnMut(&str),
+    ) -> Result<(), Error> {
+        loop {
+            let (mut page, has_more) = self.page(prefix, after.as_deref()).await?;
+            page.iter().for_each(|(key, _)| visit(key));
+            after = page.pop().map(|(key, _)| key).or(after);
+            if !has_more {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn allows_index(&self) -> bool {
+        if !self.all_run_0_4.get() {
+            let answer = self
+                .call(RequireRelease {
+                    release: release::V0_4,
+                })
+                .await;
+            self.all_run_0_4.set(answer.is_ok());
+        }
+        self.all_run_0_4.get()
+    }
+
+    async fn check_owner(&self) -> Result<(), Error> {
+        match retry(async |_| self.head(OWNER_KEY).await).await? {
+            Some(owner) if owner.etag.ends_with(&self.holder) => Ok(()),
+            _ => Err(Error::Fenced),
+        }
+    }
+
+    fn clear_cache(&self) {
+        self.cache.take();
+    }
+}
