@@ -146,6 +146,8 @@ def test_damaged_backup_starts_nothing_unless_accepted(node, monday, tmp_path):
         assert state(new) == saved
     accepted = node.run_json("app", "restore", "wiki", "--from", damaged, "--accept-damage", "--yes", "--watch", 0)
     assert "zeros" in str(accepted["warnings"]) and run(node, "cat /srv/day") == "monday"
+    assert "Input/output error" in run(node, "! cat /srv/large >/dev/null")
+    node.run_json("app", "restore", "wiki", "--from", usb, "--yes", "--watch", 0)
 
 
 def test_backup_during_an_update_has_the_previous_version(node, tmp_path):

@@ -15,7 +15,7 @@ pub struct AppRestoreOptions {
     /// newest that has the application.
     #[arg(long, value_name = "NAME")]
     pub backup: Option<String>,
-    /// Use a backup that has lost parts of the volume. They read as zeros.
+    /// Use a backup that has lost parts of the volume. Reading them fails.
     #[arg(long)]
     pub accept_damage: bool,
     /// The first line of FILE is the passphrase that encrypts the target. The first backup sets it.

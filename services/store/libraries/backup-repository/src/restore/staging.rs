@@ -254,7 +254,7 @@ impl Staging<'_> {
             _ if name.starts_with(SERVICE_FILES_PREFIX) => "",
             true if self.wanted.accepts_damage => {
                 self.warnings
-                    .push(format!("{problem}. Lost parts of a volume read as zeros."));
+                    .push(format!("{problem}. Reading a lost part of a volume fails, or gives zeros in the format of release 0.3."));
                 return Ok(());
             }
             true => ", or use the rest with --accept-damage",
@@ -267,10 +267,14 @@ impl Staging<'_> {
 }
 
 /// Whether the application may run without this object. A local server's files are verified when
-/// they are read. A volume without its first chunk would be formatted.
+/// they are read. A volume without its first chunk could be formatted. One that has lost a record
+/// after its checkpoint does not open, which undoes the restore.
 fn is_tolerable(loss: &Loss) -> bool {
-    let chunk = loss.key.as_ref().and_then(|key| key.split_once("/chunk/"));
+    let key = loss.key.as_deref().unwrap_or_default();
+    let chunk = key.split_once("/chunk/");
     loss.bucket == SERVERS_BUCKET
+        || key.contains("data/segment/")
+        || key.contains("data/log/")
         || chunk.is_some_and(|(_, number)| number.bytes().any(|digit| digit != b'0'))
 }
 
