@@ -223,7 +223,9 @@ def check_that_an_application_moves_between_releases(cluster, directory):
     for number in 1, 2:
         before = owner(cluster, "notes")
         visited.append(str(before))
-        result = cluster[before].trousseau("exec", "notes", "--", "busybox", "sh", "-c", append_and_sync(before, "log"))
+        # With all nodes on 0.4, this record would have several frames.
+        script = f"dd if=/dev/urandom of=/srv/{number} bs=1k count=150 conv=fsync; {append_and_sync(before, 'log')}"
+        result = cluster[before].trousseau("exec", "notes", "--", "busybox", "sh", "-c", script)
         assert result.returncode == 0, result.stderr
         cluster[before].run_json("move", "notes", f"n{number}")
         assert owner(cluster, "notes") == number
