@@ -138,14 +138,17 @@ impl Report {
     }
 }
 
-/// Replaces control characters except line feeds: text from a service or its client must not send
-/// escape sequences to the operator's terminal.
+/// Replaces control characters except line feeds and tabs: text from a service or its client must
+/// not send escape sequences to the operator's terminal.
 pub fn printable(text: &str) -> String {
-    text.replace(|c: char| c.is_control() && c != '\n', "\u{fffd}")
+    text.replace(
+        |c: char| c.is_control() && !matches!(c, '\n' | '\t'),
+        "\u{fffd}",
+    )
 }
 
 fn one_line(text: &str) -> String {
-    printable(text).replace('\n', " ")
+    printable(text).replace(['\n', '\t'], " ")
 }
 
 /// A table that keeps its rows as text, which needs a fifth of the memory of JSON values.

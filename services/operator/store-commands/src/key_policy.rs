@@ -82,7 +82,7 @@ async fn show(console: &Console, access_key: String) -> Answer {
     };
     let text = String::from_utf8_lossy(&policy).into_owned();
     let fields = serde_json::from_str(&text).unwrap_or(Value::String(text.clone()));
-    // Show the policy as written, except for tabs and carriage returns, which would appear as `�`.
+    // Show the policy as written, but indented with spaces. A carriage return would appear as `�`.
     let shown = text.replace('\t', "    ").replace('\r', "");
     done(shown, fields)
 }
