@@ -86,11 +86,10 @@ const PERMISSIONS = {
     t("listen on {}", addresses.join(", "))],
   "forwarded-ports": ["globe", "warn", ({addresses}) =>
     t("be reached from the internet at {}, on nodes with --open-ports", addresses.join(", "))],
-  "site": ["globe", "info", ({site, service, port}) => [
-    t("serve the web site {} to all visitors", site),
-    service && t("from the container {}", service),
-    port && t("at its port {}", String(port)),
-  ].filter(Boolean).join(", ")],
+  "site": ["globe", "info", ({site, service, port}) =>
+    t("serve the web site {} to all visitors", site)
+      + (service ? ", " + t("from the container {}", service) : "")
+      + (port ? ", " + t("at its port {}", String(port)) : "")],
   "tls": ["globe", "info", ({site}) =>
     t("accept TLS connections for the host names of the site {}", site)],
   "loopback-clients": ["warning", "warn", () =>
