@@ -56,7 +56,7 @@ pub(crate) struct Overlay {
 impl Overlay {
     /// Whether it sets the whole chunk to zeros.
     pub(crate) fn is_hole(&self) -> bool {
-        self.zeros() == u64::MAX
+        self.changed == u64::MAX && self.locations.is_empty()
     }
 
     fn zeros(&self) -> u64 {
