@@ -1,4 +1,4 @@
-"""The networks of containers, and their rights: docs/operations/application-networks.md."""
+"""The networks of containers, and their rights: docs/reference/application-networks.md."""
 
 import json
 import socket

@@ -1,4 +1,4 @@
-"""Images and Compose files as containers: docs/operations/containers.md."""
+"""Images and Compose files as containers: docs/operations/applications.md."""
 
 import json
 import os

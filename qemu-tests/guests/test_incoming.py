@@ -1,4 +1,4 @@
-"""Listeners, port ranges and sites of containers: docs/operations/ports.md."""
+"""Listeners, port ranges and sites of containers: docs/reference/application-networks.md#ports."""
 
 import http.client
 import json

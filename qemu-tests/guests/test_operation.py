@@ -1,4 +1,4 @@
-"""Stop, start, run, logs, set, rollback and jobs: docs/operations/operate.md."""
+"""Stop, start, run, logs, set, rollback and jobs: docs/operations/applications.md#operate."""
 
 import json
 import os

@@ -1,5 +1,5 @@
 """Real applications as images and Compose files, each with a real client, following
-docs/operations/containers.md. harness/images.py builds the images."""
+docs/operations/applications.md. harness/images.py builds the images."""
 
 import json
 import os

@@ -1,5 +1,5 @@
 """`trousseau install`: unmodified servers from Debian's packages and from images, following the
-steps in docs/operations/servers.md."""
+steps in docs/operations/applications.md."""
 
 import gzip
 import json

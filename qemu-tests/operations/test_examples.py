@@ -113,7 +113,7 @@ def unpack_postgresql(directory):
     subprocess.run("tar cf postgresql.tar -C tree . && rm -r tree", shell=True, cwd=directory, check=True)
 
 
-def provide_servers(home):
+def provide_packages(home):
     """The downloads come from the tests' cache. The packages are uncompressed, which is faster."""
     postgresql = cached("postgresql-unpacked", unpack_postgresql)
     for archive in postgresql / "postgresql.tar", python():
@@ -128,15 +128,21 @@ def provide_servers(home):
 
 def provide_images(home):
     """Small images with the names in the page. test_real_applications.py runs the real programs."""
-    save_block("docs/operations/containers.md", "yaml", home / "compose.yaml")
+    save_block("docs/operations/applications.md", "yaml", home / "compose.yaml")
     tools = {f"bin/{name}": Path("busybox") for name in ("sh", "ls")} | {"bin/healthcheck.sh": b"#!/bin/sh\n"}
-    for name, port in {"wordpress:6": 80, "mariadb:11": 3306, "forgejo:1": 3000, "coturn:1": 3478}.items():
+    for name, port in {"wordpress:6": 80, "mariadb:11": 3306}.items():
         file = home / f"{name.partition(':')[0]}.tar"
         image(file, f"exec httpd -f -p {port}", tools, {"index.html": b""}, name=name, ExposedPorts={f"{port}/tcp": {}})
 
 
 def provide_site(home):
     image(home / "site.tar", f"touch /srv/index.html; {HTTPD}")
+
+
+def provide_applications(home):
+    provide_images(home)
+    provide_site(home)
+    provide_packages(home)
 
 
 def provide_functions(home):
@@ -172,6 +178,31 @@ PAGES = {
         },
     ),
     "docs/operations/applications.md": Page(
+        before={
+            "volume replicate": """
+                trousseau install site.tar --name wiki
+                trousseau install site.tar --name cloud --replicated
+                mkdir -p /var/lib/docker/volumes/cloud_db/_data
+            """,
+            "apt-get install": "mv postgresql.tar packages",
+            "pip install": "rm packages/*.tar && mv python.tar packages && tar xf copyparty.tar",
+        },
+        replace={
+            "sudo trousseau up": "trousseau up --name attic",
+            "compose.yaml": "compose.yaml wordpress.tar mariadb.tar",
+            "/var/lib/mysql": "'/var/lib/mysql'",  # It is in the container, so SYSTEM_PATH must not move it.
+            "postgres:17": "site.tar --replicated",
+            "2027-01-15T03:00": "$(date -u -d '1 minute' +%FT%R)",
+            "*.deb": "*.tar",
+        },
+        skip={
+            "files/alice": "guests/test_volume_files.py has such data",
+            "apt-get install": "needs the network; see `provide_packages`",
+            "pip install": "needs the network; see `provide_packages`",
+        },
+        files=provide_applications,
+    ),
+    "docs/operations/s3-clients.md": Page(
         before={
             "bucket create media": "trousseau up",
             "rclone sync": PICTURES,
@@ -212,16 +243,7 @@ PAGES = {
         before={"disk add": "trousseau up\nmkdir -p mnt/disk1"},
         replace={"disk add": "disk add --force"},
         retry=("disk remove",),
-    ),
-    "docs/operations/drives.md": Page(skip={"ssh root@": APPLIANCE}),
-    "docs/operations/containers.md": Page(
-        replace={
-            "sudo trousseau up": "trousseau up",
-            "compose.yaml": "compose.yaml wordpress.tar mariadb.tar",
-            "/var/lib/mysql": "'/var/lib/mysql'",  # It is in the container, so SYSTEM_PATH must not move it.
-        },
-        skip={"ssh root@node": APPLIANCE, "--connect-to": APPLIANCE},
-        files=provide_images,
+        skip={"ssh root@": APPLIANCE},
     ),
     "docs/operations/disaster-recovery.md": Page(
         before={
@@ -252,23 +274,6 @@ PAGES = {
         },
         copy=TOKENS,
         retry=("invite", "layout assign", "cluster recover", "cluster reconnect"),
-    ),
-    "docs/operations/failover.md": Page(
-        before={
-            "trousseau app install": "trousseau up --name attic",
-            "volume replicate": """
-                trousseau install site.tar --name wiki
-                trousseau install site.tar --name cloud --replicated
-                mkdir -p /var/lib/docker/volumes/cloud_db/_data
-            """,
-        },
-        replace={
-            "postgres:17": "site.tar --replicated",
-            "2027-01-15T03:00": "$(date -u -d '1 minute' +%FT%R)",
-            "garage": "attic",
-        },
-        skip=dict.fromkeys(("--cache", "files/alice", "./rescued"), "guests/test_volume_files.py has such data"),
-        files=provide_site,
     ),
     "docs/operations/from-garage.md": Page(skip={"": MOVING_IN}),
     "docs/operations/from-minio.md": Page(skip={"": MOVING_IN}),
@@ -317,7 +322,6 @@ PAGES = {
     ),
     "docs/operations/mail.md": Page(skip={"trousseau": "test_mail.py builds the image and runs it"}),
     "docs/operations/matrix.md": Page(skip={"trousseau": "test_matrix.py builds the images and runs them"}),
-    "docs/operations/operate.md": Page(skip={"trousseau": "test_operation.py runs these commands on small images"}),
     "docs/operations/monitoring.md": Page(before={"status --json": INSTALLED_NODE}),
     "docs/operations/node.md": Page(
         before={"aws s3 sync": PICTURES, "bucket create backups": "python example.py"},
@@ -325,20 +329,6 @@ PAGES = {
         copy={"KEY": ("trousseau", ACCESS_KEY), "SECRET": ("trousseau", SECRET_KEY)},
         skip={"docker run": "needs Docker and a registry"},
         files=lambda home: save_block("docs/operations/node.md", "python", home / "example.py"),
-    ),
-    "docs/operations/servers.md": Page(
-        before={
-            "mkdir -p packages": "trousseau up",
-            "apt-get install": "mv postgresql.tar packages",
-            "pip install": "rm packages/*.tar && mv python.tar packages && tar xf copyparty.tar",
-        },
-        replace={"*.deb": "*.tar", "2027-01-15T03:00": "$(date -u -d '1 minute' +%FT%R)"},
-        skip={
-            "apt-get install": "needs the network; see `provide_servers`",
-            "pip install": "needs the network; see `provide_servers`",
-            "ssh root@node": APPLIANCE,
-        },
-        files=provide_servers,
     ),
     "docs/operations/services.md": Page(
         before={"trousseau service create": f"{SOURCE}\ntrousseau up"},

@@ -60,7 +60,7 @@ pub enum ApplicationCommand {
     /// tar archives.
     ///
     /// Over ssh, name an image before the options, or send one file on standard input.
-    /// See docs/operations/containers.md and docs/operations/servers.md.
+    /// See docs/operations/applications.md and docs/reference/applications.md.
     #[command(add = admin("app install compose.yaml --site cloud\napp install wiki.tar --name wiki --site wiki --use db"))]
     Install(Box<InstallOptions>),
     /// Install an application again from its sources, and roll back if the new version fails.
@@ -89,7 +89,7 @@ pub enum ApplicationCommand {
     },
     /// Convert, copy and delete the replicated volumes of applications.
     ///
-    /// See docs/operations/failover.md.
+    /// See docs/operations/applications.md#failover.
     #[command(subcommand)]
     Volume(VolumeCommand),
 }

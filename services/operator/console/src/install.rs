@@ -77,7 +77,7 @@ fn installed(machine: Option<Machine>) -> Answer {
 pub(crate) enum ServerCommand {
     /// Over ssh: receive the file for `server install` or `server run` from standard input.
     ///
-    /// See docs/operations/servers.md#over-ssh.
+    /// See docs/reference/applications.md#over-ssh.
     #[command(hide = true, add = admin("server upload < wiki.tar"))]
     Upload {
         /// The file's hash, which debug-ssh sends after the last piece.

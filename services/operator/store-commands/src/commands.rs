@@ -159,7 +159,7 @@ pub(crate) enum Command {
     },
     /// Move a replicated application to another node.
     ///
-    /// The command returns when the application serves there. See docs/operations/failover.md.
+    /// The command returns when the application serves there. See docs/operations/applications.md#failover.
     #[command(add = admin("app move db attic"))]
     Move {
         /// The application.
@@ -172,7 +172,7 @@ pub(crate) enum Command {
     },
     /// Let applications that are installed on another node run on this one.
     ///
-    /// `layout assign` does this, too. See docs/operations/failover.md#trust.
+    /// `layout assign` does this, too. See docs/operations/cluster.md#trust.
     #[command(add = admin("node trust attic"))]
     Trust {
         /// The other node.

@@ -42,7 +42,7 @@ pub(crate) enum Command {
     ///
     /// Large blocks move there from the data directory. Only the node's owner can add a directory,
     /// on its host. See docs/operations/disks.md. An appliance formats a drive instead: see
-    /// docs/operations/drives.md.
+    /// docs/operations/disks.md#on-an-appliance.
     #[command(add = admin("disk add /mnt/disk1"))]
     Add {
         /// The mount point of the disk, or an empty directory on it. On an appliance: the name of a
