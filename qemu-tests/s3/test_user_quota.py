@@ -121,14 +121,15 @@ def test_users_own_snapshots_keep_nothing_for_free(home):
     session = new_user(home, "cleo", "--quota", "100kB")
     s3 = home.client(session)
     s3.create_bucket(Bucket="cleos")
-    assert "done" in command(home, session, "snapshot", "create", "cleos", "--name", "empty")
-    # A snapshot also keeps the parts of later uploads.
     upload = {"Bucket": "cleos", "Key": "k"}
     upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
-    s3.upload_part(**upload, PartNumber=1, Body=bytes_of(90_000))
+    s3.upload_part(**upload, PartNumber=1, Body=bytes_of(60_000))
+    assert "done" in command(home, session, "snapshot", "create", "cleos", "--name", "empty")
+    s3.upload_part(**upload, PartNumber=2, Body=bytes_of(30_000))
     s3.abort_multipart_upload(**upload)
     home.run_json("sweep")
-    assert home.run_json("user", "info", "cleo")["used_bytes"] == 90_000
+    # The snapshot keeps the part that is older than itself, and only that one.
+    assert home.run_json("user", "info", "cleo")["used_bytes"] == 60_000
     # Each key that has changed since a snapshot counts, too.
     s3.put_bucket_versioning(Bucket="cleos", VersioningConfiguration={"Status": "Enabled"})
     markers = s3.delete_objects(Bucket="cleos", Delete={"Objects": [{"Key": str(key)} for key in range(510)]})

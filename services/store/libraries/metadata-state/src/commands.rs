@@ -161,6 +161,7 @@ fn change<R: Rows>(changes: &mut Changes<'_, R>, change: &AnyChange) -> Result<O
                 None => apply(changes),
             }
         }),
+        AnyChange::MakeSnapshotsExact => Ok(snapshots::make_exact(changes)),
         AnyChange::Barrier { since } => sweeping::raise_barrier(changes, *since),
         AnyChange::Revert {
             bucket,

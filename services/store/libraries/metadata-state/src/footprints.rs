@@ -165,7 +165,8 @@ fn weight(key: &[u8], value: &[u8]) -> Result<Footprint, Error> {
         },
         Some(b'h') => match rows::original_value(value) {
             Some(value) => preserved_weight(&rows::original(key), value)?,
-            // The row records that a key did not exist. It stays even if the key is deleted again.
+            // An absence marker. That of content or a part ends with a row that counts.
+            None if rows::is_content_or_part(&rows::original(key)) => Footprint::default(),
             None => one(0),
         },
         _ => Footprint::default(),
@@ -173,7 +174,7 @@ fn weight(key: &[u8], value: &[u8]) -> Result<Footprint, Error> {
 }
 
 /// The weight of a row that a snapshot keeps. Bytes count in the row that holds them, because a
-/// snapshot also keeps the content and the parts of objects that are newer than itself.
+/// snapshot can keep parts and content without their head.
 fn preserved_weight(key: &[u8], value: &[u8]) -> Result<Footprint, Error> {
     let of_head = |head: ObjectHead| one(head.content.as_ref().map_or(0, content_bytes));
     Ok(match key.first() {

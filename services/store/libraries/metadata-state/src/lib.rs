@@ -86,7 +86,7 @@ pub use schedule::{
     ABORT_REASON_BYTES_MAX, RollingRestart, SCHEDULED_MAX, Schedule, ScheduleChange, schedule,
 };
 pub use settings::{buckets_with_lifecycle, lifecycle_of};
-pub use snapshots::changed_since;
+pub use snapshots::{changed_since, has_exact_snapshots};
 pub use store::{MemoryStore, Rows, Store};
 pub use sweeping::{fingerprint, fingerprints, garbage, has_barrier, is_referenced, reclaimable};
 pub use upload_listing::Page as UploadPage;
@@ -239,6 +239,9 @@ pub enum AnyChange {
         what: Expired,
         tags: Vec<(String, String)>,
     },
+    /// From now on, the snapshots in this shard keep nothing of objects that are newer than
+    /// themselves. Safe to repeat. Since release 0.4.
+    MakeSnapshotsExact,
 }
 
 impl AnyChange {
@@ -271,6 +274,7 @@ impl AnyChange {
             | Self::Barrier { .. }
             | Self::CountUploads { .. }
             | Self::MeterBucket { .. }
+            | Self::MakeSnapshotsExact
             | Self::Users { .. } => None,
         }
     }
@@ -280,6 +284,7 @@ impl AnyChange {
         match self {
             Self::Client(Change::RestoreKmsKey(_) | Change::StartJournal { .. })
             | Self::ExpireTagged { .. }
+            | Self::MakeSnapshotsExact
             | Self::Cluster(ClusterChange::AdmitAndPrune { .. })
             | Self::Users {
                 change: UserChange::RestoreGroup { .. },

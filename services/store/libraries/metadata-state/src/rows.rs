@@ -51,6 +51,7 @@
 //! | `t` | bucket, object key, version | empty: a client has removed this version during an import |
 //! | `s` | bucket | `Vec<SnapshotRow>`: its snapshots, the oldest first |
 //! | `h` | bucket, snapshot, letter, rest of a key | a row as it was at the snapshot; empty if there was none |
+//! | `H` | | empty: [snapshots](super::snapshots) keep nothing that is newer than themselves |
 //! | `J` | bucket | the range of its [journal](super::journal), once a backup has started one |
 //! | `j` | bucket, number | an entry of the journal: a key that has changed |
 //! | `r` | block | the number of objects, parts and preserved rows that reference it |
@@ -97,9 +98,9 @@ pub(crate) use events::{
     Queue, event, event_number, notification, notifications, queue, webhook_of_queue,
 };
 pub(crate) use snapshots::{
-    SnapshotRow, all_preserved_rows, all_snapshots, blocks_in, needs_absence_marker, original,
-    original_value, preserved, preserved_end, preserved_rows, preserved_value, snapshot_bucket_of,
-    snapshots,
+    SnapshotRow, all_preserved_rows, all_snapshots, blocks_in, exact_snapshots, is_content_or_part,
+    original, original_value, preserved, preserved_end, preserved_rows, preserved_value,
+    snapshot_bucket_of, snapshots,
 };
 pub(crate) use uploads::{
     HEAD_BLOCKS_MAX, PartHead, UPLOAD_ID_BYTES_MAX, UploadBytes, UploadRow, dead_upload,
@@ -538,7 +539,7 @@ fn unescaped(key: &[u8]) -> Result<(String, &[u8]), Error> {
 pub fn format_of_row(key: &[u8]) -> u32 {
     match key.first() {
         Some(b'y' | b'z' | b'i' | b'Z') => crate::FORMAT_0_3,
-        Some(b'F' | b'J') => crate::FORMAT_0_4,
+        Some(b'F' | b'H' | b'J') => crate::FORMAT_0_4,
         Some(b'S') => setting_of(key).map_or(crate::FORMAT, crate::format_of_setting),
         _ => crate::FORMAT,
     }

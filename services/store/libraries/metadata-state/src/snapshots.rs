@@ -4,6 +4,11 @@
 //! this snapshot or the next newer snapshot that preserved it, or else from the current state. A
 //! removed snapshot stays in the list until [`reclaim`] has processed its rows in steps. Rows that
 //! the next older snapshot needs move to that snapshot, and the others are deleted.
+//!
+//! A row that is newer than the snapshot gets an *absence marker*, which ends with the row. So
+//! nothing remains of an object that was created and deleted since. Until [`make_exact`], a shard
+//! follows the rules of release 0.3: markers stay, and content and parts get none, so their deletion
+//! preserves them.
 
 mod view;
 
@@ -21,8 +26,8 @@ use std::ops::ControlFlow::{Break, Continue};
 
 /// The maximum number of rows that one step removes.
 const ROWS_PER_STEP_MAX: usize = 256;
-/// A step stops once it has released more than this many blocks.
-const BLOCKS_PER_STEP_MAX: usize = 2_048;
+/// A step stops after this many lookups: of released blocks, and in newer snapshots.
+const LOOKUPS_PER_STEP_MAX: usize = 2_048;
 
 /// The snapshots of a bucket, the oldest first, dropped ones included.
 fn all<R: Rows>(rows: &R, bucket: BucketId) -> Result<Vec<SnapshotRow>, Error> {
@@ -92,42 +97,51 @@ pub(super) fn remove<R: Rows>(
     Ok(Ok(Reply::Done))
 }
 
+/// Whether this shard has applied [`AnyChange::MakeSnapshotsExact`](crate::AnyChange).
+pub fn has_exact_snapshots<R: Rows>(rows: &R) -> Result<bool, Error> {
+    Ok(rows.get(&rows::exact_snapshots())?.is_some())
+}
+
+pub(super) fn make_exact<R: Rows>(changes: &mut Changes<'_, R>) -> Outcome {
+    changes.put_empty(rows::exact_snapshots());
+    Ok(Reply::Done)
+}
+
 /// Saves the old value of each row that a command changes in the newest snapshot of the row's
 /// bucket, unless it is saved there already.
 pub(super) fn preserve<R: Rows>(changes: &mut Changes<'_, R>) -> Result<(), Error> {
-    // A cache for the previous row's bucket: its newest listed snapshot, followed by the dropped
-    // snapshots that are newer.
+    // The previous row's bucket, and its dependents.
     let mut cached: Option<(BucketId, Vec<u64>)> = None;
-    let mut preserved = Vec::new();
-    for key in changes.written_keys() {
+    let mut is_exact = false;
+    let (mut preserved, mut obsolete_markers) = (Vec::new(), Vec::new());
+    for (key, new) in changes.writes() {
         let Some(bucket) = rows::snapshot_bucket_of(key) else {
             continue;
         };
         if cached.as_ref().is_none_or(|(cached, _)| *cached != bucket) {
-            let all = all(changes.rows, bucket)?;
-            let newest = all.iter().rposition(|row| !row.dropped);
-            let dependents = newest
-                .and_then(|newest| all.get(newest..))
-                .unwrap_or_default();
-            let numbers = dependents.iter().map(|row| row.snapshot.number);
-            cached = Some((bucket, numbers.collect()));
+            let numbers = dependents(changes.rows, bucket)?;
+            is_exact = !numbers.is_empty() && has_exact_snapshots(changes.rows)?;
+            cached = Some((bucket, numbers));
         }
         let numbers = cached.as_ref().map_or(&[][..], |(_, numbers)| numbers);
         let Some(newest) = numbers.first() else {
             continue;
         };
-        let mut is_preserved = false;
-        for number in numbers {
-            let row = rows::preserved(bucket, *number, key);
-            is_preserved |= changes.rows.get(&row)?.is_some();
-        }
-        if is_preserved {
+        // Only the last one can end, because an earlier marker also hides the later values.
+        if let Some(last) = find_preserved(changes.rows, bucket, numbers.iter().rev(), key)? {
+            if is_exact && last.is_marker && new.is_none() {
+                obsolete_markers.push(last.key);
+            }
             continue;
         }
+        let needs_marker = match is_exact {
+            true => new.is_some(),
+            false => !rows::is_content_or_part(key),
+        };
         let value = changes.rows.get(key)?;
         let value = value.as_ref().map(AsRef::as_ref);
         let blocks = match value {
-            None if !rows::needs_absence_marker(key) => continue,
+            None if !needs_marker => continue,
             None => Vec::new(),
             Some(value) => rows::blocks_in(key, value)?,
         };
@@ -138,7 +152,47 @@ pub(super) fn preserve<R: Rows>(changes: &mut Changes<'_, R>) -> Result<(), Erro
         changes.put_bytes(row, &value);
         changes.add_references(&blocks);
     }
+    for marker in obsolete_markers {
+        changes.delete(marker);
+    }
     Ok(())
+}
+
+/// The numbers of a bucket's newest listed snapshot, and of the dropped snapshots that are newer.
+fn dependents<R: Rows>(rows: &R, bucket: BucketId) -> Result<Vec<u64>, Error> {
+    let all = all(rows, bucket)?;
+    let newest = all.iter().rposition(|row| !row.dropped);
+    Ok(numbers_from(&all, newest.unwrap_or(all.len())))
+}
+
+fn numbers_from(all: &[SnapshotRow], first: usize) -> Vec<u64> {
+    all.iter()
+        .skip(first)
+        .map(|row| row.snapshot.number)
+        .collect()
+}
+
+/// An `h` row.
+struct PreservedRow {
+    key: Vec<u8>,
+    is_marker: bool,
+}
+
+/// Finds a row in the first of these snapshots that has its value or an absence marker.
+fn find_preserved<'a, R: Rows>(
+    rows: &R,
+    bucket: BucketId,
+    numbers: impl IntoIterator<Item = &'a u64>,
+    original: &[u8],
+) -> Result<Option<PreservedRow>, Error> {
+    for number in numbers {
+        let key = rows::preserved(bucket, *number, original);
+        if let Some(value) = rows.get(&key)? {
+            let is_marker = value.as_ref().is_empty();
+            return Ok(Some(PreservedRow { key, is_marker }));
+        }
+    }
+    Ok(None)
 }
 
 /// The oldest dropped or expired snapshot of a bucket, as an index into all its snapshots.
@@ -202,24 +256,29 @@ pub(super) fn reclaim<R: Rows>(changes: &mut Changes<'_, R>) -> Result<(), Error
             false => Continue(()),
         })
     })?;
-    let mut blocks = 0;
+    let is_exact = has_exact_snapshots(changes.rows)?;
+    let newer = numbers_from(&all, at + 1);
+    let mut lookups = 0;
     for (done, (key, value)) in found.into_iter().enumerate() {
-        if done == ROWS_PER_STEP_MAX || blocks > BLOCKS_PER_STEP_MAX {
+        if done == ROWS_PER_STEP_MAX || lookups > LOOKUPS_PER_STEP_MAX {
             return Ok(());
         }
         let original = rows::original(&key);
-        let moved = older.map(|older| rows::preserved(bucket, older, &original));
-        match moved {
-            Some(moved) if !changes.has(&moved)? => changes.put_bytes(moved, &value),
-            _ => {
-                if let Some(value) = rows::original_value(&value) {
-                    let released = rows::blocks_in(&original, value)?;
-                    changes.remove_references(&released);
-                    blocks += released.len();
-                }
+        changes.delete(key);
+        let kept = find_preserved(changes.rows, bucket, &older, &original)?;
+        if let (Some(older), None) = (older, &kept) {
+            changes.put_bytes(rows::preserved(bucket, older, &original), &value);
+        } else if let Some(value) = rows::original_value(&value) {
+            let released = rows::blocks_in(&original, value)?;
+            changes.remove_references(&released);
+            lookups += released.len();
+        }
+        if let Some(marker) = kept.filter(|kept| is_exact && kept.is_marker) {
+            lookups += newer.len();
+            if is_absent(changes.rows, bucket, &newer, &original)? {
+                changes.delete(marker.key);
             }
         }
-        changes.delete(key);
     }
     all.remove(at);
     match all.is_empty() {
@@ -227,4 +286,17 @@ pub(super) fn reclaim<R: Rows>(changes: &mut Changes<'_, R>) -> Result<(), Error
         false => changes.put(rows::snapshots(bucket), &all)?,
     }
     Ok(())
+}
+
+/// Whether a row is absent in the view that these snapshots and the current rows form.
+fn is_absent<R: Rows>(
+    rows: &R,
+    bucket: BucketId,
+    numbers: &[u64],
+    original: &[u8],
+) -> Result<bool, Error> {
+    Ok(match find_preserved(rows, bucket, numbers, original)? {
+        Some(preserved) => preserved.is_marker,
+        None => rows.get(original)?.is_none(),
+    })
 }

@@ -252,6 +252,12 @@ impl Service {
         if let Some((bucket, version)) = change.bucket().zip(change.stored_version()) {
             Box::pin(self.check_restore(bucket, &version.key)).await?;
         }
+        // A backup removes its snapshots soon, and must not prevent the rollback of an upgrade.
+        if let Change::TakeSnapshot { bucket, .. } = change
+            && scope != scope::BACKUP
+        {
+            Box::pin(snapshots::make_exact(&self.proposer, bucket)).await?;
+        }
         match change.bucket() {
             Some(bucket) => {
                 let changes_objects = LastChanges::counts(&change);

@@ -1,14 +1,26 @@
-//! Reverts a bucket to a snapshot: finds the keys that have changed since, and reverts each with a
-//! separate command, so that clients never wait for the whole bucket.
+//! The operations on snapshots that take more than one command.
 
 use crate::proposer::{Failure, Proposer};
 use metadata_state::{Allowance, AnyChange};
 use protocol::metadata::{BucketId, Reply};
+use protocol::release;
 
 /// The maximum number of keys per call. Their commands share log syncs.
 const KEYS_MAX: usize = 64;
 
-/// See [`protocol::metadata::Operation::RevertBucket`].
+/// Prepares a bucket's shard for a snapshot that may be kept for long. This raises the format.
+pub(crate) async fn make_exact(proposer: &Proposer, bucket: BucketId) -> Result<(), Failure> {
+    let group = proposer.shard(bucket);
+    if proposer.all_support(release::V0_4) && !metadata_state::has_exact_snapshots(group.rows())? {
+        proposer
+            .propose_locally(group, AnyChange::MakeSnapshotsExact)
+            .await?;
+    }
+    Ok(())
+}
+
+/// See [`protocol::metadata::Operation::RevertBucket`]. Each changed key is a separate command, so
+/// that clients never wait for the whole bucket.
 pub(crate) async fn revert(
     proposer: &Proposer,
     target: (BucketId, u64),

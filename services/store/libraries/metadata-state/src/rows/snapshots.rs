@@ -28,10 +28,13 @@ pub(crate) fn snapshot_bucket_of(row: &[u8]) -> Option<BucketId> {
         .then(|| bucket_of(row).ok())?
 }
 
-/// Whether a snapshot must record that this row did not exist. Other rows are only reached through
-/// a row that refers to them.
-pub(crate) fn needs_absence_marker(row: &[u8]) -> bool {
-    matches!(row.first(), Some(b'o' | b'v' | b'n'))
+/// Whether this row of a snapshot is only reached through the head of an object.
+pub(crate) fn is_content_or_part(row: &[u8]) -> bool {
+    matches!(row.first(), Some(b'c' | b'p' | b'q'))
+}
+
+pub(crate) fn exact_snapshots() -> Vec<u8> {
+    key(b'H', None, &[])
 }
 
 /// The key prefix of all `s` rows of a shard.

@@ -1,6 +1,6 @@
 //! Reads a bucket as it was at a snapshot.
 
-use super::all;
+use super::{all, numbers_from};
 use crate::store::Rows;
 use crate::{Error, rows};
 use protocol::metadata::{BucketId, MetadataError};
@@ -60,14 +60,14 @@ impl<'a, R: Rows> SnapshotView<'a, R> {
         let found = all
             .iter()
             .position(|row| row.snapshot.number == snapshot && !row.dropped);
-        let Some(newer) = found.and_then(|found| all.get(found..)) else {
+        let Some(found) = found else {
             let why = "the snapshot no longer exists";
             return Ok(Err(MetadataError::Refused(why.into())));
         };
         Ok(Ok(Self {
             rows,
             bucket,
-            numbers: newer.iter().map(|row| row.snapshot.number).collect(),
+            numbers: numbers_from(&all, found),
         }))
     }
 

@@ -720,10 +720,14 @@ proptest! {
     #[test]
     fn every_sequence_matches_the_model_and_keeps_the_counts(
         steps in prop::collection::vec(steps(), 1..60),
+        exact_from in prop_oneof![Just(0), 0_usize..60],
     ) {
         let mut harness = Harness::new();
         harness.step(Step::Notify(true));
         for (number, step) in steps.into_iter().enumerate() {
+            if number == exact_from {
+                harness.run(AnyChange::MakeSnapshotsExact).unwrap();
+            }
             harness.step(step);
             if number == 5 {
                 // From here on, the invariants include the stored overhead.

@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::testing::check_invariants;
+use proptest::prelude::*;
 use protocol::metadata::{AfterVersion, BACKUP_INTERVAL_MIN_MS, StoredVersion};
 
 /// A version with its parts.
@@ -162,6 +163,62 @@ fn snapshot_keeps_replaced_and_deleted_objects() {
     reclaim_all(&mut store);
     assert_eq!(counts(&store), [(1, 1), (2, 1)]);
     check_invariants(&store);
+}
+
+/// Writes an object with a row for its content, or one with rows for its part and their blocks.
+fn put_large(store: &mut MemoryStore, key: &str, upload: Option<&str>) {
+    let many = Vec::from_iter(1..=40);
+    let Some(upload) = upload else {
+        run(store, put(key, Content::Blocks(blocks(&many)))).unwrap();
+        return;
+    };
+    run(store, create_upload(key, upload)).unwrap();
+    run(store, put_part(key, upload, 1, &many)).unwrap();
+    let etag = multipart_etag(&[part_md5(1, &many)]);
+    run(store, complete(key, upload, &[1], &etag)).unwrap();
+}
+
+proptest! {
+    #[test]
+    fn snapshot_keeps_nothing_of_newer_objects(
+        steps in prop::collection::vec((0..7, 0_usize..3), 1..50),
+    ) {
+        let mut store = store_with_bucket();
+        run(&mut store, AnyChange::MakeSnapshotsExact).unwrap();
+        run(&mut store, AnyChange::MeterBucket { bucket: BUCKET }).unwrap();
+        let empty = take_snapshot(&mut store, "empty");
+        let mut later = Vec::new();
+        for (number, (step, choice)) in steps.into_iter().enumerate() {
+            let (key, name) = (choice.to_string(), number.to_string());
+            match step {
+                0 => put_large(&mut store, &key, None),
+                1 => put_large(&mut store, &key, Some(&name)),
+                2 | 3 => drop(run(&mut store, delete(&key)).unwrap()),
+                4 => {
+                    let snapshot = take_snapshot(&mut store, &name);
+                    later.push((snapshot, contents(&store, snapshot)));
+                }
+                5 if choice < later.len() => {
+                    run(&mut store, drop_snapshot(later.remove(choice).0)).unwrap();
+                }
+                _ => drop(run(&mut store, AnyChange::Reclaim).unwrap()),
+            }
+            prop_assert_eq!(contents(&store, empty), []);
+            for (snapshot, expected) in &later {
+                prop_assert_eq!(&contents(&store, *snapshot), expected);
+            }
+        }
+        for (snapshot, _) in later {
+            run(&mut store, drop_snapshot(snapshot)).unwrap();
+        }
+        for key in ["0", "1", "2"] {
+            run(&mut store, delete(key)).unwrap();
+        }
+        reclaim_all(&mut store);
+        check_invariants(&store);
+        prop_assert_eq!(counts(&store), []);
+        prop_assert_eq!(store.rows.keys().find(|row| row[0] == b'h'), None);
+    }
 }
 
 #[test]
