@@ -42,8 +42,8 @@ fn candidates(typed: &str, names: Names) -> Vec<String> {
     let mut words: Vec<String> = typed.split_whitespace().map(str::to_owned).collect();
     let last = words.pop_if(|_| !typed.ends_with(char::is_whitespace));
     let last = last.unwrap_or_default();
-    // clap would look up the home directory with the host's NSS modules, which can crash.
-    if last.contains('~') && std::env::var_os("HOME").is_none_or(|home| home.is_empty()) {
+    // clap's own lookup of the home directory is safe only after this one.
+    if last.contains('~') && host_network::home_directory().is_none() {
         return Vec::new();
     }
     let words: Vec<String> = words.into_iter().skip(1).collect();

@@ -66,7 +66,7 @@ impl Access {
             proxies @ ..,
         ] = Self::VARIABLES.map(variable);
         let home = home.filter(|path| !path.is_empty()).map(PathBuf::from);
-        let in_home = || Some(home.or_else(home_in_passwd)?.join(".docker"));
+        let in_home = || Some(home.or_else(host_network::home_directory)?.join(".docker"));
         let docker = docker.map(PathBuf::from).or_else(in_home);
         let config = docker.map(|directory| directory.join("config.json"));
         Self {
@@ -120,18 +120,6 @@ impl Access {
         }
         proxy.build().ok()
     }
-}
-
-/// The home directory of this user. `std::env::home_dir` would load the host's NSS modules.
-fn home_in_passwd() -> Option<PathBuf> {
-    let own = rustix::process::getuid().as_raw().to_string();
-    let users = std::fs::read("/etc/passwd").ok()?;
-    String::from_utf8_lossy(&users).lines().find_map(|line| {
-        match Vec::from_iter(line.split(':'))[..] {
-            [_, _, id, _, _, home, _] if id == own => Some(home.into()),
-            _ => None,
-        }
-    })
 }
 
 fn read_logins(file: &Path) -> Result<Credentials, Box<dyn std::error::Error>> {

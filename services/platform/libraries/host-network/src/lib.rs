@@ -5,6 +5,7 @@ mod libc;
 mod mdns;
 mod race;
 
+pub use libc::home_directory;
 pub use race::connect_any;
 
 use std::io;
