@@ -6,6 +6,11 @@ use serde::{Deserialize, Serialize};
 /// The maximum length of [`Report::events`].
 pub const EVENTS_BYTES_MAX: usize = crate::wire::MESSAGE_BYTES_MAX - 1_024;
 
+/// An [`OperatorCommand`](crate::inspect::OperatorCommand) with only this word requests a
+/// [`Request::Tunnel`]. The job sends it with the number. After the response to the former, both
+/// connections carry the tunnel's packets.
+pub const TUNNEL: &str = "--tunnel";
+
 /// The work of one installer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
@@ -19,6 +24,13 @@ pub enum Request {
     /// Serves the command line that waits at the socket with this number in the data directory.
     /// Only the node's owner can create that socket, so the request itself grants nothing.
     Owner(u64),
+    /// Serves an administrator's command line on another computer.
+    Tunnel {
+        /// Identifies the waiting session to the `console` service.
+        number: u64,
+        /// The administrator, for the audit log.
+        caller: String,
+    },
 }
 
 /// The kind of a [`Request`]. One of each kind can run at a time.
@@ -30,7 +42,8 @@ pub enum Kind {
     List,
     /// [`Request::Sync`].
     Sync,
-    /// [`Request::Owner`]. It has no [`Report`], because its events go to the command line.
+    /// [`Request::Owner`] or [`Request::Tunnel`]. It has no [`Report`], because its events go to the
+    /// command line.
     Owner(u64),
 }
 
@@ -41,7 +54,7 @@ impl Request {
             Self::Command(_) => Kind::Command,
             Self::List => Kind::List,
             Self::Sync => Kind::Sync,
-            Self::Owner(socket) => Kind::Owner(*socket),
+            Self::Owner(number) | Self::Tunnel { number, .. } => Kind::Owner(*number),
         }
     }
 }

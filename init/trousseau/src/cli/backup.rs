@@ -9,7 +9,7 @@ use backup_repository::{Arguments, Report, read_passphrase};
 use clap::{Args, Subcommand};
 use command_syntax::{admin_unaudited, local};
 use protocol::roles::Role;
-use servers::{Catalog, Server, State};
+use servers::{Server, State};
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::process::ExitCode;
@@ -161,6 +161,7 @@ impl CreateOptions {
         let arguments = Arguments {
             keep: self.keep.map(NonZeroUsize::get),
             is_new: self.new,
+            is_remote: node_client::context::is_selected(),
             ..arguments(target, self.passphrase, self.buckets)
         };
         if arguments.buckets.is_empty() {
@@ -178,7 +179,7 @@ fn warn_of_local_servers(data: &Path) {
         volume,
         runtime,
         ..
-    } in Catalog(data).readable().0
+    } in apps::installed(data).unwrap_or_default()
     {
         if state != State::Stopped && volume.is_none() && runtime.is_none() {
             warn(&format!(

@@ -21,16 +21,18 @@ impl Options {
     /// the node.
     pub(super) fn answer(&self, shared: &SharedOptions) -> Option<Result<ExitCode, Error>> {
         let (from, to) = self.of_node.question()?;
-        let read = extra_services::read(&crate::roles::manifests(), &self.manifests)
+        // The node answers, which needs only the role `inspect`.
+        if node_client::context::is_selected() && self.manifests.is_empty() {
+            return None;
+        }
+        let built_in = &crate::roles::manifests();
+        let read = extra_services::read(built_in, &self.manifests)
             .map_err(|error| Error::Failed(error.into()));
-        Some(read.map(|(mut services, mut policy)| {
-            StoredServices::of(&shared.data).merge_into(
-                &crate::roles::manifests(),
-                &mut services,
-                &mut policy,
-            );
+        Some(read.and_then(|(mut services, mut policy)| {
+            let stored = StoredServices::fetch(&shared.data).map_err(|error| error.to_string())?;
+            StoredServices::merge(stored, built_in, &mut services, &mut policy);
             let (status, text) = console::can(&policy, from, to, shared.json);
-            show(status, &text)
+            Ok(show(status, &text))
         }))
     }
 }

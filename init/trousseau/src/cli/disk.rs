@@ -16,8 +16,8 @@ pub(super) fn add_options(matches: &ArgMatches) -> Option<(&String, bool)> {
     let add = matches
         .subcommand_matches("disk")?
         .subcommand_matches("add")?;
-    // The node explains that these are for appliances.
-    if add.contains_id("erase") || add.get_flag("backup") {
+    // The node explains that these are for appliances, and that a directory needs its owner.
+    if node_client::context::is_selected() || add.contains_id("erase") || add.get_flag("backup") {
         return None;
     }
     Some((add.get_one("directory")?, add.get_flag("force")))

@@ -16,7 +16,7 @@ use s3_client::Bucket;
 use s3_wire::settings::{notification_to_xml, parse_notification};
 use s3_wire::xml::Tagging;
 use serde_json::json;
-use servers::{Architecture, Catalog, Server, State};
+use servers::{Architecture, Server, State};
 use std::io::Read;
 use std::path::Path;
 use store_commands::LimitOptions;
@@ -138,7 +138,8 @@ fn read_program(
 fn check_runtime(data: &Path, language: Language) -> Result<(), String> {
     let is_runtime = |one: &Server| one.runtime == Some(language) && one.state == State::Serves;
     let name = language.as_str();
-    match Catalog(data).readable().0.iter().any(is_runtime) {
+    let installed = apps::installed(data).map_err(|error| error.to_string())?;
+    match installed.iter().any(is_runtime) {
         true => Ok(()),
         false => Err(format!(
             "this node has no runtime for {name}; install one with `trousseau app install IMAGE --runtime {name}`"

@@ -14,13 +14,10 @@ use s3_client::{Account, Failure, with_context};
 use serde_json::Value;
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Locked while the command runs.
-const LOCK_FILE: &str = "import.lock";
 /// The interval between progress lines when the output is not a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of buckets or keys that a note lists in text output. --json lists all.
@@ -95,10 +92,12 @@ impl Options {
         };
         let data = shared.data.as_path();
         let socket = connect_for_backup(data)?;
-        let _lock = lock(data)?;
+        let _lock = old_stores::lock_import(data)?;
+        let status = query(data, &["status"])?;
         let host = LocalNode {
             data,
-            status: query(data, &["status"])?,
+            endpoint: local_s3::endpoint(&status)?,
+            status,
             seconds: Cell::new(0),
             progress: ProgressLine::new(LOG_INTERVAL),
         };
@@ -123,6 +122,7 @@ struct LocalNode<'a> {
     data: &'a Path,
     /// The output of `status`.
     status: Value,
+    endpoint: String,
     seconds: Cell<u64>,
     progress: ProgressLine,
 }
@@ -133,10 +133,7 @@ impl Host for LocalNode<'_> {
     }
 
     fn s3(&self) -> (String, String) {
-        (
-            local_s3::endpoint(&self.status),
-            field(&self.status, "region").into(),
-        )
+        (self.endpoint.clone(), field(&self.status, "region").into())
     }
 
     fn source(&self) -> s3_client::Result<(Account, String)> {
@@ -187,15 +184,6 @@ fn read_text(path: &Path) -> Result<String, String> {
 fn read_keys(path: &Path) -> Result<KeyList, String> {
     let text = read_text(path)?;
     Ok(KeyList::parse(&text).map_err(with_context(path.display()))?)
-}
-
-fn lock(data: &Path) -> Result<File, String> {
-    let path = data.join(LOCK_FILE);
-    let file = File::create(&path).map_err(with_context(path.display()))?;
-    file.try_lock().or(Err(
-        "another `trousseau bucket import` is running on this node",
-    ))?;
-    Ok(file)
 }
 
 fn describe(report: &Report, arguments: &Arguments) -> Vec<String> {

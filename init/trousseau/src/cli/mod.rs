@@ -5,6 +5,7 @@ mod backup;
 mod caps;
 mod complete;
 mod config;
+mod context;
 mod disk;
 mod function;
 mod image;
@@ -14,12 +15,14 @@ mod logs;
 mod manual;
 mod new;
 mod publish;
+mod reach;
 #[cfg(test)]
 mod reference;
 mod restore;
 mod setup;
 mod shared_options;
 mod site;
+mod system;
 #[cfg(test)]
 mod tests;
 mod up;
@@ -106,6 +109,17 @@ enum Command {
         "node setup\nnode setup 192.168.1.20 --code 7QKM-2XWD-9RTB\nnode setup --code 7QKM-2XWD-9RTB --name attic --admin id_ed25519.pub --new-cluster --disk nvme0n1"
     ))]
     Setup(Box<setup::Options>),
+    /// Install a new system on an appliance.
+    ///
+    /// Over ssh, the file is the standard input. See docs/operations/upgrade.md#appliance.
+    #[command(add = command_syntax::admin("node install BOOTX64.EFI"))]
+    InstallSystem {
+        /// The file that `node image --efi` has created.
+        file: std::path::PathBuf,
+    },
+    /// Operate a cluster from this computer, over ssh.
+    #[command(subcommand)]
+    Context(context::Command),
     /// Print the version of this program.
     #[command(add = local("version"))]
     Version,
@@ -139,12 +153,15 @@ fn definitions() -> clap::Command {
 /// Runs a command. Exit status: 0 success, 1 refused or failed, 2 usage error.
 pub(crate) fn run(arguments: Vec<String>) -> ExitCode {
     let run = || {
-        let (shared, cli_args) = SharedOptions::extract(arguments)?;
+        let (mut shared, cli_args) = SharedOptions::extract(arguments)?;
         let definitions = definitions().args(SharedOptions::definitions());
         let cli_args = command_first(&definitions, cli_args);
         let cli_args = backup::with_old_target(&definitions, cli_args, Path::is_dir);
         match parse(definitions, &cli_args) {
-            Ok(parsed) => dispatch(parsed, &shared, &Place::Host.resolve(&cli_args)),
+            Ok(parsed) => {
+                reach::select(&mut shared, &parsed, &cli_args)?;
+                dispatch(parsed, &shared, &Place::Host.resolve(&cli_args))
+            }
             Err(status) => Ok(status),
         }
     };
@@ -266,6 +283,8 @@ fn dispatch(
         Command::Service(command) => manage_guests(data, app_commands::Command::Service(command))?,
         Command::Image(options) => options.run()?,
         Command::Setup(options) => options.run()?,
+        Command::InstallSystem { file } => return system::install(&file, shared),
+        Command::Context(command) => command.run()?,
         Command::Version => return Ok(print(&format!("trousseau {VERSION}\n"))),
         Command::Complete { .. } => return Ok(print(&complete::from_environment())),
         Command::Manual => return Ok(print(&manual::page().map_err(|error| error.to_string())?)),

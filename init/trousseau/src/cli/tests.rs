@@ -15,7 +15,7 @@ pub(super) fn parse(arguments: &[&str]) -> Result<(Option<Command>, SharedOption
     }
 }
 
-fn words(line: &str) -> Vec<String> {
+pub(super) fn words(line: &str) -> Vec<String> {
     line.split(' ').map(str::to_owned).collect()
 }
 
@@ -117,7 +117,7 @@ fn spellings_resolve_to_the_released_words() {
             "app rollback db --at now",
             "restore db --at now",
         ),
-        (Place::Host, "node install", "node install"),
+        (Place::Host, "node install", "install-system"),
         (Place::Node, "node install", "install"),
         (
             Place::Node,

@@ -1,14 +1,16 @@
 //! The command line's end of a [session](crate::session): it sends the command to the node's job,
 //! opens the files that the command names, and shows the progress.
 
-use crate::host::{Host, OwnFiles, Request};
+use crate::host::{Host, HostPath, OwnFiles, Request};
 use crate::session::{Call, Order, Reply, receive, send, socket_path};
+use crate::tunnel::client;
 use crate::{Context, Error, RegistryAccess, Result, execute, extra_services, interrupt, progress};
 use app_commands::{
     AppCommand, ApplicationCommand, ClusterServiceCommand, Command, ServiceCommand, VolumeCommand,
 };
 use backup_repository::{Arguments, read_passphrase};
 use manifests::BuiltIn;
+use node_client::context;
 use node_client::control::{self, UNKNOWN_COMMAND};
 use node_client::output::{self, Output};
 use node_client::running_node::{READY_TIMEOUT, ServiceList, refusal};
@@ -34,11 +36,16 @@ pub fn submit(
     built_in: BuiltIn<'_>,
     signing_key: &dyn Fn() -> io::Result<[u8; 32]>,
 ) -> Result<Output, output::Error> {
-    if let Some(options) = command.server_options() {
+    if let Some(options) = command.server_options().filter(|_| !context::is_selected()) {
         options.resolve_folder().map_err(Error::Usage)?;
     }
     let backup = backup_target(&command)?;
     let host = &OwnFiles { data, backup };
+    if context::is_selected() {
+        let result = client::submit(host, &command);
+        progress::end_download();
+        return result.map_err(Error::Io)?;
+    }
     let registries = RegistryAccess::from_variables(|name| std::env::var(name).ok(), "");
     if !is_read_only(&command) {
         if let Err(why) = ServiceList::fetch(data) {
@@ -110,7 +117,7 @@ fn backup_target(command: &Command) -> Result<Option<Arguments>> {
 }
 
 /// `None`, after a warning, if this process must run the command.
-fn start_job(data: &Path, command: &Command) -> Result<Option<Channel>> {
+pub(crate) fn start_job(data: &Path, command: &Command) -> Result<Option<Channel>> {
     let without_job = |why: &str| {
         progress::warn(&format!(
             "this command runs outside the node's sandbox, because {why}"
@@ -166,35 +173,52 @@ fn serve(
     let order = Order {
         command: json!(command).to_string(),
         registries: may_pull.then_some(registries),
+        remote_caller: None,
     };
     send(job, &order, None)?;
     loop {
-        let (mut reply, mut file) = (Reply::Done, None);
-        match receive(job)?.0 {
-            Call::Notice(text) => progress::notice(&text),
-            Call::Warning(text) => progress::warn(&text),
-            Call::Download {
-                done_bytes,
-                total_bytes,
-            } => progress::download(done_bytes, total_bytes),
-            Call::BlockSignals => interrupt::forbid(),
-            Call::Confirm(question) if progress::ask_yes_no(&question) => {}
-            Call::Host(request) if is_named(host.data, command, &request) => {
-                (reply, file) = open(host, request)
-                    .unwrap_or_else(|error| (Reply::Failed(error.to_string()), None));
+        let (reply, file) = match show(receive(job)?.0) {
+            Step::Reply(reply) => (reply, None),
+            Step::Host(request) if is_named(host.data, command, &request) => {
+                open(&request, host.request(request.clone()))
             }
-            Call::Confirm(_) | Call::Host(_) => reply = Reply::Declined,
-            Call::Finish(result) => {
-                let parse = |json: String| serde_json::from_str(&json).unwrap_or_default();
-                return Ok(result.map(|(text, json)| (text, parse(json))));
-            }
-        }
+            Step::Host(_) => (Reply::Declined, None),
+            Step::Finish(result) => return Ok(result),
+        };
         send(job, &reply, file)?;
     }
 }
 
+/// What is left to do after [`show`].
+pub(crate) enum Step {
+    Reply(Reply),
+    Host(Request),
+    Finish(Result<Output, output::Error>),
+}
+
+/// Handles the calls that need only the terminal.
+pub(crate) fn show(call: Call) -> Step {
+    match call {
+        Call::Notice(text) => progress::notice(&text),
+        Call::Warning(text) => progress::warn(&text),
+        Call::Download {
+            done_bytes,
+            total_bytes,
+        } => progress::download(done_bytes, total_bytes),
+        Call::BlockSignals => interrupt::forbid(),
+        Call::Confirm(question) if progress::ask_yes_no(&question) => {}
+        Call::Confirm(_) => return Step::Reply(Reply::Declined),
+        Call::Host(request) => return Step::Host(request),
+        Call::Finish(result) => {
+            let parse = |json: String| serde_json::from_str(&json).unwrap_or_default();
+            return Step::Finish(result.map(|(text, json)| (text, parse(json))));
+        }
+    }
+    Step::Reply(Reply::Done)
+}
+
 /// Whether the job asks for something that the command names.
-fn is_named(data: &Path, command: &Command, request: &Request) -> bool {
+pub(crate) fn is_named(data: &Path, command: &Command, request: &Request) -> bool {
     use ApplicationCommand::{App, Install, Update, Volume};
     use Command::{Application, Service};
     use Request::{CheckFolder, Directory, File, NewDirectory, ProjectFile, Stage};
@@ -206,6 +230,9 @@ fn is_named(data: &Path, command: &Command, request: &Request) -> bool {
             is_in(&options.sources, path)
         }
         (Application(Update(options)), File(path) | ProjectFile { compose: path, .. }) => {
+            if context::is_selected() {
+                return is_in(&client::sent_sources(data), path);
+            }
             let (installed, _) = Catalog(data).readable();
             installed
                 .iter()
@@ -227,19 +254,31 @@ fn is_named(data: &Path, command: &Command, request: &Request) -> bool {
     }
 }
 
-fn open(host: &OwnFiles<'_>, request: Request) -> io::Result<(Reply, Option<OwnedFd>)> {
+/// The reply to a request, with the descriptor of what was `found`.
+pub(crate) fn open(
+    request: &Request,
+    found: io::Result<Option<HostPath>>,
+) -> (Reply, Option<OwnedFd>) {
     // The copy of a tree follows no link, not even that of a descriptor in /proc.
     let needs_parent = !matches!(request, Request::File(_));
-    let Some(found) = host.request(request)? else {
-        return Ok((Reply::Done, None));
-    };
-    let (path, entry) = match found.local.parent().zip(found.local.file_name()) {
-        Some((parent, entry)) if needs_parent => (parent, Some(entry.into())),
-        _ => (&*found.local, None),
-    };
-    let file = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
-    let path = path.into();
-    Ok((Reply::Opened { path, entry }, Some(file)))
+    let opened = found.and_then(|found| {
+        let Some(HostPath {
+            mut name,
+            mut local,
+        }) = found
+        else {
+            return Ok((Reply::Done, None));
+        };
+        let entry = local.file_name().filter(|_| needs_parent).map(Into::into);
+        if entry.is_some() {
+            name.pop();
+            local.pop();
+        }
+        let file = rustix::fs::open(local, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+        let path = name.into();
+        Ok((Reply::Opened { path, entry }, Some(file)))
+    });
+    opened.unwrap_or_else(|error| (Reply::Failed(error.to_string()), None))
 }
 
 #[cfg(test)]

@@ -19,9 +19,11 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 /// The entries of the data directory that stay visible.
-const OWN_NAMES: [&str; 10] = [
+const OWN_NAMES: [&str; 12] = [
     "empty",
+    "import.lock",
     "old-stores",
+    "old-stores.new",
     "run",
     "servers.d",
     "services.d",

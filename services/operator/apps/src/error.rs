@@ -32,9 +32,13 @@ pub enum Error {
         "this node has no ssh; run the command without the word `server`, or for the web console run on the host: `trousseau config set console.allow+=host`"
     )]
     ServicesNotAllowed,
-    #[error("`app volume import` and `app volume export` need a shell on the node's host")]
+    #[error(
+        "`app volume import` and `app volume export` need a shell on the node's host, or a context"
+    )]
     VolumeCopyNeedsShell,
-    #[error("--from needs a shell on the node's host; without it, the scheduled backups are used")]
+    #[error(
+        "--from needs a shell on the node's host, or a context; without it, the scheduled backups are used"
+    )]
     TargetNeedsShell,
 
     // Sources.
@@ -379,6 +383,8 @@ pub enum Error {
     Socket(io::Error),
     #[error("the node has not started the command; see `trousseau logs`")]
     NotStarted,
+    #[error("another `trousseau bucket import` is running on this node")]
+    ImportRunning,
     #[error("the command was interrupted on the node ({0}); see `trousseau logs`")]
     Interrupted(io::Error),
 

@@ -1,6 +1,7 @@
 //! The files that a command names. The job cannot see the owner's, and asks the command line.
 
 use backup_repository::{Arguments, stage_from};
+use node_client::context;
 use node_client::control::connect_for_backup;
 use protocol::backup_writer::StageApplication;
 use serde::{Deserialize, Serialize};
@@ -9,7 +10,7 @@ use std::io::{self, Error, ErrorKind};
 use std::path::{Path, PathBuf, absolute};
 
 /// What a command needs from its caller's file system. Paths are as the operator wrote them.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Request {
     /// An existing file.
     File(PathBuf),
@@ -36,6 +37,11 @@ pub(crate) struct HostPath {
 /// The file system of a command's caller.
 pub(crate) trait Host {
     fn request(&self, request: Request) -> io::Result<Option<HostPath>>;
+
+    /// Whether a path in a request refers to the file system of this process.
+    fn is_own(&self) -> bool {
+        false
+    }
 
     /// Makes a request whose reply always has a path.
     fn find(&self, request: Request) -> io::Result<HostPath> {
@@ -64,8 +70,12 @@ pub(crate) struct OwnFiles<'a> {
 }
 
 impl Host for OwnFiles<'_> {
+    fn is_own(&self) -> bool {
+        true
+    }
+
     fn request(&self, request: Request) -> io::Result<Option<HostPath>> {
-        let secrets = || Secrets::of(self.data, &[]);
+        let secrets = || Secrets::of(self.data, &client_keys());
         let found = match request {
             Request::File(path) => Some(path.metadata().and_then(|_| absolute(path))?),
             Request::Directory(path) if path.is_dir() => Some(path.canonicalize()?),
@@ -90,4 +100,11 @@ impl Host for OwnFiles<'_> {
             local,
         }))
     }
+}
+
+/// The node of a context chooses which files of a project it reads. They must not include these.
+fn client_keys() -> Vec<PathBuf> {
+    let home = std::env::var_os("HOME").filter(|_| context::is_selected());
+    let keys = home.map(|home| Path::new(&home).join(".ssh"));
+    keys.into_iter().chain(context::identity()).collect()
 }

@@ -14,8 +14,12 @@ const TOO_LATE: &str =
 /// Locked while a signal is handled, so that no trial begins after [`CANCELLED`].
 static MAY_CANCEL: Mutex<bool> = Mutex::new(true);
 
-/// Handles SIGINT in a new thread. The process must have no other.
+/// Handles SIGINT in a new thread. All other threads must block it.
 pub(crate) fn watch() {
+    // A process can submit several commands.
+    if let Ok(mut may_cancel) = MAY_CANCEL.lock() {
+        *may_cancel = true;
+    }
     if !terminating_signals().contains(Signal::SIGINT) {
         return;
     }

@@ -7,6 +7,7 @@ use crate::host::OwnFiles;
 use crate::installer::replicated::sync;
 use crate::progress::Sink;
 use crate::session::Session;
+use crate::tunnel::{self, application::Terminals};
 use crate::{Context, Error, RegistryAccess, Result, commands, confinement, progress, remote};
 use manifests::BuiltIn;
 use node_client::output::Output;
@@ -89,6 +90,11 @@ fn perform(task: &Task, context: Context<'_>) -> Result<Output> {
             sync::run(context, task.may_run_services).map(|()| Output::default())
         }
         Request::Command(json) => remote::run(context, confine_for(json)?, task.may_run_services),
+        Request::Tunnel { number, caller } => {
+            let terminals = Terminals::mount();
+            confine(false)?;
+            tunnel::serve(context.data, *number, caller, terminals).map(|()| Output::default())
+        }
         Request::Owner(socket) => {
             let Ok((session, order)) = Session::connect(&task.data, *socket)
                 .inspect_err(|error| eprintln!("no command line is waiting: {error}"))
@@ -100,10 +106,13 @@ fn perform(task: &Task, context: Context<'_>) -> Result<Output> {
             let command = confine_for(&order.command)?;
             // Only now, because the new thread must have the same root and capabilities.
             session.exit_on_hang_up()?;
+            if let Some(caller) = &order.remote_caller {
+                node_client::control::act_for(caller);
+            }
             let context = Context {
                 registries: order.registries.as_ref().unwrap_or(context.registries),
                 host: session,
-                is_remote: false,
+                is_remote: order.remote_caller.is_some(),
                 ..context
             };
             commands::execute(context, command)

@@ -23,6 +23,7 @@ mod session;
 pub mod static_program;
 pub mod stored_services;
 pub mod trust;
+mod tunnel;
 
 pub use command_line::submit;
 pub use commands::exec::{exec, run_one_off};
@@ -31,6 +32,7 @@ pub use error::{Error, Result};
 pub use fetcher::Access as RegistryAccess;
 pub use job::{Task, run};
 pub use progress::ask_yes_no;
+pub use running_application::installed;
 
 use commands::execute;
 use manifests::BuiltIn;

@@ -1,19 +1,34 @@
 //! The addresses of the old stores for read-through imports on this node. They are stored in the
-//! data directory, so only a local command can allow `importer` to connect to an address.
+//! data directory, so only the owner or an ssh administrator can allow `importer` to connect to one.
 
 use crate::extra_services::Service;
 use crate::host::PathError;
 use crate::{Error, Result};
 use manifests::Destination;
+use node_client::context;
 use node_client::running_node::{READY_TIMEOUT, reload, wait_ready};
 use protocol::import::SERVICE;
 use protocol::text::os_error;
+use ssh_tunnel::Target;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::Path;
 
 /// The file has one `HOST:PORT` per line.
 const FILE: &str = "old-stores";
+
+/// Keeps other imports off the node, until the result is dropped.
+pub fn lock_import(data: &Path) -> Result<Box<dyn Send>> {
+    if context::is_selected() {
+        let stream = context::open(&Target::ImportLock)?;
+        stream.receive::<()>()?;
+        return Ok(Box::new(stream));
+    }
+    let path = data.join("import.lock");
+    let file = std::fs::File::create(&path).map_err(|error| PathError(path, error))?;
+    file.try_lock().or(Err(Error::ImportRunning))?;
+    Ok(Box::new(file))
+}
 
 /// The valid addresses, and a warning about the first damage.
 fn read(data: &Path) -> (Vec<String>, Vec<String>) {
@@ -55,6 +70,9 @@ pub(crate) fn service(data: &Path, warnings: &mut Vec<String>) -> Option<Service
 
 /// Replaces the addresses, and starts or stops `importer` accordingly.
 pub fn allow(data: &Path, addresses: &BTreeSet<String>) -> Result<()> {
+    if context::is_selected() {
+        return Ok(context::ask(&Target::OldStores(addresses.clone()))?);
+    }
     if addresses.is_empty() && read(data) == (Vec::new(), Vec::new()) {
         return Ok(());
     }

@@ -2,10 +2,12 @@
 
 use crate::{Error, Result};
 use containers::requests::{self, Request};
+use node_client::context;
 use node_client::running_node::{ServiceList, field, query};
 use protocol::inspect::{ELSEWHERE, IDLE};
 use serde_json::Value;
 use servers::{Catalog, Server, State};
+use ssh_tunnel::Target;
 use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -16,10 +18,21 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A second wake-up would restart a process that is about to start.
 const WAKE_INTERVAL: Duration = Duration::from_secs(3);
 
+/// The readable definitions of the node's applications. This takes no lock.
+pub fn installed(data: &Path) -> Result<Vec<Server>> {
+    match context::is_selected() {
+        true => Ok(context::ask(&Target::Definitions)?),
+        false => Ok(Catalog(data).readable().0),
+    }
+}
+
 /// The installed application with this name. This takes no lock.
 pub(crate) fn find(data: &Path, name: &str) -> Result<Server> {
-    let mut all = Catalog(data).all()?.into_iter();
-    let found = all.find(|one| one.name == name && one.state != State::Stopped);
+    let is_wanted = |one: &Server| one.name == name && one.state != State::Stopped;
+    let found = match context::is_selected() {
+        true => context::ask(&Target::Definition(name.into()))?,
+        false => Catalog(data).all()?.into_iter().find(is_wanted),
+    };
     found.ok_or(Error::NotInstalled(name.into()))
 }
 
@@ -49,6 +62,11 @@ pub(crate) fn call(
     loop {
         // An update changes the directory.
         let server = find(data, name)?;
+        if context::is_selected() {
+            return Ok(crate::tunnel::application::call(
+                name, request, stdio, timeout,
+            )?);
+        }
         // Any other server could put anything at the socket's path.
         server
             .container_names()

@@ -80,6 +80,9 @@ impl Apps {
             {
                 return Err(io::Error::other(NEEDS_SSH));
             }
+            StartApps(Request::Tunnel { .. }) if !self.init.board.node.may_run_services => {
+                return Err(io::Error::other("this node has no ssh"));
+            }
             ReceiveSystem { offset, bytes } => self.upload.receive(offset, &bytes)?,
             KeepUpload { hash } => {
                 fs::rename(self.upload.complete(&hash)?, data.join(crate::UPLOAD))?

@@ -28,6 +28,8 @@ pub(crate) struct Order {
     pub(crate) command: String,
     /// Only for a command that can pull an image.
     pub(crate) registries: Option<RegistryAccess>,
+    /// Set by the job of a [tunnel](crate::tunnel): an administrator, who lacks the owner's rights.
+    pub(crate) remote_caller: Option<String>,
 }
 
 /// A message of the job. It waits for the [`Reply`] to each.
@@ -46,6 +48,13 @@ pub(crate) enum Call {
     Host(Request),
     /// The last call: the text and the JSON of the result.
     Finish(Result<(String, String), Error>),
+}
+
+impl Call {
+    /// Whether its reply is worth a round trip through a tunnel.
+    pub(crate) fn needs_client(&self) -> bool {
+        matches!(self, Self::Confirm(_) | Self::BlockSignals | Self::Host(_))
+    }
 }
 
 #[derive(Serialize, Deserialize)]

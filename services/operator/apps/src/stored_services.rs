@@ -108,7 +108,26 @@ impl StoredServices {
         services: &mut Vec<Service>,
         policy: &mut Policy,
     ) -> Vec<String> {
-        let (mut stored, mut warnings) = self.read();
+        let (stored, warnings) = self.read();
+        [warnings, Self::merge(stored, built_in, services, policy)].concat()
+    }
+
+    /// The services and applications of the node in `data`, or of the selected context.
+    pub fn fetch(data: &Path) -> IoResult<Vec<Service>> {
+        match node_client::context::is_selected() {
+            true => node_client::context::ask(&ssh_tunnel::Target::Manifests),
+            false => Ok(Self::of(data).read().0),
+        }
+    }
+
+    /// Like [`Self::merge_into`], for services that have been read.
+    pub fn merge(
+        mut stored: Vec<Service>,
+        built_in: BuiltIn<'_>,
+        services: &mut Vec<Service>,
+        policy: &mut Policy,
+    ) -> Vec<String> {
+        let mut warnings = Vec::new();
         while !stored.is_empty() {
             let all: Vec<Service> = services.iter().chain(&stored).cloned().collect();
             let invalid = match extra_services::check_sizes(&all) {

@@ -91,6 +91,7 @@ pub struct Console {
     pub(crate) upload: RefCell<Option<Box<crate::upload::Upload>>>,
     /// See [`crate::apps::reserve`].
     pub(crate) app_command: tokio::sync::Mutex<()>,
+    pub(crate) tunnels: crate::tunnels::Tunnels,
     application: Application,
 }
 
@@ -114,6 +115,7 @@ impl Console {
             rolled_out: RolledOut::default(),
             upload: Default::default(),
             app_command: Default::default(),
+            tunnels: Default::default(),
             application,
         }
     }

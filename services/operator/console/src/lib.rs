@@ -44,6 +44,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 mod trace;
+mod tunnels;
 mod upload;
 mod withdrawal;
 

@@ -3,7 +3,9 @@
 
 use crate::console::Console;
 use crate::report::printable;
+use crate::tunnels;
 use protocol::Channel;
+use protocol::apps::TUNNEL;
 use protocol::bus::{self, Accept};
 use protocol::channel::{MessageError, ReceiveError};
 use protocol::inspect::{Operator, OperatorCommand, Outcome, TEXT_BYTES_MAX};
@@ -153,8 +155,24 @@ async fn serve_client(channel: &AsyncChannel, console: &Console, granted: &str) 
         if wire::admit::<Operator>(granted, &body).is_err() {
             return;
         }
+        let caller = match (body.take_caller(), body.words.as_slice()) {
+            (Some(caller), [word]) if word == TUNNEL => {
+                match tunnels::start_job(console, caller, body.role).await {
+                    Ok(job) => {
+                        send(channel, id, 0, "", false).await;
+                        tunnels::relay(channel, &job).await;
+                    }
+                    Err(why) => _ = send(channel, id, 1, &why.to_string(), false).await,
+                }
+                return;
+            }
+            (None, [word, number]) if word == TUNNEL => {
+                console.tunnels.attach(number, channel);
+                return;
+            }
+            (caller, _) => caller.unwrap_or_else(|| "command line".into()),
+        };
         let _answering = console.in_flight.read().await;
-        let caller = body.take_caller().unwrap_or_else(|| "command line".into());
         let name = body.words.first().map_or("", String::as_str);
         let span = trace::begin(Side::Served, Operator::NAME, &name);
         let (status, text) = CLIENT

@@ -5,6 +5,7 @@ use crate::Server;
 use crate::command_line::CommandLine;
 use crate::config_upload;
 use crate::connection_limits::ConnectionSlot;
+use crate::context_session;
 use crate::interactive_session::{self, INPUTS_MAX, Input};
 use crate::keys::{self, KeyStatus};
 use crate::login::{Login, quoted, quoted_command};
@@ -16,6 +17,7 @@ use russh::server::{
     Auth, ChannelOpenHandle, Handler, Msg, PublicKeyOffer, Response, Session, VerifiedPublicKey,
 };
 use russh::{Channel, ChannelId, ChannelOpenFailure, MethodSet, Pty};
+use ssh_tunnel::SESSION_COMMAND;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,6 +31,8 @@ const KEYS_OFFERED_MAX: u32 = 8;
 const SESSIONS_MAX: usize = 4;
 /// After this many refusals the connection ends, so that a client cannot flood the log.
 const REFUSALS_MAX: u32 = 32;
+/// The SSH channel window of an upload. It needs no memory here: unread input stays in the socket.
+const UPLOAD_WINDOW_BYTES: u32 = 4 << 20;
 
 /// One SSH connection.
 pub(crate) struct SshConnection {
@@ -394,6 +398,7 @@ impl Handler for SshConnection {
         if let Ok(line) = &parsed
             && (line.is(&["install"])
                 || line.is(&["server", "upload"])
+                || line.is(&[SESSION_COMMAND])
                 || (system_upload::is_for_job(line) && state.terminal.is_none())
                 || config_upload::is_wanted(line))
         {
@@ -409,6 +414,10 @@ impl Handler for SshConnection {
         let server = self.server.clone();
         tokio::spawn(async move {
             let status = match (uploaded, parsed) {
+                (Some(inputs), Ok(line)) if line.is(&[SESSION_COMMAND]) => {
+                    context_session::run(&server, &login, &output, inputs).await;
+                    0
+                }
                 (Some(inputs), Ok(line)) if config_upload::is_wanted(&line) => {
                     match config_upload::read(inputs).await {
                         Ok(text) => run_command(&server, &login, &output, line, Some(text)).await,
@@ -473,6 +482,13 @@ impl Handler for SshConnection {
         _: &mut Session,
     ) -> Result<(), Self::Error> {
         self.input(channel, Input::Bytes(data.to_vec())).await
+    }
+
+    fn adjust_window(&mut self, channel: ChannelId, current: u32) -> u32 {
+        match self.sessions.get(&channel) {
+            Some(session) if session.is_upload => UPLOAD_WINDOW_BYTES,
+            _ => current,
+        }
     }
 
     async fn channel_eof(

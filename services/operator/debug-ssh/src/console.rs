@@ -2,7 +2,8 @@
 
 use protocol::Conversation;
 use protocol::inspect::{Operator, OperatorCommand, Outcome};
-use runtime::Bus;
+use protocol::wire::{self, Numbered};
+use runtime::{AsyncChannel, Bus};
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc};
@@ -20,11 +21,20 @@ const RESPONSE_BYTES_MAX: usize = 1 << 30;
 #[derive(Clone)]
 pub(crate) struct Console {
     requests: mpsc::Sender<Request>,
+    tunnels: mpsc::Sender<Tunnel>,
 }
 
 struct Request {
     command: OperatorCommand,
     answer: mpsc::Sender<Outcome>,
+}
+
+/// A connection that carries the packets of a tunnel, after its command has succeeded.
+struct Tunnel {
+    command: OperatorCommand,
+    first: Vec<u8>,
+    packets: mpsc::Receiver<Vec<u8>>,
+    replies: mpsc::Sender<Result<Vec<u8>, String>>,
 }
 
 impl Console {
@@ -33,6 +43,12 @@ impl Console {
         let (requests, mut received) = mpsc::channel::<Request>(REQUESTS_MAX);
         let permits = Arc::new(Semaphore::new(REQUESTS_MAX));
         let bus = Rc::new(bus);
+        let ((tunnels, mut opened), tunnel_bus) = (mpsc::channel::<Tunnel>(1), bus.clone());
+        tokio::task::spawn_local(async move {
+            while let Some(tunnel) = opened.recv().await {
+                tokio::task::spawn_local(tunnel.run(tunnel_bus.clone()));
+            }
+        });
         tokio::task::spawn_local(async move {
             while let Some(Request { command, answer }) = received.recv().await {
                 let permit = permits.clone().acquire_owned().await;
@@ -57,7 +73,7 @@ impl Console {
                 });
             }
         });
-        Self { requests }
+        Self { requests, tunnels }
     }
 
     /// Runs a command, and returns the chunks of its response; the last one has `more == false`.
@@ -68,6 +84,74 @@ impl Console {
         // response and handles that.
         let _ = self.requests.send(Request { command, answer }).await;
         chunks
+    }
+
+    /// Sends `first` and then `packets` to a new job. Returns the job's packets, and last the reason
+    /// for their end.
+    pub(crate) async fn open_tunnel(
+        &self,
+        command: OperatorCommand,
+        first: Vec<u8>,
+        packets: mpsc::Receiver<Vec<u8>>,
+    ) -> mpsc::Receiver<Result<Vec<u8>, String>> {
+        let (replies, received) = mpsc::channel(CHUNKS_MAX);
+        let _ = self
+            .tunnels
+            .send(Tunnel {
+                command,
+                first,
+                packets,
+                replies,
+            })
+            .await;
+        received
+    }
+}
+
+impl Tunnel {
+    async fn run(self, bus: Rc<Bus>) {
+        let (replies, mut refusal) = (self.replies.clone(), None);
+        if let Ok(channel) = bus.open("console", Operator::NAME).await {
+            refusal = self.relay(&channel).await;
+            channel.hang_up();
+        }
+        let interrupted = "the command was interrupted on the node; see `trousseau logs`";
+        let _ = replies
+            .send(Err(refusal.unwrap_or(interrupted.into())))
+            .await;
+    }
+
+    /// Returns the response to the command, if that is a refusal.
+    async fn relay(mut self, channel: &AsyncChannel) -> Option<String> {
+        let call = wire::encode::<Operator>(&Numbered {
+            id: 0,
+            body: self.command,
+        })
+        .ok()?;
+        channel.send(&call, &[]).await.ok()?;
+        let response = channel.receive().await.ok()??;
+        let outcome = wire::decode::<Operator, Numbered<Outcome>>(&response.bytes)
+            .ok()?
+            .body;
+        if outcome.status != 0 {
+            return Some(outcome.text);
+        }
+        channel.send(&self.first, &[]).await.ok()?;
+        let send = async {
+            loop {
+                channel.send(&self.packets.recv().await?, &[]).await.ok()?;
+            }
+        };
+        let receive = async {
+            loop {
+                let packet = channel.receive().await.ok()??;
+                self.replies.send(Ok(packet.bytes)).await.ok()?;
+            }
+        };
+        tokio::select! {
+            end = send => end,
+            end = receive => end,
+        }
     }
 }
 

@@ -20,6 +20,7 @@ mod config_upload;
 mod connection;
 mod connection_limits;
 mod console;
+mod context_session;
 mod interactive_session;
 mod keys;
 mod line_editor;

@@ -23,6 +23,23 @@ pub(crate) struct Login {
 }
 
 impl Login {
+    /// A command with the role of this key, and with its fingerprint for the audit log.
+    pub(crate) fn command(
+        &self,
+        words: Vec<String>,
+        json: bool,
+        input: Option<String>,
+    ) -> OperatorCommand {
+        let role = self.role;
+        OperatorCommand {
+            words,
+            json,
+            input,
+            role,
+        }
+        .by(format!("ssh {self}"))
+    }
+
     /// Sends a command to the `console` service, which parses it and checks the role. `input` is
     /// the client's standard input: file arguments refer to its machine, so they are not read.
     pub(crate) async fn run(
@@ -33,14 +50,9 @@ impl Login {
     ) -> Response {
         let quoted = quoted_command(&command.words.join(" "));
         let trace = trace::begin(Side::Served, "ssh", &"command");
-        let command = OperatorCommand {
-            words: command.words,
-            json: command.json,
-            input,
-            role: self.role,
-        };
+        let command = self.command(command.words, command.json, input);
         Response {
-            chunks: console.ask(command.by(format!("ssh {self}"))).await,
+            chunks: console.ask(command).await,
             login: self.clone(),
             command: quoted,
             trace: Some(trace),
@@ -65,6 +77,13 @@ pub(crate) struct Response {
 }
 
 impl Response {
+    /// Omits the log line. The audit log is not affected.
+    pub(crate) fn skip_log(&mut self) {
+        if let Some(trace) = self.trace.take() {
+            trace.over(0, 0);
+        }
+    }
+
     /// The next chunk; the last one has `more == false`. `None` if the response is truncated.
     pub(crate) async fn next(&mut self) -> Option<Outcome> {
         let chunk = self.chunks.recv().await;

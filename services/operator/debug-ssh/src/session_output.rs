@@ -48,6 +48,13 @@ impl SessionOutput {
         }
     }
 
+    /// Writes a frame of a context's session.
+    pub(crate) async fn send_frame(&self, frame: &ssh_tunnel::Frame, payload: &[u8]) {
+        if let Ok(bytes) = ssh_tunnel::encode(frame, payload) {
+            let _ = self.handle.data(self.channel, bytes).await;
+        }
+    }
+
     /// Ends the session with this exit status.
     pub(crate) async fn end(&self, status: u8) {
         let (handle, channel) = (&self.handle, self.channel);

@@ -7,7 +7,7 @@ use crate::interactive_session::Input;
 use crate::login::Login;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use protocol::inspect::{OperatorCommand, Outcome};
+use protocol::inspect::Outcome;
 use tokio::sync::mpsc;
 
 /// The size of a chunk. Encoded as base64, it fits into the input of a command.
@@ -103,13 +103,8 @@ async fn send_command(
     json: bool,
     input: Option<String>,
 ) -> Outcome {
-    let command = OperatorCommand {
-        words: words.map(str::to_owned).into(),
-        json,
-        input,
-        role: login.role,
-    };
-    let mut chunks = console.ask(command.by(format!("ssh {login}"))).await;
+    let command = login.command(words.map(str::to_owned).into(), json, input);
+    let mut chunks = console.ask(command).await;
     let response = chunks.recv().await;
     response.unwrap_or_else(|| failure("the `console` service exited; try again"))
 }

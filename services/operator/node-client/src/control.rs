@@ -2,7 +2,7 @@
 //! shows the response.
 
 use crate::output::{notice, show};
-use crate::text_file;
+use crate::{context, text_file};
 use protocol::Channel;
 use protocol::channel::ReceiveBuffer;
 use protocol::inspect::{INPUT_BYTES_MAX, Operator, OperatorCommand, Outcome};
@@ -18,6 +18,7 @@ use rustix::net::{
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 /// The default for `--data`.
@@ -31,10 +32,20 @@ pub const UNKNOWN_COMMAND: u8 = 2;
 
 /// The timeout for a response. Even slow commands, which wait for a sweep or a service restart,
 /// take less, or send their progress.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+
+static CALLER: OnceLock<String> = OnceLock::new();
+
+/// Attributes all later commands of this process to `caller` in the audit log.
+pub fn act_for(caller: &str) {
+    CALLER.get_or_init(|| caller.into());
+}
 
 /// Connects to the `backup` service of the node running in `data`.
 pub fn connect_for_backup(data: &Path) -> Result<Channel, String> {
+    if context::is_selected() {
+        return context::connect_for_backup().map_err(|error| error.to_string());
+    }
     connect_to(&data.join("run/backup.sock"), data)
 }
 
@@ -46,14 +57,14 @@ fn connect_to(path: &Path, data: &Path) -> Result<Channel, String> {
             format!("{data_path} belongs to root or to another user: use sudo")
         }
         Errno::NOENT | Errno::CONNREFUSED => format!(
-            "no node is running in {data_path}; start one with `trousseau up`, or select another with --data"
+            "no node is running in {data_path}; start one with `trousseau up`, or select another with --data or --context"
         ),
         errno => format!("cannot connect to {}: {errno}", path.display()),
     })
 }
 
-/// Adds `--data` to the commands that a response suggests, so that they can be pasted. `up` and
-/// `node image` are left alone, because they refer to other nodes.
+/// Adds `--data` or `--context` to the commands that a response suggests, so that they can be pasted.
+/// `up` and `node image` are left alone, because they refer to other nodes.
 pub fn with_data(text: &str, data: &Path) -> String {
     const COMMAND: &str = "`trousseau ";
     if data == Path::new(DEFAULT_DATA) {
@@ -61,9 +72,11 @@ pub fn with_data(text: &str, data: &Path) -> String {
     }
     let path = data.to_string_lossy();
     let is_plain = |one: char| one.is_alphanumeric() || "/._-".contains(one);
-    let option = match path.chars().all(is_plain) {
-        true => format!("--data {path} "),
-        false => format!("--data '{}' ", path.replace('\'', r"'\''")),
+    let option = match context::selection().map(|selection| &selection.option) {
+        Some(Some(name)) => format!("--context {name} "),
+        Some(None) => return text.into(),
+        None if path.chars().all(is_plain) => format!("--data {path} "),
+        None => format!("--data '{}' ", path.replace('\'', r"'\''")),
     };
     let mut parts = text.split(COMMAND);
     let first = parts.next().unwrap_or_default().to_owned();
@@ -98,6 +111,10 @@ pub fn run(data: &Path, args: &[String], json: bool) -> Result<ExitCode, String>
 /// The contents of the `--file` arguments. This process reads them, because the node cannot open
 /// the operator's files.
 fn input(args: &[String]) -> Result<Option<String>, String> {
+    // As over ssh. Only an appliance has a recovery key.
+    if context::is_selected() && (args == ["unlock"] || args == ["recovery-key", "confirm"]) {
+        return read_files(&["/dev/stdin"]).map(Some);
+    }
     let options = args.iter().zip(args.iter().skip(1));
     let paths = options.filter(|(option, _)| *option == "--file");
     let paths: Vec<&Path> = paths.map(|(_, path)| Path::new(path)).collect();
@@ -133,7 +150,7 @@ pub fn call(
     json: bool,
     input: Option<String>,
 ) -> Result<(u8, String), String> {
-    wait(Request::send(data, args, json, input)?, None)
+    exchange(data, command(args, json, input), None)
 }
 
 /// Like [`call`], for a command whose response is one chunk. Earlier chunks go to `on_progress`.
@@ -143,10 +160,42 @@ pub fn call_with_progress(
     json: bool,
     on_progress: fn(&str),
 ) -> Result<(u8, String), String> {
-    wait(Request::send(data, args, json, None)?, Some(on_progress))
+    exchange(data, command(args, json, None), Some(on_progress))
 }
 
-fn wait(mut request: Request, on_progress: Option<fn(&str)>) -> Result<(u8, String), String> {
+/// A command of this process.
+pub fn command(args: &[impl AsRef<str>], json: bool, input: Option<String>) -> OperatorCommand {
+    let command = OperatorCommand {
+        words: args.iter().map(|arg| arg.as_ref().into()).collect(),
+        json,
+        input,
+        // Only the owner of the node can open the directory of the socket.
+        role: Role::Admin,
+    };
+    match CALLER.get() {
+        Some(caller) => command.by(caller.clone()),
+        None => command,
+    }
+}
+
+/// Sends a command on a new connection to the control socket in `data`.
+pub fn send(data: &Path, body: OperatorCommand) -> Result<Channel, String> {
+    let path = data.join(SOCKET);
+    let channel = connect_to(&path, data)?;
+    let sent = channel.send_message::<Operator>(&Numbered { id: 0, body }, &[], SendFlags::empty());
+    sent.map_err(|error| format!("{}: {error}", path.display()))?;
+    Ok(channel)
+}
+
+fn exchange(
+    data: &Path,
+    command: OperatorCommand,
+    on_progress: Option<fn(&str)>,
+) -> Result<(u8, String), String> {
+    if context::is_selected() {
+        return context::login()?.call(command, on_progress);
+    }
+    let mut request = Request::on(send(data, command)?)?;
     loop {
         match request.receive(RecvFlags::empty())? {
             Response::Complete(status, text) => return Ok((status, text)),
@@ -190,24 +239,12 @@ impl Request {
         json: bool,
         input: Option<String>,
     ) -> Result<Self, String> {
-        let path = data.join(SOCKET);
-        let context = |what: &str| format!("{}: {what}", path.display());
-        let channel = connect_to(&path, data)?;
+        Self::on(send(data, command(args, json, input))?)
+    }
+
+    fn on(channel: Channel) -> Result<Self, String> {
         let bounded = set_socket_timeout(&channel, Timeout::Recv, Some(RESPONSE_TIMEOUT));
-        bounded.map_err(|errno| context(&errno.to_string()))?;
-        let call = Numbered {
-            id: 0,
-            body: OperatorCommand {
-                words: args.iter().map(|arg| arg.as_ref().into()).collect(),
-                json,
-                input,
-                // Only the owner of the node can open the directory of the socket.
-                role: Role::Admin,
-            },
-        };
-        channel
-            .send_message::<Operator>(&call, &[], SendFlags::empty())
-            .map_err(|error| context(&error.to_string()))?;
+        bounded.map_err(|errno| format!("{SOCKET}: {errno}"))?;
         Ok(Self {
             channel,
             buffer: ReceiveBuffer::new(),

@@ -1,7 +1,8 @@
 //! The client of a running node, for the command line and `apps`: its control and backup sockets,
-//! its S3 endpoint, and the output of a command.
+//! its S3 endpoint, and the output of a command. A [`context`] leads them to another computer.
 #![forbid(unsafe_code)]
 
+pub mod context;
 pub mod control;
 pub mod local_s3;
 pub mod output;

@@ -1,6 +1,7 @@
 //! The S3 endpoint of the operator's own node. Requests are signed with the root key, which the
 //! control socket shows anyway, so an interrupted command leaves no key or right behind.
 
+use crate::context;
 use crate::running_node::{field, query};
 use s3_client::Bucket;
 use serde_json::Value;
@@ -44,7 +45,7 @@ impl<'a> LocalS3<'a> {
     }
 
     fn client(&self, path: &str) -> Result<Bucket, String> {
-        let endpoint = endpoint(&self.status);
+        let endpoint = endpoint(&self.status)?;
         Ok(Bucket::with(path, |name| match name {
             "AWS_ENDPOINT_URL" => Some(endpoint.clone()),
             "NO_PROXY" => Some("*".into()),
@@ -56,8 +57,12 @@ impl<'a> LocalS3<'a> {
     }
 }
 
-/// The URL that a local command uses to reach the S3 endpoint that `status` reports.
-pub fn endpoint(status: &Value) -> String {
+/// The URL that this process uses to reach the S3 endpoint that `status` reports.
+pub fn endpoint(status: &Value) -> Result<String, String> {
+    if context::is_selected() {
+        return context::forward_s3()
+            .map_err(|error| format!("cannot forward a port to S3: {error}"));
+    }
     let endpoint = field(status, "s3").replace("//0.0.0.0:", "//127.0.0.1:");
-    endpoint.replace("//[::]:", "//127.0.0.1:")
+    Ok(endpoint.replace("//[::]:", "//127.0.0.1:"))
 }

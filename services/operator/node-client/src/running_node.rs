@@ -88,6 +88,10 @@ pub fn enable_web(data: &Path, notice: fn(&str)) -> Result<(), String> {
     if ServiceList::fetch(data)?.get("web").is_some() {
         return Ok(());
     }
+    // A loopback address would be of no use on another computer.
+    if crate::context::is_selected() {
+        return Err("web sites are not enabled on this node; set `web.listen` or `https.listen` with `trousseau config set`".into());
+    }
     web_address::choose_web(data, notice)?;
     wait_ready(data, &reload(data)?, "web", READY_TIMEOUT)
 }

@@ -15,7 +15,7 @@ use rustix::termios::{OptionalActions, tcgetattr, tcgetwinsize, tcsetattr, tcset
 use servers::{Catalog, Server};
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -24,12 +24,16 @@ use std::thread::{JoinHandle, spawn};
 use std::time::{Duration, Instant};
 
 /// The polling interval for the terminal size and for the command's exit.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum output that can still be buffered in a pipe when the command exits.
 const PIPE_BYTES_MAX: usize = 1 << 20;
 
+const TERMINAL_FLAGS: OpenptFlags = OpenptFlags::RDWR
+    .union(OpenptFlags::NOCTTY)
+    .union(OpenptFlags::CLOEXEC);
+
 /// Sends the request with the command's standard streams, and returns its exit status.
-type Perform<'a> = &'a dyn Fn(&[OwnedFd; 3]) -> Result<u8>;
+type Perform<'a> = &'a dyn Fn(&[BorrowedFd<'_>]) -> Result<u8>;
 
 /// Runs a command in a container, and returns its exit status.
 pub fn exec(data: &Path, options: ExecOptions) -> Result<u8> {
@@ -86,14 +90,8 @@ fn has_terminal() -> bool {
 }
 
 fn attach(data: &Path, server: &Server, request: &Request) -> Result<u8> {
-    let perform = |stdio: &[OwnedFd; 3]| {
-        let status = call(
-            data,
-            &server.name,
-            request,
-            &stdio.each_ref().map(AsFd::as_fd),
-            None,
-        )?;
+    let perform = |stdio: &[BorrowedFd<'_>]| {
+        let status = call(data, &server.name, request, stdio, None)?;
         Ok(serde_json::from_value(status)?)
     };
     let status = match has_terminal() {
@@ -104,69 +102,96 @@ fn attach(data: &Path, server: &Server, request: &Request) -> Result<u8> {
 }
 
 fn with_pipes(perform: Perform<'_>) -> io::Result<Result<u8>> {
-    let (input, output, errors) = (io::pipe()?, io::pipe()?, io::pipe()?);
-    let (child_stdio, mut stdin_pipe) =
-        ([input.0.into(), output.1.into(), errors.1.into()], input.1);
-    // Allows any user's program to reopen them as /dev/stdin and /dev/stdout.
-    child_stdio
-        .iter()
-        .try_for_each(|pipe: &OwnedFd| rustix::fs::fchmod(pipe, 0o666.into()))?;
-    spawn(move || io::copy(&mut io::stdin(), &mut stdin_pipe));
-    let has_exited = Arc::new(AtomicBool::new(false));
-    let copies = [
-        copy_output(
-            output.0.into(),
-            program_output(io::stdout(), Event::Printed),
-            has_exited.clone(),
-        ),
-        copy_output(
-            errors.0.into(),
-            program_output(io::stderr(), Event::Output),
-            has_exited.clone(),
-        ),
+    let outputs = [
+        program_output(io::stdout(), Event::Printed),
+        program_output(io::stderr(), Event::Output),
     ];
-    Ok(run(perform, child_stdio, &has_exited, copies))
+    Ok(Stdio::pipes()?.run(copy_stdin, outputs, perform))
 }
 
 fn with_terminal(directory: &Path, perform: Perform<'_>) -> io::Result<Result<u8>> {
-    let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
-    let pty_master = File::from(openpt(flags)?);
-    unlockpt(&pty_master)?;
-    let pty_slave = ioctl_tiocgptpeer(&pty_master, flags)?;
-    // Allows root in the container to reopen it as /dev/stdout.
-    std::os::unix::fs::fchown(&pty_slave, Some(directory.metadata()?.uid()), None)?;
-    let child_stdio = [pty_slave.try_clone()?, pty_slave.try_clone()?, pty_slave];
-    let (mut input, window) = (pty_master.try_clone()?, pty_master.try_clone()?);
+    let stdio = Stdio::terminal(openpt(TERMINAL_FLAGS)?)?;
+    if !node_client::context::is_selected() {
+        // Allows root in the container to reopen it as /dev/stdout.
+        let [pty_slave, ..] = &stdio.child;
+        std::os::unix::fs::fchown(pty_slave, Some(directory.metadata()?.uid()), None)?;
+    }
+    let window = stdio.input.try_clone()?;
     let copy_size = move || tcgetwinsize(io::stdout()).and_then(|size| tcsetwinsize(&window, size));
     copy_size()?;
     let before = tcgetattr(io::stdin())?;
     let mut raw = before.clone();
     raw.make_raw();
     tcsetattr(io::stdin(), OptionalActions::Now, &raw)?;
-    spawn(move || io::copy(&mut io::stdin(), &mut input));
     spawn(move || {
         while copy_size().is_ok() {
             std::thread::sleep(POLL_INTERVAL);
         }
     });
-    let has_exited = Arc::new(AtomicBool::new(false));
-    let copy = copy_output(pty_master.into(), io::stdout(), has_exited.clone());
-    let status = run(perform, child_stdio, &has_exited, [copy]);
+    let status = stdio.run(copy_stdin, [io::stdout()], perform);
     tcsetattr(io::stdin(), OptionalActions::Drain, &before)?;
     Ok(status)
 }
 
-fn run(
-    perform: Perform<'_>,
-    child_stdio: [OwnedFd; 3],
-    has_exited: &AtomicBool,
-    copies: impl IntoIterator<Item = JoinHandle<io::Result<()>>>,
-) -> Result<u8> {
-    let status = perform(&child_stdio);
-    drop(child_stdio);
-    has_exited.store(true, Ordering::Relaxed);
-    copies.into_iter().for_each(|copy| drop(copy.join()));
-    status
+fn copy_stdin(mut to: File) -> io::Result<()> {
+    io::copy(&mut io::stdin(), &mut to).map(drop)
+}
+
+/// The standard streams of a command, and their other ends.
+pub(crate) struct Stdio {
+    child: [OwnedFd; 3],
+    input: OwnedFd,
+    /// A terminal has only one.
+    outputs: Vec<OwnedFd>,
+}
+
+impl Stdio {
+    pub(crate) fn pipes() -> io::Result<Self> {
+        let (input, output, errors) = (io::pipe()?, io::pipe()?, io::pipe()?);
+        let stdio = Self {
+            child: [input.0.into(), output.1.into(), errors.1.into()],
+            input: input.1.into(),
+            outputs: vec![output.0.into(), errors.0.into()],
+        };
+        stdio.allow_reopening()
+    }
+
+    pub(crate) fn terminal(master: OwnedFd) -> io::Result<Self> {
+        unlockpt(&master)?;
+        let slave = ioctl_tiocgptpeer(&master, TERMINAL_FLAGS)?;
+        Ok(Self {
+            child: [slave.try_clone()?, slave.try_clone()?, slave],
+            input: master.try_clone()?,
+            outputs: vec![master],
+        })
+    }
+
+    /// Allows any user's program to reopen them as /dev/stdin and /dev/stdout.
+    pub(crate) fn allow_reopening(self) -> io::Result<Self> {
+        self.child
+            .iter()
+            .try_for_each(|one| rustix::fs::fchmod(one, 0o666.into()))?;
+        Ok(self)
+    }
+
+    /// Copies the input and the outputs in threads, while `perform` runs the command.
+    pub(crate) fn run<T>(
+        self,
+        copy_input: impl FnOnce(File) -> io::Result<()> + Send + 'static,
+        outputs: impl IntoIterator<Item = impl Write + Send + 'static>,
+        perform: impl FnOnce(&[BorrowedFd<'_>]) -> T,
+    ) -> T {
+        spawn(move || copy_input(self.input.into()));
+        let has_exited = Arc::new(AtomicBool::new(false));
+        let pairs = self.outputs.into_iter().zip(outputs);
+        let copies =
+            Vec::from_iter(pairs.map(|(from, to)| copy_output(from, to, has_exited.clone())));
+        let result = perform(&self.child.each_ref().map(AsFd::as_fd));
+        drop(self.child);
+        has_exited.store(true, Ordering::Relaxed);
+        copies.into_iter().for_each(|copy| drop(copy.join()));
+        result
+    }
 }
 
 /// Copies until EOF. A leftover background process may keep the pipe open, so the copy also stops

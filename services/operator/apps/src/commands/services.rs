@@ -23,6 +23,18 @@ pub(crate) fn read(host: &dyn Host, manifests: &[PathBuf]) -> Result<Vec<extra_s
     Ok(new)
 }
 
+/// Like [`read`], within the rights of the caller.
+pub(crate) fn read_permitted(
+    context: Context<'_>,
+    manifests: &[PathBuf],
+) -> Result<Vec<extra_services::Service>> {
+    let new = read(context.host, manifests)?;
+    for service in new.iter().filter(|_| context.is_remote) {
+        crate::remote::check_manifest(&Manifest::parse(&service.file, &service.manifest)?)?;
+    }
+    Ok(new)
+}
+
 /// Checks that the node can run the `new` services beside its other guests, and returns its policy.
 pub(crate) fn check_addition(
     context: Context<'_>,
@@ -52,7 +64,7 @@ pub(crate) fn check_addition(
 }
 
 pub(super) fn run(context: Context<'_>, manifests: &[PathBuf]) -> Result<Output> {
-    let (data, new) = (context.data, read(context.host, manifests)?);
+    let (data, new) = (context.data, read_permitted(context, manifests)?);
     let stored = StoredServices::of(data);
     new.iter()
         .try_for_each(|one| check_local(data, &one.name))?;

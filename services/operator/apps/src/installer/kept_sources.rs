@@ -144,8 +144,8 @@ impl Installer<'_> {
     }
 
     fn is_available(&self, source: &str) -> bool {
-        let is_allowed =
-            !self.context.is_remote || remote::check_sources(self.data, &[source.into()]).is_ok();
+        let is_allowed = !(self.context.is_remote && self.context.host.is_own())
+            || remote::check_sources(self.data, &[source.into()]).is_ok();
         // Uploads share one path, so the file there may now be a different program.
         let is_upload = self.data.join(UPLOAD) == Path::new(source);
         let exists = || self.context.host.find(Request::File(source.into())).is_ok();

@@ -22,6 +22,8 @@ pub struct Arguments {
     pub passphrase: Option<String>,
     /// Accept a target whose earlier backups are gone.
     pub is_new: bool,
+    /// The command runs on another computer than the node.
+    pub is_remote: bool,
     /// Only list the changes.
     pub is_dry_run: bool,
     /// Also restore access keys.

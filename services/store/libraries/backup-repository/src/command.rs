@@ -65,7 +65,7 @@ pub fn back_up(arguments: &Arguments, data: &Path, connect: Connect) -> Result<R
     let storage = Storage::parse(&arguments.target)?;
     let target = Target::check(data, &storage, arguments.is_new)?;
     let mut repository = Repository::for_writing(storage, arguments.passphrase.as_deref())?;
-    let warnings = target.remember();
+    let warnings = target.remember(arguments.is_remote);
     let snapshots = interruption.snapshots(&repository.id_of(target.address.as_bytes()));
     let result = Node::run(socket, async |node| {
         node.detect_release(connect(data).map_err(Failure)?).await?;

@@ -62,9 +62,9 @@ impl Target {
     }
 
     /// Records the target. Returns warnings for the operator.
-    pub(crate) fn remember(&self) -> Vec<String> {
+    pub(crate) fn remember(&self, is_remote: bool) -> Vec<String> {
         let (address, mut warnings) = (&self.address, Vec::new());
-        if self.is_local && !self.is_known {
+        if self.is_local && !self.is_known && !is_remote {
             warnings.push(format!(
                 "{address} is on this node's own file system, so one disk failure can destroy both. If it is a mount point, mount its disk."
             ));

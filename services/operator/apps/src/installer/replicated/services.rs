@@ -15,7 +15,7 @@ pub(crate) use error::Error;
 
 use super::CALL_TIMEOUT;
 use super::records::Records;
-use crate::commands::services::{check_addition, check_removal, read};
+use crate::commands::services::{check_addition, check_removal, read_permitted};
 use crate::extra_services::Service;
 use crate::installer::Installer;
 use crate::stored_services::StoredServices;
@@ -47,7 +47,7 @@ pub(crate) fn execute(context: Context<'_>, command: ClusterServiceCommand) -> R
     let changed = match command {
         ClusterServiceCommand::Status => return reports::status(records),
         ClusterServiceCommand::Install { manifests } => {
-            let new = read(context.host, &manifests)?;
+            let new = read_permitted(context, &manifests)?;
             Installer::open_local(context)?.with_scratch(|one| one.install_services(&new))?
         }
         ClusterServiceCommand::Uninstall { names } => {
