@@ -343,6 +343,8 @@ PAGES = {
     "docs/operations/secure-boot.md": Page(skip={"trousseau node image": "builds a kernel; see test_image.py"}),
     "docs/operations/ssh.md": Page(
         before={"trousseau up": AUTHORIZE_SSH_KEY, "interactive session": "echo help >.tmp/input"},
+        replace={"a.example.org b.example.org:2222": "node:2222 --accept-host-keys"},
+        copy={"attic": ("context add", r"(?<=Added )\S+")},
     ),
     "docs/operations/upgrade.md": Page(
         before={

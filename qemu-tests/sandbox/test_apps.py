@@ -15,6 +15,7 @@ import pytest
 from guests import HTTPD, archive, counter_in, image, install
 from home import REPOSITORY, wait_until
 from internet import Network
+from laptop import Laptop
 from mock_registry import environment, serving
 from ports import free_port
 from ssh import Keys, SshHome, server_command
@@ -130,6 +131,11 @@ def exercise_apps(node, directory):
     run("volume files single")
     node.run_json("volume", "import", "single", directory / "exported", "--yes")
     run("exec shop --service web -- busybox true")
+    laptop = Laptop(directory, node.keys.path("admin"))
+    laptop.add("home", f"127.0.0.1:{node.ssh_port}")
+    assert laptop.converse("app", "exec", "box", "--", "busybox", "stty", "size", dialogue=[(b"31 97", b"")]) == 0
+    laptop.json("app", "install", directory / "shop.tar", "--name", "other", "--dry-run")
+    laptop.json("backup", "create", "./backups")
     run("uninstall shop")
     manifest, _ = counter_in(directory)
     run("run counter.toml", {"counter.toml": manifest.read_bytes(), "counter": (directory / "counter").read_bytes()})
