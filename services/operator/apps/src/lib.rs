@@ -22,7 +22,6 @@ pub mod service;
 mod session;
 pub mod static_program;
 pub mod stored_services;
-pub mod trust;
 mod tunnel;
 
 pub use command_line::submit;
@@ -36,6 +35,7 @@ pub use running_application::installed;
 
 use commands::execute;
 use manifests::BuiltIn;
+use node_data::trust;
 use std::path::Path;
 
 /// The job's manifest, as TOML.

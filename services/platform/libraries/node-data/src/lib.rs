@@ -6,6 +6,7 @@ mod directory;
 pub mod disks;
 mod keys;
 mod sys;
+pub mod trust;
 
 pub use directory::{ACCEPT_LOSS_PREFIX, DataDir, Identity, OpenError, own_directory};
 pub use keys::Keys;

@@ -1,4 +1,4 @@
-//! The nodes whose signatures on applications this node accepts, and its own signing key.
+//! The nodes whose signatures on applications and settings this node accepts, and its signing key.
 //!
 //! The list is a file that no service can write. It initially holds the members at the time when
 //! this node joins its cluster, or first runs a release with replicated applications. After that,
@@ -24,7 +24,7 @@ const SIGNERS_FILE: &str = "servers.d/signers.nodes";
 /// begin with it.
 const CONTEXT: &str = "trousseau signed statement";
 
-/// See [`protocol::inspect::InspectCall::Trust`]. Only the service calls this.
+/// See [`protocol::inspect::InspectCall::Trust`]. Only the service `apps` calls this.
 pub fn add(data: &Path, nodes: &[NodeKey], is_initial: bool) -> io::Result<()> {
     match is_initial && data.join(FILE).try_exists()? {
         true => Ok(()),
@@ -34,17 +34,17 @@ pub fn add(data: &Path, nodes: &[NodeKey], is_initial: bool) -> io::Result<()> {
 
 /// Records members that the signed list of a trusted member names. The caller must hold the
 /// installer's lock.
-pub(crate) fn add_vouched(data: &Path, nodes: &[NodeKey]) -> io::Result<()> {
+pub fn add_vouched(data: &Path, nodes: &[NodeKey]) -> io::Result<()> {
     extend(&data.join(VOUCHED_FILE), nodes)
 }
 
 /// The trusted members at the time when the signatures of all definitions were last checked.
-pub(crate) fn last_signers(data: &Path) -> BTreeSet<NodeKey> {
+pub fn last_signers(data: &Path) -> BTreeSet<NodeKey> {
     read(&data.join(SIGNERS_FILE)).unwrap_or_default()
 }
 
 /// The caller must hold the installer's lock.
-pub(crate) fn set_last_signers(data: &Path, nodes: &BTreeSet<NodeKey>) -> io::Result<()> {
+pub fn set_last_signers(data: &Path, nodes: &BTreeSet<NodeKey>) -> io::Result<()> {
     write(&data.join(SIGNERS_FILE), nodes)
 }
 
@@ -58,7 +58,10 @@ fn write(file: &Path, all: &BTreeSet<NodeKey>) -> io::Result<()> {
     let text = String::from_iter(all.iter().map(|key| format!("{key}\n")));
     let mut options = File::options();
     options.write(true).create(true).truncate(true).mode(0o600);
-    servers::replace(file, |new| options.open(new)?.write_all(text.as_bytes()))
+    let temporary = file.with_extension("new");
+    let mut new = options.open(&temporary)?;
+    new.write_all(text.as_bytes())?;
+    file_trees::atomic::commit(&new, &temporary, file)
 }
 
 fn read(file: &Path) -> io::Result<BTreeSet<NodeKey>> {
@@ -74,15 +77,15 @@ fn read(file: &Path) -> io::Result<BTreeSet<NodeKey>> {
 }
 
 /// The signing key and the trusted nodes of one node. Only its owner can read them.
-pub(crate) struct Identity {
+pub struct Identity {
     key: SigningKey,
     /// Includes the node itself.
-    pub(crate) trusted: BTreeSet<NodeKey>,
+    pub trusted: BTreeSet<NodeKey>,
 }
 
 impl Identity {
     /// Reads the lists of the node with this data directory and this Ed25519 secret.
-    pub(crate) fn read(data: &Path, secret: &[u8; 32]) -> io::Result<Self> {
+    pub fn read(data: &Path, secret: &[u8; 32]) -> io::Result<Self> {
         let key = SigningKey::from_bytes(secret);
         let mut trusted = BTreeSet::from([NodeKey(key.verifying_key().to_bytes())]);
         for file in [FILE, VOUCHED_FILE] {
@@ -92,20 +95,28 @@ impl Identity {
     }
 
     /// The node's public key.
-    pub(crate) fn node(&self) -> NodeKey {
+    pub fn node(&self) -> NodeKey {
         NodeKey(self.key.verifying_key().to_bytes())
+    }
+
+    /// The X25519 secret that this node shares with `peer`, from the Montgomery forms of their
+    /// keys. `None` if that key is invalid or weak.
+    pub fn shared_secret(&self, peer: &NodeKey) -> Option<[u8; 32]> {
+        let peer = VerifyingKey::from_bytes(&peer.0).ok();
+        let point = peer.filter(|key| !key.is_weak())?.to_montgomery();
+        Some(point.mul_clamped(self.key.to_scalar_bytes()).to_bytes())
     }
 
     /// Returns the node's public key, the signature and `content`, concatenated. The signature is
     /// valid only for `subject`.
-    pub(crate) fn sign(&self, subject: &str, content: &[u8]) -> Vec<u8> {
+    pub fn sign(&self, subject: &str, content: &[u8]) -> Vec<u8> {
         let signature = self.key.sign(&message(subject, content));
         [&self.node().0[..], &signature.to_bytes(), content].concat()
     }
 }
 
 /// Verifies the output of [`Identity::sign`], and returns the signer and the content.
-pub(crate) fn verify<'a>(subject: &str, signed: &'a [u8]) -> Option<(NodeKey, &'a [u8])> {
+pub fn verify<'a>(subject: &str, signed: &'a [u8]) -> Option<(NodeKey, &'a [u8])> {
     let (key, rest) = signed.split_first_chunk()?;
     let (signature, content) = rest.split_first_chunk()?;
     let verifier = VerifyingKey::from_bytes(key).ok()?;
