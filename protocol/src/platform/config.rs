@@ -101,6 +101,8 @@ pub struct ConfigReport {
     pub text: String,
     /// For [`ConfigCall::Show`]: a JSON object with the value of each key in the file.
     pub settings: String,
+    /// The same for the cluster's settings that are in effect on the node.
+    pub inherited: String,
     /// One line for each setting that changes.
     pub changes: Vec<String>,
     /// The effect on the node's processes.

@@ -4,6 +4,7 @@
 //! service uses [`Inspect`] to query `init` and the orchestrator. All of this is for operators and
 //! scripts: nothing in the data path depends on it.
 
+use crate::cluster_settings::{ClusterCall, ClusterReport, SyncCall, SyncReport};
 use crate::config::{ConfigCall, ConfigReport};
 use crate::disks::{DiskCall, RegisteredDisk};
 use crate::drives::{DriveCall, Drives};
@@ -142,7 +143,8 @@ impl InspectCall {
             | Services
             | Disks(DiskCall::List)
             | Drives(DriveCall::List) => scope::STATUS,
-            Config(_) | WebConfig(_) | ReloadGuests | ShowCluster(_) => scope::CONFIG,
+            Config(_) | WebConfig(_) | ClusterConfig(_) | SyncSettings(_) | ReloadGuests
+            | ShowCluster(_) => scope::CONFIG,
             Disks(_) | Drives(_) | Unlock(_) | ReplaceRecoveryKey | ConfirmRecoveryKey(_) => {
                 scope::DISKS
             }
@@ -294,6 +296,10 @@ pub enum InspectCall {
     ShowCluster(Option<ClusterSummary>),
     /// To `config`: like [`InspectCall::Config`], within the limits of the web console.
     WebConfig(ConfigCall),
+    /// To `config`: shows or edits the cluster's settings → [`InspectAnswer::ClusterConfig`].
+    ClusterConfig(ClusterCall),
+    /// To `config`: applies the cluster's settings → [`InspectAnswer::SyncSettings`].
+    SyncSettings(SyncCall),
 }
 
 /// A program that has been installed in place of the running one.
@@ -358,6 +364,10 @@ pub enum InspectAnswer {
     Apps(crate::apps::Report),
     /// Like [`Self::Refused`], with a code that the web console translates.
     Failed(crate::message::Message),
+    /// See [`ClusterReport`].
+    ClusterConfig(Box<ClusterReport>),
+    /// See [`SyncReport`].
+    SyncSettings(SyncReport),
 }
 
 /// The state of the node.

@@ -6,6 +6,7 @@ pub mod apps;
 pub mod bans;
 pub mod bus;
 pub mod cluster;
+pub mod cluster_settings;
 pub mod config;
 pub mod disks;
 pub mod dns_records;

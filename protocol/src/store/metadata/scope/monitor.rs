@@ -4,7 +4,7 @@ use super::Operation;
 use crate::bucket_settings::SettingKind::Website;
 
 /// The prefixes of the vault entries from which findings are derived.
-const VAULT_PREFIXES: [&str; 10] = [
+const VAULT_PREFIXES: &[&str] = &[
     "alerts/",
     "backup/schedule/",
     "certificate/",
@@ -15,6 +15,8 @@ const VAULT_PREFIXES: [&str; 10] = [
     crate::volumes::REPORTS_PREFIX,
     crate::import::UNFINISHED_PREFIX,
     crate::volumes::RECORD_PREFIX,
+    crate::cluster_settings::ENTRY,
+    crate::cluster_settings::PROGRESS_PREFIX,
 ];
 
 impl Operation {

@@ -1,7 +1,7 @@
 //! The configuration of one node: `node.toml`, and the command line flags that override it.
 //!
-//! The configuration has three layers of the same type: the defaults of the [`Platform`], the file,
-//! and the flags of `trousseau up`. Each layer overrides the one before
+//! The configuration has four layers of the same type: the defaults of the [`Platform`], the
+//! cluster's settings, the file, and the flags of `trousseau up`. Each layer overrides the one before
 //! ([`NodeConfig::overridden_by`]). This crate does no I/O.
 //!
 //! `docs/reference/node-toml.md` has all keys, with an example.
@@ -9,6 +9,7 @@
 mod authorities;
 mod backup;
 mod cluster;
+mod cluster_layer;
 mod console;
 mod dns;
 mod document;
@@ -28,6 +29,7 @@ mod webhooks;
 pub use authorities::Authorities;
 pub use backup::Backup;
 pub use cluster::{Capacity, Cluster, Copies, Invitation, PeerAddress};
+pub use cluster_layer::is_cluster_key;
 pub use console::{Console, ConsoleAddress};
 pub use dns::{Dns, DnsProvider};
 pub use document::{Change, Document, HIDDEN};
@@ -334,18 +336,35 @@ impl NodeConfig {
     /// # Errors
     /// The first error.
     pub fn parse_with(text: &str, overrides: Self) -> Result<Self, ConfigError> {
+        Self::parse_between(Self::default(), text, overrides)
+    }
+
+    /// Like [`NodeConfig::parse_with`], for a file that overrides `base`.
+    ///
+    /// # Errors
+    /// The first error.
+    pub fn parse_between(base: Self, text: &str, overrides: Self) -> Result<Self, ConfigError> {
+        let config = base.overridden_by(Self::parse_layer(text)?);
+        config.overridden_by(overrides).validate(strip_bom(text))
+    }
+
+    /// Reads one layer, without the rules that concern several settings.
+    fn parse_layer(text: &str) -> Result<Self, ConfigError> {
         if text.len() > FILE_BYTES_MAX {
             let message = format!("longer than {FILE_BYTES_MAX} bytes");
             return Err(ConfigError { line: 0, message });
         }
         let text = strip_bom(text);
-        let file: Self = toml::from_str(text).map_err(|error| ConfigError {
+        toml::from_str(text).map_err(|error| ConfigError {
             line: error.span().map_or(0, |span| line_at(text, span.start)),
             message: error.message().replace('\n', " "),
-        })?;
-        let config = file.overridden_by(overrides);
-        match config.validation_error() {
-            None => Ok(config),
+        })
+    }
+
+    /// An error has its line in `text`.
+    fn validate(self, text: &str) -> Result<Self, ConfigError> {
+        match self.validation_error() {
+            None => Ok(self),
             Some((section, key, message)) => Err(ConfigError {
                 line: line_of(text, section, key),
                 message,

@@ -177,6 +177,9 @@ pub(crate) async fn vault(node: &Node, prefix: &str) -> Result<Vec<VaultEntry>> 
             RESERVED_NAMES_PREFIX,
             protocol::import::VAULT_PREFIX,
             protocol::volumes::REPORTS_PREFIX,
+            // Only the nodes of this cluster can verify and decrypt its settings.
+            protocol::cluster_settings::ENTRY,
+            protocol::cluster_settings::PROGRESS_PREFIX,
         ];
         let names = entries.iter().map(|entry| &entry.name);
         let kept = names.filter(|name| !skipped.iter().any(|prefix| name.starts_with(prefix)));
