@@ -21,15 +21,19 @@ const HOST_KEY: &str = "host_key";
 pub(crate) fn files(
     data: BorrowedFd<'_>,
     configured: Option<&str>,
+    of_cluster: &str,
 ) -> Result<[(&'static str, OwnedFd); 2], Errno> {
     let dir = &subdirectory(data)?;
-    let keys = match configured {
+    let mut keys: Vec<u8> = match configured {
         Some(keys) => keys.into(),
         None => match files::read(dir.as_fd(), AUTHORIZED) {
             Err(Errno::NOENT) => Vec::new(),
             other => other?,
         },
     };
+    if !of_cluster.is_empty() {
+        keys.extend(format!("\n{of_cluster}").bytes());
+    }
     let host = host_key(dir)?;
     Ok([
         ("authorized-keys", sealed("authorized-keys", &keys)?),
@@ -74,17 +78,17 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let data = std::fs::File::open(directory.path()).unwrap();
 
-        let [(_, keys), (_, host)] = files(data.as_fd(), None).unwrap();
+        let [(_, keys), (_, host)] = files(data.as_fd(), None, "").unwrap();
         assert_eq!((content(&keys), content(&host).len()), (Vec::new(), 64));
         std::fs::write(directory.path().join("ssh/authorized_keys"), "admin x").unwrap();
-        let [(_, keys), (_, again)] = files(data.as_fd(), None).unwrap();
+        let [(_, keys), (_, again)] = files(data.as_fd(), None, "").unwrap();
         assert_eq!(
             (content(&keys), content(&again)),
             (b"admin x".into(), content(&host))
         );
         assert_eq!(rustix::io::write(&keys, b"more"), Err(Errno::PERM));
         for configured in ["", "inspect y\n"] {
-            let [(_, keys), _] = files(data.as_fd(), Some(configured)).unwrap();
+            let [(_, keys), _] = files(data.as_fd(), Some(configured), "").unwrap();
             assert_eq!(content(&keys), configured.as_bytes());
         }
     }

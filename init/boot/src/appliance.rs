@@ -247,19 +247,26 @@ impl Boot {
         }
         let (data, lock) =
             DataDir::lock(DATA.as_ref()).map_err(|error| format!("{DATA}: {error}"))?;
-        let (text, saved) = file.load(&mut notes);
-        for note in notes {
-            console.line(&format!("trousseau: {note}"));
-        }
+        let mut file_errors = Vec::new();
+        let (text, saved) = file.load(&mut file_errors);
+        let is_read = !text.is_empty();
         descriptors.insert("lock", lock);
         descriptors.insert(BOOT, TaskFile::new(&(self, &file))?);
         // The sealed copy that the first stage has made.
         descriptors.insert(handover::PROGRAM, File::open("/proc/self/exe")?);
         let mut source = ConfigSource::new(ConfigFile::Appliance(file), text, Platform::Appliance);
+        let loaded = source.load(data.path());
+        // The cluster's settings can complete a file that is invalid alone.
+        if loaded.is_none() || !is_read {
+            notes.extend(file_errors);
+        }
+        for note in notes {
+            console.line(&format!("trousseau: {note}"));
+        }
         let failed = (machine.systems.upgrade == Some(Upgrade::Failed))
             .then(|| "it did not become ready".into());
         let node = Node {
-            config: source.take_trial(data.path()).unwrap_or(saved),
+            config: loaded.unwrap_or(saved),
             source: Some(source),
             guests: GuestReader::new(data.path(), self.embedded.clone(), Vec::new()),
             ids: manifests::HostIds::ALL,

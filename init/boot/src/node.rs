@@ -59,8 +59,12 @@ impl Node {
             false => self.data.check_ownership(&node_key, &self.config)?,
         };
         let is_trial = self.source.as_ref().is_some_and(ConfigSource::is_on_trial);
+        let is_new = self.data.node_name().is_none();
         let identity = self.data.prepare(&self.config, is_trial)?;
         let data = self.data.path();
+        if let Some(invitation) = self.config.cluster.join.as_ref().filter(|_| is_new) {
+            config::cluster::note_inviter(data, invitation.0.key)?;
+        }
         let config = config::State {
             data: data.into(),
             platform,

@@ -126,7 +126,11 @@ impl<'a> Resources<'a> {
                 }
             }
             "debug-ssh" => {
-                let keys = ssh::files(data, self.plan.ssh_keys.as_deref());
+                let keys = ssh::files(
+                    data,
+                    self.plan.ssh_keys.as_deref(),
+                    &self.plan.cluster_ssh_keys,
+                );
                 opened.extend(keys.map_err(context("keys in ssh"))?);
             }
             _ => {}

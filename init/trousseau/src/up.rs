@@ -77,11 +77,8 @@ pub(crate) fn up(mut options: Options) -> Result<ExitCode, String> {
         .as_mut()
         .map_or_else(Vec::new, |handover| std::mem::take(&mut handover.listeners));
     let mut source = options.source();
-    if let Some(trial) = source
-        .as_mut()
-        .and_then(|one| one.take_trial(&options.data))
-    {
-        options.node = trial;
+    if let Some(node) = source.as_mut().and_then(|one| one.load(&options.data)) {
+        options.node = node;
     }
     listeners::add_default_console(&mut options.node, &mut open);
     listeners::add_chosen_web(&options.data, &mut options.node, &mut open);

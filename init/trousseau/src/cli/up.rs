@@ -172,7 +172,12 @@ impl Options {
             .or_else(|| HostFile::existing_default(&shared.data));
         let text = file.as_deref().map(text_file::read).transpose()?;
         let text = text.unwrap_or_default();
-        let node = NodeConfig::parse_with(&text, flags.clone()).map_err(|error| match &file {
+        let node = NodeConfig::parse_with(&text, flags.clone()).or_else(|_| {
+            // The file can rely on the cluster's settings, such as `https.listen`.
+            let cluster = config::cluster::applied_layer(&shared.data);
+            NodeConfig::parse_between(cluster, &text, flags.clone())
+        });
+        let node = node.map_err(|error| match &file {
             None => Error::Usage(error.message),
             Some(file) => error.in_file(file).into(),
         })?;

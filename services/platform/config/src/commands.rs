@@ -7,7 +7,7 @@
 //! The job `config-reader` parses the file and the edit, and returns the new settings as typed
 //! values.
 
-use crate::reader::{Change, Request, Sender, Task};
+use crate::reader::{Change, Output, Request, Sender, Task};
 use crate::trial::{self, Trial};
 use crate::{ConfigSource, Error, Node, listeners};
 use jobs::{Grants, Job};
@@ -27,11 +27,17 @@ const ROLLED_BACK: &str = "The last change was rolled back; `trousseau logs init
 impl Node<'_> {
     /// Answers a `config` command.
     pub(crate) fn configure(&mut self, call: ConfigCall) -> Result<ConfigReport, Error> {
-        let is_owner = self.data.take_approval(&InspectCall::Config(call.clone()));
+        let sender = self.terminal_sender(&InspectCall::Config(call.clone()))?;
+        self.run_config(call, sender)
+    }
+
+    /// The sender of a call that does not come from the web console.
+    pub(crate) fn terminal_sender(&self, call: &InspectCall) -> Result<Sender, Error> {
+        let is_owner = self.data.take_approval(call);
         if !is_owner && self.state.node.ssh.listen.is_none() {
             return Err(Error::NeedsOwner);
         }
-        self.run_config(call, if is_owner { Sender::Owner } else { Sender::Ssh })
+        Ok(if is_owner { Sender::Owner } else { Sender::Ssh })
     }
 
     pub(crate) fn run_config(
@@ -105,7 +111,11 @@ impl Node<'_> {
         }
     }
 
-    fn source(&self) -> Result<&ConfigSource, Error> {
+    pub(crate) fn source_mut(&mut self) -> Result<&mut ConfigSource, Error> {
+        self.state.source.as_mut().ok_or(Error::InLocalCluster)
+    }
+
+    pub(crate) fn source(&self) -> Result<&ConfigSource, Error> {
         let source = self.state.source.as_ref();
         source.ok_or(Error::InLocalCluster)
     }
@@ -123,12 +133,12 @@ impl Node<'_> {
     }
 
     /// Runs the job. `saved` is the text of the file.
-    fn compute(
+    pub(crate) fn compute(
         &mut self,
         request: Request,
         sender: Sender,
         saved: String,
-    ) -> Result<(ConfigReport, Option<Change>), Error> {
+    ) -> Result<Output, Error> {
         let task = Task {
             request,
             sender,
@@ -141,14 +151,16 @@ impl Node<'_> {
             .map_err(Error::system)?
     }
 
-    /// Computes a [`Request::Edit`], and adds its effect on the processes to the report.
-    fn plan(
+    /// Computes a [`Change`], and adds its effect on the processes to the report.
+    pub(crate) fn plan(
         &mut self,
         edit: Request,
         sender: Sender,
         saved: String,
     ) -> Result<(ConfigReport, Change), Error> {
-        let (mut report, change) = self.compute(edit, sender, saved)?;
+        let Output {
+            mut report, change, ..
+        } = self.compute(edit, sender, saved)?;
         let change = change.ok_or_else(|| Error::system(jobs::Error::Malformed))?;
         report.confirm_within_ms = change.confirm_within.map(as_ms);
         report.restarts.whole_node = change.restarts_node;
@@ -166,13 +178,13 @@ impl Node<'_> {
         Ok(())
     }
 
-    fn saved_text(&self) -> Result<String, Error> {
+    pub(crate) fn saved_text(&self) -> Result<String, Error> {
         self.source()?.file.read()
     }
 
     fn show(&mut self, sender: Sender) -> Result<ConfigReport, Error> {
         let is_on_trial = self.trial().is_some();
-        let (mut report, _) =
+        let Output { mut report, .. } =
             self.compute(Request::Show { is_on_trial }, sender, self.saved_text()?)?;
         if !is_on_trial && trial::has_failed(self.data.path()) {
             report.notes.push(ROLLED_BACK.into());
@@ -328,7 +340,7 @@ impl Node<'_> {
         (node, name_files)
     }
 
-    fn apply(&mut self, plan: Change, trial: Option<Trial>) {
+    pub(crate) fn apply(&mut self, plan: Change, trial: Option<Trial>) {
         if plan.restarts_node {
             return self.init.restart_node();
         }
@@ -338,7 +350,11 @@ impl Node<'_> {
         if let Some(source) = &mut self.state.source {
             (source.layers.text, source.trial) = (plan.text, trial);
         }
-        self.state.applied.restarts = Some(restarts.restarted);
+        self.state
+            .applied
+            .restarts
+            .get_or_insert_default()
+            .extend(restarts.restarted);
     }
 }
 

@@ -65,6 +65,56 @@ pub enum Error {
     InUse(SocketAddr),
     #[error("{0} is not an address of this host")]
     NotOwnAddress(IpAddr),
+    #[error(
+        "another change is not confirmed yet; run `config confirm --cluster` or `config rollback --cluster` first"
+    )]
+    ClusterTrialPending,
+    #[error(
+        "the cluster's settings are too large; remove comments, or move `authorities` to node.toml"
+    )]
+    TooLarge,
+    #[error(
+        "no member has signed the cluster's settings; start a node that has them, or set them again"
+    )]
+    Unsigned,
+    #[error(
+        "the cluster's settings are signed by {0}, which is not trusted yet; run `trousseau node trust {0}`"
+    )]
+    UntrustedSigner(String),
+    #[error("the settings that {0} has signed are invalid, or need a newer release")]
+    Unreadable(String),
+    #[error(
+        "{0} gets the cluster's secrets, and can change its settings, once it is trusted; run `trousseau layout assign {0}` or `trousseau node trust {0}` on another node"
+    )]
+    NoSecrets(String),
+    #[error(
+        "the node did not start with these settings, and uses its previous ones; its output says why"
+    )]
+    DidNotStart,
+    #[error(
+        "the node must restart, but its node.toml was edited; run `trousseau config apply` there"
+    )]
+    NotApplied,
+    #[error(
+        "the cluster's ssh keys need an operator's signature; run `trousseau config` on a host or with a context, and add `--sign-with KEY`"
+    )]
+    NeedsSignature,
+    #[error(
+        "the signature does not match the ssh keys, which may have changed meanwhile; try again"
+    )]
+    InvalidSignature,
+    #[error(
+        "the signature is dated in the future, or before the last one; check the clocks of this computer and of the node"
+    )]
+    SignatureTime,
+    #[error(
+        "the signing key {0} is not an administrator of this node; choose another with --sign-with, or first add it to ssh.admin without --cluster"
+    )]
+    UnknownOperator(String),
+    #[error(
+        "no administrator of the node has signed the cluster's ssh keys; add your key to ssh.admin in its node.toml, and run `trousseau config apply --cluster FILE --sign-with KEY`"
+    )]
+    KeysNotAccepted,
     /// A file, the TPM, the job or init has failed.
     #[error("{0}")]
     System(String),

@@ -1,4 +1,4 @@
-//! The layers of a running configuration: the platform's defaults, the file, and the flags.
+//! The layers of a running configuration: the defaults, the cluster's, the file, and the flags.
 
 use crate::Error;
 use node_config::{ConfigError, Document, NodeConfig, Platform};
@@ -13,6 +13,8 @@ pub struct Layers {
     pub file: String,
     /// The text with which the node runs.
     pub text: String,
+    /// The text of the cluster's settings with which it runs.
+    pub cluster: String,
     /// The settings from the options of `up`.
     pub flags: NodeConfig,
     /// The names of those options.
@@ -20,14 +22,33 @@ pub struct Layers {
 }
 
 impl Layers {
-    /// The configuration with this text, the flags and the defaults.
+    /// The configuration with this text as the file.
     pub fn resolve(&self, text: &str) -> Result<NodeConfig, ConfigError> {
-        let node = NodeConfig::parse_with(text, self.flags.clone())?;
+        self.resolve_over(&self.cluster, text)
+    }
+
+    /// The same with other settings of the cluster.
+    pub(crate) fn resolve_over(
+        &self,
+        cluster: &str,
+        text: &str,
+    ) -> Result<NodeConfig, ConfigError> {
+        let cluster = NodeConfig::cluster_layer(cluster)?;
+        let node = NodeConfig::parse_between(cluster, text, self.flags.clone())?;
         Ok(NodeConfig::defaults(self.platform).overridden_by(node))
     }
 
     pub(crate) fn describe(&self, error: &ConfigError) -> Error {
         Error::Invalid(error.in_file(self.file.as_ref()))
+    }
+
+    /// The settings in `cluster` that the flags or a file with this text override.
+    pub(crate) fn overridden_in(&self, cluster: &Document, text: &str) -> Vec<String> {
+        let local = NodeConfig::local_layers(text, self.flags.clone());
+        let all = Document::default().changes_to(cluster).into_iter();
+        all.filter(|one| local.overrides(one))
+            .map(|one| one.name)
+            .collect()
     }
 
     /// Says which options override the file.

@@ -5,6 +5,7 @@
 //! [`reader`] parses each edit.
 #![forbid(unsafe_code)]
 
+pub mod cluster;
 mod commands;
 mod error;
 mod host_file;
@@ -95,12 +96,12 @@ impl<C: Catalogue> Service for Config<'_, C> {
         }
         let node = &mut self.node;
         node.advance_trial();
+        let is_on_trial = node.advance_cluster_trial() || node.trial().is_some();
         node.update_plan()?;
         node.reload_name_files()?;
         node.serve_setup()?;
         node.summary.update(&node.init);
-        let is_busy =
-            node.trial().is_some() || node.state.setup.is_some() || node.summary.has_screen();
+        let is_busy = is_on_trial || node.state.setup.is_some() || node.summary.has_screen();
         // `console` asks a locked node for the summary every few seconds.
         if is_busy || node.init.board.is_locked() {
             return Ok(Next::Busy);
@@ -124,6 +125,12 @@ impl<C: Catalogue> Service for Config<'_, C> {
             InspectCall::WebConfig(call) => node
                 .run_config(call, reader::Sender::Web)
                 .map_or_else(failed, InspectAnswer::Config),
+            InspectCall::ClusterConfig(call) => node
+                .configure_cluster(call)
+                .map_or_else(failed, |report| InspectAnswer::ClusterConfig(report.into())),
+            InspectCall::SyncSettings(call) => node
+                .sync_settings(call)
+                .map_or_else(failed, InspectAnswer::SyncSettings),
             InspectCall::ReloadGuests => {
                 or_refused(self.reload_guests().map(|()| InspectAnswer::Done))
             }

@@ -110,6 +110,7 @@ impl Node<'_> {
             listeners,
             open_files: manifests.iter().map(open_files).max().unwrap_or(0),
             ssh_keys: ssh_keys(node, facts.platform),
+            cluster_ssh_keys: self.state.cluster_ssh_keys().into(),
             opens_ports: node.https.open_ports == Some(true),
         }))?;
         self.publish_notice()?;
@@ -242,7 +243,7 @@ fn capacity_bytes(all: &[Disk]) -> u64 {
 
 /// An appliance accepts the keys of its configuration only. On a host, the keys come from the data
 /// directory if none are configured.
-fn ssh_keys(node: &NodeConfig, platform: Platform) -> Option<String> {
+pub(crate) fn ssh_keys(node: &NodeConfig, platform: Platform) -> Option<String> {
     let admin = node.ssh.admin.iter().map(|key| ("admin", key));
     let lines = admin.chain(node.ssh.inspect.iter().map(|key| ("inspect", key)));
     let keys = String::from_iter(lines.map(|(role, key)| format!("{role} {}\n", key.as_str())));

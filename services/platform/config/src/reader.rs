@@ -5,9 +5,12 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+pub mod cluster;
 mod plan;
 mod show;
 mod web_limits;
+
+pub(crate) use plan::{CONFIRM_TIMEOUT, with_edit};
 
 use crate::{Error, Layers};
 use node_config::NodeConfig;
@@ -47,6 +50,8 @@ pub enum Request {
     Edit(Edit, Option<Duration>),
     /// Checks that the web console may confirm or roll back the running text.
     EndTrialFromWeb,
+    /// The same for the cluster's settings.
+    Cluster(cluster::Request),
 }
 
 /// Where a command comes from.
@@ -63,7 +68,7 @@ pub enum Sender {
 /// A valid change.
 #[derive(Serialize, Deserialize)]
 pub struct Change {
-    /// The new text of the file.
+    /// The new text of the file, or of the cluster's settings.
     pub text: String,
     /// The new settings, with flags and defaults.
     pub node: NodeConfig,
@@ -75,20 +80,42 @@ pub struct Change {
     pub confirm_within: Option<Duration>,
 }
 
+/// The result of a task. Each request fills the fields that it names.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Output {
+    pub(crate) report: ConfigReport,
+    pub(crate) change: Option<Change>,
+    pub(crate) outline: cluster::Outline,
+}
+
+impl From<ConfigReport> for Output {
+    fn from(report: ConfigReport) -> Self {
+        Self {
+            report,
+            ..Self::default()
+        }
+    }
+}
+
 impl jobs::Task for Task {
     const MANIFEST: &'static str = MANIFEST;
-    type Output = Result<(ConfigReport, Option<Change>), Error>;
+    type Output = Result<Output, Error>;
 }
 
 /// Does one [`Task`].
 pub fn run(given: Given) -> Result<(), jobs::Error> {
     jobs::serve(given, |task: Task| match &task.request {
-        Request::Show { is_on_trial } => Ok((show::report(&task, *is_on_trial)?, None)),
+        Request::Show { is_on_trial } => Ok(show::report(&task, *is_on_trial)?.into()),
         Request::Edit(edit, confirm_within) => {
             let plan = Plan::of_edit(&task, edit)?;
             let report = plan.report(&task);
-            Ok((report, Some(plan.into_change(&task, *confirm_within)?)))
+            let change = Some(plan.into_change(&task, *confirm_within)?);
+            Ok(Output {
+                change,
+                ..report.into()
+            })
         }
+        Request::Cluster(request) => cluster::run(&task, request),
         Request::EndTrialFromWeb => web_limits::check_trial(&task).map(|()| Default::default()),
     })
 }

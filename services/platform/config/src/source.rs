@@ -1,5 +1,6 @@
 //! Where the configuration of a node comes from: its file, and the options that override it.
 
+use crate::cluster::{self, LastCopy};
 use crate::trial::{self, Trial};
 use crate::{Error, HostFile, Layers};
 use machine::NodeToml;
@@ -24,6 +25,7 @@ pub struct ConfigSource {
     pub(crate) layers: Layers,
     /// Set while the running text is not saved yet.
     pub(crate) trial: Option<Trial>,
+    pub(crate) cluster: cluster::Running,
 }
 
 impl ConfigSource {
@@ -34,11 +36,13 @@ impl ConfigSource {
                 platform,
                 file: file.name(),
                 text,
+                cluster: String::new(),
                 flags: NodeConfig::default(),
                 options: Vec::new(),
             },
             file,
             trial: None,
+            cluster: Default::default(),
         }
     }
 
@@ -48,9 +52,30 @@ impl ConfigSource {
         self
     }
 
+    /// Adds the cluster's settings and any trial from `data`. Returns the configuration for this
+    /// start; `None` if the file and the flags alone apply.
+    pub fn load(&mut self, data: &Path) -> Option<NodeConfig> {
+        let with_cluster = self.load_cluster(data);
+        self.take_trial(data).or(with_cluster)
+    }
+
+    /// If the file contradicts the cluster's settings, the node starts without them, and its first
+    /// sync reports that.
+    fn load_cluster(&mut self, data: &Path) -> Option<NodeConfig> {
+        let mut copy = LastCopy::read(data);
+        // Settings that crash the node are tried only once.
+        let next = copy.next.take().filter(|_| copy.save(data).is_ok());
+        self.cluster.keys = copy.operators.keys;
+        let trial = next.is_some().then(|| Trial::new(&self.layers.text, None));
+        let text = next.or(Some(copy.applied).filter(|text| !text.is_empty()))?;
+        let node = self.layers.resolve_over(&text, &self.layers.text).ok()?;
+        (self.layers.cluster, self.cluster.trial) = (text, trial);
+        Some(node)
+    }
+
     /// Takes the configuration that `config` has left in `data` for this start. The next start
     /// uses the file again.
-    pub fn take_trial(&mut self, data: &Path) -> Option<NodeConfig> {
+    fn take_trial(&mut self, data: &Path) -> Option<NodeConfig> {
         let (trial, text) =
             Trial::take(data).filter(|(trial, _)| trial.is_based_on(&self.layers.text))?;
         let node = self.layers.resolve(&text).ok()?;
@@ -66,7 +91,10 @@ impl ConfigSource {
     /// The configuration of the next start; `None` if it is invalid.
     pub fn next(&self, data: &Path) -> Option<NodeConfig> {
         let text = trial::peek(data).or_else(|| self.file.read().ok())?;
-        self.layers.resolve(&text).ok()
+        let copy = LastCopy::read(data);
+        self.layers
+            .resolve_over(&copy.next.unwrap_or(copy.applied), &text)
+            .ok()
     }
 }
 

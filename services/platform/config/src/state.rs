@@ -64,6 +64,10 @@ pub struct Applied {
 }
 
 impl State {
+    pub(crate) fn cluster_ssh_keys(&self) -> &str {
+        self.source.as_ref().map_or("", |one| &one.cluster.keys.0)
+    }
+
     /// The part that init and the other system services need.
     pub fn notice(&self) -> NodeNotice {
         let (node, is_appliance) = (&self.node, self.platform == Platform::Appliance);
@@ -81,7 +85,8 @@ impl State {
             s3: node.s3.listen,
             region: node.s3.region.clone().unwrap_or_default(),
             has_access_key: node.s3.access_key.is_some(),
-            has_admin_key: !node.ssh.admin.is_empty(),
+            has_admin_key: !node.ssh.admin.is_empty()
+                || self.cluster_ssh_keys().starts_with("admin "),
             wants_encryption: node.disk.encrypt == Some(true),
             wants_tpm: node.disk.tpm == Some(true),
             standby_s: node.disk.spin_down.unwrap_or_default().seconds,

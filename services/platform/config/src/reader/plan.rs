@@ -7,9 +7,9 @@ use protocol::config::{ConfigReport, Edit};
 use std::time::Duration;
 
 /// The default time for the confirmation of a change that could lock the operator out.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum number of changes in a report.
-const CHANGES_MAX: usize = 100;
+pub(super) const CHANGES_MAX: usize = 100;
 
 /// A valid change.
 pub(crate) struct Plan {
@@ -139,9 +139,19 @@ impl Plan {
     /// The changes and the warnings, for the operator.
     pub(crate) fn report(&self, task: &Task) -> ConfigReport {
         let changes = self.changes.iter().take(CHANGES_MAX);
+        let (layers, mut notes) = (
+            &task.layers,
+            self.notes(&task.running, task.layers.platform),
+        );
+        let cluster = Document::parse(&layers.cluster).unwrap_or_default();
+        let [before, after] =
+            [&layers.text, &self.text].map(|text| layers.overridden_in(&cluster, text));
+        for name in after.iter().filter(|name| !before.contains(name)) {
+            notes.push(format!("Warning: this overrides the cluster's {name} on this node; --cluster changes it for all nodes."));
+        }
         ConfigReport {
             changes: changes.map(ToString::to_string).collect(),
-            notes: self.notes(&task.running, task.layers.platform),
+            notes,
             ..ConfigReport::default()
         }
     }
@@ -162,11 +172,7 @@ impl Plan {
                 one.name
             )
         });
-        let changes = |name: &str| self.changes.iter().any(|one| one.name == name);
-        let passphrase = (changes("backup.passphrase") && !changes("backup.target")).then(|| {
-            "a target keeps the passphrase of its first backup, and refuses any other; keep a copy of the old one".into()
-        });
-        let notes = kept.chain(passphrase).chain(
+        let notes = kept.chain(passphrase_warning(&self.changes)).chain(
             self.host_notes(running, platform)
                 .into_iter()
                 .map(String::from),
@@ -191,9 +197,32 @@ impl Plan {
     }
 }
 
+pub(super) fn passphrase_warning(all: &[Change]) -> Option<String> {
+    let changes = |name: &str| all.iter().any(|one| one.name == name);
+    (changes("backup.passphrase") && !changes("backup.target")).then(|| {
+            "a target keeps the passphrase of its first backup, and refuses any other; keep a copy of the old one".into()
+        })
+}
+
 /// The document after `edit`; `None` if the file stays as it is.
-fn edited(old: &Result<Document, Error>, edit: &Edit) -> Result<Option<Document>, Error> {
-    let mut new = match edit {
+pub(super) fn edited(
+    old: &Result<Document, Error>,
+    edit: &Edit,
+) -> Result<Option<Document>, Error> {
+    let mut new = with_edit(old, edit)?;
+    if let Some(new) = &mut new {
+        new.restore_secrets(&old.clone().unwrap_or_default())
+            .map_err(Error::Invalid)?;
+    }
+    Ok(new)
+}
+
+/// Like [`edited`], but hidden secrets stay hidden.
+pub(crate) fn with_edit(
+    old: &Result<Document, Error>,
+    edit: &Edit,
+) -> Result<Option<Document>, Error> {
+    let new = match edit {
         Edit::Reread => return Ok(None),
         Edit::Replace(text) if text.trim().is_empty() => return Err(Error::EmptyFile),
         Edit::Replace(text) => Document::parse(text).map_err(in_new_file)?,
@@ -214,12 +243,10 @@ fn edited(old: &Result<Document, Error>, edit: &Edit) -> Result<Option<Document>
             new
         }
     };
-    new.restore_secrets(&old.clone().unwrap_or_default())
-        .map_err(Error::Invalid)?;
     Ok(Some(new))
 }
 
-fn in_new_file(error: ConfigError) -> Error {
+pub(super) fn in_new_file(error: ConfigError) -> Error {
     Error::Invalid(error.in_file("the new file".as_ref()))
 }
 
@@ -239,6 +266,7 @@ mod tests {
                 platform: Platform::Host,
                 file: "F".into(),
                 text: text.into(),
+                cluster: String::new(),
                 flags,
                 options: Vec::new(),
             },

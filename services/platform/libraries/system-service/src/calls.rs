@@ -163,6 +163,8 @@ pub struct Plan {
     /// The keys for ssh, a line `ROLE KEYTYPE BASE64 [COMMENT]` for each; `None`: the file
     /// `ssh/authorized_keys` of the data directory.
     pub ssh_keys: Option<String>,
+    /// Further such lines, from the settings of the cluster.
+    pub cluster_ssh_keys: String,
     /// Whether port forwarding is requested from the home router.
     pub opens_ports: bool,
 }
