@@ -19,7 +19,7 @@ pub enum Error {
     )]
     Firmware,
     /// Signing with `ssh-keygen`.
-    #[error("cannot sign the system: {0}")]
+    #[error("cannot sign: {0}")]
     Signature(String),
     /// Signing with `sbsign`.
     #[error("cannot sign for Secure Boot: {0}")]

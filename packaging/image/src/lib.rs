@@ -26,4 +26,4 @@ pub use firmware::Firmware;
 pub use initramfs::{Extra, initramfs};
 pub use kernel::Kernel;
 pub use program::{erase_unwind_tables, loadable_segments};
-pub use signing::Keys;
+pub use signing::{Keys, ssh_signature};

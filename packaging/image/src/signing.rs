@@ -107,16 +107,21 @@ impl Keys {
     }
 }
 
-fn sign(key: &Path, message: &[u8]) -> Result<Signature, Error> {
+/// The output of `ssh-keygen -Y sign`.
+pub fn ssh_signature(key: &Path, namespace: &str, message: &[u8]) -> Result<Vec<u8>, Error> {
     let work = WorkDirectory::new()?;
-    let file = work.write("system", message)?;
+    let file = work.write("message", message)?;
     let mut keygen = Command::new("ssh-keygen");
     keygen
-        .args(["-q", "-Y", "sign", "-n", NAMESPACE, "-f"])
+        .args(["-q", "-Y", "sign", "-n", namespace, "-f"])
         .arg(key)
         .arg(file);
     tools::run(&mut keygen).map_err(Error::Signature)?;
-    Signature::from_pem(&tools::read(&work.path("system.sig"))?).ok_or_else(|| {
+    tools::read(&work.path("message.sig"))
+}
+
+fn sign(key: &Path, message: &[u8]) -> Result<Signature, Error> {
+    Signature::from_pem(&ssh_signature(key, NAMESPACE, message)?).ok_or_else(|| {
         let why = "is not an Ed25519 key; create one with `ssh-keygen -t ed25519`";
         Error::Signature(format!("{} {why}", key.display()))
     })

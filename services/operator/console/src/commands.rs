@@ -78,7 +78,7 @@ pub(crate) enum Command {
     /// listener whose address was in use.
     #[command(add = admin_unaudited("service reload"))]
     Reload,
-    /// Show and change node.toml while the node runs.
+    /// Show and change the settings of this node, or of the cluster.
     ///
     /// See docs/operations/configuration.md.
     #[command(subcommand)]

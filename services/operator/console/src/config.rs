@@ -1,11 +1,14 @@
-//! `config`: shows and changes `node.toml`. The service `config` applies each change; this module
-//! has the syntax and the output.
+//! `config`: shows and changes `node.toml`, or the cluster's settings. The service `config` applies
+//! each change; this module has the syntax and the output.
+
+mod cluster;
 
 use crate::console::{Console, Entrance};
 use crate::node;
 use crate::report::{Answer, CommandError, Report, format_duration};
 use clap::{Args, Subcommand};
 use command_syntax::{admin, admin_unaudited};
+use protocol::cluster_settings::ClusterCall;
 use protocol::config::{ConfigCall, ConfigReport, Edit, Restarts};
 use protocol::inspect::{InspectAnswer, InspectCall, Service, WORDS_MAX};
 use serde_json::{Value, json};
@@ -18,6 +21,7 @@ pub const STANDARD_INPUT: &str = "-";
 
 /// Begins the comments that `config show` adds, and that `config apply` removes again.
 const NOTE: &str = "# trousseau: ";
+const CONFIRM: &str = "config confirm";
 /// The limits of `--confirm-within`.
 const CONFIRM_MS: RangeInclusive<u64> = 5_000..=3_600_000;
 /// How long a command waits for the services that it has restarted.
@@ -31,11 +35,11 @@ const CARRY_THE_RESPONSE: [&str; 2] = ["debug-ssh", "network"];
 pub enum Command {
     /// Print node.toml, with <hidden> in place of each secret.
     #[command(add = admin_unaudited("config show"))]
-    Show,
+    Show(Scope),
     /// Change settings in node.toml, and apply them.
     ///
     /// Only the affected processes restart. See docs/operations/configuration.md.
-    #[command(add = admin("config set https.domains+=example.org\nconfig set webhooks.phone=@url.txt alerts=phone"))]
+    #[command(add = admin("config set --cluster https.domains+=example.org\nconfig set webhooks.phone=@url.txt alerts=phone"))]
     Set {
         /// KEY=VALUE sets a key, with commas between the items of a list. KEY+=ITEM adds an item,
         /// and KEY-=ITEM removes one. On the node's host, @FILE reads the value from a file.
@@ -66,15 +70,25 @@ pub enum Command {
     },
     /// Keep a change that would otherwise roll back.
     #[command(add = admin("config confirm"))]
-    Confirm,
+    Confirm(Scope),
     /// Roll back an unconfirmed change now.
     #[command(add = admin("config rollback"))]
-    Rollback,
+    Rollback(Scope),
+}
+
+/// Which settings a command refers to.
+#[derive(Args)]
+pub struct Scope {
+    /// Use the settings that all nodes share, instead of this node's node.toml.
+    #[arg(long)]
+    cluster: bool,
 }
 
 /// The options of the commands that change settings.
 #[derive(Args)]
 pub struct Options {
+    #[command(flatten)]
+    scope: Scope,
     /// Only validate the change, and show what it would change and restart.
     #[arg(long)]
     dry_run: bool,
@@ -82,6 +96,13 @@ pub struct Options {
     /// default for changes in [network] and [ssh] is 2m.
     #[arg(long, value_name = "DURATION", value_parser = confirm_ms)]
     confirm_within: Option<u64>,
+    /// Sign the cluster's ssh keys with this key of an administrator. The default is the context's
+    /// key, or else your default ssh key.
+    #[arg(long, value_name = "FILE", requires = "cluster")]
+    pub sign_with: Option<String>,
+    /// The signature that the command line has made.
+    #[arg(long, hide = true, requires = "cluster")]
+    signature: Option<String>,
 }
 
 fn confirm_ms(text: &str) -> Result<u64, String> {
@@ -102,15 +123,48 @@ impl Command {
         }
     }
 
-    /// The call to that service. `input` is the content of [`Command::file`].
+    /// Its options, if it changes settings.
+    pub fn options(&self) -> Option<&Options> {
+        match self {
+            Self::Set { options, .. }
+            | Self::Unset { options, .. }
+            | Self::Apply { options, .. } => Some(options),
+            _ => None,
+        }
+    }
+
+    fn is_for_cluster(&self) -> bool {
+        match self {
+            Self::Show(scope) | Self::Confirm(scope) | Self::Rollback(scope) => scope.cluster,
+            _ => self.options().is_some_and(|options| options.scope.cluster),
+        }
+    }
+
+    /// The call to that service from a terminal. `input` is the content of [`Command::file`].
     ///
     /// # Errors
     /// A usage error.
-    pub fn to_call(&self, input: Option<&str>) -> Result<ConfigCall, String> {
+    pub fn to_call(&self, input: Option<&str>) -> Result<InspectCall, String> {
+        Ok(self.in_scope(self.config_call(input)?, Entrance::Terminal))
+    }
+
+    fn in_scope(&self, call: ConfigCall, entrance: Entrance) -> InspectCall {
+        match entrance {
+            _ if self.is_for_cluster() => InspectCall::ClusterConfig(ClusterCall {
+                call,
+                signature: self.options().and_then(|options| options.signature.clone()),
+                is_from_web: entrance == Entrance::WebConsole,
+            }),
+            Entrance::Terminal => InspectCall::Config(call),
+            Entrance::WebConsole => InspectCall::WebConfig(call),
+        }
+    }
+
+    fn config_call(&self, input: Option<&str>) -> Result<ConfigCall, String> {
         let (edit, options) = match self {
-            Self::Show => return Ok(ConfigCall::Show),
-            Self::Confirm => return Ok(ConfigCall::Confirm),
-            Self::Rollback => return Ok(ConfigCall::RollBack),
+            Self::Show(_) => return Ok(ConfigCall::Show),
+            Self::Confirm(_) => return Ok(ConfigCall::Confirm),
+            Self::Rollback(_) => return Ok(ConfigCall::RollBack),
             Self::Set { settings, options } => {
                 let mut values = settings.iter().filter_map(|one| one.split_once('='));
                 if values.any(|(_, value)| value.starts_with('@')) {
@@ -144,27 +198,31 @@ impl Command {
         entrance: Entrance,
         input: Option<&str>,
     ) -> Answer {
-        let call = self.to_call(input).map_err(CommandError::Usage)?;
+        let call = self.config_call(input).map_err(CommandError::Usage)?;
         let is_dry_run = matches!(call, ConfigCall::Change { is_dry_run, .. } if is_dry_run);
-        let before = node::supervised(console).await.unwrap_or_default();
-        let call = match entrance {
-            Entrance::Terminal => InspectCall::Config(call),
-            Entrance::WebConsole => InspectCall::WebConfig(call),
+        if self
+            .options()
+            .is_some_and(|one| one.sign_with.is_some() && one.signature.is_none())
+        {
+            return Err(CommandError::Usage(
+                "--sign-with works only on a host or with a context".into(),
+            ));
+        }
+        let call = match self.in_scope(call, entrance) {
+            InspectCall::ClusterConfig(call) => return Box::pin(cluster::run(console, call)).await,
+            call => call,
         };
+        let before = node::supervised(console).await.unwrap_or_default();
         let InspectAnswer::Config(mut report) = console.call_init(call).await? else {
             return Err(CommandError::Mismatch("init"));
         };
         let file = &report.file;
         let (state, message) = match (self, report.confirm_within_ms) {
-            (Self::Show, _) => return Ok(show(report)),
-            (Self::Confirm, _) => ("saved", format!("Confirmed, and saved in {file}.")),
-            (Self::Rollback, _) => ("rolled-back", "Rolled back.".into()),
-            (_, Some(_)) if is_dry_run => (
-                "dry-run",
-                "Dry run: nothing was changed. The change would need `config confirm`.".into(),
-            ),
-            _ if is_dry_run => ("dry-run", "Dry run: nothing was changed.".into()),
-            (_, Some(ms)) => ("unconfirmed", confirmation_request(ms)),
+            (Self::Show(_), _) => return Ok(show(report, CONFIRM)),
+            (Self::Confirm(_), _) => ("saved", format!("Confirmed, and saved in {file}.")),
+            (Self::Rollback(_), _) => ("rolled-back", "Rolled back.".into()),
+            _ if is_dry_run => ("dry-run", dry_run_message(&report, CONFIRM)),
+            (_, Some(ms)) => ("unconfirmed", confirmation_request(ms, CONFIRM)),
             (Self::Apply { file: None, .. }, _) if report.restarts.whole_node => {
                 ("restarting", format!("Restarting the node with {file}."))
             }
@@ -179,9 +237,9 @@ impl Command {
         };
         if !is_dry_run {
             let late = wait_until_ready(console, &before, &report.restarts).await;
-            let warning =
-                |name| format!("Warning: {name} is not ready; see `trousseau logs {name}`.");
-            report.notes.extend(late.iter().map(warning));
+            report.notes.extend(late);
+            // The change can override a setting of the cluster, or make way for one.
+            console.settings.request_sync();
         }
         Ok(describe(&report, state, message))
     }
@@ -198,17 +256,26 @@ pub(crate) fn audited_changes(answer: &Answer) -> Vec<&str> {
     all.filter_map(Value::as_str).take(WORDS_MAX).collect()
 }
 
-fn confirmation_request(ms: u64) -> String {
+fn dry_run_message(report: &ConfigReport, confirm: &str) -> String {
+    match report.confirm_within_ms {
+        Some(_) => format!("Dry run: nothing was changed. The change would need `{confirm}`."),
+        None => "Dry run: nothing was changed.".into(),
+    }
+}
+
+fn confirmation_request(ms: u64, confirm: &str) -> String {
     format!(
-        "Not saved yet: run `config confirm` within {}, or the change rolls back.",
+        "Not saved yet: run `{confirm}` within {}, or the change rolls back.",
         format_duration(ms)
     )
 }
 
 /// The notes go to the end as comments, so that the output is a valid file.
-fn show(report: ConfigReport) -> Report {
+fn show(report: ConfigReport, confirm: &str) -> Report {
     let lines = report.text.lines().map(|line| line.replace('\t', " "));
-    let pending = report.confirm_within_ms.map(confirmation_request);
+    let pending = report
+        .confirm_within_ms
+        .map(|ms| confirmation_request(ms, confirm));
     let notes = report.notes.iter().chain(&pending);
     let lines = lines
         .chain(notes.map(|note| format!("{NOTE}{note}")))
@@ -216,6 +283,7 @@ fn show(report: ConfigReport) -> Report {
     let facts = json!({
         "file": report.file, "text": report.text, "notes": report.notes,
         "settings": serde_json::from_str::<Value>(&report.settings).ok(),
+        "cluster": serde_json::from_str::<Value>(&report.inherited).ok(),
         "confirm_within_ms": report.confirm_within_ms,
     });
     Report::Page(vec![Report::Lines(lines)], facts)
@@ -244,8 +312,8 @@ fn describe(report: &ConfigReport, state: &str, message: String) -> Report {
     Report::Page(vec![Report::Lines(lines)], facts)
 }
 
-/// Waits until new processes have replaced those in `before`. Returns the names of the services
-/// that are not ready in time.
+/// Waits until new processes have replaced those in `before`. Returns a warning for each service
+/// that is not ready in time.
 async fn wait_until_ready(
     console: &Console,
     before: &[Service],
@@ -273,5 +341,6 @@ async fn wait_until_ready(
             }
         }
     }
-    waiting
+    let warning = |name| format!("Warning: {name} is not ready; see `trousseau logs {name}`.");
+    waiting.iter().map(warning).collect()
 }

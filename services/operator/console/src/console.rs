@@ -92,6 +92,8 @@ pub struct Console {
     /// See [`crate::apps::reserve`].
     pub(crate) app_command: tokio::sync::Mutex<()>,
     pub(crate) tunnels: crate::tunnels::Tunnels,
+    /// Applies the cluster's settings to this node.
+    pub settings: crate::cluster_settings::Follower,
     application: Application,
 }
 
@@ -116,6 +118,7 @@ impl Console {
             upload: Default::default(),
             app_command: Default::default(),
             tunnels: Default::default(),
+            settings: Default::default(),
             application,
         }
     }

@@ -17,6 +17,7 @@ mod bans;
 mod caller;
 mod can;
 pub mod cluster;
+pub mod cluster_settings;
 mod commands;
 pub mod config;
 mod console;
@@ -46,6 +47,7 @@ mod tests;
 mod trace;
 mod tunnels;
 mod upload;
+pub mod vault;
 mod withdrawal;
 
 pub use caller::{Caller, CallingUser};
@@ -129,6 +131,7 @@ pub fn run(
         tokio::task::spawn_local(rollout::follow(console.clone()));
         tokio::task::spawn_local(withdrawal::follow(console.clone()));
         tokio::task::spawn_local(screen::follow(console.clone()));
+        tokio::task::spawn_local(cluster_settings::follow(console.clone()));
         prepare(&console).await;
         supervisor.ready("")?;
         let follow = |mut given: Given| {

@@ -9,7 +9,7 @@ mod volumes;
 use crate::vault;
 use console::cluster::roster_entry;
 use console::report::{Answer, CommandError, Report, done, format_bytes, format_duration};
-use console::{Console, node, status};
+use console::{Console, cluster_settings, node, status};
 use protocol::applications::{ApplicationStatus, HANDOVER_FLUSH_MS_MAX};
 use protocol::cluster::NodeKey;
 use protocol::inspect::InspectCall;
@@ -46,7 +46,8 @@ thread_local! {
     static PROBLEM: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Asks `apps` to install the cluster's applications on this node whenever they change.
+/// Asks `apps` to install the cluster's applications on this node whenever they change. The same
+/// poll detects changes of the cluster's settings.
 pub(crate) async fn follow(console: Rc<Console>) {
     while record_initial_trust(&console).await.is_none() {
         sleep(SYNC_INTERVAL).await;
@@ -93,17 +94,28 @@ fn request_sync() {
 }
 
 async fn sync_if_changed(console: &Console) -> Result<(), CommandError> {
-    let (mut sum, mut has_applications) = (0, false);
+    let (mut sum, mut has_applications, mut settings) = (0, false, 0);
     vault::each(console, VAULT_PREFIX, |entry| {
+        if entry.name == protocol::cluster_settings::ENTRY {
+            settings = entry.revision;
+            return;
+        }
         sum += entry.revision;
         has_applications |= !entry.name.starts_with(TRUST_PREFIX);
     })
     .await?;
+    cluster_settings::observe(console, settings).await;
     let (synced, retry_at) = SYNCED.get();
     if !IS_REQUESTED.take() && sum == synced && retry_at.is_none_or(|at| Instant::now() < at) {
         return Ok(());
     }
-    let problem = console::apps::sync(console).await;
+    let problem = tokio::select! {
+        problem = console::apps::sync(console) => problem,
+        // A download can take hours, and must not delay the settings.
+        never = cluster_settings::poll(console, SYNC_INTERVAL) => match never {},
+    };
+    // The trusted nodes may have changed.
+    console.settings.request_sync();
     let problem = problem.inspect_err(|_| request_sync())?;
     SYNCED.set((
         sum,
@@ -142,7 +154,7 @@ pub(crate) async fn trust(console: &Console, node: &str) -> Answer {
     let key = roster_entry(console, node).await?.key;
     trust_key(console, key).await?;
     let message = format!(
-        "Applications that are installed on {node} (key {key}) may now run on this node, and on the nodes that trust it."
+        "Applications that are installed on {node} (key {key}) may now run on this node, and on the nodes that trust it. It can also change the cluster's settings, and gets their secrets."
     );
     done(message, json!({"node": node, "key": key.to_string()}))
 }

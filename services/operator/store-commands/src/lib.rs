@@ -18,6 +18,7 @@ mod certificate_status;
 mod certificate_survey;
 mod certificates;
 mod clock;
+mod cluster_settings;
 mod commands;
 mod disk;
 mod disk_encryption;
@@ -63,7 +64,6 @@ mod status;
 mod tests;
 mod unconfirmed_config;
 mod users;
-mod vault;
 mod web_console;
 
 pub use buckets::functions::{FunctionCommand, LimitOptions};
@@ -71,7 +71,7 @@ pub use commands::APPLICATION;
 pub use key_import::Options as KeyImportOptions;
 pub use scheduled_backups::{BackupCommand, BackupSchedule, BackupTiming};
 
-use console::Console;
+use console::{Console, vault};
 use manifests::BuiltIn;
 use runtime::Given;
 use serde::{Deserialize, Serialize};

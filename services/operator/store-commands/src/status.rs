@@ -272,6 +272,7 @@ async fn auxiliary_checks(
     freshness: Freshness,
 ) -> (Vec<(&'static str, Value)>, Vec<Finding>) {
     let (
+        settings,
         clocks,
         policies,
         backups,
@@ -282,6 +283,7 @@ async fn auxiliary_checks(
         tests,
         (drive_health, drives),
     ) = tokio::join!(
+        crate::cluster_settings::findings(console),
         crate::clock::findings(console),
         crate::policy_status::findings(console, freshness),
         optional_with_timeout(QUERY_TIMEOUT, console.read(request::BackupTimes)),
@@ -318,6 +320,7 @@ async fn auxiliary_checks(
         tests,
         clocks,
         policies,
+        settings,
     ];
     (fields, notes.concat())
 }

@@ -1,12 +1,12 @@
 //! Reads and writes the vault in the metadata service.
 
-use console::report::CommandError;
-use console::{Console, ReadOnlyConsole};
+use crate::report::CommandError;
+use crate::{Console, ReadOnlyConsole};
 use protocol::metadata::reply::VaultEntries;
 use protocol::metadata::{VaultEntry, VaultSecret, request};
 
 /// The entry of this name, with its secret.
-pub(crate) async fn get(
+pub async fn get(
     console: &ReadOnlyConsole,
     name: String,
 ) -> Result<Option<VaultEntry>, CommandError> {
@@ -14,7 +14,7 @@ pub(crate) async fn get(
 }
 
 /// Stores a value without a secret. Fails if the entry has changed since `existing` was read.
-pub(crate) async fn put(
+pub async fn put(
     console: &Console,
     name: String,
     existing: Option<VaultEntry>,
@@ -31,7 +31,7 @@ pub(crate) async fn put(
 }
 
 /// The entries whose names begin with `prefix`, without their secrets.
-pub(crate) async fn list(
+pub async fn list(
     console: &ReadOnlyConsole,
     prefix: &str,
 ) -> Result<Vec<VaultEntry>, CommandError> {
@@ -41,7 +41,7 @@ pub(crate) async fn list(
 }
 
 /// Like [`list`], with one page in memory at a time.
-pub(crate) async fn each(
+pub async fn each(
     console: &ReadOnlyConsole,
     prefix: &str,
     visit: impl FnMut(VaultEntry),
@@ -50,7 +50,7 @@ pub(crate) async fn each(
 }
 
 /// Like [`each`]. With `due_ms`, it visits only the entries that are due before that time.
-pub(crate) async fn each_due(
+pub async fn each_due(
     console: &ReadOnlyConsole,
     prefix: &str,
     due_ms: Option<u64>,
