@@ -231,6 +231,7 @@ export default {
     "Le webhook d’une messagerie, ou un relais de courrier avec un destinataire :",
   "This change could lock you out. The node undoes it after 3 minutes, unless you confirm it in the console at its new address.":
     "Cette modification pourrait vous couper l’accès. Le nœud l’annule après 3 minutes, sauf si vous la confirmez dans la console à sa nouvelle adresse.",
+  "This changes all nodes of the cluster.": "Cela modifie tous les nœuds du cluster.",
   "This changes nothing.": "Cela ne change rien.",
   "The upload was cancelled.": "L’envoi a été annulé.",
   "This file is not a system.": "Ce fichier n’est pas un système.",

@@ -100,7 +100,7 @@ const openDiskTarget = () => !me().appliance ? openInstead(t("Back up to a disk"
 
 /** node.toml has either a time of day or an interval. */
 async function openSchedule() {
-  const {settings} = await command("config", "show"), time = settings["backup.time"];
+  const shown = await command("config", "show"), settings = {...shown.cluster, ...shown.settings}, time = settings["backup.time"];
   openChange(t("Change the schedule"), {
     fields: time ? field(t("Every day at (UTC)"), "time", {type: "time", value: time})
       : choices(t("Back up"), "interval", [["1h", t("Every hour")], ["6h", t("Every 6 hours")], ["1d", t("Every day")], ["7d", t("Every week")]], settings["backup.interval"] ?? "1d"),

@@ -19,6 +19,15 @@ const CONFIRM_WITHIN = "3m", RESTART_WAIT_S = 200;
 /** @param {string[]} words */
 const shown = words => ["trousseau", "config", ...words.map(word => word.replace(SECRET, "$1=…"))];
 
+/** The name of the settings that come from the same place as this one. @param {string} word */
+const groupOf = word => word.replace(/[+-]?=.*/s, "").replace(/^(backup|dns|oidc)\..*/, "$1");
+
+/** A setting that comes from the cluster is changed there. @param {string[]} words */
+async function withScope(words) {
+  const inherited = Object.keys((await command("config", "show")).cluster ?? {}).map(groupOf);
+  return words.slice(1).some(word => inherited.includes(groupOf(word))) ? [...words, "--cluster"] : words;
+}
+
 /**
  * @param {string} title
  * @param {{description?: Child, fields?: Child, words: (values: Record<string, string>) => Child[]}} options `words` follow `config`.
@@ -31,9 +40,12 @@ export function openChange(title, {description, fields, words}) {
   };
   const first = stack(description && hint(description), form(t("Review the change"), {
     fields, buttons: button(t("Cancel"), () => dialog.close()),
-    run: values => command("config", ...wordsOf(values), "--dry-run"),
-    finish(change, values) {
-      fill(second, review(change, wordsOf(values), button(t("Back"), () => show(first)), () => dialog.close()));
+    async run(values) {
+      const scoped = await withScope(wordsOf(values));
+      return {scoped, change: await command("config", ...scoped, "--dry-run")};
+    },
+    finish({scoped, change}) {
+      fill(second, review(change, scoped, button(t("Back"), () => show(first)), () => dialog.close()));
       show(second);
     },
   }));
@@ -52,6 +64,7 @@ function review({changes, notes, restarts_node, restarts, starts, stops}, words,
     h("pre", {class: "output", tabindex: 0}, changes.join("\n")),
     !restarts_node && facts([affected(t("Restarts"), restarts), affected(t("Starts"), starts), affected(t("Stops"), stops)]),
     notes.map(note => hint(nodeMessage(note))),
+    words.includes("--cluster") && notice("info", t("This changes all nodes of the cluster.")),
     restarts_node && notice("info", t("The node restarts, which takes a few seconds. Its clients wait.")),
     isRisky && notice("warn", t("This change could lock you out. The node undoes it after 3 minutes, unless you confirm it in the console at its new address.")),
     form(t("Apply"), {

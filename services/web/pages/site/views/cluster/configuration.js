@@ -9,7 +9,7 @@ import {openChange, openInstead} from "./change.js";
 const t = await translator("cluster");
 
 /** @typedef {[key: string, label: string, example: string, permission?: string]} Setting The permission is that of `console.allow`. */
-/** @typedef {{file: string, text: string, settings: Record<string, unknown>, notes: string[], confirm_within_ms: number | null}} Configuration */
+/** @typedef {{file: string, text: string, settings: Record<string, unknown>, notes: string[], confirm_within_ms: number | null, scope: string[]}} Configuration */
 
 /** The common settings. @returns {[title: string, settings: (Setting | false)[]][]} */
 const groups = () => [
@@ -35,14 +35,22 @@ const groups = () => [
   ]],
 ];
 
+/** @returns {Promise<Configuration>} `scope` has the option for the unconfirmed change. */
+async function load() {
+  const own = await command("config", "show");
+  const shared = own.confirm_within_ms === null && await command("config", "show", "--cluster").catch(() => null);
+  return {
+    ...own, settings: {...own.cluster, ...own.settings},
+    confirm_within_ms: (shared || own).confirm_within_ms, scope: shared ? ["--cluster"] : [],
+  };
+}
+
 export default function () {
-  /** @returns {Promise<Configuration>} */
-  const load = () => command("config", "show");
-  return watch(3, load, ({file, text, settings, notes, confirm_within_ms: leftMs}) => [
+  return watch(3, load, ({file, text, settings, notes, scope, confirm_within_ms: leftMs}) => [
     h("div", {role: "status"}, leftMs !== null && h("div", {"data-key": text}, notice("warn",
       [h("strong", {}, t("A change is waiting for your confirmation.")), " ", t("The node undoes it at {}.", date(Date.now() + leftMs).slice(11))],
-      commandButton(t("Undo"), ["config", "rollback"], {small: true}),
-      commandButton(t("Keep the change"), ["config", "confirm"], {small: true, kind: "primary", description: t("Saves the change. Check first that everything works.")})))),
+      commandButton(t("Undo"), ["config", "rollback", ...scope], {small: true}),
+      commandButton(t("Keep the change"), ["config", "confirm", ...scope], {small: true, kind: "primary", description: t("Saves the change. Check first that everything works.")})))),
     groups().map(([title, list]) => card({title, flush: true}, list.map(setting => setting && settingRow(setting, settings[setting[0]])))),
     card({title: t("node.toml of {}", me().node), description: h("code", {}, file), actions: button(t("Change another setting"), openOther, {icon: "edit", small: true})},
       text.trim() ? codeBlock(text.trim()) : hint(t("The file is empty.")), notes.map(note => hint(nodeMessage(note)))),

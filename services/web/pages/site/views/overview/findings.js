@@ -70,7 +70,7 @@ function pageLink({kind, parameters: {application, node = me().node}}) {
   if (application) return linkButton(t("Open {}", application), viewUrl("application", {name: application}), SMALL);
   if (/^(layout-|node-unused|one-copy)/.test(kind)) return linkButton(t("Review the layout"), viewUrl("cluster"), SMALL);
   if (node !== me().node) return null;
-  if (kind === "config-unconfirmed") return canChange() && linkButton(t("Review the change"), viewUrl("cluster", {tab: "configuration"}), SMALL);
+  if (/^(config|settings)-unconfirmed/.test(kind)) return canChange() && linkButton(t("Review the change"), viewUrl("cluster", {tab: "configuration"}), SMALL);
   if (/^(disk-(?!encryption)|drive-)/.test(kind)) return linkButton(t("See the disks"), viewUrl("cluster", {tab: "disks"}), SMALL);
   return kind.startsWith("backup-") && linkButton(t("See the backups"), viewUrl("cluster", {tab: "backups"}), SMALL);
 }
