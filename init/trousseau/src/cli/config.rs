@@ -2,7 +2,7 @@
 //! cluster's ssh keys, and proves to a local node that the command comes from its owner.
 
 use super::{SharedOptions, definitions, parse};
-use crate::output::{Error, show};
+use crate::output::{Error, notice, show};
 use crate::{control, text_file};
 use clap::FromArgMatches;
 use config::cluster::operator_keys::{NAMESPACE, Statement};
@@ -69,7 +69,8 @@ pub(crate) fn call(
     let approval = data.join(node_data::approval_file(&call));
     // If this fails, connecting to the node or the node itself reports why.
     let _ = fs::write(&approval, "");
-    let response = control::call(data, &words, json, input);
+    let on_progress = (!json && !matches!(command, Command::Show(_))).then_some(notice as fn(&str));
+    let response = control::exchange(data, control::command(&words, json, input), on_progress);
     let _ = fs::remove_file(approval);
     Ok(response?)
 }

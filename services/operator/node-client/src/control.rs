@@ -187,7 +187,8 @@ pub fn send(data: &Path, body: OperatorCommand) -> Result<Channel, String> {
     Ok(channel)
 }
 
-fn exchange(
+/// Like [`call_with_progress`], for any command.
+pub fn exchange(
     data: &Path,
     command: OperatorCommand,
     on_progress: Option<fn(&str)>,

@@ -5,7 +5,7 @@ use super::{Change, Output, Sender, Task, show, web_limits};
 use crate::cluster::operator_keys::KeyList;
 use crate::{Error, Layers};
 use node_config::{ConfigError, Document, Effect, KeyRules, NodeConfig, Platform};
-use protocol::config::Edit;
+use protocol::config::{Edit, Permission};
 use serde::{Deserialize, Serialize};
 
 /// Each string is a text of the cluster's settings.
@@ -78,12 +78,21 @@ fn check_sender(task: &Task, old: &str, new: &str) -> Result<(), Error> {
         return Ok(());
     }
     let allowed = &task.running.console.allow;
+    let changes = parse(old)?.changes_to(&parse(new)?);
     // The exception for an appliance's own drive does not apply to a cluster.
-    web_limits::check_changes(
-        &parse(old)?.changes_to(&parse(new)?),
-        allowed,
-        Platform::Host,
-    )
+    web_limits::check_changes(&changes, allowed, Platform::Host)?;
+    // Together with another node's own domains, any URL could open the console there.
+    if changes.iter().any(|one| one.name == "console.url") {
+        web_limits::require(Permission::Host, allowed, "console.url")?;
+    }
+    // A new domain could do the same, also on a node with its own listener.
+    let resolve = |text| {
+        let mut node = NodeConfig::cluster_layer(text).unwrap_or_default();
+        node.console.allow.clone_from(allowed);
+        node.console.url = node.console.url.or(task.running.console.url.clone());
+        node.with_https_listener()
+    };
+    web_limits::check_exposure(&resolve(old), &resolve(new))
 }
 
 fn plan(layers: &Layers, old: &Document, text: String) -> Result<Output, Error> {

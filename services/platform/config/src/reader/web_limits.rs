@@ -51,7 +51,11 @@ pub(crate) fn check_trial(task: &Task) -> Result<(), Error> {
     )
 }
 
-fn require(needs: Permission, allowed: &[Permission], subject: &str) -> Result<(), Error> {
+pub(super) fn require(
+    needs: Permission,
+    allowed: &[Permission],
+    subject: &str,
+) -> Result<(), Error> {
     let subject = subject.into();
     match needs.is_in(allowed) {
         true => Ok(()),
