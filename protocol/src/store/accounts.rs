@@ -14,6 +14,8 @@ use std::net::IpAddr;
 pub const SERVICE: &str = "accounts";
 /// The scope of [`AccountsCall::Login`].
 pub const LOGINS: &str = "logins";
+/// The vault entry whose secret authenticates the tickets of logins on all nodes.
+pub const TICKET_KEY: &str = "accounts/ticket-key";
 /// The scope of [`AccountsCall::WebIdentity`].
 pub const WEB_IDENTITY: &str = "web-identity";
 

@@ -5,6 +5,7 @@ mod self_service;
 
 use super::identity::FIRST_USER_PREFIX;
 use super::{Change, DELIVERY_DUTY, Operation, ROLE_PREFIX, UserChange, UserRead, VaultEntry};
+use crate::accounts::TICKET_KEY;
 use crate::bucket_settings::SettingKind;
 use crate::functions::QUEUE;
 use crate::import::{self, ImportStep};
@@ -112,6 +113,7 @@ impl Operation {
             Self::NoteKeyUses { .. } => &[OBJECTS, KEYS],
             Self::Clocks | Self::AcceptClock { .. } => &[CLUSTER],
             Self::VaultEntry { name } if name.starts_with(VAULT_PREFIX) => &[KEYS, BACKUP],
+            Self::VaultEntry { name } if name == TICKET_KEY => &[BACKUP, ACCOUNTS],
             Self::VaultEntry { .. } | Self::ListVault { .. } => &[VAULT, BACKUP],
             Self::SnapshotVersions { .. } => &[BACKUP, VOLUME],
             Self::SnapshotParts { .. } | Self::SnapshotKeys { .. } | Self::ReadJournal { .. } => {
@@ -206,6 +208,7 @@ impl Change {
             Self::TakeSnapshot { .. } | Self::DropSnapshot { .. } => &[BUCKETS, BACKUP, VOLUME],
             Self::PutVaultEntry(entry) if grants_rights(&entry.name) => &[KEYS, BACKUP],
             Self::DeleteVaultEntry { name, .. } if grants_rights(name) => &[KEYS],
+            Self::PutVaultEntry(entry) if entry.name == TICKET_KEY => &[BACKUP, ACCOUNTS],
             Self::PutVaultEntry(_) => &[VAULT, BACKUP],
             Self::DeleteVaultEntry { .. } => &[VAULT],
             Self::RemoveAlias { .. } => &[BUCKETS],
@@ -343,6 +346,8 @@ mod tests {
         check(Operation::GetTriggerStates { buckets }, &["functions"]);
         let name = "import/source".into();
         check(Operation::VaultEntry { name }, &["backup", "import"]);
+        let name = TICKET_KEY.into();
+        check(Operation::VaultEntry { name }, &["backup", "accounts"]);
         let user = "ana".into();
         check(UserRead::GetLogin { user }.into(), &["accounts"]);
         let (user, role) = ("ana".into(), None);

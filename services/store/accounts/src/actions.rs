@@ -39,20 +39,22 @@ impl Service {
     pub(crate) async fn act(&self, request: &LoginRequest) -> Result<Value, AccountsError> {
         let body = request.body.as_slice();
         match request.action.as_str() {
-            "challenge" => Ok(json!({"challenge": self.issue_ticket(CHALLENGE)})),
+            "challenge" => Ok(json!({"challenge": self.issue_ticket(CHALLENGE).await?})),
             "provider" => self.start_flow(parse(body)?, &request.origin).await,
             "session" => {
                 let (account, method) = self.authenticate(parse(body)?, false, request).await?;
                 self.start_session(&account, method, request).await
             }
             "invitation" => self.accept(parse(body)?, request).await,
-            action @ ("methods" | "confirm" | "change") => {
+            "finish-transfer" => self.finish_transfer(parse(body)?, request).await,
+            action @ ("methods" | "confirm" | "change" | "start-transfer") => {
                 let signed: Signed = parse(body)?;
                 let account = self.signer(action, &signed).await?;
                 let (session, body) = (signed.access_key.as_str(), signed.request.as_bytes());
                 match action {
                     "methods" => Ok(self.list_methods(&account)),
                     "confirm" => self.confirm(&account, session, parse(body)?, request).await,
+                    "start-transfer" => self.start_transfer(&account, session, parse(body)?).await,
                     _ => self.change(account, session, parse(body)?, request).await,
                 }
             }
@@ -62,7 +64,9 @@ impl Service {
 
     async fn start_flow(&self, start: StartFlow, origin: &str) -> Result<Value, AccountsError> {
         let provider = self.provider()?;
-        let ticket = self.issue_ticket(&flow_purpose(origin, start.fresh));
+        let ticket = self
+            .issue_ticket(&flow_purpose(origin, start.fresh))
+            .await?;
         let flow = Flow {
             ticket: &ticket,
             origin,
@@ -109,8 +113,25 @@ impl Service {
             );
             return Err(AccountsError::Denied(why));
         }
-        let ticket = self.issue_ticket(&confirmation_purpose(session));
+        let ticket = self.issue_ticket(&confirmation_purpose(session)).await?;
         Ok(json!({"confirmation": ticket}))
+    }
+
+    pub(crate) async fn check_confirmation(
+        &self,
+        session: &str,
+        ticket: &str,
+    ) -> Result<(), AccountsError> {
+        match self
+            .verify_ticket(ticket, &confirmation_purpose(session))
+            .await?
+        {
+            Some(_) => Ok(()),
+            None => Err(AccountsError::Denied(message!(
+                "confirmation-expired",
+                "the confirmation has expired"
+            ))),
+        }
     }
 
     async fn change(
@@ -120,15 +141,8 @@ impl Service {
         change: Change,
         request: &LoginRequest,
     ) -> Result<Value, AccountsError> {
-        let (purpose, now_ms) = (confirmation_purpose(session), runtime::since_boot_ms());
-        let ticket = &change.confirmation;
-        let is_confirmed = self.tickets.borrow().is_valid(ticket, &purpose, now_ms);
-        if !is_confirmed {
-            return Err(AccountsError::Denied(message!(
-                "confirmation-expired",
-                "the confirmation has expired"
-            )));
-        }
+        self.check_confirmation(session, &change.confirmation)
+            .await?;
         let identity = account.openid.clone();
         let (method, is_added) = match (change.add, change.remove) {
             (Some(new), None) => (self.add_method(&mut account, new, request).await?, true),

@@ -25,6 +25,7 @@ mod public_key;
 mod registry;
 mod sessions;
 mod tickets;
+mod transfer;
 mod web_identity;
 mod webauthn;
 
@@ -36,7 +37,7 @@ use protocol::bus::Accept;
 use provider::Provider;
 use registry::Registry;
 use runtime::log::LimitWarning;
-use runtime::{AbuseReports, Given, Serve, since_boot_ms};
+use runtime::{AbuseReports, Given, Serve, since_boot_ms, unix_ms};
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
@@ -44,7 +45,7 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::time::Duration;
 use tickets::{TICKET_MS, Tickets};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OnceCell};
 
 /// The service's manifest.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
@@ -101,7 +102,6 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let (door, bus) = (given.channel("door")?, given.channel("bus")?);
     let tls = Tls::new(&given.setting("authorities")?);
     let tls = tls.map_err(|error| Error::Start(error.to_string()))?;
-    let tickets = Tickets::new();
     let supervisor = given.finish()?;
     runtime::run(bus, async |bus| {
         let provider = settings.provider;
@@ -109,7 +109,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
             provider: provider.map(|settings| Provider::new(settings, bus.clone(), tls)),
             abuse: AbuseReports::new(settings.has_netfilter, &bus, bans::ABUSE),
             registry: Registry::new(bus),
-            tickets: RefCell::new(tickets),
+            tickets: OnceCell::new(),
             limits: RefCell::default(),
             hashing: Mutex::default(),
             creating_parent: Mutex::default(),
@@ -131,7 +131,7 @@ struct Service {
     registry: Registry,
     provider: Option<Provider>,
     abuse: AbuseReports,
-    tickets: RefCell<Tickets>,
+    tickets: OnceCell<Tickets>,
     limits: RefCell<Limits>,
     /// Held during a password hash.
     hashing: Mutex<()>,
@@ -196,9 +196,24 @@ impl Service {
         self.needed_until_ms.set(until_ms);
     }
 
-    fn issue_ticket(&self, purpose: &str) -> String {
+    async fn tickets(&self) -> Result<&Tickets, AccountsError> {
+        self.tickets
+            .get_or_try_init(|| Tickets::load(&self.registry))
+            .await
+    }
+
+    async fn issue_ticket(&self, purpose: &str) -> Result<String, AccountsError> {
         self.stay_for(TICKET_MS);
-        self.tickets.borrow().issue(purpose, since_boot_ms())
+        Ok(self.tickets().await?.issue(purpose, unix_ms()))
+    }
+
+    /// The expiry of the ticket, if it is valid.
+    async fn verify_ticket(
+        &self,
+        ticket: &str,
+        purpose: &str,
+    ) -> Result<Option<u64>, AccountsError> {
+        Ok(self.tickets().await?.verify(ticket, purpose, unix_ms()))
     }
 
     fn provider(&self) -> Result<&Provider, AccountsError> {

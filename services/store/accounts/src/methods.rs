@@ -56,7 +56,9 @@ impl Service {
                 Ok(Method::Password)
             }
             NewMethod::Passkey { name, registration } => {
-                let passkey = self.new_passkey(name.trim(), &registration, request)?;
+                let passkey = self
+                    .new_passkey(account, name.trim(), &registration, request)
+                    .await?;
                 if account.record.passkey_mut(&passkey.credential.id).is_some() {
                     return Err(invalid("this passkey is already registered"));
                 }
@@ -78,8 +80,9 @@ impl Service {
         }
     }
 
-    fn new_passkey(
+    async fn new_passkey(
         &self,
+        account: &mut Account,
         name: &str,
         registration: &Registration,
         request: &LoginRequest,
@@ -90,7 +93,7 @@ impl Service {
             )));
         }
         let (credential, challenge) = registration.verify(&request.origin).map_err(invalid)?;
-        self.redeem_challenge(&challenge)?;
+        self.redeem_challenge(account, &challenge).await?;
         Ok(Passkey {
             credential,
             name: match name {

@@ -130,15 +130,23 @@ impl Service {
         let passkey = account.record.passkey_mut(&assertion.id);
         let passkey = passkey.ok_or_else(unknown)?;
         let (counter, challenge) = assertion.verify(&passkey.credential).map_err(denied)?;
-        self.redeem_challenge(&challenge)?;
         (passkey.credential.counter, passkey.used_ms) = (counter, Some(unix_ms()));
+        self.redeem_challenge(&mut account, &challenge).await?;
         let saved = self.registry.save(&mut account, None).await;
         saved.map(|()| account).map_err(to_error)
     }
 
-    pub(crate) fn redeem_challenge(&self, challenge: &str) -> Result<(), AccountsError> {
-        let mut tickets = self.tickets.borrow_mut();
-        match tickets.redeem(challenge, CHALLENGE, since_boot_ms()) {
+    /// The caller saves the account.
+    pub(crate) async fn redeem_challenge(
+        &self,
+        account: &mut Account,
+        challenge: &str,
+    ) -> Result<(), AccountsError> {
+        let expiry_ms = self
+            .verify_ticket(challenge, CHALLENGE)
+            .await?
+            .ok_or_else(expired)?;
+        match account.record.used_challenges.redeem(expiry_ms, unix_ms()) {
             true => Ok(()),
             false => Err(expired()),
         }
@@ -158,10 +166,7 @@ impl Service {
             is_fresh,
         };
         let purpose = flow_purpose(origin, is_fresh);
-        let is_valid = self
-            .tickets
-            .borrow()
-            .is_valid(ticket, &purpose, since_boot_ms());
+        let is_valid = self.verify_ticket(ticket, &purpose).await?.is_some();
         if !is_valid || callback.state != flow.state() {
             return Err(expired());
         }
@@ -264,7 +269,7 @@ impl Service {
     }
 }
 
-fn expired() -> AccountsError {
+pub(crate) fn expired() -> AccountsError {
     AccountsError::Denied(message!(
         "attempt-expired",
         "this attempt has expired; try again"

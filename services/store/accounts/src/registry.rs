@@ -2,6 +2,7 @@
 
 use crate::encoding::Bytes;
 use crate::password::PasswordHash;
+use crate::tickets::UsedTickets;
 use crate::webauthn::Credential;
 use protocol::accounts::AccountsError;
 use protocol::message;
@@ -38,6 +39,7 @@ pub(crate) struct Record {
     pub(crate) passkeys: Vec<Passkey>,
     /// The access key of the session from which STS derives credentials.
     pub(crate) parent_session: Option<String>,
+    pub(crate) used_challenges: UsedTickets,
 }
 
 #[derive(Serialize, Deserialize)]

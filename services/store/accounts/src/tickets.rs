@@ -1,31 +1,68 @@
-//! Tickets: short-lived values that only this process can issue. They serve as the challenges of
+//! Tickets: short-lived values that only this service can issue, on any node. They serve as the challenges of
 //! passkeys, as the secret of a login at the provider, and as confirmations.
 //!
 //! A ticket carries its own expiry and MAC, so issuing one stores nothing, and a flood of requests
 //! cannot displace the ticket of a user.
 
 use crate::encoding::{decode, encode};
+use crate::registry::{Registry, to_error};
+use protocol::accounts::{AccountsError, TICKET_KEY};
+use protocol::metadata::{MetadataError, VaultEntry, VaultSecret, request};
 use ring::hmac::{self, HMAC_SHA256, Key};
-use std::collections::BTreeMap;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// How long a ticket is valid.
 pub(crate) const TICKET_MS: u64 = 10 * 60_000;
-/// The maximum number of used tickets that have not expired. Only a successful login uses one.
-const USED_MAX: usize = 16_384;
+/// The maximum number of used tickets that an account remembers.
+const USED_MAX: usize = 8;
 /// The expiry and 16 random bytes.
 const CONTENT_BYTES: usize = 24;
 
 pub(crate) struct Tickets {
     key: Key,
-    /// The content of each used ticket, with its expiry.
-    used: BTreeMap<Vec<u8>, u64>,
 }
 
+/// The expiry times of the latest tickets that an account has used. They are stored with the
+/// account, so that no other node accepts such a ticket again.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct UsedTickets(BTreeSet<u64>);
+
 impl Tickets {
-    pub(crate) fn new() -> Self {
+    fn new(secret: &[u8]) -> Self {
         Self {
-            key: Key::new(HMAC_SHA256, &runtime::random::<32>()),
-            used: BTreeMap::new(),
+            key: Key::new(HMAC_SHA256, secret),
+        }
+    }
+
+    /// Reads the cluster's key, and creates it if there is none.
+    pub(crate) async fn load(registry: &Registry) -> Result<Self, AccountsError> {
+        let read = || {
+            registry.call(request::VaultEntry {
+                name: TICKET_KEY.into(),
+            })
+        };
+        let mut entry = read().await.map_err(to_error)?;
+        if entry.is_none() {
+            let create = request::PutVaultEntry(VaultEntry {
+                name: TICKET_KEY.into(),
+                revision: 0,
+                value: Vec::new(),
+                due_ms: None,
+                secret: VaultSecret::Plain(runtime::random::<32>().into()),
+            });
+            entry = match registry.call(create).await {
+                Ok(()) | Err(MetadataError::PreconditionFailed) => {
+                    read().await.map_err(to_error)?
+                }
+                Err(error) => return Err(to_error(error)),
+            };
+        }
+        match entry.map(|entry| entry.secret) {
+            Some(VaultSecret::Plain(secret)) => Ok(Self::new(&secret)),
+            _ => Err(AccountsError::Unavailable(
+                "cannot read the key for logins; try again".into(),
+            )),
         }
     }
 
@@ -37,47 +74,76 @@ impl Tickets {
         encode([&content, tag.as_ref()].concat())
     }
 
-    /// Whether the ticket is authentic, unused and not expired.
-    pub(crate) fn is_valid(&self, ticket: &str, purpose: &str, now_ms: u64) -> bool {
-        self.open(ticket, purpose, now_ms).is_some()
-    }
-
-    /// Like [`Tickets::is_valid`], and marks the ticket as used.
-    pub(crate) fn redeem(&mut self, ticket: &str, purpose: &str, now_ms: u64) -> bool {
-        self.used.retain(|_, expiry_ms| *expiry_ms > now_ms);
-        match self.open(ticket, purpose, now_ms) {
-            Some((content, expiry_ms)) if self.used.len() < USED_MAX => {
-                self.used.insert(content, expiry_ms);
-                true
-            }
-            _ => false,
-        }
-    }
-
-    fn open(&self, ticket: &str, purpose: &str, now_ms: u64) -> Option<(Vec<u8>, u64)> {
+    /// The expiry of a ticket that is authentic and has not expired.
+    pub(crate) fn verify(&self, ticket: &str, purpose: &str, now_ms: u64) -> Option<u64> {
         let bytes = decode(ticket)?;
         let (content, tag) = bytes.split_at_checked(CONTENT_BYTES)?;
         hmac::verify(&self.key, &[content, purpose.as_bytes()].concat(), tag).ok()?;
         let expiry_ms = u64::from_be_bytes(*content.first_chunk()?);
-        (now_ms < expiry_ms && !self.used.contains_key(content))
-            .then(|| (content.into(), expiry_ms))
+        (now_ms < expiry_ms && is_credible(expiry_ms, now_ms)).then_some(expiry_ms)
     }
+}
+
+impl UsedTickets {
+    /// Marks a ticket as used. False if it was used before, or is too old to tell.
+    pub(crate) fn redeem(&mut self, expiry_ms: u64, now_ms: u64) -> bool {
+        self.0.retain(|used_ms| is_credible(*used_ms, now_ms));
+        self.0.insert(expiry_ms)
+            && (self.0.len() <= USED_MAX || self.0.pop_first() != Some(expiry_ms))
+    }
+}
+
+/// The issuer's clock may be ahead by the lifetime of a ticket. A later expiry comes from a wrong clock.
+fn is_credible(expiry_ms: u64, now_ms: u64) -> bool {
+    expiry_ms <= now_ms + 2 * TICKET_MS
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const NOW_MS: u64 = 100 * TICKET_MS;
+
     #[test]
-    fn ticket_is_valid_once_for_its_purpose_until_it_expires() {
-        let mut tickets = Tickets::new();
-        let ticket = tickets.issue("passkey", 0);
-        assert!(!Tickets::new().is_valid(&ticket, "passkey", 0));
-        assert!(!tickets.redeem(&ticket, "provider", 0));
-        assert!(!tickets.redeem(&ticket, "passkey", TICKET_MS));
-        assert!(tickets.redeem(&ticket, "passkey", TICKET_MS - 1));
-        assert!(!tickets.redeem(&ticket, "passkey", TICKET_MS - 1));
-        assert!(!tickets.redeem(&format!("{ticket}="), "passkey", 1));
-        assert!(!tickets.redeem("", "passkey", TICKET_MS) && tickets.used.is_empty());
+    fn ticket_is_valid_for_its_key_and_purpose_until_it_expires() {
+        let ticket = Tickets::new(b"key").issue("passkey", NOW_MS);
+        let (tickets, end_ms) = (Tickets::new(b"key"), NOW_MS + TICKET_MS);
+        assert_eq!(tickets.verify(&ticket, "passkey", end_ms - 1), Some(end_ms));
+        assert_eq!(
+            Tickets::new(b"other").verify(&ticket, "passkey", NOW_MS),
+            None
+        );
+        // Another encoding has the same expiry, so it counts as the same ticket.
+        let padded = format!("{ticket}=");
+        assert_eq!(tickets.verify(&padded, "passkey", NOW_MS), Some(end_ms));
+        for (ticket, purpose, now_ms) in [
+            (ticket.as_str(), "provider", NOW_MS),
+            (&ticket, "passkey", end_ms),
+            (&ticket, "passkey", 0),
+            ("", "passkey", NOW_MS),
+        ] {
+            assert_eq!(tickets.verify(ticket, purpose, now_ms), None);
+        }
+    }
+
+    #[test]
+    fn logins_with_a_wrong_clock_lock_nobody_out() {
+        let mut used = UsedTickets::default();
+        assert!((1..20).all(|number| used.redeem(2 * NOW_MS + number, 2 * NOW_MS)));
+        assert!(used.redeem(NOW_MS + 1, NOW_MS));
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn no_ticket_is_redeemed_twice(expiries: Vec<u8>) {
+            let (mut used, mut accepted) = (UsedTickets::default(), BTreeSet::new());
+            for expiry in expiries {
+                match used.redeem(expiry.into(), 0) {
+                    true => assert!(accepted.insert(expiry)),
+                    false => assert!(accepted.last() >= Some(&expiry)),
+                }
+                assert!(used.0.len() <= USED_MAX);
+            }
+        }
     }
 }

@@ -10,6 +10,7 @@ use crate::serving::events;
 use crate::serving::service::{BlockGuard, ReadTarget, Service, read_target};
 use metadata_raft::Group;
 use metadata_raft::first_release;
+use protocol::accounts::TICKET_KEY;
 use protocol::block::Epoch;
 use protocol::bucket_settings::{Lifecycle, SettingKind};
 use protocol::metadata::identity::FIRST_USER_PREFIX;
@@ -61,9 +62,10 @@ impl Service {
             call.operation = substitute;
         }
         let scope = match &call.operation {
-            // The only scope in which leaders of both release 0.3 and 0.4 accept this entry.
+            // The only scope in which leaders of both release 0.3 and 0.4 accept these entries.
+            Operation::VaultEntry { name } if name == TICKET_KEY => BACKUP,
             Operation::Change(Change::PutVaultEntry(entry))
-                if entry.name.starts_with(FIRST_USER_PREFIX) =>
+                if entry.name.starts_with(FIRST_USER_PREFIX) || entry.name == TICKET_KEY =>
             {
                 BACKUP
             }
