@@ -170,14 +170,13 @@ pub(super) fn s3_frontend(&Facts { node, .. }: &Facts<'_>) -> s3_frontend::Setti
         },
         webhooks: node.webhooks.names(),
         has_identity_provider: node.oidc.is_some(),
-        console: node
-            .console
-            .address()
-            .map(|listen| s3_frontend::ConsoleOrigins {
-                listen,
+        console: (node.has_console() || node.console.url.is_some()).then(|| {
+            s3_frontend::ConsoleOrigins {
+                listen: node.console.address(),
                 url: url(&node.console.url),
                 domains: lowercase(&node.https.domains),
-            }),
+            }
+        }),
         // Leave out a loopback web address: a command can add one at any time, and changing these
         // settings would restart S3.
         site_addresses: store_commands::PublicAddress {
@@ -203,6 +202,7 @@ pub(super) fn web(&Facts { node, policy, .. }: &Facts<'_>) -> web::Settings {
         is_local: policy.get(server).is_some_and(|one| one.volume.is_none()),
     });
     web::Settings {
+        console_host: node.public_console_host().map(String::from),
         region: region(node),
         hosts: lowercase(&web_domains(node)),
         s3_hosts: lowercase(&s3_hosts(node)),
@@ -226,11 +226,16 @@ pub(super) fn functions(facts: &Facts<'_>) -> functions::Settings {
 pub(super) fn certificates(&Facts { node, policy, .. }: &Facts<'_>) -> certificates::Settings {
     let sites = policy.sites().map(|(site, _)| site);
     let sites = sites.chain(policy.tls_sites().map(|(_, site)| site));
+    let console_host = node.public_console_host().map(String::from);
+    let endpoints = lowercase(&public_s3_hosts(node))
+        .into_iter()
+        .chain(console_host.clone());
     certificates::Settings {
+        console_host,
         s3_hosts: lowercase(&s3_hosts(node)),
         web_domains: lowercase(&web_domains(node)),
         server_sites: sites.map(String::from).collect(),
-        preordered_names: wildcards(node).unwrap_or_else(|| lowercase(&public_s3_hosts(node))),
+        preordered_names: wildcards(node).unwrap_or_else(|| endpoints.collect()),
         acme: node
             .https
             .authority()
@@ -244,8 +249,10 @@ pub(super) fn certificates(&Facts { node, policy, .. }: &Facts<'_>) -> certifica
     }
 }
 
-pub(super) fn pages(&Facts { node, .. }: &Facts<'_>) -> pages::Settings {
+pub(super) fn pages(&Facts { node, identity, .. }: &Facts<'_>) -> pages::Settings {
     pages::Settings {
+        node: identity.name.clone(),
+        public_url: node.public_console().map(|url| url.as_str().into()),
         s3: s3_address(node),
         https: node.https.listen,
         provider: node.oidc.as_ref().map(|oidc| oidc.name().into()),
@@ -261,6 +268,7 @@ pub(super) fn pages(&Facts { node, .. }: &Facts<'_>) -> pages::Settings {
 pub(super) fn https(facts: &Facts<'_>) -> https::Settings {
     let (node, tls_sites) = (facts.node, facts.policy.tls_sites());
     https::Settings {
+        console_host: node.public_console_host().map(String::from),
         s3_hosts: lowercase(&s3_hosts(node)),
         web_domains: lowercase(&web_domains(node)),
         https_port: https_address(node).port(),

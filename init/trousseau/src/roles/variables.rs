@@ -34,6 +34,7 @@ pub(super) fn value(name: &str, facts: &Facts<'_>) -> Option<String> {
         "http" => join_spaced(https.http),
         "ssh" => join_spaced(node.ssh.listen),
         "console" => join_spaced(node.console.address()),
+        "web-console" => flag(node.has_console()),
         "console-plain" => join_spaced(node.console_without_tls()),
         "console-tls" => join_spaced(node.console_with_tls()),
         "gossip" => settings::bus(facts).gossip.to_string(),
@@ -72,7 +73,7 @@ pub(super) fn value(name: &str, facts: &Facts<'_>) -> Option<String> {
         }
         "backup-directory" => join_spaced(backup.and_then(Backup::directory)),
 
-        "logins" => flag(node.console.address().is_some() || node.oidc.is_some()),
+        "logins" => flag(node.has_console() || node.oidc.is_some()),
         "identity-provider" => destinations(Outside::IdentityProvider),
 
         "old-stores" => join_spaced(

@@ -9,9 +9,9 @@ use std::net::{IpAddr, SocketAddr};
 /// Where browsers load the web console from.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub struct ConsoleOrigins {
-    /// The address of its listener.
-    pub listen: SocketAddr,
-    /// Its origin behind a proxy.
+    /// The address of its own listener.
+    pub listen: Option<SocketAddr>,
+    /// Its public origin.
     pub url: Option<String>,
     /// The node's domains. The console answers to all their host names.
     pub domains: Vec<String>,
@@ -37,7 +37,9 @@ impl ConsoleOrigins {
             own_host
         };
         self.url.as_ref().is_some_and(|url| origin == url)
-            || is_console(page, own_host, self.listen)
+            || self
+                .listen
+                .is_some_and(|listen| is_console(page, own_host, listen))
     }
 }
 
@@ -83,7 +85,7 @@ mod tests {
     #[test]
     fn console_is_also_at_its_url_and_in_the_domains() {
         let console = ConsoleOrigins {
-            listen: "[::]:3909".parse().unwrap(),
+            listen: "[::]:3909".parse().ok(),
             url: Some("https://console.b.org".into()),
             domains: vec!["a.org".into()],
         };

@@ -36,7 +36,10 @@ impl Hosts {
     /// certificates for arbitrary names.
     pub(crate) async fn audience(&self, host: &str) -> Result<Audience, String> {
         let (bucket, is_site) = match self.known.service_of(host) {
-            HostService::S3(None) => return Ok(Audience::Everybody),
+            HostService::Console if self.known.console.as_deref() != Some(host) => {
+                return Ok(Audience::Nobody);
+            }
+            HostService::Console | HostService::S3(None) => return Ok(Audience::Everybody),
             HostService::S3(Some(bucket)) => (bucket, false),
             HostService::Site(site) if self.servers.borrow().contains(&site) => {
                 return Ok(Audience::Everybody);

@@ -62,6 +62,8 @@ pub enum Error {
 pub struct Settings {
     /// The host names of S3, in lower case.
     pub s3_hosts: Vec<String>,
+    /// The host name of the web console on the https listener.
+    pub console_host: Option<String>,
     /// The parent domains of web sites, in lower case.
     pub web_domains: Vec<String>,
     /// The sites that are installed servers. This is the only setting that can change at runtime.
@@ -96,6 +98,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let bus = given.channel("bus")?;
     let known = KnownHosts {
         s3: settings.s3_hosts,
+        console: settings.console_host,
         sites: settings.web_domains,
     };
     let challenges = match settings.has_http {

@@ -16,7 +16,7 @@ const ATTEMPTS_MAX: u32 = 3;
 /// The listener to which a client has connected.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Port {
-    /// S3 and web sites.
+    /// S3, web sites, and the web console under its own host name.
     Store,
     /// The web console, whose origin must not serve any bucket.
     Console,
@@ -72,6 +72,7 @@ impl HandOver {
         let is_for_web = self.is_for_web(&session.host, port);
         let service = match port {
             Port::Console => &self.pages,
+            _ if self.known.is_console(&session.host) => &self.pages,
             _ if is_for_web => &self.web,
             _ => &self.s3,
         };

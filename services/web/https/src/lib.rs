@@ -70,6 +70,8 @@ struct Shared {
 pub struct Settings {
     /// The host names of S3, in lower case.
     pub s3_hosts: Vec<String>,
+    /// The host name of the web console on the https listener.
+    pub console_host: Option<String>,
     /// The parent domains of web sites, in lower case.
     pub web_domains: Vec<String>,
     /// The HTTPS port, for redirects.
@@ -97,6 +99,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), runtime::Error> {
     let (door, bus) = (given.channel("door")?, given.channel("bus")?);
     let known = KnownHosts {
         s3: settings.s3_hosts,
+        console: settings.console_host,
         sites: settings.web_domains,
     };
     let ports = Listeners {

@@ -44,18 +44,32 @@ export function isConfirmed() {
   return stored?.accessKey === session.accessKey && Date.now() < stored.endMs;
 }
 
-/** @param {{add: unknown} | {remove: unknown}} change */
-export async function changeMethod(change) {
+/** A request that needs a confirmation. @param {string} action @param {object} body */
+async function postConfirmed(action, body) {
   try {
-    await postSigned("change", {confirmation: tabStorage.get("confirmation")?.confirmation ?? "", ...change});
+    return await postSigned(action, {confirmation: tabStorage.get("confirmation")?.confirmation ?? "", ...body});
   } catch (error) {
     if (isDenied(error)) tabStorage.take("confirmation");
     throw error;
   }
 }
 
-/** The name of the OpenID Connect provider, if the node has one. @returns {Promise<string | null>} */
-export const providerName = async () => (await (await fetch("/login/options")).json()).provider;
+/** @param {{add: unknown} | {remove: unknown}} change */
+export async function changeMethod(change) {
+  await postConfirmed("change", change);
+}
+
+/** Leaves for `views/transfer.js` at another address of the console. @param {string} user @param {string} origin */
+export async function startTransfer(user, origin) {
+  const {token} = await postConfirmed("start-transfer", {origin});
+  location.assign(`${origin}/#${new URLSearchParams({view: "transfer", user, token})}`);
+}
+
+/**
+ * The name of the OpenID Connect provider, and the address of the console that all nodes share.
+ * @returns {Promise<{provider: string | null, public_url: string | null}>}
+ */
+export const loginOptions = async () => (await fetch("/login/options")).json();
 
 /** @typedef {"login" | "invitation" | "confirm" | "link"} Purpose */
 

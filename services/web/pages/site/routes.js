@@ -15,7 +15,7 @@ import {t} from "./ui/translation.js";
 
 /** The views that the user may open. The first one is the default. @returns {Route[]} */
 export function routes() {
-  const entrances = [{view: "invitation"}, {view: "callback"}];
+  const entrances = [{view: "invitation"}, {view: "transfer"}, {view: "callback"}];
   if (!session.me) return [{view: "login"}, ...entrances];
   const isOperator = Boolean(session.me.role);
   const storage = t("Storage"), access = t("Access"), system = t("System");

@@ -41,6 +41,9 @@ import {deleteLogin, loadLogin, storeLogin} from "./stored-session.js";
 /** The code of the node's answer to a key that has expired, was deleted, or belongs to a suspended user. */
 const WRONG_KEY = "wrong-key";
 const EXPIRY_CHECK_MS = 30_000;
+/** Any node can run these. Other commands of operators, such as erasing a disk, must reach the node that the page shows. */
+const ON_ANY_NODE = new Set(["whoami", "user", "group", "key", "bucket", "snapshot", "explain", "site", "domain", "overview", "metrics"]);
+const MISDIRECTED = 421;
 const LOGGED_OUT = {accessKey: "", commandKey: null, s3Key: null, expiresMs: null, me: null};
 
 /** @type {import("./stored-session.js").Login & {me: Me | null}} */
@@ -85,13 +88,13 @@ export const hmac = (key, text) => crypto.subtle.sign("HMAC", /** @type {CryptoK
 /** @param {string | BufferSource} data */
 export const hmacKey = data => crypto.subtle.importKey("raw", bytes(data), {name: "HMAC", hash: "SHA-256"}, false, ["sign"]);
 
-/** Moves the token of an invitation, or the provider's code, out of the address bar and the history. */
+/** Moves the token of an invitation or a transfer, or the provider's code, out of the address bar and the history. */
 export function hideSecretsInUrl() {
   const {view, user, token} = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
   const query = new URLSearchParams(location.search);
-  if (view === "invitation" && token) {
-    tabStorage.put("invitation", {user: user ?? "", token});
-    history.replaceState(null, "", "/#view=invitation");
+  if (["invitation", "transfer"].includes(view) && token) {
+    tabStorage.put(view, {user: user ?? "", token});
+    history.replaceState(null, "", `/#view=${view}`);
   } else if (query.has("state")) {
     tabStorage.put("callback", Object.fromEntries(query));
     history.replaceState(null, "", "/#view=callback");
@@ -169,11 +172,12 @@ export const command = (...args) => commandWithFile(undefined, ...args);
 
 /** Like `command`, with the content of the file that it names. @param {string | undefined} input @param {string[]} args @returns {Promise<any>} */
 export async function commandWithFile(input, ...args) {
+  const node = session.me?.role && !ON_ANY_NODE.has(args[0]) ? session.me.node : null;
   for (;;) {
     const body = JSON.stringify({access_key: session.accessKey, challenge, nonce: crypto.randomUUID(), words: args, input});
-    const headers = {"x-signature": hex(await hmac(session.commandKey, body))};
+    const headers = {"x-signature": hex(await hmac(session.commandKey, body)), ...node && {"x-node": node}};
     const response = await fetch("/command", {method: "POST", headers, body});
-    if (!response.ok) throw new Error(await response.text());
+    if (!response.ok && response.status !== MISDIRECTED) throw new Error(await response.text());
     const reply = await response.json();
     if ("done" in reply) return reply.done;
     if (reply.coded?.code === WRONG_KEY && session.me) return returnToLogin();

@@ -9,6 +9,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use object_http::response::{self, Response};
 use protocol::inspect::{INPUT_BYTES_MAX, OperatorCommand, Outcome, SIGNED};
+use protocol::message;
 use protocol::roles::Role;
 use protocol::signed::{KEY_PREFIX, SignedAnswer, SignedCommand};
 use runtime::Bus;
@@ -29,13 +30,16 @@ static RUNNING: Semaphore = Semaphore::const_new(6);
 /// The sender of a request. The errors of its methods say why the `console` service did not reply.
 pub(crate) struct Client<'a> {
     pub(crate) bus: &'a Bus,
+    /// The name of this node.
+    pub(crate) node: &'a str,
     pub(crate) address: IpAddr,
     /// The origins that it uses for the console and for S3.
     pub(crate) origins: Option<[String; 2]>,
 }
 
 impl Client<'_> {
-    /// `POST /command`, with the signature in the header `x-signature`.
+    /// `POST /command`, with the signature in the header `x-signature`. The header `x-node` restricts
+    /// the command to one node.
     pub(crate) async fn command(
         &self,
         headers: &HeaderMap,
@@ -52,6 +56,9 @@ impl Client<'_> {
             let why = format!("expected x-signature and at most {INPUT_BYTES_MAX} bytes of text\n");
             return Ok(with_body(StatusCode::BAD_REQUEST, TEXT, why));
         };
+        if headers.get("x-node").is_some_and(|node| node != self.node) {
+            return Ok(misdirected());
+        }
         let json = self.forward(signature, text).await?;
         Ok(with_body(StatusCode::OK, "application/json", json))
     }
@@ -130,6 +137,18 @@ fn basic_credentials(headers: &HeaderMap) -> Option<(String, String)> {
     let text = String::from_utf8(BASE64_STANDARD.decode(encoded).ok()?).ok()?;
     let (user, password) = text.split_once(':')?;
     Some((user.into(), password.into()))
+}
+
+/// The browser may retry on another connection, which can reach the right node.
+fn misdirected() -> Response {
+    let why = message!(
+        "other-node",
+        "this address now reaches another node, so the command has not run; reload the page"
+    );
+    let json = json!({"failed": why.as_str(), "coded": why.coded()}).to_string();
+    let mut response = with_body(StatusCode::MISDIRECTED_REQUEST, "application/json", json);
+    response::set(&mut response, "connection", "close");
+    response
 }
 
 fn unauthorized(why: &str) -> Response {

@@ -33,10 +33,25 @@ pub(crate) fn own_origin(scheme: &str, headers: &HeaderMap) -> Option<String> {
     Some(format!("{scheme}://{}", authority(headers)?))
 }
 
+/// [`Settings::public_url`], if the client uses it.
+pub(crate) fn public_origin<'a>(settings: &'a Settings, headers: &HeaderMap) -> Option<&'a str> {
+    let (url, own) = (
+        settings.public_url.as_deref()?,
+        own_origin("https", headers)?,
+    );
+    url.eq_ignore_ascii_case(own.trim_end_matches(":443"))
+        .then_some(url)
+}
+
 /// The origin at which the client reaches S3. `uses_tls` refers to this node's own https.
 pub(crate) fn s3_origin(settings: &Settings, uses_tls: bool, headers: &HeaderMap) -> String {
     if let Some(url) = &settings.s3_url {
         return url.clone();
+    }
+    // This keeps the URL's port, which a router may forward to another one.
+    if let Some((_, domain)) = public_origin(settings, headers).and_then(|url| url.split_once('.'))
+    {
+        return format!("https://s3.{domain}");
     }
     let Some(https) = settings.https.filter(|_| uses_tls) else {
         return origin("http", settings.s3, headers);
@@ -79,6 +94,9 @@ pub(crate) fn set_security_headers(response: &mut Response, s3: &str) {
     );
     response::set(response, "content-security-policy", &policy);
     response::set(response, "cross-origin-opener-policy", "same-origin");
+    // Members' sites on sibling subdomains must not share a process with the console.
+    response::set(response, "origin-agent-cluster", "?1");
+    response::set(response, "cross-origin-resource-policy", "same-origin");
     response::set(response, "x-content-type-options", "nosniff");
     if !response.headers().contains_key(CACHE_CONTROL) {
         response::set(response, "cache-control", "no-store");
@@ -93,12 +111,13 @@ mod tests {
     fn host_in_a_domain_gets_the_host_name_of_s3() {
         let settings = serde_json::json!({
             "s3": "[::]:3900", "https": "[::]:443", "domains": ["a.org"], "s3_host": "s3.a.org",
-            "trusted_proxies": [],
+            "trusted_proxies": [], "node": "attic", "public_url": "https://console.a.org",
         });
         let settings: Settings = serde_json::from_value(settings).unwrap();
         for (host, uses_tls, expected) in [
             ("a.org:3909", true, "https://s3.a.org:443"),
             ("Attic.A.org:3909", true, "https://s3.a.org:443"),
+            ("Console.a.org:443", true, "https://s3.a.org"),
             ("nota.org:3909", true, "https://nota.org:443"),
             ("[2001:db8::1]:3909", true, "https://[2001:db8::1]:443"),
             ("a.org:3909", false, "http://a.org:3900"),

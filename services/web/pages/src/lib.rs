@@ -45,6 +45,10 @@ const TEXT: &str = "text/plain; charset=utf-8";
 /// The part of the node's configuration that this service needs.
 #[derive(Serialize, Deserialize)]
 pub struct Settings {
+    /// The name of this node.
+    pub node: String,
+    /// The console's origin on the https listener, which all nodes share.
+    pub public_url: Option<String>,
     /// The address of the S3 listener, to which the browser sends its S3 requests.
     pub s3: SocketAddr,
     /// The address of the https listener, used instead if the console was loaded over HTTPS.
@@ -107,6 +111,7 @@ impl Handler for Pages {
         let s3 = files::s3_origin(&settings, peer.uses_tls, &head.headers);
         let client = commands::Client {
             bus: &worker.bus,
+            node: &settings.node,
             address: sender.address,
             origins: files::own_origin(sender.scheme(), &head.headers).map(|own| [own, s3.clone()]),
         };
@@ -116,7 +121,12 @@ impl Handler for Pages {
                 Ok(login::post(&client, &head, body).await)
             }
             (&Method::GET, "/login/options") => Ok(login::options(&settings)),
-            (&Method::GET, "/metrics") => client.metrics(&head.headers, request_id).await,
+            // The shared address is open to the internet, and would mix the counters of all nodes.
+            (&Method::GET, "/metrics")
+                if files::public_origin(&settings, &head.headers).is_none() =>
+            {
+                client.metrics(&head.headers, request_id).await
+            }
             (&Method::GET | &Method::HEAD, path) => Ok(files::file(path, &head.headers, &s3)),
             _ => Ok(with_body(StatusCode::METHOD_NOT_ALLOWED, TEXT, "use GET\n")),
         };

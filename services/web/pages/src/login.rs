@@ -30,7 +30,7 @@ static RUNNING: Semaphore = Semaphore::const_new(16);
 
 /// `GET /login/options`: what the login page offers. It does not start `accounts`.
 pub(crate) fn options(settings: &Settings) -> Response {
-    let options = json!({"provider": settings.provider});
+    let options = json!({"provider": settings.provider, "public_url": settings.public_url});
     with_body(StatusCode::OK, JSON, options.to_string())
 }
 

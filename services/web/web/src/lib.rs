@@ -60,6 +60,8 @@ pub struct Settings {
     pub hosts: Vec<String>,
     /// The host names of S3, in lower case.
     pub s3_hosts: Vec<String>,
+    /// The host name of the web console on the https listener.
+    pub console_host: Option<String>,
     /// The networks of the proxies whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<IpNet>,
     /// The sites that are installed servers. This is the only setting that can change at runtime.
@@ -94,6 +96,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
 
     coalescing::KNOWN_HOSTS.get_or_init(|| KnownHosts {
         s3: settings.s3_hosts,
+        console: settings.console_host,
         sites: settings.hosts.clone(),
     });
     let shared = worker::Settings {

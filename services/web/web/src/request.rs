@@ -56,6 +56,9 @@ impl Web {
     ) -> Response {
         let started_at = Instant::now();
         let (head, body) = request.into_parts();
+        if crate::coalescing::is_for_console(&head) {
+            return response::empty(StatusCode::MISDIRECTED_REQUEST);
+        }
         let (method, mut body) = (head.method.clone(), Some(body));
         let span = runtime::trace::begin(protocol::trace::Side::Served, "web", &method);
         let (mut response, record) = match WebRequest::new(&worker, head, peer, request_id) {

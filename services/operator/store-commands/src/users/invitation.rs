@@ -21,7 +21,7 @@ pub struct ConsoleAddress {
     pub has_tls: bool,
     /// A public host name of this node that has a certificate.
     pub host: Option<String>,
-    /// The URL under which a proxy publishes the console.
+    /// `console.url`.
     pub url: Option<String>,
 }
 
@@ -164,7 +164,7 @@ pub(super) async fn invite(console: &Console, options: Options) -> Answer {
     let mut text = format!("{opening}. It works once, within {lifetime}:\n\n  {shown}\n");
     if let Some(obstacle) = obstacle {
         text += &format!(
-            "\n{obstacle} Set `console.listen` and `https.listen`, or `console.url` behind a proxy: see docs/operations/console.md#address. The part of the link from `/#` works at the console of any node."
+            "\n{obstacle} Set `console.url`, or `console.listen` and `https.listen`: see docs/operations/console.md#address. The part of the link from `/#` works at the console of any node."
         );
     }
     let fields = json!({

@@ -88,6 +88,9 @@ impl Plan {
             }
         }
         let plan = Self::of_text(layers, text)?;
+        if sender == Sender::Web {
+            web_limits::check_exposure(&task.running, &plan.node)?;
+        }
         if edits.iter().any(|one| one.name == "cluster.join") && plan.node.cluster.mesh().is_none()
         {
             return Err(Error::NeedsMesh);

@@ -3,7 +3,7 @@
 
 use super::Task;
 use crate::Error;
-use node_config::{Change, Document, Platform, WebAccess};
+use node_config::{Change, Document, NodeConfig, Platform, WebAccess};
 use protocol::config::{Edit, Permission};
 use protocol::drives::BACKUP_MOUNT_POINT;
 
@@ -38,6 +38,16 @@ pub(crate) fn check_changes(
         }
     }
     Ok(())
+}
+
+/// An access key must not be enough to open the console to the internet.
+pub(crate) fn check_exposure(running: &NodeConfig, next: &NodeConfig) -> Result<(), Error> {
+    match next.public_console() {
+        Some(url) if running.public_console() != Some(url) => {
+            require(Permission::Host, &running.console.allow, "console.url")
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The web console may confirm or roll back only a change of keys that it may change.

@@ -1,4 +1,4 @@
-//! Routes a host name to S3 or to a web site, because both share one https address.
+//! Routes a host name to S3, a web site or the web console, because they share one https address.
 
 use crate::names::{is_below, split_host};
 use std::net::IpAddr;
@@ -14,6 +14,8 @@ pub enum HostService {
     S3(Option<String>),
     /// The web site of a bucket.
     Site(String),
+    /// The web console.
+    Console,
 }
 
 /// The host names that the operator has configured, in lower case and without ports.
@@ -23,15 +25,28 @@ pub struct KnownHosts {
     pub s3: Vec<String>,
     /// Domains whose subdomains are the web sites of buckets.
     pub sites: Vec<String>,
+    /// The host name of the web console.
+    pub console: Option<String>,
 }
 
 impl KnownHosts {
+    /// Whether `host` belongs to the web console. That includes its subdomains, because a site
+    /// there could replace the console's passkeys in a browser.
+    pub fn is_console(&self, host: &str) -> bool {
+        self.console
+            .as_ref()
+            .is_some_and(|console| host == console || is_below(host, console))
+    }
+
     /// The service for `host`, a lower-case name or an IP address.
     ///
     /// The longest known suffix decides, and S3 wins a tie: SDKs prepend the bucket to the
     /// endpoint's name, whereas a browser can use another domain. Any other public name is the
     /// custom domain of a site.
     pub fn service_of(&self, host: &str) -> HostService {
+        if self.is_console(host) {
+            return HostService::Console;
+        }
         if host.parse::<IpAddr>().is_ok() || self.s3.iter().any(|known| known == host) {
             return HostService::S3(None);
         }
@@ -70,6 +85,7 @@ mod tests {
         let known = KnownHosts {
             s3: owned(&["localhost", "s3.localhost", "s3.example.org"]),
             sites: owned(&["example.org", "web.localhost", "localhost"]),
+            console: Some("console.example.org".into()),
         };
         let s3 = |bucket: Option<&str>| HostService::S3(bucket.map(str::to_owned));
         let site = |bucket: &str| HostService::Site(bucket.to_owned());
@@ -84,6 +100,9 @@ mod tests {
             ("photos.localhost", s3(Some("photos"))),
             ("photos.web.localhost", site("photos")),
             ("www.association.net", site("www.association.net")),
+            ("console.example.org", HostService::Console),
+            ("a.console.example.org", HostService::Console),
+            ("myconsole.example.org", site("myconsole")),
             ("nas", s3(None)),
             ("nas.lan", s3(None)),
         ] {

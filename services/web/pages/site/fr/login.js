@@ -1,6 +1,7 @@
 // The French strings of the login and the invitation. Translated by a model.
 
 export default {
+  "A passkey for this address": "Une passkey pour cette adresse",
   "At least 10 characters. A few unrelated words are easy to remember, and hard to guess.": "Au moins 10 caractères. Quelques mots sans rapport sont faciles à retenir, et difficiles à deviner.",
   "Confirmed. You can now change how you log in.": "C’est confirmé. Vous pouvez modifier vos moyens de connexion.",
   "Continue with {}": "Continuer avec {}",
@@ -28,6 +29,7 @@ export default {
   "Welcome back, {}": "Bon retour, {}",
   "Welcome, {}": "Bienvenue, {}",
   "You are logged out of this browser, but the node could not end the session. End it on your account page.": "Ce navigateur est déconnecté, mais le nœud n’a pas pu fermer la session. Fermez-la sur la page de votre compte.",
+  "Your other ways to log in keep working.": "Vos autres moyens de connexion restent valables.",
   "Your session has ended. Log in again to continue.": "Votre session est terminée. Reconnectez-vous pour continuer.",
   "Your user name is {}. Choose how you will log in.": "Votre nom d’utilisateur est {}. Choisissez comment vous connecter.",
   "or": "ou",

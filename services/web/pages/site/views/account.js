@@ -1,9 +1,9 @@
 // The user's own account: quota, login methods, sessions and access keys.
 
-import {postSigned, providerName} from "../logins.js";
+import {loginOptions, postSigned} from "../logins.js";
 import {command, me} from "../session.js";
 import {action, badge, card, emblem, emptyState, hint, identity, meter, pageHeader, relativeTime, row, size, stat, stats, table, translator} from "../ui.js";
-import {methodsCard} from "./account/methods.js";
+import {methodsCard, transferNotice} from "./account/methods.js";
 import {deleteUserKeyButton, keyName, lastUse, newUserKeyButton, scope, userKeys} from "./keys/user-keys.js";
 
 const t = await translator("account");
@@ -46,11 +46,12 @@ const keysCard = keys => card(
 
 export default async function () {
   const {name} = me();
-  const [user, sessions, keys, methods, provider] = await Promise.all([
-    command("user", "info", name), command("user", "session", "list", name), userKeys(name), postSigned("methods"), providerName(),
+  const [user, sessions, keys, methods, {provider, public_url}] = await Promise.all([
+    command("user", "info", name), command("user", "session", "list", name), userKeys(name), postSigned("methods"), loginOptions(),
   ]);
   return [
     pageHeader(t("Account"), {description: t("You are logged in as {}.", name), badges: user.role && row(badge(user.role, "info", "shield"))}),
+    transferNotice(name, methods, provider, public_url),
     usage(user), methodsCard(name, methods, provider), sessionsCard(name, sessions, provider), keysCard(keys),
   ];
 }

@@ -1,6 +1,6 @@
 // An invitation or a recovery link: the user chooses how to log in.
 
-import {createPasskey, hasPasskeys, isDenied, post, providerName, startSession, visitProvider} from "../logins.js";
+import {createPasskey, hasPasskeys, isDenied, loginOptions, post, startSession, visitProvider} from "../logins.js";
 import {tabStorage} from "../session.js";
 import {form, h, linkButton, navigate, notice, pageHeader, translator} from "../ui.js";
 import {newPassword, newPasswordFields, otherWays, separator} from "./account/choices.js";
@@ -18,7 +18,7 @@ const page = (...content) => h("div", {class: "login"}, content);
 
 export default async function () {
   if (!isSecureContext) return page(pageHeader(t("Invitation")), notice("warn", t("Logging in requires HTTPS or localhost. Start the node with --https.")));
-  const invitation = tabStorage.get("invitation"), provider = await providerName();
+  const invitation = tabStorage.get("invitation"), {provider} = await loginOptions();
   const state = invitation && await post("invitation", invitation).catch(error => {
     if (!isDenied(error)) throw error;
     tabStorage.take("invitation");

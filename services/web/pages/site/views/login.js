@@ -1,6 +1,6 @@
 // The login of a user, or with an access key.
 
-import {hasPasskeys, passkeyProof, providerName, startSession, visitProvider} from "../logins.js";
+import {hasPasskeys, loginOptions, passkeyProof, startSession, visitProvider} from "../logins.js";
 import {logIn, takeLogoutReason} from "../session.js";
 import {checkbox, errorMessage, field, fill, form, h, notice, pageHeader, refresh, stack, translator} from "../ui.js";
 import {otherWays, separator} from "./account/choices.js";
@@ -49,7 +49,7 @@ function reasonNotice() {
 
 export default async function () {
   if (!isSecureContext) return [pageHeader(t("Log in")), notice("warn", t("Logging in requires HTTPS or localhost. Start the node with --https."))];
-  const provider = await providerName(), content = stack();
+  const {provider} = await loginOptions(), content = stack();
   /** @type {[string, () => import("../ui/dom.js").Child][]} */
   const ways = [[t("Account"), () => asUser(provider)], [t("Access key"), withKey]];
   const buttons = ways.map(([label], index) => h("button", {type: "button", onclick: () => select(index)}, label));

@@ -1,6 +1,6 @@
 // The user's password, passkeys and account at the provider. Each change needs a fresh login.
 
-import {changeMethod, confirm, createPasskey, hasPasskeys, isConfirmed, passkeyProof, visitProvider} from "../../logins.js";
+import {changeMethod, confirm, createPasskey, hasPasskeys, isConfirmed, passkeyProof, startTransfer, visitProvider} from "../../logins.js";
 import {badge, button, card, emblem, field, form, hint, identity, notice, openAction, openDialog, relativeTime, row, stack, table, translator} from "../../ui.js";
 import {newPassword, newPasswordFields, otherWays, separator, userField} from "./choices.js";
 
@@ -28,6 +28,14 @@ function whenConfirmed(user, methods, provider, next) {
     methods.password && others && separator(), others,
     !methods.password && !others && notice("warn", t("None of your ways to log in works at this address. Use the address of your passkey, or ask an operator for a link."))));
   return dialog;
+}
+
+/** For a user whose passkeys do not work at `url`. @param {string} user @param {Methods} methods @param {string | null} provider @param {string | null} url */
+export function transferNotice(user, methods, provider, url) {
+  const origins = methods.passkeys.map(({origin}) => origin);
+  if (!url || url === location.origin || origins.length === 0 || origins.includes(url)) return null;
+  return notice("info", t("The console is also at {}, where your passkeys do not work.", url),
+    button(t("Create a passkey there"), () => whenConfirmed(user, methods, provider, () => startTransfer(user, url))));
 }
 
 /** @param {string} user @param {Methods} methods @param {string | null} provider */
