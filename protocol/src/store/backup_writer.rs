@@ -69,6 +69,8 @@ pub enum BackupAnswer {
     Restored(Vec<String>),
     /// The target is reachable, but unfit for the call.
     Refused(Message),
+    /// Another node or command has the target's write lock.
+    Locked,
 }
 
 /// Backs up the whole store to the target in `[backup]`.
@@ -78,7 +80,8 @@ pub struct WriteBackup {
     pub target: String,
     /// Where the target was at the last backup; `None` before the first.
     pub previous: Option<TargetLocation>,
-    /// The operator accepts a target without its earlier backups, or on the node's own disk.
+    /// The operator accepts a target without its earlier backups, with those of another cluster, or
+    /// on the node's own disk.
     pub is_new: bool,
 }
 

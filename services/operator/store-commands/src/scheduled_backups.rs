@@ -20,6 +20,7 @@ use protocol::membership::{Member, MemberState};
 use protocol::message;
 use protocol::message::Message;
 use protocol::metadata::request::DeleteVaultEntry;
+use protocol::metadata::{MetadataError, VaultEntry};
 use record::{Peer, Record};
 use serde_json::{Value, json};
 use std::cell::RefCell;
@@ -31,8 +32,13 @@ use tokio::time::timeout;
 /// Vault entries are named with this prefix plus a node's key. The value is a [`Record`] in JSON.
 /// Backups leave out everything below `backup/`.
 const PREFIX: &str = "backup/schedule/";
+/// A node changes this entry before it starts a backup to a bucket. Of the nodes that have read the
+/// same revision, only one succeeds.
+const TURN: &str = "backup/schedule/turn";
 /// The longest pause, after which a change of the clock or of another node's record is noticed.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
+/// The pause while another node writes a backup, after which its loss is noticed.
+const STANDBY_INTERVAL: Duration = Duration::from_secs(10);
 /// The first pause while the vault is unavailable. It doubles up to [`POLL_INTERVAL`].
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// How long `backup now` waits for the result.
@@ -61,14 +67,14 @@ struct Request {
 /// The commands for scheduled backups.
 #[derive(Subcommand)]
 pub enum BackupCommand {
-    /// Start a backup to the target in `[backup]` of node.toml.
+    /// Start a backup to the target in `[backup]`.
     ///
     /// The command waits 20 seconds for the result. A longer backup continues, and `status` shows
     /// its result. See docs/operations/backup.md#scheduled-backups.
     #[command(add = admin("backup now"))]
     Now {
-        /// Accept a target whose earlier backups are gone, or a directory on the node's own file
-        /// system.
+        /// Accept a target whose earlier backups are gone or belong to another cluster, or a
+        /// directory on the node's own file system.
         #[arg(long)]
         new: bool,
     },
@@ -158,6 +164,7 @@ async fn step(
         node_key,
         stored,
         peers,
+        turn,
     } = Records::read(console).await?;
     let loaded = STATE.with_borrow(|state| state.own.clone());
     let loaded = loaded.or_else(|| stored.clone().map(Record::after_restart));
@@ -175,7 +182,7 @@ async fn step(
     {
         let reason = format!("the node {node} is writing a backup to this target now");
         request.take().map(|one| one.reply.send(Err(reason.into())));
-        return Ok(POLL_INTERVAL);
+        return Ok(STANDBY_INTERVAL);
     }
     let wait_ms = own.next_ms.saturating_sub(runtime::unix_ms());
     if request.is_none() && wait_ms > 0 {
@@ -190,9 +197,13 @@ async fn step(
     own.start(runtime::unix_ms());
     // The attempt is stored first, so that a backup that crashes the node is retried with backoff.
     store(console, &node_key, &own).await?;
+    // A node that reads the new revision also sees this attempt. After a failure, the next step
+    // stores the remembered record again.
+    if schedule.is_shared {
+        take_turn(console, turn).await?;
+    }
     remember(&own);
-    let result = write(console, &call).await;
-    own.finish(&result, runtime::unix_ms());
+    let result = write(console, &call, &mut own).await;
     own.plan(schedule.timing, &peers, runtime::unix_ms());
     remember(&own);
     let stored = store(console, &node_key, &own).await;
@@ -200,11 +211,30 @@ async fn step(
     stored.map(|()| Duration::ZERO)
 }
 
-/// Has `backup-writer` make a backup, and logs the result.
-async fn write(console: &Console, call: &WriteBackup) -> Result<WrittenBackup, Message> {
+async fn take_turn(console: &Console, seen: Option<VaultEntry>) -> Result<(), CommandError> {
+    match vault::put(console, TURN.into(), seen, Vec::new()).await {
+        Err(CommandError::Metadata(MetadataError::PreconditionFailed)) => Err(
+            CommandError::Failed("another node has just started a backup".into()),
+        ),
+        result => result,
+    }
+}
+
+/// Has `backup-writer` make a backup, and logs and records the result.
+async fn write(
+    console: &Console,
+    call: &WriteBackup,
+    own: &mut Record,
+) -> Result<WrittenBackup, Message> {
     let target = &call.target;
     runtime::info!("starting a backup to {target}");
-    let result = match writer::call(console, BackupCall::Write(call.clone())).await {
+    let answer = writer::call(console, BackupCall::Write(call.clone())).await;
+    let is_locked = answer == Ok(BackupAnswer::Locked);
+    let result = match answer {
+        Ok(BackupAnswer::Locked) => Err(message!(
+            "target-locked",
+            "another node or command has locked it; the lock of a lost node expires after 30 minutes"
+        )),
         Ok(BackupAnswer::Written(written)) => Ok(written),
         Ok(_) => Err(CommandError::Mismatch(SERVICE).message()),
         Err(reason) => Err(reason),
@@ -218,6 +248,10 @@ async fn write(console: &Console, call: &WriteBackup) -> Result<WrittenBackup, M
             (written.problem.iter()).for_each(|problem| runtime::warn!("{problem}"));
         }
         Err(reason) => runtime::warn!("{reason}"),
+    }
+    match &result {
+        Err(reason) if is_locked => own.finish_locked(reason.clone(), runtime::unix_ms()),
+        _ => own.finish(&result, runtime::unix_ms()),
     }
     result
 }
@@ -260,6 +294,7 @@ struct Records {
     /// That of this node.
     stored: Option<Record>,
     peers: Vec<Peer>,
+    turn: Option<VaultEntry>,
 }
 
 impl Records {
@@ -283,6 +318,7 @@ impl Records {
             node_key: own.key.to_string(),
             stored: record_of(&own),
             peers: others.iter().filter_map(peer).collect(),
+            turn: entries.iter().find(|entry| entry.name == TURN).cloned(),
         })
     }
 }
@@ -304,24 +340,19 @@ pub(crate) async fn status(
     );
     let own = STATE.with_borrow(|state| state.own.clone());
     let name = members.first().map_or("this node", |own| own.name.as_str());
-    let peers = records.iter().flat_map(|records| &records.peers);
-    let peers = peers.filter(|peer| peer.is_alive);
-    let all = own.iter().map(|own| (name, own));
-    let all = all.chain(peers.map(|peer| (peer.node.as_str(), &peer.record)));
-    let findings = all.filter_map(|(node, record)| {
-        record
-            .finding(node)
-            .or_else(|| record.stalled_finding(node, runtime::unix_ms()))
+    let own = own.map(|record| Peer {
+        node: name.into(),
+        record,
+        is_alive: true,
+        has_priority: false,
     });
-    (
-        own.iter().flat_map(Record::fields).collect(),
-        findings.collect(),
-    )
+    let peers = records.map(|records| records.peers).unwrap_or_default();
+    record::summary::summarize(own, peers, runtime::unix_ms())
 }
 
 fn not_configured() -> Message {
     message!(
         "backup-not-configured",
-        "this node has no [backup] section in its node.toml"
+        "this node has no [backup] section; `trousseau status` names the nodes that have one"
     )
 }

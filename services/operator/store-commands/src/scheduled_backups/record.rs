@@ -1,11 +1,12 @@
 //! The state of a node's scheduled backups, and when the next one is due. No I/O.
 
+pub(super) mod summary;
+
 use crate::safety::{Finding, Kind, Level};
 use protocol::backup_writer::{TargetLocation, WrittenBackup};
 use protocol::message;
 use protocol::message::Message;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 const MINUTE_MS: u64 = 60_000;
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
@@ -15,6 +16,8 @@ const BACKOFF_MS_MAX: u64 = 60 * MINUTE_MS;
 /// A node waits this long for each node with the same target and a lower key. That is enough to see
 /// that one of them has started.
 const TURN_MS: u64 = MINUTE_MS;
+/// The lock of a lost node expires after 30 minutes. A target that stays locked for longer is a fault.
+const LOCK_WAIT_MS_MAX: u64 = 40 * MINUTE_MS;
 /// A time further in the future comes from a wrong clock, and must not postpone backups.
 const CLOCK_SKEW_MS_MAX: u64 = 60 * MINUTE_MS;
 
@@ -73,9 +76,12 @@ pub(super) struct Record {
     /// The same with its codes, for a failed run. Release 0.3 does not write it.
     failure: Option<Message>,
     pub(super) next_ms: u64,
+    /// Since when each run has found the target locked.
+    locked_ms: Option<u64>,
 }
 
-/// Another member with a `[backup]` section.
+/// A member with a `[backup]` section.
+#[derive(Clone)]
 pub(super) struct Peer {
     pub(super) node: String,
     pub(super) record: Record,
@@ -124,21 +130,34 @@ impl Record {
         peers
     }
 
-    /// Adopts the backups of `peers`, which share the target, and sets the time of the next run.
-    pub(super) fn plan(&mut self, timing: BackupTiming, peers: &[Peer], now_ms: u64) {
-        let is_credible = |at_ms: &u64| *at_ms <= now_ms.saturating_add(CLOCK_SKEW_MS_MAX);
+    /// Adopts the backups of `peers`, which share the target.
+    fn adopt(&mut self, peers: &[Peer], now_ms: u64) {
+        let is_credible = |at_ms: &u64| is_credible(*at_ms, now_ms);
         self.created_ms = self.created_ms.filter(is_credible);
         for Peer { record, .. } in peers {
             self.location = self.location.or(record.location);
             self.success_ms = self.success_ms.max(record.success_ms.filter(is_credible));
             if record.created_ms.filter(is_credible) > self.created_ms {
-                (self.created_ms, self.attempts) = (record.created_ms, 0);
+                (self.created_ms, self.attempts, self.locked_ms) = (record.created_ms, 0, None);
+                self.next_ms = record.next_ms;
                 self.set_failure(None);
             }
         }
+    }
+
+    /// Adopts the backups of `peers`, which share the target, and sets the time of the next run.
+    pub(super) fn plan(&mut self, timing: BackupTiming, peers: &[Peer], now_ms: u64) {
+        self.adopt(peers, now_ms);
+        let lost = peers
+            .iter()
+            .filter(|one| !one.is_alive && one.record.is_running);
+        let lost_runs_ms = lost.map(|one| one.record.attempt_ms);
         let due_ms = match self.attempts.checked_sub(1) {
-            None => self.created_ms.map_or(0, |last| timing.next_after(last)),
-            Some(_) if !is_credible(&self.attempt_ms) => 0,
+            None => self.created_ms.map_or(0, |last_ms| {
+                let unfinished = lost_runs_ms.filter(|start_ms| *start_ms > last_ms);
+                unfinished.fold(timing.next_after(last_ms), u64::min)
+            }),
+            Some(_) if !is_credible(self.attempt_ms, now_ms) => 0,
             Some(retries) => {
                 let backoff_ms = BACKOFF_MS_MIN.saturating_mul(2_u64.saturating_pow(retries));
                 self.attempt_ms + backoff_ms.min(BACKOFF_MS_MAX)
@@ -163,32 +182,27 @@ impl Record {
             }
             Err(reason) => self.set_failure(Some(reason.clone())),
         }
-        (self.attempt_ms, self.is_running) = (now_ms, false);
+        (self.attempt_ms, self.is_running, self.locked_ms) = (now_ms, false, None);
+    }
+
+    /// Ends a run that has found the target locked. While the lock may be that of a lost node, such
+    /// runs count as one failure, so they neither back off nor raise an alert.
+    pub(super) fn finish_locked(&mut self, reason: Message, now_ms: u64) {
+        let since_ms = self.locked_ms.unwrap_or(now_ms);
+        if self.locked_ms.is_some() && now_ms.abs_diff(since_ms) < LOCK_WAIT_MS_MAX {
+            self.attempts = self.attempts.saturating_sub(1);
+        }
+        self.finish(&Err(reason), now_ms);
+        self.locked_ms = Some(since_ms);
     }
 
     fn set_failure(&mut self, failure: Option<Message>) {
         (self.problem, self.failure) = (failure.as_deref().map(Into::into), failure);
     }
 
-    /// The fields of `status`.
-    pub(super) fn fields(&self) -> [(&'static str, Value); 6] {
-        let next_ms = (!self.is_running).then(|| self.next_ms.max(runtime::unix_ms()));
-        [
-            ("backup_target", self.target.as_str().into()),
-            ("backup_running", self.is_running.into()),
-            ("backup_last_success_ms", self.success_ms.into()),
-            ("backup_next_ms", next_ms.into()),
-            ("backup_problem", self.problem.clone().into()),
-            (
-                "backup_problem_coded",
-                json!(self.failure.as_ref().map(Message::coded)),
-            ),
-        ]
-    }
-
     /// The finding for a failed or flawed run. A failure triggers an alert when its first retry
     /// has failed, too.
-    pub(super) fn finding(&self, node: &str) -> Option<Finding> {
+    fn finding(&self, node: &str) -> Option<Finding> {
         let problem = self.problem.as_deref()?.trim_end_matches('.');
         let problem = self.failure.clone().unwrap_or_else(|| problem.into());
         let (message, remedy) = match self.failures() {
@@ -236,7 +250,7 @@ impl Record {
     }
 
     /// The finding for a run that may hang.
-    pub(super) fn stalled_finding(&self, node: &str, now_ms: u64) -> Option<Finding> {
+    fn stalled_finding(&self, node: &str, now_ms: u64) -> Option<Finding> {
         self.is_stalled(now_ms).then(|| Finding {
             kind: Kind::new("backup-stalled").with("node", node),
             level: Level::Note,
@@ -257,6 +271,10 @@ impl Record {
     fn failures(&self) -> u32 {
         self.attempts.saturating_sub(self.is_running.into())
     }
+}
+
+fn is_credible(at_ms: u64, now_ms: u64) -> bool {
+    at_ms <= now_ms.saturating_add(CLOCK_SKEW_MS_MAX)
 }
 
 #[cfg(test)]
@@ -368,6 +386,39 @@ mod tests {
                 is_stalled
             );
             assert_eq!(peer.is_writing(now_ms), !is_stalled);
+        }
+    }
+
+    #[test]
+    fn run_of_a_lost_node_is_repeated_once() {
+        let (mut own, start_ms) = (after(&[written(None)]), NOON_MS + HOUR_MS);
+        let mut lost = [Peer {
+            node: "cellar".into(),
+            record: own.clone(),
+            is_alive: false,
+            has_priority: true,
+        }];
+        lost[0].record.start(start_ms);
+        own.plan(Interval(DAY_MS), &lost, start_ms);
+        assert_eq!(own.next_ms, start_ms);
+        own.start(start_ms);
+        own.finish(&written(None), start_ms);
+        own.plan(Interval(DAY_MS), &lost, start_ms);
+        assert_eq!(own.next_ms, start_ms + DAY_MS);
+    }
+
+    #[test]
+    fn lock_alerts_only_when_it_should_have_expired() {
+        let mut record = Record::default();
+        for minutes in 0..=40 {
+            let now_ms = NOON_MS + minutes * MINUTE_MS;
+            assert!(next_ms(record.clone(), Daily(0), now_ms) <= now_ms);
+            record.start(now_ms);
+            record.finish_locked("locked".into(), now_ms);
+            assert_eq!(
+                record.finding("attic").unwrap().subject.is_empty(),
+                minutes < 40
+            );
         }
     }
 

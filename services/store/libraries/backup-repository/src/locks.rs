@@ -24,6 +24,8 @@ const LEASES: &str = "locks/";
 /// A lease that has not been renewed for this long belongs to an interrupted command.
 const LEASE_TIMEOUT_S: u64 = 30 * 60;
 const RENEW_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a confirmation of a lease is relied on. Far less than its timeout.
+const CONFIRMED_MS: u64 = 10_000;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The lock mode.
@@ -103,13 +105,24 @@ impl Lock {
         }
     }
 
+    /// Like [`Lock::confirm`], but cheap enough to precede each write or removal. It stops a writer
+    /// that resumes after a suspension or an outage, during which another one has taken over.
+    pub(crate) fn confirm_if_due(&mut self) -> Result<()> {
+        // Unlike the monotonic clock, this one advances while the computer is suspended.
+        let now_ms = runtime::unix_ms();
+        if let Self::Lease(lease) = self
+            && now_ms.abs_diff(lease.confirmed_ms) > CONFIRMED_MS
+        {
+            lease.confirm()?;
+            lease.confirmed_ms = now_ms;
+        }
+        Ok(())
+    }
+
     /// Fails if the lease has expired and another command has removed it.
     pub(crate) fn confirm(&self) -> Result<()> {
         match self {
-            Self::Lease(lease) if lease.bucket.get(&lease.name, None)?.is_none() => {
-                let name = lease.bucket.object_url(&lease.name);
-                Err(Failure(format!("{name}: the lock has expired; try again")))
-            }
+            Self::Lease(lease) => lease.confirm(),
             _ => Ok(()),
         }
     }
@@ -140,6 +153,7 @@ fn lock_file(directory: &Path, access: Access) -> Result<Option<Lock>> {
 pub(crate) struct Lease {
     bucket: Bucket,
     name: String,
+    confirmed_ms: u64,
     /// The thread ends when the sender is dropped.
     renewer: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
 }
@@ -152,6 +166,7 @@ impl Lease {
         let mut lease = Self {
             bucket: bucket.clone(),
             name,
+            confirmed_ms: runtime::unix_ms(),
             renewer: None,
         };
         if lease.has_conflict(access)? {
@@ -172,6 +187,13 @@ impl Lease {
         });
         lease.renewer = Some((stop, renewer));
         Ok(Some(lease))
+    }
+
+    fn confirm(&self) -> Result<()> {
+        self.bucket.get(&self.name, None)?.map(drop).ok_or_else(|| {
+            let name = self.bucket.object_url(&self.name);
+            Failure(format!("{name}: the lock has expired; try again"))
+        })
     }
 
     /// Looks for a conflicting lease, and removes the expired ones.

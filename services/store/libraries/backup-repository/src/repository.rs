@@ -58,6 +58,15 @@ impl Repository {
     pub(crate) fn for_writing(storage: Storage, passphrase: Option<&str>) -> Result<Self> {
         storage.create()?;
         let lock = Lock::for_writing(&storage)?;
+        Self::with_write_lock(storage, lock, passphrase)
+    }
+
+    /// Like [`Repository::for_writing`], for a caller that has the lock.
+    pub(crate) fn with_write_lock(
+        storage: Storage,
+        lock: Lock,
+        passphrase: Option<&str>,
+    ) -> Result<Self> {
         let files = match Files::exist(&storage)? {
             true => Files::open(storage, passphrase)?,
             false => Files::create(storage, passphrase)?,
@@ -176,6 +185,7 @@ impl Repository {
             self.files.storage.write(&pack.summary().file(), &bytes)?;
             self.written += pack.bytes;
             self.index.add(pack)?;
+            self.lock.confirm_if_due()?;
             self.index.write_full_files(&mut self.files)?;
         }
         Ok(())
@@ -184,6 +194,7 @@ impl Repository {
     /// Flushes all pending packs and their index.
     pub(crate) fn finish(&mut self) -> Result<()> {
         self.write_packs(|writer| !writer.is_empty())?;
+        self.lock.confirm_if_due()?;
         self.index.flush(&mut self.files)
     }
 

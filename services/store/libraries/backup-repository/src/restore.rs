@@ -28,7 +28,7 @@ use protocol::metadata::{Bucket, Request};
 use protocol::volumes::{SERVERS_BUCKET, application_of};
 use std::collections::HashMap;
 
-pub(crate) use progress::interrupted_backup;
+pub(crate) use progress::{interrupted_backup, is_restored};
 
 /// The result of a restore or a dry run.
 #[derive(Debug, Default)]

@@ -2,13 +2,16 @@
 //! refuses a target that the command would only warn about.
 
 use crate::files::Files;
+use crate::locks::{Access, Lock};
 use crate::node::Node;
+use crate::record_parts::Detail;
 use crate::repository::Repository;
+use crate::restore::is_restored;
 use crate::restore::staging::stage;
 use crate::snapshots::Interruption;
 use crate::storage::Storage;
 use crate::targets::bucket_address;
-use crate::{Arguments, Failure, Result, backup, command, process};
+use crate::{Arguments, Failure, Result, backup, catalog, command, process};
 use protocol::Channel;
 use protocol::backup_writer::{
     BackupAnswer, BackupCall, TargetLocation, WriteBackup, WrittenBackup,
@@ -138,11 +141,30 @@ impl ScheduledBackup {
         if let Some(why) = refusal(&storage, location, call)? {
             return Ok(BackupAnswer::Refused(why));
         }
-        let mut repository = Repository::for_writing(storage, self.passphrase.as_deref())?;
+        storage.create()?;
+        let Some(lock) = Lock::try_take(&storage, Access::Write)? else {
+            return Ok(BackupAnswer::Locked);
+        };
+        let mut repository =
+            Repository::with_write_lock(storage, lock, self.passphrase.as_deref())?;
         let snapshots = Interruption::default().snapshots(&repository.id_of(address.as_bytes()));
         let result = Node::run_over(self.connections, async |node| {
-            backup::backup(node, &mut repository, &snapshots, &[], PROGRESS_INTERVAL).await
+            if call.previous.is_none()
+                && !call.is_new
+                && awaits_restore(node, &mut repository).await?
+            {
+                return Ok(None);
+            }
+            backup::backup(node, &mut repository, &snapshots, &[], PROGRESS_INTERVAL)
+                .await
+                .map(Some)
         })?;
+        let Some(result) = result else {
+            return Ok(BackupAnswer::Refused(message!(
+                "target-awaits-restore",
+                "it has the backups of another cluster. Restore them first, or run `trousseau backup now --new`"
+            )));
+        };
         let name = result.name.clone();
         let (lines, is_success) =
             match command::finish_backup(repository, result, self.keep, Vec::new()) {
@@ -158,6 +180,19 @@ impl ScheduledBackup {
             location,
         }))
     }
+}
+
+/// Whether all backups are those of another cluster, which this one may be about to replace. A
+/// backup before the restore would become the newest, and be restored in their place.
+async fn awaits_restore(node: &Node, repository: &mut Repository) -> Result<bool> {
+    let (own, mut has_foreign) = (node.origin().await?, false);
+    for name in repository.backups().iter().rev() {
+        match catalog::read(repository, name, Detail::Head)?.and_then(|backup| backup.scope) {
+            Some(scope) if own.as_ref() == Some(&scope.origin) => return Ok(false),
+            scope => has_foreign |= scope.is_some(),
+        }
+    }
+    Ok(has_foreign && !is_restored(node, repository).await?)
 }
 
 /// Refuses a target that may be the mount point of a missing disk, or that has lost its backups.

@@ -87,6 +87,7 @@ impl Repository {
             return Ok(None);
         };
         for name in names {
+            self.lock.confirm_if_due()?;
             self.files.remove(&format!("{BACKUPS}/{name}"))?;
         }
         let Some(needed) = needed else {
@@ -96,6 +97,7 @@ impl Repository {
         // yet be recovered.
         if needed.is_stored(self) {
             for file in std::mem::take(&mut self.index.unknown_packs) {
+                self.lock.confirm_if_due()?;
                 self.files.storage.remove(&file)?;
                 self.files.clear_damage(&file);
             }
@@ -157,12 +159,15 @@ impl Repository {
         // Write the new packs, then the index, and only then delete, so that the index is always
         // valid.
         self.write_packs(|writer| !writer.is_empty())?;
+        self.lock.confirm_if_due()?;
         self.index.rewrite(&mut self.files, &removed)?;
         self.lock.confirm()?;
         for name in self.index.unused_files(&self.files) {
+            self.lock.confirm_if_due()?;
             self.files.remove(&name)?;
         }
         for file in files {
+            self.lock.confirm_if_due()?;
             self.files.storage.remove(&file)?;
             self.files.clear_damage(&file);
         }

@@ -62,6 +62,15 @@ pub(crate) async fn interrupted_backup(
     Ok(backup.filter(|name| repository.backups().contains(name)))
 }
 
+/// Whether a restore of all buckets from this repository has finished.
+pub(crate) async fn is_restored(node: &Node, repository: &Repository) -> Result<bool> {
+    let name = entry_name(repository, &Arguments::default())?;
+    match node.vault_entry(&name).await? {
+        Some(entry) => Ok(decode::<Checkpoint>(&entry.value)?.stage == Stage::Finished),
+        None => Ok(false),
+    }
+}
+
 pub(super) struct Progress<'a> {
     /// `None` in a dry run.
     node: Option<&'a Node>,
