@@ -22,7 +22,12 @@ pub static APPLICATION: Application = Application {
     extend: command_syntax::extend::<Command>,
     run: |console, caller, matches, call| {
         let command = Command::from_arg_matches(matches);
-        Box::pin(async move { command.ok()?.run(console, caller, call).await })
+        Box::pin(async move {
+            if let Err(error) = crate::site_owners::console_url::check(console, matches).await {
+                return Some(Err(error));
+            }
+            command.ok()?.run(console, caller, call).await
+        })
     },
 };
 

@@ -1,6 +1,7 @@
 //! Conflicts between the sites of applications and those of buckets. Metadata refuses a bucket that
 //! comes second. This module refuses an application that does.
 
+pub(crate) mod console_url;
 pub(crate) mod hidden;
 
 use crate::access_keys::authorize;
