@@ -23,10 +23,11 @@ def bucket_keys(store, bucket, endpoint=None):
     }
 
 
-def read_target(store, directory, *args, inside=()):
-    """Runs a command of the node `store` that reads a target. Returns its JSON output."""
+def read_target(store, directory, *args, inside=(), node=None):
+    """Runs a command that reads a target, on `node` or else on `store`. Returns its JSON output."""
     (directory / "passphrase").write_text(f"{PASSPHRASE}\n")
-    command = [*inside, store.program, "--data", store.data, *args, "--passphrase-file", directory / "passphrase"]
+    data = (node or store).data
+    command = [*inside, store.program, "--data", data, *args, "--passphrase-file", directory / "passphrase"]
     done = subprocess.run([*command, "--json"], env=os.environ | store.aws_variables, capture_output=True, timeout=60)
     assert done.returncode == 0, done
     return json.loads(done.stdout)

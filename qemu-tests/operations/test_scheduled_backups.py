@@ -6,7 +6,7 @@ import os
 import subprocess
 import threading
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
 
@@ -39,6 +39,11 @@ def fill(node):
 def assert_restores(store, directory, target, bucket, inside=()):
     read_target(store, directory, "restore", target, "--bucket", "home", "--as", bucket, inside=inside)
     assert {key: store.get(key, bucket) for key in BODIES} == BODIES
+
+
+def back_up(node):
+    node.run_json("backup", "now")
+    assert wait_for_backup(node)["backup_problem"] is None
 
 
 def refusal(node):
@@ -172,6 +177,86 @@ def test_directory_on_the_same_disk_needs_confirmation(user):
         node.run_json("backup", "now", "--new")
         name = node.run_json("backup", "now")["backup"]
         assert [file.name for file in (target / "backups").iterdir()] == [name]
+
+
+def expire_locks(store, bucket):
+    """Does what the next writer would do after 30 minutes."""
+    for lock in store.s3.list_objects_v2(Bucket=bucket, Prefix="attic/lock")["Contents"]:
+        store.s3.delete_object(Bucket=bucket, Key=lock["Key"])
+
+
+@pytest.mark.parametrize("fault", ["crash", long("freeze")])
+def test_another_node_finishes_the_backup_of_a_lost_one(home, bucket, tmp_path, fault):
+    def agreed(nodes, field):
+        values = [node.run_json("status").get(field) for node in nodes]
+        return values.count(values[0]) == len(values) and values[0]
+
+    with Outside() as outside, Proxy(home, outside) as proxy, Cluster() as cluster:
+        for zone in "z0", "z1", "z2":
+            cluster.add(zone, nameserver=outside.nameserver, authorities=outside.authorities)
+        cluster.apply_layout(3)
+        fill(cluster[0])
+        proxy.stalls, keys = True, bucket_keys(home, bucket, proxy.endpoint) | {"passphrase": PASSPHRASE, "keep": 1}
+        cluster[0].run_json("config", "set", "--cluster", *(f"backup.{key}={value}" for key, value in keys.items()))
+        wait_until(lambda: agreed(cluster, "backup_nodes") == ["n0", "n1", "n2"], 120, "all have the schedule")
+        assert proxy.has_stalled.wait(60)
+        lost = cluster[int(wait_until(lambda: agreed(cluster, "backup_node"), 60, "all name the writer")[1:])]
+        others = [node for node in cluster if node is not lost]
+        assert all(f"{lost.name} is writing" in refusal(node) for node in others)
+        assert not any("starting a backup" in node.log() for node in others)
+
+        with ExitStack() as faults:
+            if fault == "crash":
+                lost.kill_tree()
+                faults.callback(lost.run)
+            else:
+                faults.enter_context(lost.paused())
+                assert "locked it" in wait_until(lambda: agreed(others, "backup_problem"), 120, "they wait")
+            proxy.stalls = False
+            expire_locks(home, bucket)
+            made_ms = wait_until(lambda: agreed(others, "backup_last_success_ms"), 180, "another takes over")
+            assert agreed(others, "backup_nodes") == [node.name for node in others]
+        lost.wait_until_serving()
+        for node in lost, *others:
+            status = wait_for_backup(node, within=120)
+            assert (status["backup_last_success_ms"], status["backup_problem"]) == (made_ms, None)
+        assert sum(node.log().count("Created backup") for node in cluster) == 1
+        (first,) = lost.run_json("backup", "list")
+        back_up(lost)
+        (kept,) = others[0].run_json("backup", "list")
+        assert kept["backup"] > first["backup"]
+        read_target(home, tmp_path, "backup", "check", keys["target"])
+        assert_restores(home, tmp_path, keys["target"], f"after-{fault}")
+
+
+@pytest.mark.long
+def test_writer_that_has_lost_its_lock_writes_no_index(home, bucket, tmp_path):
+    with Outside() as outside, Proxy(home, outside) as proxy:
+        options = [*outside.options, *configure(tmp_path, **bucket_keys(home, bucket, proxy.endpoint))]
+        with Home.start(options=options) as node:
+            wait_for_backup(node)
+            fill(node)
+            before = home.s3.list_objects_v2(Bucket=bucket, Prefix="attic/index")["KeyCount"]
+            proxy.stalls = True
+            assert node.run_json("backup", "now")["running"]
+            expire_locks(home, bucket)
+            proxy.stalls = False
+            assert "the lock has expired" in wait_for_backup(node, "backup_problem")["backup_problem"]
+            assert home.s3.list_objects_v2(Bucket=bucket, Prefix="attic/index")["KeyCount"] == before
+
+
+def test_new_cluster_makes_no_backup_before_its_restore(home, bucket, tmp_path):
+    keys = bucket_keys(home, bucket)
+    with Home.start(options=configure(tmp_path, **keys)) as old:
+        wait_for_backup(old)
+        fill(old)
+        back_up(old)
+    with Home.start(options=configure(tmp_path, **keys)) as new:
+        assert "another cluster" in wait_for_backup(new, "backup_problem")["backup_problem"]
+        read_target(home, tmp_path, "backup", "restore", keys["target"], node=new)
+        assert {key: new.get(key) for key in BODIES} == BODIES
+        back_up(new)
+        assert len(new.run_json("backup", "list")) == 3
 
 
 @pytest.mark.long

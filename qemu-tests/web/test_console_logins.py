@@ -6,6 +6,7 @@ from playwright.sync_api import expect
 from console import ConsoleUser, browser_profile, command, launch_chromium
 from home import Home
 from identity_provider import IdentityProvider
+from login_pages import add_authenticator, log_in_again_with_passkey, log_out, open_account, open_invitation, submit
 from logins import PASSWORD, log_in, new_user
 from ports import free_port
 from variants import long
@@ -49,31 +50,6 @@ def chromium():
 def user(chromium):
     with browser_profile(chromium) as context:
         yield ConsoleUser(context.new_page())
-
-
-def open_invitation(home, user, name, *options):
-    link = home.run_json("user", "invite", name, *options)["link"]
-    link = link.replace("127.0.0.1", "localhost")
-    user.page.goto(link)
-    user.sees("Choose how you will log in")
-    assert "token" not in user.page.url
-    return link
-
-
-def submit(scope, button, **fields):
-    for label, value in fields.items():
-        scope.get_by_label(label.replace("_", " "), exact=True).fill(value)
-    scope.get_by_role("button", name=button, exact=True).click()
-
-
-def open_account(user):
-    user.page.get_by_title("Account").click()
-    user.sees("How you log in")
-
-
-def log_out(user):
-    user.page.get_by_role("button", name="Log out").click()
-    user.sees("forgotten password")
 
 
 def test_user_accepts_stays_logged_in_and_manages_the_account(home, user):
@@ -125,22 +101,6 @@ def test_user_accepts_stays_logged_in_and_manages_the_account(home, user):
     assert home.run_json("user", "session", "list", "ana") == [] and page.evaluate(STORED_LOGIN) is None
     page.goto(link)
     user.sees("This link no longer works")
-
-
-def add_authenticator(page):
-    devtools = page.context.new_cdp_session(page)
-    devtools.send("WebAuthn.enable")
-    features = dict.fromkeys(["hasResidentKey", "hasUserVerification", "isUserVerified"], True)
-    devtools.send(
-        "WebAuthn.addVirtualAuthenticator", {"options": {"protocol": "ctap2", "transport": "internal", **features}}
-    )
-
-
-def log_in_again_with_passkey(user):
-    log_out(user)
-    user.click("Log in with a passkey")
-    open_account(user)
-    user.sees("Passkey, used")
 
 
 @pytest.mark.parametrize("algorithm", [-7, long(-8), long(-257)])

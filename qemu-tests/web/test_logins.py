@@ -378,3 +378,26 @@ def test_only_configured_servers_are_contacted(home, outside, client):
         configure(["set", f"oidc.other_hosts={keys_host}"], f"{issuer}/auth?")
     configure(["unset", "oidc"], "no OpenID Connect provider")
     assert works(home, new_user(home, "without"))
+
+
+def test_transfer_adds_one_passkey_for_one_user_and_origin(home, client):
+    session, _ = (logins.new_user(home, name) for name in ("mover", "stayer"))
+    with refused("confirmation has expired"):
+        client.signed(session, "start-transfer", {"confirmation": "", "origin": ORIGIN})
+    confirmation = client.confirm(session)
+
+    def start(origin=ORIGIN):
+        return client.signed(session, "start-transfer", confirmation | {"origin": origin})
+
+    def finish(token, user="mover"):
+        return client.post("finish-transfer", token | {"user": user} | Passkey(client, user).registration())
+
+    used = start()
+    assert works(home, finish(used))
+    for token, user in (used, "mover"), (start(), "stayer"), (start("https://blog.example.test"), "mover"):
+        with refused("expired"):
+            finish(token, user)
+    token = start()
+    home.run_json("user", "session", "end", "mover", session["access_key"])
+    with refused("expired"):
+        finish(token)
