@@ -92,6 +92,10 @@ class Terminal(Network):
         status = self._status(f"eval {shlex.quote(command)} <~/.tmp/input >{self.output} 2>{self.errors}")
         return Result(status, self.output.read_text(errors="replace"), self.errors.read_text(errors="replace"))
 
+    def kill_node(self):
+        """Ends the node without a shutdown."""
+        assert self._status("kill -KILL $node && { wait $node 2>/dev/null; node=; }") == 0
+
     def _status(self, script):
         print(f"{script}\necho $?", file=self.shell.stdin, flush=True)
         assert select.select([self.shell.stdout], [], [], COMMAND_TIMEOUT)[0], f"timed out: {script}"
