@@ -69,6 +69,10 @@ TOKENS = {"TOKEN1": ("TOKEN1", TOKEN), "TOKEN2": ("TOKEN2", TOKEN)}
 BOTH_KEYS = {"AWS_ACCESS_KEY_ID=… AWS_SECRET_ACCESS_KEY=…": "AWS_ACCESS_KEY_ID=KEY AWS_SECRET_ACCESS_KEY=SECRET"}
 PICTURES = "mkdir -p Pictures/holidays && echo cat >Pictures/cat.jpg && echo sea >Pictures/holidays/sea.jpg"
 SOURCE = f"ln -s '{REPOSITORY}' trousseau"  # quoted, so that SYSTEM_PATH does not move it
+FRESH_BUILD = f"""
+    mkdir -p target/$(uname -m)-unknown-linux-gnu/release && mv .bin/trousseau $_
+    cp '{REPOSITORY}/README.md' .
+"""
 AUTHORIZE_SSH_KEY = """
     ssh-keygen -q -t ed25519 -N "" -f .ssh/id_ed25519 && mkdir -p trousseau-data/ssh
     echo "admin $(cat .ssh/id_ed25519.pub)" >trousseau-data/ssh/authorized_keys
@@ -155,11 +159,10 @@ def provide_functions(home):
 
 PAGES = {
     "README.md": Page(
-        before={"aws s3 sync": PICTURES, "site deploy": "mkdir public && echo one >public/index.html"},
-        replace={"cargo run --release": "trousseau", "nginx:latest": "site.tar"} | BOTH_KEYS,
+        before={"cargo run": FRESH_BUILD},
+        replace={"cargo run --release": "target/*/release/trousseau up"} | BOTH_KEYS,
         copy=keys_from("cargo run"),
-        skip={"qemu-tests/all": "runs this test", "trousseau site publish": PUBLIC_CA},
-        files=provide_site,
+        skip={"qemu-tests/all": "runs this test"},
     ),
     "docs/install.md": Page(
         before={"systemctl enable": INSTALLED_NODE},

@@ -60,7 +60,7 @@ quick_checks() {
     step "formatting" cargo fmt --all --check
     step "the simulation's planted bugs still apply" git apply --check -C1 qemu-tests/simulation/planted-bugs.patch
     step "lints of Python" "$venv/bin/ruff" check --quiet --no-cache
-    step "types of Python" "$venv/bin/mypy" --strict --cache-dir "$target/qemu-tests/mypy" "$launchers" benches/{beside_docker,beside_patroni,generated_site,real_clients}.py
+    step "types of Python" "$venv/bin/mypy" --strict --cache-dir "$target/qemu-tests/mypy" "$launchers" benches/{beside_docker,beside_patroni,generated_site,real_clients}.py packaging/manual
     step "lints, unit and property tests" env PROPTEST_RNG_SEED=1 qemu-tests/unit-tests.py
 }
 
