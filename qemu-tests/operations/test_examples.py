@@ -80,6 +80,8 @@ AUTHORIZE_SSH_KEY = """
 SURVIVES_ANY_LOSS = r"""trousseau status --json | tr -d ' \n' | grep '"data":\[\],"service":\[\]' >/dev/null"""
 IS_UPGRADED = """trousseau --data /var/lib/trousseau status --json | grep -v '"upgrade"' >/dev/null"""
 INSTALLED_NODE = "trousseau up --data /var/lib/trousseau"
+AS_PACKAGED = 'mount -t tmpfs none "/var/lib" && ln -s /var/lib/trousseau "/var/lib"'
+"""Lets commands find that node without `--data`. SYSTEM_PATH does not move the quoted paths."""
 EXPORT_KEY = "export AWS_ACCESS_KEY_ID=KEY AWS_SECRET_ACCESS_KEY=SECRET AWS_DEFAULT_REGION=us-east-1"
 
 APT = "installs packages on the host"
@@ -165,7 +167,7 @@ PAGES = {
         skip={"qemu-tests/all": "runs this test"},
     ),
     "docs/install.md": Page(
-        before={"systemctl enable": INSTALLED_NODE},
+        before={"systemctl enable": f"{INSTALLED_NODE}\n{AS_PACKAGED}"},
         replace={"target/x86_64-unknown-linux-gnu/release/": ".bin/"},
         skip={
             "cargo build": "has built the program under test",
@@ -217,6 +219,7 @@ PAGES = {
     "docs/operations/backup.md": Page(
         before={
             "backup create /mnt/usb": f"""
+                {AS_PACKAGED}
                 {INSTALLED_NODE}
                 {EXPORT_KEY}
                 {PICTURES} && mkdir -p /mnt/usb /root /home && echo secret | tee /root/passphrase /home/notes
