@@ -87,7 +87,8 @@ fn read_lossily(file: File) -> io::Result<String> {
 pub fn run(given: Given) -> Result<(), jobs::Error> {
     standalone::serve(given, |input, starter| {
         let context = Context { input, starter };
-        compose::parse(&context.input.text, &context)
+        let text = &context.input.text;
+        compose::parse(text, &context).map_err(|error| error.with_lines(text))
     })
 }
 

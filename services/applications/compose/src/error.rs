@@ -23,6 +23,8 @@ pub struct Problem {
     pub key: String,
     /// What is wrong.
     pub reason: Reason,
+    /// See [`Error::with_lines`].
+    pub line: Option<usize>,
 }
 
 /// What is wrong with a key.
@@ -50,12 +52,33 @@ pub enum Reason {
 /// The result of reading one value.
 pub(crate) type Outcome<T = ()> = Result<T, Reason>;
 
+impl Error {
+    /// Adds the line in the file `text` of each key, or else of the service that inherits it.
+    pub fn with_lines(mut self, text: &str) -> Self {
+        let lines = crate::yaml::key_lines(text);
+        for Problem {
+            service, key, line, ..
+        } in &mut self.problems
+        {
+            let outer = match service.is_empty() {
+                true => Vec::new(),
+                false => vec!["services".into(), service.clone()],
+            };
+            let mut path = outer.clone();
+            path.extend(key.split('.').next().map(String::from));
+            *line = lines.get(&path).or(lines.get(&outer)).copied();
+        }
+        self
+    }
+}
+
 impl Problem {
     pub(crate) fn new(service: &str, key: &str, reason: Reason) -> Self {
         Self {
             service: printable(service),
             key: printable(key),
             reason,
+            line: None,
         }
     }
 }
@@ -66,7 +89,8 @@ impl fmt::Display for Problem {
             &self.service,
             &self.key,
             &self.reason.to_string(),
-        ))
+        ))?;
+        self.line.map_or(Ok(()), |line| write!(f, " (line {line})"))
     }
 }
 

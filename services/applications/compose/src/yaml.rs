@@ -3,7 +3,7 @@
 mod plain;
 mod tree;
 
-pub(crate) use tree::{has_damaged_scalar, parse};
+pub(crate) use tree::{has_damaged_scalar, key_lines, parse};
 
 use crate::error::{Outcome, invalid};
 use crate::tags::Replaced;

@@ -17,6 +17,8 @@ const DEPTH_MAX: usize = 24;
 const EVENTS_MAX: usize = 2 * NODES_MAX + DEPTH_MAX;
 /// The maximum number of comments without a space before them. Each costs a pass over the file.
 const ATTACHED_COMMENTS_MAX: usize = 32;
+/// Bounds the memory of [`key_lines`].
+const KEY_CHARACTERS_MAX: usize = 64;
 
 /// The documents of a file.
 pub(crate) fn parse(text: &str) -> Outcome<Vec<Node>> {
@@ -48,6 +50,30 @@ pub(crate) fn has_damaged_scalar(text: &str) -> bool {
     let is_intact =
         |(event, _): &_| !matches!(event, Event::Scalar { value, .. } if is_damaged(value));
     is_damaged(text) && !events(text).is_ok_and(|events| events.iter().all(is_intact))
+}
+
+/// The line of each key down to those of services, by its path.
+pub(crate) fn key_lines(text: &str) -> BTreeMap<Vec<String>, usize> {
+    // For each open list or mapping: the number of its nodes so far, and its last key.
+    let (mut open, mut lines) = (Vec::<(usize, String)>::new(), BTreeMap::new());
+    for (event, line) in events(text.trim_start_matches('\u{feff}')).unwrap_or_default() {
+        if is_end(&event) {
+            open.pop();
+            continue;
+        }
+        let is_shallow = open.len() <= 3;
+        if let Some((count, key)) = open.last_mut().filter(|_| is_shallow) {
+            *count += 1;
+            if let Some((name, _)) = event.scalar().filter(|_| *count % 2 == 1) {
+                *key = name.chars().take(KEY_CHARACTERS_MAX).collect();
+                lines.insert(open.iter().map(|(_, key)| key.clone()).collect(), line);
+            }
+        }
+        if event.scalar().is_none() && event.alias_id().is_none() {
+            open.push(Default::default());
+        }
+    }
+    lines
 }
 
 /// The events that start or end a node, with their line numbers.
