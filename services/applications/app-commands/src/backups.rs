@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::num::NonZeroUsize;
 
 /// The options of `app restore`.
-#[derive(clap::Args, Serialize, Deserialize)]
+#[derive(clap::Args, Serialize, Deserialize, Default)]
 pub struct AppRestoreOptions {
     /// The application.
     pub name: String,
@@ -21,6 +21,10 @@ pub struct AppRestoreOptions {
     /// The first line of FILE is the passphrase that encrypts the target. The first backup sets it.
     #[arg(long, value_name = "FILE", requires = "from")]
     pub passphrase_file: Option<String>,
+    /// The passphrase, if the command line has read it already.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub passphrase: Option<String>,
     /// Its rights, limits and start settings.
     #[command(flatten, next_help_heading = "The rights and limits of `app install`")]
     pub server: servers::Options,

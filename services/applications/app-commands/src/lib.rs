@@ -51,6 +51,20 @@ pub enum Command {
     /// Fails with this usage error, so that `server result` does not show an earlier success.
     #[command(skip)]
     Invalid(String),
+    /// Returns a list with the [`Description`] of each application, or the full one of this one.
+    #[command(skip)]
+    Describe(Option<String>),
+}
+
+/// An application, for `export` and `plan`. It has secrets.
+#[derive(Serialize, Deserialize)]
+pub struct Description {
+    /// Its definition, also after `app uninstall`.
+    pub server: servers::Server,
+    /// Only a full description has the content of all files.
+    pub files: servers::ProjectFiles,
+    /// In a full description: the key of its replicated volume.
+    pub volume_key: Option<[u8; 32]>,
 }
 
 /// The commands for installed applications.

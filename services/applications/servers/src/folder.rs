@@ -31,6 +31,12 @@ impl Secrets {
         }
     }
 
+    /// The secrets of a computer that need not be a node.
+    pub fn of_host() -> Self {
+        let [any, ..] = HOST_SECRETS;
+        Self::of(any.as_ref(), &[])
+    }
+
     /// Whether a path belongs to a project that an administrator has uploaded.
     pub(crate) fn is_upload(&self, path: &Path) -> bool {
         path.starts_with(&self.uploads)

@@ -109,13 +109,10 @@ impl KeptSources {
     /// `new`. Returns false if other start settings differ, which only unpacking can apply.
     pub fn copy_program(&self, old: &Server, new: &Server, tree: &Path) -> io::Result<bool> {
         let (before, after) = (&old.start.environment, &new.start.environment);
-        let expected = Start {
-            environment: after.clone(),
-            ..old.start.clone()
-        };
+
         let name = START_FILE.trim_start_matches('/');
         let file = self.find("", name.as_ref());
-        let Some(file) = file.filter(|_| new.start == expected && new.runtime.is_none()) else {
+        let Some(file) = file.filter(|_| new.can_copy_program_of(old)) else {
             return Ok(false);
         };
         let mut start: Start = serde_json::from_slice(&fs::read(file)?)?;
@@ -140,6 +137,15 @@ impl KeptSources {
 }
 
 impl Server {
+    /// See [`KeptSources::copy_program`].
+    pub fn can_copy_program_of(&self, old: &Self) -> bool {
+        let expected = Start {
+            environment: self.start.environment.clone(),
+            ..old.start.clone()
+        };
+        self.start == expected && self.runtime.is_none()
+    }
+
     /// Whether it has the same options as `other` among those that are built into its files.
     pub fn starts_like(&self, other: &Self) -> bool {
         let user = |one: &Self| one.containers.as_ref().map(|all| all.user.clone());

@@ -43,6 +43,9 @@ pub struct Options {
     /// The value of `--runtime`, which only `install` declares.
     #[arg(skip)]
     pub runtime: Option<Language>,
+    /// Set by `apply`.
+    #[arg(skip)]
+    pub declared: Option<crate::Declared>,
     /// Let it connect to ports 443 and 80 of public addresses.
     #[arg(long)]
     internet: bool,
@@ -275,7 +278,18 @@ impl Options {
             server.shared_network = !self.current_defaults;
             server.forwards_ports = true;
         }
-        self.apply(server, installed)
+        let Some(declared) = &self.declared else {
+            return self.apply(server, installed);
+        };
+        let before = server.clone();
+        server.reset_options();
+        server.archives_digest = declared.archives_digest.clone();
+        let mut installation = self.apply(server, installed)?;
+        let server = &mut installation.server;
+        // Stating the same listeners again must not open them on the router.
+        server.forwards_ports &=
+            before.forwards_ports || server.listen.iter().any(|one| !before.listen.contains(one));
+        Ok(installation)
     }
 
     /// The installation of a server from a backup. A server that is already installed keeps its
@@ -300,6 +314,7 @@ impl Options {
                 has_no_image: saved.has_no_image,
                 start: saved.start,
                 sources: saved.sources,
+                archives_digest: saved.archives_digest,
                 architecture: saved.architecture,
                 containers: saved.containers,
                 // Its programs may rely on it.
@@ -346,7 +361,7 @@ impl Options {
             server.containers = None;
         }
         server.runtime = server.runtime.or(self.runtime);
-        let has_listen = !self.listen.is_empty();
+        let has_listen = !self.listen.is_empty() || self.declared.is_some_and(|one| one.has_listen);
         if has_listen {
             server.listen = self.listen;
         }

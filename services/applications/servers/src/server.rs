@@ -85,6 +85,9 @@ pub struct Server {
     /// What it was installed from: absolute paths, or an image in a registry.
     #[serde(default)]
     pub sources: Vec<String>,
+    /// A hash of the archives among them, if `apply` has installed these.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archives_digest: Option<String>,
     /// The architecture of the node on which it was installed, and so of its programs.
     #[serde(default)]
     pub architecture: Architecture,

@@ -5,7 +5,7 @@ use clap::Args;
 use protocol::applications::VOLUME_MB_MAX;
 use serde::{Deserialize, Serialize};
 
-const SNAPSHOT_INTERVAL_MS: u64 = 24 * 3_600_000;
+pub(crate) const SNAPSHOT_INTERVAL_MS: u64 = 24 * 3_600_000;
 
 /// A longer write lag would outlast a lease.
 const LAG_MS_MAX: u32 = 10_000;

@@ -94,13 +94,17 @@ fn is_ignored_by_0_3(command: &Command) -> bool {
 
 /// The target of `--from`. Its passphrase and its keys stay in this process.
 fn backup_target(command: &Command) -> Result<Option<Arguments>> {
-    let (from, passphrase_file) = match command {
+    let (from, passphrase_file, known) = match command {
         Command::Application(ApplicationCommand::App(command)) => match &**command {
-            AppCommand::Restore(options) => (&options.from, &options.passphrase_file),
+            AppCommand::Restore(options) => (
+                &options.from,
+                &options.passphrase_file,
+                options.passphrase.clone(),
+            ),
             _ => return Ok(None),
         },
         Command::Service(ServiceCommand::Service(ClusterServiceCommand::Restore(options))) => {
-            (&options.from, &options.passphrase_file)
+            (&options.from, &options.passphrase_file, None)
         }
         _ => return Ok(None),
     };
@@ -108,7 +112,7 @@ fn backup_target(command: &Command) -> Result<Option<Arguments>> {
         read_passphrase(file)
             .map_err(|why| Error::Usage(format!("--passphrase-file: {file}: {why}")))
     };
-    let passphrase = passphrase_file.as_deref().map(read).transpose()?;
+    let passphrase = passphrase_file.as_deref().map(read).transpose()?.or(known);
     Ok(from.clone().map(|target| Arguments {
         target,
         passphrase,

@@ -43,6 +43,7 @@ pub(crate) fn execute(context: Context<'_>, command: Command) -> Result<Output> 
             (server.buckets, server.storage) = (options.buckets, options.storage);
             Installer::open(context)?.restore(&options.name, &options.at, server)
         }
+        Command::Describe(name) => Installer::describe(context, name.as_deref()),
         Command::Invalid(why) => Err(Error::Usage(why)),
     }
 }

@@ -2,6 +2,7 @@
 
 mod backup;
 mod buckets;
+mod declared;
 mod from_backup;
 mod image_sources;
 mod kept_sources;
@@ -18,7 +19,8 @@ mod watch;
 
 pub(crate) use kept_sources::Refresh;
 pub(crate) use plan::Plan;
-pub(crate) use sources::{Sources, is_image_name};
+pub(crate) use sources::Sources;
+pub use sources::{is_compose_file, is_image_name};
 
 use crate::host::Request;
 use crate::progress::{ask_yes_no, notice};

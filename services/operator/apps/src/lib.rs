@@ -29,6 +29,7 @@ pub use commands::exec::{exec, run_one_off};
 pub use commands::logs::{follow_log, read_log};
 pub use error::{Error, Result};
 pub use fetcher::Access as RegistryAccess;
+pub use installer::{is_compose_file, is_image_name};
 pub use job::{Task, run};
 pub use progress::ask_yes_no;
 pub use running_application::installed;

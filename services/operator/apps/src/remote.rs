@@ -68,6 +68,7 @@ fn restrict(data: &Path, command: &mut Command, may_run_services: bool) -> Resul
         Command::Service(Stop { .. } | Service(Restore(_) | Status | Uninstall { .. }))
         | Command::Backup(_)
         | Command::Restore(_)
+        | Command::Describe(_)
         | Command::Invalid(_) => Ok(()),
     }
 }

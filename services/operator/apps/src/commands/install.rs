@@ -13,7 +13,7 @@ pub(super) fn install(context: Context<'_>, mut options: InstallOptions) -> Resu
     options.name = options
         .name
         .or(options.runtime.map(|one| one.as_str().into()));
-    let sources = Sources::parse(context.host, &options.sources)?;
+    let mut sources = Sources::parse(context.host, &options.sources)?;
     if options.dry_run {
         let installed = Catalog(context.data).all()?;
         let plan = Plan::new(context, sources, options.name, options.server, &installed)?;
@@ -26,6 +26,15 @@ pub(super) fn install(context: Context<'_>, mut options: InstallOptions) -> Resu
         ));
     }
     let installer = Installer::open(context)?;
+    if let (Some(declared), Some(name)) = (&options.server.declared, &options.name) {
+        if options.sources.is_empty() {
+            return installer.reinstall(name, options.server, Refresh::Nothing);
+        }
+        installer.complete_sources(name, declared, &mut sources);
+        if let Some((user, key)) = declared.volume_key {
+            installer.adopt_volume_key(name, user, key)?;
+        }
+    }
     let mut plan = Plan::new(
         context,
         sources,

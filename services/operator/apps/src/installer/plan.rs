@@ -36,7 +36,11 @@ impl Plan {
         };
         let implies_shared_network = options.implies_shared_network(&name, installed);
         let (stays_in_place, restarts_all) = (options.current_defaults, options.restart_all);
+        let has_unhashed_archives = options.declared.is_none() && !sources.files.is_empty();
         let mut installation = options.install(&name, installed).map_err(Error::Usage)?;
+        if has_unhashed_archives {
+            installation.server.archives_digest = None;
+        }
         installation.server.sources = sources.recorded.clone();
         installation.server.architecture = servers::Architecture::HOST;
         let (has_image, is_compose) = (sources.has_image(), sources.compose.is_some());

@@ -123,7 +123,7 @@ impl Sources {
 }
 
 /// Whether an argument that names no existing file is an image reference.
-pub(crate) fn is_image_name(argument: &str) -> bool {
+pub fn is_image_name(argument: &str) -> bool {
     argument.contains([':', '/'])
         && !argument.starts_with(['.', '/'])
         && !FILE_EXTENSIONS
@@ -131,7 +131,8 @@ pub(crate) fn is_image_name(argument: &str) -> bool {
             .any(|suffix| argument.ends_with(suffix))
 }
 
-pub(super) fn is_compose_file(path: &Path) -> bool {
+/// Whether a source is a Compose file.
+pub fn is_compose_file(path: &Path) -> bool {
     let suffix = path.extension().unwrap_or_default();
     suffix.eq_ignore_ascii_case("yaml") || suffix.eq_ignore_ascii_case("yml")
 }

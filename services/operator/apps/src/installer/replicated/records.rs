@@ -340,6 +340,15 @@ impl Records<'_> {
         }
     }
 
+    /// Returns whether the application now has this user number and this key. It replaces neither.
+    pub(super) fn propose_key(self, name: &str, user: u16, key: [u8; 32]) -> Result<bool> {
+        let mut others = self.list(VOLUME_PREFIX)?;
+        others.remove(&volume_service(user.into()));
+        Ok(REPLICATED_USERS.contains(&user)
+            && others.values().all(|holder| holder != name.as_bytes())
+            && self.put(volume_entry(user), 0, name.into(), key.into())?)
+    }
+
     /// The key that encrypts an application's files and data.
     pub(super) fn key(self, server: &Server) -> Result<Secret> {
         let entry = self

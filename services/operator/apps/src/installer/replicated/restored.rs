@@ -17,6 +17,21 @@ use serde_json::json;
 use servers::{Options, Server, Storage};
 
 impl Installer<'_> {
+    pub(crate) fn volume_key(&self, server: &Server) -> Result<[u8; 32]> {
+        Ok(self.records().key(server)?.0)
+    }
+
+    /// Gives a future volume the user number and the key that it had in another cluster, without
+    /// which that cluster's backups cannot replace its data.
+    pub(crate) fn adopt_volume_key(&self, name: &str, user: u16, key: [u8; 32]) -> Result<()> {
+        if !self.records().propose_key(name, user, key)? {
+            crate::progress::warn(&format!(
+                "this cluster has used the name or the user IDs of {name} before, so it cannot restore {name} from a backup of the exported cluster"
+            ));
+        }
+        Ok(())
+    }
+
     /// Switches to the program and the data that were staged from a backup.
     pub(crate) fn restore_staged_volume(
         &self,

@@ -1,0 +1,61 @@
+//! The installer's part of `export`, `plan` and `apply`.
+
+use super::{Installer, Sources, is_image_name};
+use crate::{Context, Result};
+use app_commands::Description;
+use node_client::output::Output;
+use servers::{Declared, KeptSources, ProjectFiles, State, UPLOADED_PROJECTS};
+
+impl<'a> Installer<'a> {
+    /// See [`app_commands::Command::Describe`].
+    pub(crate) fn describe(context: Context<'a>, only: Option<&str>) -> Result<Output> {
+        let mut installer = Self::open_local(context)?;
+        if only.is_none()
+            && let Err(why) = installer.sync(super::SYNC_TIMEOUT)
+        {
+            crate::progress::warn(&format!(
+                "this node's list of applications may be outdated: {why}"
+            ));
+        }
+        installer.descriptions(only)
+    }
+
+    fn descriptions(&self, only: Option<&str>) -> Result<Output> {
+        let mut all = Vec::new();
+        for server in self
+            .servers
+            .iter()
+            .filter(|one| only.is_none_or(|name| name == one.name))
+        {
+            let kept = KeptSources(self.change.tree(server));
+            let volume = server.volume.filter(|_| only.is_some());
+            let mut server = server.clone();
+            (server.key, server.kept_version) = (None, None);
+            all.push(Description {
+                files: match server.state {
+                    State::Stopped => ProjectFiles::default(),
+                    _ => ProjectFiles::installed(&server, &kept, only.is_some())?,
+                },
+                volume_key: volume.map(|_| self.volume_key(&server)).transpose()?,
+                server,
+            });
+        }
+        Ok((String::new(), serde_json::to_value(all)?))
+    }
+
+    /// Lets the installed images stand in for archives and registries, so that a change of a right
+    /// is no update of the program.
+    pub(crate) fn complete_sources(&self, name: &str, declared: &Declared, sources: &mut Sources) {
+        // The caller's files can be temporary, so `app update` must not look for them.
+        let nowhere = self.data.join(UPLOADED_PROJECTS).join("applied");
+        let record = |source: &String| match is_image_name(source) {
+            true => source.clone(),
+            false => nowhere.join(source).display().to_string(),
+        };
+        sources.recorded = declared.source_names.iter().map(record).collect();
+        if let (Some(_), Ok(server)) = (&sources.compose, self.find(name)) {
+            let kept = KeptSources(self.change.tree(&server));
+            (sources.kept, sources.is_frozen) = (Some(kept).filter(KeptSources::has_images), true);
+        }
+    }
+}
