@@ -308,14 +308,18 @@ async fn set_rights(console: &Console, requested: &RightsOptions, value: bool) -
     done(message, fields)
 }
 
-/// The rights as a list of words, or `none`.
-pub(crate) fn describe_rights(rights: Rights) -> String {
+pub(crate) fn right_names(rights: Rights) -> Vec<&'static str> {
     let all = [
         (rights.read, "read"),
         (rights.write, "write"),
         (rights.owner, "owner"),
     ];
-    let current = Vec::from_iter(all.iter().filter(|one| one.0).map(|one| one.1)).join(", ");
+    Vec::from_iter(all.iter().filter(|one| one.0).map(|one| one.1))
+}
+
+/// The rights as a list of words, or `none`.
+pub(crate) fn describe_rights(rights: Rights) -> String {
+    let current = right_names(rights).join(", ");
     if current.is_empty() {
         "none".into()
     } else {

@@ -46,6 +46,9 @@ pub(crate) enum Command {
         #[arg(id = "file", long = "file", value_name = "FILE")]
         _file: String,
     },
+    /// For `apply`: replaces a bucket's policy with the input, or removes it.
+    #[command(hide = true, add = admin(""))]
+    SetPolicy { bucket: String },
     /// Show a bucket's aliases, usage, unfinished uploads, quota and web site.
     #[command(add = inspect("bucket show photos").or(Audience::BucketKeys))]
     Info {
@@ -167,6 +170,7 @@ impl Command {
             Self::CheckPolicy { bucket, .. } => {
                 public::check_policy(console, &bucket, crate::commands::file_content(input)?).await
             }
+            Self::SetPolicy { bucket } => public::set_policy(console, &bucket, input).await,
             Self::Info { bucket } => info(console, &bucket).await,
             Self::Delete { bucket } => delete(console, &bucket).await,
             Self::Alias {

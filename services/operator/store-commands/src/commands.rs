@@ -217,6 +217,9 @@ pub(crate) enum Command {
     /// For `install` and `apps`: where the replicated applications run.
     #[command(hide = true, add = inspect(""))]
     Placement,
+    /// For `export` and `plan`.
+    #[command(hide = true, subcommand)]
+    Declarations(crate::declarations::Command),
     /// The findings that `monitor` reports to the notifier.
     #[command(hide = true, add = inspect(""))]
     Findings,
@@ -304,6 +307,7 @@ impl Command {
             } => applications::move_to(console, &application, &node, !no_wait).await,
             Self::Trust { node } => applications::trust(console, &node).await,
             Self::Placement => applications::placement(console).await,
+            Self::Declarations(command) => command.run(console).await,
             Self::Shards => maintenance::shards(console).await,
             Self::Sweep { recent } => maintenance::sweep(console, recent).await,
             Self::Lifecycle => maintenance::lifecycle(console).await,

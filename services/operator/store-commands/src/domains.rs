@@ -71,6 +71,17 @@ impl Command {
     }
 }
 
+/// The domains that users have added, each with its site.
+pub(crate) async fn claimed_by_users(
+    console: &Console,
+) -> Result<Vec<(String, String)>, CommandError> {
+    let claims = Claim::all(console, |claim| claim.user.is_some()).await?;
+    Ok(claims
+        .into_iter()
+        .map(|claim| (claim.domain, claim.site))
+        .collect())
+}
+
 fn fail<T>(why: String) -> Result<T, CommandError> {
     Err(CommandError::Failed(why))
 }

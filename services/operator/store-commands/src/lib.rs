@@ -20,6 +20,7 @@ mod certificates;
 mod clock;
 mod cluster_settings;
 mod commands;
+mod declarations;
 mod disk;
 mod disk_encryption;
 mod disks;
@@ -68,6 +69,7 @@ mod web_console;
 
 pub use buckets::functions::{FunctionCommand, LimitOptions};
 pub use commands::APPLICATION;
+pub use declarations::is_declarable_key;
 pub use key_import::Options as KeyImportOptions;
 pub use scheduled_backups::{BackupCommand, BackupSchedule, BackupTiming};
 

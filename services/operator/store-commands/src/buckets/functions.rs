@@ -164,7 +164,7 @@ async fn share_programs(
 }
 
 /// The bucket with the programs of the bucket `name`, even if its functions are denied.
-pub(super) async fn programs_of(
+pub(crate) async fn programs_of(
     console: &Console,
     name: &str,
 ) -> Result<Option<Bucket>, CommandError> {

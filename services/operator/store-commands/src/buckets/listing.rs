@@ -34,7 +34,7 @@ pub(crate) async fn page(
 }
 
 /// Reads the states of at most [`PAGE_MAX`] buckets; `None` for one that was just deleted.
-pub(super) async fn with_states(
+pub(crate) async fn with_states(
     console: &ReadOnlyConsole,
     buckets: Vec<Bucket>,
     detail: StateDetail,

@@ -60,6 +60,25 @@ pub(super) async fn check_policy(console: &Console, name: &str, text: &str) -> A
     done(message, fields)
 }
 
+/// `bucket set-policy`.
+pub(super) async fn set_policy(console: &Console, name: &str, text: Option<&str>) -> Answer {
+    let (bucket, kinds) = find(console, name).await?;
+    if let Some(text) = text {
+        let policy = Policy::parse_new(text.as_bytes(), PolicyOwner::Bucket(&bucket.name));
+        if policy
+            .map_err(|error| CommandError::Failed(error.message))?
+            .is_public()
+        {
+            check_block(console, &bucket, kinds).await?;
+        }
+    }
+    set(console, &bucket, SettingKind::Policy, text.map(Into::into)).await?;
+    done(
+        format!("Replaced the policy of bucket {name}."),
+        json!({"bucket": bucket.name}),
+    )
+}
+
 /// Whether the bucket's policy allows any public access.
 pub(super) async fn is_public(
     console: &Console,
