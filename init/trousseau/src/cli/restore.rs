@@ -3,9 +3,13 @@
 use super::backup::{Passphrase, arguments, show_report};
 use super::{SharedOptions, manage_guests};
 use crate::control::connect_for_backup;
-use crate::output::{Error, show_output};
-use app_commands::{Command, RestoreOptions};
-use backup_repository::Arguments;
+use crate::output::{Error, show_output, warn};
+use crate::running_node::field;
+use app_commands::{AppCommand, AppRestoreOptions, ApplicationCommand, Command, RestoreOptions};
+use backup_repository::{Arguments, Report};
+use serde_json::Value;
+use std::io::IsTerminal;
+use std::path::Path;
 use std::process::ExitCode;
 
 /// The options that apply only to object store backups.
@@ -96,6 +100,39 @@ impl StoreOptions {
             return Err(Error::Usage("--as needs exactly one --bucket".into()));
         }
         let report = backup_repository::restore_from(&arguments, &shared.data, connect_for_backup);
-        Ok(show_report(report.map_err(String::from)?, shared.json))
+        let mut report = report.map_err(String::from)?;
+        if !arguments.is_dry_run {
+            restore_applications(&shared.data, &arguments, &mut report);
+        }
+        Ok(show_report(report, shared.json))
     }
+}
+
+/// Completes the restore of a cluster that `apply` has prepared.
+fn restore_applications(data: &Path, arguments: &Arguments, report: &mut Report) {
+    let Some(Value::Array(names)) = report.facts.get("applications") else {
+        return;
+    };
+    for name in names.iter().filter_map(Value::as_str) {
+        let mut options = AppRestoreOptions {
+            name: name.into(),
+            from: Some(arguments.target.clone()),
+            backup: Some(field(&report.facts, "backup").into()),
+            passphrase: arguments.passphrase.clone(),
+            ..AppRestoreOptions::default()
+        };
+        options.server.yes = !std::io::stdin().is_terminal();
+        let command = ApplicationCommand::App(Box::new(AppCommand::Restore(options)));
+        match manage_guests(data, Command::Application(command)) {
+            Ok((text, _)) => report.lines.push(text.trim_end().into()),
+            Err(Error::Failed(why) | Error::Usage(why)) => {
+                warn(&format!("{name}: {why}"));
+                report.lines.push(format!(
+                    "The application {name} was not restored; see `trousseau app restore --help`."
+                ));
+                report.is_success = false;
+            }
+        }
+    }
+    report.lines.push("The backup may have brought back earlier secrets and rights. To check: `trousseau plan DIR --secrets FILE`".into());
 }

@@ -54,6 +54,17 @@ pub(crate) fn find(
     })
 }
 
+/// The newest backup with a bucket that the cluster `own` has not made.
+pub(crate) fn newest_foreign(repository: &mut Repository, own: &[u8]) -> Result<Option<String>> {
+    for name in repository.backups().into_iter().rev() {
+        let backup = read(repository, &name, Detail::Buckets)?;
+        if backup.is_some_and(|one| !one.is_from(Some(own)) && !one.buckets.is_empty()) {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
+}
+
 /// The error message for an unknown backup name.
 pub(crate) fn unknown_backup_message(name: &str) -> String {
     format!("unknown backup {name:?}; see `trousseau backup list`")

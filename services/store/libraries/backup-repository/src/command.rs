@@ -198,16 +198,25 @@ pub(crate) async fn restore_into(
     repository: &mut Repository,
     arguments: &Arguments,
 ) -> Result<RestoreOutcome> {
-    let start = match &arguments.backup {
+    let mut start = match &arguments.backup {
         None => restore::interrupted_backup(node, repository, arguments).await?,
         chosen => chosen.clone(),
     };
+    let origin = node.origin().await?;
+    let prepared = crate::Prepared::read(node)
+        .await?
+        .filter(|_| arguments.buckets.is_empty());
+    if let (None, Some(_), Some(own)) = (&start, &prepared, &origin) {
+        // The applied settings may have started scheduled backups to the same target.
+        start = catalog::newest_foreign(repository, own)?;
+    }
     let (name, backup) = catalog::find(repository, start.as_deref(), &arguments.buckets)?;
     let absent = match arguments.buckets.is_empty() {
         true => catalog::absent_buckets(repository, &backup)?,
         false => Default::default(),
     };
-    let result = restore::restore(node, repository, &name, &backup, arguments).await?;
+    let prepared = prepared.filter(|_| !backup.is_from(origin.as_deref()));
+    let result = restore::restore(node, repository, &name, &backup, arguments, prepared).await?;
     Ok((name, absent, result))
 }
 
@@ -271,6 +280,7 @@ pub(crate) fn restore_report(
             "backup": name, "buckets": result.buckets, "versions": result.versions, "kept": result.kept,
             "repaired": result.repaired, "dry_run": arguments.is_dry_run, "changes": result.changes, "withheld": result.withheld,
             "notes": result.notes, "absent_buckets": absent, "damage": damage, "lost": result.lost,
+            "applications": result.applications,
         }),
     }
 }

@@ -37,6 +37,13 @@ pub(crate) struct Backup {
 }
 
 impl Backup {
+    /// Whether the cluster with this origin has made it.
+    pub(crate) fn is_from(&self, origin: Option<&[u8]>) -> bool {
+        self.scope
+            .as_ref()
+            .is_some_and(|scope| Some(scope.origin.as_slice()) == origin)
+    }
+
     pub(crate) fn decode(format: Format, bytes: &[u8]) -> Result<Self> {
         let (backup, vault, scope, users): (Self, _, _, _) = match format {
             Format::Second => decode(bytes)?,

@@ -21,7 +21,8 @@ use crate::arguments::Arguments;
 use crate::node::Node;
 use crate::records::{Backup, BucketCopy, Loss};
 use crate::repository::Repository;
-use crate::{Failure, Result};
+use crate::volumes::Application;
+use crate::{Failure, Prepared, Result};
 use identities::Identities;
 use progress::{Progress, Stage};
 use protocol::metadata::{Bucket, Request};
@@ -45,6 +46,8 @@ pub(crate) struct RestoreResult {
     pub(crate) withheld: Vec<String>,
     pub(crate) notes: Vec<String>,
     pub(crate) lost: Vec<Loss>,
+    /// Set in a [`Prepared`] cluster: the applications for which the caller must run `app restore`.
+    pub(crate) applications: Option<Vec<String>>,
 }
 
 /// A running restore.
@@ -66,8 +69,11 @@ struct Destination<'a> {
     bucket: Bucket,
     /// Whether this run created the bucket.
     is_new: bool,
-    /// Whether this run, or the interrupted run that it resumes, created the bucket.
+    /// Whether this run, or the interrupted run that it resumes, created the bucket. In a
+    /// [`Prepared`] cluster, `apply` counts, too.
     is_created_by_restore: bool,
+    /// Whether `apply` has created it, and so has decided on its policy.
+    is_declared: bool,
     /// Whether the saved owner gets the bucket back without `--with-keys`.
     regains_owner: bool,
     /// The same for the rights of users, groups and keys.
@@ -80,12 +86,14 @@ pub(crate) async fn restore(
     name: &str,
     backup: &Backup,
     arguments: &Arguments,
+    prepared: Option<Prepared>,
 ) -> Result<RestoreResult> {
     volumes::check_destination(arguments)?;
-    let copies = chosen_buckets(backup, &arguments.buckets)?;
+    let mut copies = chosen_buckets(backup, &arguments.buckets)?;
     let buckets = node.buckets().await?.into_iter();
     let existing: HashMap<String, Bucket> = buckets.map(|one| (one.name.clone(), one)).collect();
-    let is_new_node = existing.is_empty() && keys::is_fresh_node(node, backup).await?;
+    let is_new_node =
+        prepared.is_some() || existing.is_empty() && keys::is_fresh_node(node, backup).await?;
     let is_full_restore = arguments.buckets.is_empty();
     let with_keys = arguments.with_keys || is_full_restore && is_new_node;
     let mut progress = Progress::begin(node, repository, arguments, name, with_keys).await?;
@@ -98,6 +106,9 @@ pub(crate) async fn restore(
         identities: Identities::read(node, backup, with_keys && is_full_restore).await?,
         result: RestoreResult::default(),
     };
+    if let Some(prepared) = prepared {
+        restore.adopt(prepared, backup, &mut copies);
+    }
 
     let (copies, functions_key) = match arguments.name {
         Some(_) => (copies, None),
@@ -108,7 +119,9 @@ pub(crate) async fn restore(
         }
     };
     restore.kms_keys(&backup.kms_keys).await?;
-    let keys = keys::select_keys(backup, &arguments.buckets);
+    let mut keys = keys::select_keys(backup, &arguments.buckets);
+    // The installer gives these applications new keys, and would never delete the saved ones.
+    keys.retain(|copy| !restore.is_left_to_installer(keys::application_of_key(&copy.key.name)));
     let mut rights = restore
         .access_keys(&keys, functions_key.as_deref(), &progress)
         .await?;
@@ -148,11 +161,38 @@ pub(crate) async fn restore(
     for destination in destinations.iter().filter(|one| one.is_created_by_restore) {
         restore.limits(destination).await?;
     }
+    if restore.result.applications.is_some() && !restore.is_dry_run {
+        Prepared::finish(node).await?;
+    }
     progress.advance(Stage::Finished).await?;
     Ok(restore.result)
 }
 
 impl Restore<'_> {
+    /// Takes what `apply` has created for the things of the same names in the backup.
+    fn adopt(&mut self, prepared: Prepared, backup: &Backup, copies: &mut Vec<&BucketCopy>) {
+        self.identities.adopt_groups();
+        let (names, others): (Vec<_>, Vec<_>) =
+            prepared.applications.into_iter().partition(|name| {
+                Application::find(&backup.vault, name).is_some()
+                    && backup
+                        .bucket_names()
+                        .any(|bucket| application_of(bucket) == Some(name.as_str()))
+            });
+        if self.is_dry_run {
+            let step = |name| format!("replace the program and the data of the application {name}");
+            self.result.changes.extend(names.iter().map(step));
+        }
+        self.result.notes.extend(others.iter().map(|name| format!("The data of {name} was not restored, because the backup has no replicated volume of it. For a copy from `app backup`: `trousseau app restore {name} --from TARGET`")));
+        self.result.applications = Some(names);
+        copies.retain(|copy| !self.is_left_to_installer(application_of(&copy.bucket.name)));
+    }
+
+    fn is_left_to_installer(&self, application: Option<&str>) -> bool {
+        let mut names = self.result.applications.iter().flatten();
+        names.any(|name| Some(name.as_str()) == application)
+    }
+
     /// Records a change, and applies it unless this is a dry run.
     async fn apply(&mut self, description: String, change: impl Request) -> Result<()> {
         if !self.is_dry_run {

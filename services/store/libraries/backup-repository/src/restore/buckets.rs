@@ -66,6 +66,15 @@ impl Restore<'_> {
         )
     }
 
+    /// Whether `apply` has created this bucket, which therefore gets the settings that it lacks.
+    async fn is_prepared_for(&self, known: &Bucket, copy: &BucketCopy) -> Result<bool> {
+        Ok(self.result.applications.is_some()
+            && known.owner.is_empty()
+            && copy.bucket.owning_user().is_none()
+            // The password returns before the objects do.
+            && (copy.setting(SettingKind::SitePassword).is_some() || !self.would_publish(known, copy).await?))
+    }
+
     /// Finds or creates the destination bucket `name`. `None` if another bucket has taken the name.
     pub(super) async fn open_bucket<'a>(
         &mut self,
@@ -82,9 +91,12 @@ impl Restore<'_> {
             ..copy.bucket.clone()
         };
         let is_new = !existing.contains_key(name);
-        let is_created_by_restore = existing
-            .get(name)
-            .is_none_or(|known| known.hash_key == bucket.hash_key);
+        let is_created_by_restore = match existing.get(name) {
+            Some(known) => {
+                known.hash_key == bucket.hash_key || self.is_prepared_for(known, copy).await?
+            }
+            None => true,
+        };
         if !rights.contains_key(&bucket.owner) {
             bucket.owner.clear();
         }
@@ -119,6 +131,7 @@ impl Restore<'_> {
         });
         let regains_access = self.is_console && is_created_by_restore;
         let destination = Destination {
+            is_declared: is_created_by_restore && bucket.hash_key != progress.hash_key(name),
             regains_owner: regains_access && !is_transferred,
             regains_rights: regains_access && original.is_none(),
             copy,
@@ -192,7 +205,9 @@ impl Restore<'_> {
                 self.result.notes.push(format!(
                     "Skipped the {kind:?} setting of bucket {name}: it grants access."
                 ));
-            } else if kind != SettingKind::Lifecycle {
+            } else if kind != SettingKind::Lifecycle
+                && !(destination.is_declared && kind == SettingKind::Policy)
+            {
                 self.document(destination, kind, document).await?;
             }
         }

@@ -101,6 +101,15 @@ impl<'a> Identities<'a> {
             && Grantee::of_id(saved).is_none_or(|user| self.presence(&user) == Presence::Same)
     }
 
+    /// Takes each group for the saved one of the same name.
+    pub(super) fn adopt_groups(&mut self) {
+        let namesakes = self
+            .groups
+            .values_mut()
+            .filter(|group| group.0 == Presence::Namesake);
+        namesakes.for_each(|group| group.0 = Presence::Same);
+    }
+
     pub(super) fn group_created_ms(&self, name: &str) -> u64 {
         self.groups.get(name).map_or(0, |group| group.1)
     }

@@ -17,8 +17,7 @@ pub(super) type RightsByKey = HashMap<String, HashMap<String, Rights>>;
 
 /// Whether the node has only its initial access key and is not the node that was backed up.
 pub(super) async fn is_fresh_node(node: &Node, backup: &Backup) -> Result<bool> {
-    let origin = node.origin().await?;
-    if origin.is_some() && origin.as_ref() == backup.scope.as_ref().map(|scope| &scope.origin) {
+    if backup.is_from(node.origin().await?.as_deref()) {
         return Ok(false);
     }
     Ok(match node.keys().await?.as_slice() {
@@ -37,6 +36,12 @@ pub(super) fn select_keys<'a>(backup: &'a Backup, buckets: &[String]) -> Vec<&'a
     let keys = backup.keys.iter();
     keys.filter(|copy| buckets.is_empty() || has_rights(copy))
         .collect()
+}
+
+/// The application for which the installer has created a key with this name.
+pub(super) fn application_of_key(name: &str) -> Option<&str> {
+    let (application, ms) = name.strip_prefix("server-")?.rsplit_once('-')?;
+    ms.parse::<u64>().is_ok().then_some(application)
 }
 
 /// The rights as a list of words.
@@ -69,6 +74,8 @@ impl Restore<'_> {
     pub(super) async fn vault(&mut self, copies: &[VaultEntry]) -> Result<()> {
         for copy in copies {
             if copy.name.starts_with(OWN_ENTRIES)
+                || self
+                    .is_left_to_installer(copy.name.strip_prefix(protocol::volumes::RECORD_PREFIX))
                 || copy.name.starts_with(FIRST_USER_PREFIX)
                 || self.node.vault_entry(&copy.name).await?.is_some()
             {
