@@ -6,6 +6,7 @@ mod caps;
 mod complete;
 mod config;
 mod context;
+mod directory;
 mod disk;
 mod function;
 mod image;
@@ -120,6 +121,8 @@ enum Command {
     /// Operate a cluster from this computer, over ssh.
     #[command(subcommand)]
     Context(context::Command),
+    #[command(flatten)]
+    Directory(cluster_directory::Command),
     /// Print the version of this program.
     #[command(add = local("version"))]
     Version,
@@ -248,6 +251,7 @@ fn dispatch(
     }
     let result: Output = match command {
         Command::Up(options) => return options.run(shared),
+        Command::Directory(command) => return directory::run(command, shared),
         Command::Doctor => return Ok(crate::doctor::run(data, json)),
         Command::Backup(options) => return options.run(shared, send_to_node),
         Command::Restore(options) => return options.run(shared),

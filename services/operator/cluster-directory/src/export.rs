@@ -1,0 +1,218 @@
+//! `trousseau export`.
+
+use crate::applications::{is_below, volume_secret, write_file};
+use crate::format::{APPS, App, Cluster, DEFAULT_SOURCE, FILE, Variable};
+use crate::observed::{Observed, describe, has_sources};
+use crate::secrets::Secrets;
+use crate::{Node, Result, at, settings};
+use app_commands::Description;
+use node_client::output::Output;
+use protocol::text::count;
+use serde_json::json;
+use servers::ProjectEntry;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+use toml_edit::{DocumentMut, Item, Table};
+
+#[derive(Default)]
+struct Export {
+    secrets: Secrets,
+    /// Relative to the directory.
+    files: Vec<(PathBuf, ProjectEntry)>,
+    notes: Vec<String>,
+}
+
+pub(crate) fn run(
+    node: Node<'_>,
+    directory: &Path,
+    secrets_file: Option<&Path>,
+) -> Result<(Output, bool)> {
+    check_destination(directory, secrets_file)?;
+    let observed = Observed::read(node, secrets_file.is_some(), false)?;
+    let mut export = Export {
+        notes: observed.gaps(),
+        ..Export::default()
+    };
+    let mut cluster = observed.cluster.clone();
+    settings::name_secrets(&mut cluster.settings, &[], &mut export.secrets);
+    for (name, key) in &mut cluster.key {
+        let value = observed.key_secrets.get(name).cloned().map(Into::into);
+        key.secret_key = Some(export.secrets.add(&["key", name], value));
+        key.role.take_if(|_| key.root);
+    }
+    for one in observed.installed().filter(|one| has_sources(one)) {
+        for full in describe(node, Some(&one.server.name))? {
+            cluster
+                .app
+                .insert(full.server.name.clone(), export.application(full));
+        }
+    }
+    if let Some(path) = secrets_file {
+        write_file(path, export.secrets.to_toml().as_bytes(), 0o600).map_err(at(path))?;
+        let note = |name| {
+            format!(
+                "no node reveals the secret {name}; fill it in in {}",
+                path.display()
+            )
+        };
+        export
+            .notes
+            .extend(export.secrets.unknown().into_iter().map(note));
+    }
+    export.write_files(directory)?;
+    // Last, so that an interrupted export cannot be applied.
+    let path = directory.join(FILE);
+    write_file(&path, to_toml(&cluster)?.as_bytes(), 0o644).map_err(at(&path))?;
+
+    let Cluster {
+        app,
+        bucket,
+        key,
+        group,
+        ..
+    } = &cluster;
+    let mut text = format!(
+        "Exported the cluster's settings, {}, {}, {} and {} to {}.\n",
+        count(app.len(), "application"),
+        count(bucket.len(), "bucket"),
+        count(key.len(), "key"),
+        count(group.len(), "group"),
+        directory.display()
+    );
+    if !app.is_empty() {
+        text +=
+            "Before you publish it, check the applications' files and commands for passwords.\n";
+    }
+    text.extend(export.notes.iter().map(|note| format!("Note: {note}.\n")));
+    let facts = json!({
+        "applications": app.len(), "buckets": bucket.len(), "keys": key.len(), "groups": group.len(), "notes": export.notes,
+    });
+    Ok((
+        (console::report::printable(&text), facts),
+        observed.settings_problem.is_none(),
+    ))
+}
+
+fn check_destination(directory: &Path, secrets_file: Option<&Path>) -> Result<()> {
+    let mut written = [FILE, APPS]
+        .map(|name| directory.join(name))
+        .into_iter()
+        .chain(secrets_file.map(Into::into));
+    if let Some(path) = written.find(|path| path.symlink_metadata().is_ok()) {
+        return Err(format!("{} exists, and `export` replaces nothing", path.display()).into());
+    }
+    let root = fs::create_dir_all(directory)
+        .and_then(|()| directory.canonicalize())
+        .map_err(at(directory))?;
+    let Some(file) = secrets_file else {
+        return Ok(());
+    };
+    match file
+        .with_file_name(".")
+        .canonicalize()
+        .map_err(at(file))?
+        .starts_with(root)
+    {
+        true => Err(format!("--secrets: keep this file outside {}", directory.display()).into()),
+        false => Ok(()),
+    }
+}
+
+impl Export {
+    fn application(
+        &mut self,
+        Description {
+            server,
+            files,
+            volume_key,
+        }: Description,
+    ) -> App {
+        let (name, sources) = (server.name.as_str(), server.source_names());
+        let directory = Path::new(APPS).join(name);
+        let mut app = App {
+            options: server.install_options(),
+            ..App::default()
+        };
+        let is_archive =
+            |one: &&String| !apps::is_image_name(one) && !apps::is_compose_file(one.as_ref());
+        let mut missing = Vec::from_iter(sources.iter().filter(is_archive).cloned());
+        for (variable, value) in server.variables() {
+            let secret = self
+                .secrets
+                .add(&[name, variable], Some(value.clone().into()));
+            app.env.insert(variable.clone(), Variable::Secret(secret));
+        }
+        for (path, entry) in files.0 {
+            let file = path.display().to_string();
+            match entry {
+                ProjectEntry::File {
+                    is_secret: true, ..
+                } => {
+                    app.files.insert(
+                        file.clone(),
+                        self.secrets.add(&[name, &file], entry.content()),
+                    );
+                }
+                ProjectEntry::File { content: None, .. } => missing.push(file),
+                entry => self.files.push((directory.join(path), entry)),
+            }
+        }
+        if !missing.is_empty() {
+            self.notes.push(format!(
+                "copy {} to {}, because archives and large files are not exported",
+                missing.join(", "),
+                directory.display()
+            ));
+        }
+        self.files.push((directory, ProjectEntry::Directory));
+        app.volume_key = volume_key.map(|key| {
+            self.secrets
+                .add(&[name, "volume"], Some(volume_secret(server.user, key)))
+        });
+        app.sources = Some(sources).filter(|all| all != &[DEFAULT_SOURCE]);
+        app
+    }
+
+    /// The node chooses the paths, so none may lead out of the directory.
+    fn write_files(&self, directory: &Path) -> Result<()> {
+        for (name, entry) in &self.files {
+            let path = directory.join(name);
+            let written = match entry {
+                _ if !is_below(directory, name) => Err(io::ErrorKind::InvalidFilename.into()),
+                ProjectEntry::Directory => fs::create_dir_all(&path),
+                ProjectEntry::Link(target) => std::os::unix::fs::symlink(target, &path),
+                ProjectEntry::File { mode, .. } => {
+                    write_file(&path, &entry.content().unwrap_or_default(), mode & 0o777)
+                }
+            };
+            written.map_err(at(&path))?;
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn to_toml(cluster: &Cluster) -> Result<String> {
+    let text = toml::to_string(cluster).map_err(|why| why.to_string())?;
+    let mut document = text.parse::<DocumentMut>().map_err(|why| why.to_string())?;
+    compact(&mut document, 0);
+    Ok(format!(
+        "# See `trousseau plan --help`.\n\n{}",
+        document.to_string().trim_start()
+    ))
+}
+
+/// Leaves one header for each thing, and writes the rest with dotted keys.
+fn compact(table: &mut Table, depth: usize) {
+    table.retain(|_, item| depth == 1 || !item.as_table().is_some_and(Table::is_empty));
+    for (mut key, item) in table.iter_mut() {
+        let Item::Table(inner) = item else { continue };
+        if depth > 1 && inner.len() == 1 && inner.get("secret").is_some_and(Item::is_str) {
+            *item = toml_edit::value(inner.clone().into_inline_table());
+        } else {
+            inner.set_dotted(depth > 1);
+            inner.set_implicit(depth != 1);
+            compact(inner, depth + 1);
+        }
+        key.fmt();
+    }
+}

@@ -1,0 +1,299 @@
+//! Who has which right before and after a plan, and the rules. The rights of applications come from
+//! the graph of `caps --can`, for the manifests that the node would generate.
+
+use crate::Result;
+use crate::directory::Directory;
+use crate::format::{Access, Bucket, Cluster, Document, Key, items, word};
+use manifests::{BuiltIn, Policy, Reach};
+use s3_wire::policy::PolicyOwner;
+use serde::Serialize;
+use servers::Server;
+use std::collections::BTreeSet;
+use std::fmt;
+
+const EVERYBODY: &str = "everybody";
+/// These names exist even if no manifest mentions them.
+const OUTSIDE: [&str; 4] = [
+    "outside:internet",
+    "outside:host",
+    "outside:s3",
+    "outside:any-udp",
+];
+
+/// One state of the cluster.
+pub(crate) struct World<'a> {
+    cluster: &'a Cluster,
+    servers: Vec<Server>,
+    policy: Policy,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(crate) struct RightChange {
+    who: String,
+    right: String,
+    gained: bool,
+}
+
+/// The holder, the right, and whether it is allowed rather than denied.
+#[derive(Default)]
+struct Rights(BTreeSet<(String, String, bool)>);
+
+pub(crate) fn changes(before: &World<'_>, after: &World<'_>) -> Vec<RightChange> {
+    let (before, after) = (before.rights().0, after.rights().0);
+    let change = |one @ (who, right, is_allowed): &(String, String, bool)| RightChange {
+        who: who.clone(),
+        right: right.clone(),
+        gained: after.contains(one) == *is_allowed,
+    };
+    before.symmetric_difference(&after).map(change).collect()
+}
+
+impl fmt::Display for RightChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (sign, action) = if self.gained {
+            ('+', "gains")
+        } else {
+            ('-', "loses")
+        };
+        write!(f, "{sign} {} {action}: {}", self.who, self.right)
+    }
+}
+
+impl<'a> World<'a> {
+    pub(crate) fn new(
+        built_in: BuiltIn<'_>,
+        cluster: &'a Cluster,
+        servers: Vec<Server>,
+    ) -> Result<Self> {
+        let complete = Vec::from_iter(
+            servers
+                .iter()
+                .zip(0..)
+                .map(|(one, number)| one.clone().with_placeholders(number)),
+        );
+        let manifests = servers::manifests(&complete, &servers::Secrets::of_host())?;
+        let policy = Policy::with_extra(built_in, &manifests).map_err(|why| why.to_string())?;
+        Ok(Self {
+            cluster,
+            servers,
+            policy,
+        })
+    }
+
+    pub(crate) fn check_rules(&self, directory: &Directory) -> Result<()> {
+        for (index, rule) in directory.cluster.rule.iter().enumerate() {
+            let why = match self.reach(&rule.from, &rule.never) {
+                Reach::Never(_) => continue,
+                Reach::Unknown(name) => format!(
+                    "the rule names {name:?}, which would not exist; see `trousseau caps --help`"
+                ),
+                Reach::Path(steps) => format!(
+                    "refused, because {} must never reach {}:\n  {}",
+                    rule.from,
+                    rule.never,
+                    steps.join("\n  ")
+                ),
+            };
+            return Err(directory.mistake(&["rule", &index.to_string()], why));
+        }
+        Ok(())
+    }
+
+    fn reach(&self, from: &str, never: &str) -> Reach {
+        if let (EVERYBODY, Some(name)) = (from, never.strip_prefix("bucket:")) {
+            return match self.cluster.bucket.get(name) {
+                None => Reach::Unknown(never.into()),
+                Some(bucket) if is_public(name, bucket) => {
+                    Reach::Path(vec![format!("the policy of {name} is public")])
+                }
+                Some(_) => Reach::Never(BTreeSet::new()),
+            };
+        }
+        match self
+            .policy
+            .can(&self.policy.full_name(from), &self.policy.full_name(never))
+        {
+            // A named host can be on the internet, too.
+            Reach::Never(_) | Reach::Unknown(_) if never == "outside:internet" => {
+                self.reach(from, "outside:host")
+            }
+            Reach::Unknown(name) if name != from && OUTSIDE.contains(&name.as_str()) => {
+                Reach::Never(BTreeSet::new())
+            }
+            reach => reach,
+        }
+    }
+
+    fn rights(&self) -> Rights {
+        let mut all = Rights::default();
+        self.servers
+            .iter()
+            .for_each(|server| self.add_application(server, &mut all));
+        for (name, bucket) in &self.cluster.bucket {
+            self.add_bucket(name, bucket, &mut all);
+        }
+        for (name, key) in &self.cluster.key {
+            all.add_key(&format!("key {name}"), key);
+        }
+        for name in self.cluster.group.keys() {
+            self.members(name)
+                .for_each(|user| all.add(&user, format!("use what is shared with group {name}")));
+        }
+        for role in ["admin", "inspect"] {
+            let keys = self
+                .cluster
+                .settings
+                .get("ssh")
+                .and_then(|ssh| ssh.get(role)?.as_array());
+            for key in keys.into_iter().flatten().filter_map(toml::Value::as_str) {
+                all.add(key, format!("log in to all nodes as {role}"));
+            }
+        }
+        all
+    }
+
+    fn add_application(&self, server: &Server, all: &mut Rights) {
+        let name = &server.name;
+        server
+            .sites
+            .iter()
+            .for_each(|site| all.add(name, format!("serve the site {site}")));
+        server
+            .listen
+            .iter()
+            .for_each(|one| all.add(name, format!("listen on {one}")));
+        let containers = self
+            .policy
+            .get(name)
+            .into_iter()
+            .flat_map(|manifest| &manifest.containers);
+        let mut holders = Vec::from_iter(containers.map(|(container, rights)| {
+            (
+                format!("{name}/{container}"),
+                rights.connections.hosts.clone(),
+                rights.connections.has_s3,
+            )
+        }));
+        if holders.is_empty() {
+            holders.push((name.clone(), server.hosts.clone(), true));
+        }
+        for (who, hosts, has_s3) in holders {
+            // No path leads back to its origin, so the answer lists everything else.
+            if let Reach::Never(reached) = self.policy.can(&who, &who) {
+                let shown = reached.iter().filter(|target| self.is_shown(name, target));
+                shown.for_each(|target| all.add(&who, format!("reach {target}")));
+            }
+            hosts
+                .iter()
+                .for_each(|host| all.add(&who, format!("connect to {host}")));
+            for bucket in server.buckets.iter().filter(|_| has_s3) {
+                all.add_access(&who, bucket, &[Access::Read, Access::Write].into());
+            }
+        }
+    }
+
+    /// Leaves out the services and descriptors that only implement another right.
+    fn is_shown(&self, application: &str, target: &str) -> bool {
+        OUTSIDE.contains(&target)
+            || target.starts_with("folder:")
+            || target
+                .split_once('/')
+                .is_some_and(|(name, _)| name == application)
+            || self.servers.iter().any(|one| one.name == target)
+    }
+
+    fn add_bucket(&self, name: &str, bucket: &Bucket, all: &mut Rights) {
+        for (user, access) in &bucket.users {
+            all.add_access(&format!("user {user}"), name, access);
+        }
+        for (group, access) in &bucket.groups {
+            for who in self.members(group).chain([format!("group {group}")]) {
+                all.add_access(&who, name, access);
+            }
+        }
+        if bucket.public {
+            all.add_access(EVERYBODY, name, &[Access::Read].into());
+        }
+        bucket
+            .policy
+            .iter()
+            .for_each(|policy| all.add_policy(EVERYBODY, policy));
+    }
+
+    fn members(&self, group: &str) -> impl Iterator<Item = String> {
+        let members = self
+            .cluster
+            .group
+            .get(group)
+            .and_then(|one| one.members.as_ref());
+        members
+            .into_iter()
+            .flatten()
+            .map(|user| format!("user {user}"))
+    }
+}
+
+impl Rights {
+    fn add(&mut self, who: &str, right: impl Into<String>) {
+        self.0.insert((who.into(), right.into(), true));
+    }
+
+    fn add_access(&mut self, who: &str, bucket: &str, access: &BTreeSet<Access>) {
+        for one in access {
+            let action = match one {
+                Access::Read => "read",
+                Access::Write => "write to",
+                Access::Owner => "manage",
+            };
+            self.add(who, format!("{action} bucket {bucket}"));
+        }
+    }
+
+    fn add_key(&mut self, who: &str, key: &Key) {
+        key.role
+            .iter()
+            .for_each(|role| self.add(who, format!("the role {role}")));
+        match &key.policy {
+            // A policy replaces the other rights.
+            Some(policy) => self.add_policy(who, policy),
+            None if key.root => self.add(who, "all rights"),
+            None => key
+                .buckets
+                .iter()
+                .for_each(|(bucket, access)| self.add_access(who, bucket, access)),
+        }
+        if key.create_buckets {
+            self.add(who, "create buckets");
+        }
+    }
+
+    /// One right for each statement and principal. `holder` has those that name nobody.
+    fn add_policy(&mut self, holder: &str, policy: &Document) {
+        let json = policy.json();
+        let statements = json.get("Statement").into_iter().flat_map(items);
+        for mut statement in statements.filter_map(|one| one.as_object().cloned()) {
+            let [_, effect, principal] =
+                ["Sid", "Effect", "Principal"].map(|field| statement.remove(field));
+            let principal = principal.unwrap_or("*".into());
+            let parts = statement
+                .iter()
+                .map(|(field, value)| format!("{field} {value}"));
+            let right = Vec::from_iter(parts).join(", ");
+            for who in items(principal.get("AWS").unwrap_or(&principal)) {
+                let who = if who == "*" { holder.into() } else { word(who) };
+                self.0
+                    .insert((who, right.clone(), effect != Some("Deny".into())));
+            }
+        }
+    }
+}
+
+fn is_public(name: &str, bucket: &Bucket) -> bool {
+    let parse = |one: Document| {
+        s3_wire::policy::Policy::parse(one.0.as_bytes(), PolicyOwner::Bucket(name)).ok()
+    };
+    bucket
+        .document(name)
+        .and_then(parse)
+        .is_some_and(|policy| policy.is_public())
+}
