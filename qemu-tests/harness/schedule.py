@@ -29,7 +29,7 @@ SLOW_FILES = [
     "test_year.py", "test_settings.py",
     "test_two_releases.py", "test_functions.py", "test_own_services.py", "test_examples.py",
     "test_hour_of_faults.py", "test_servers.py", "test_real_applications.py",
-    "test_publish.py", "test_https.py", "test_hostile.py", "test_tutorials.py",
+    "test_publish.py", "test_https.py", "test_hostile.py", "test_tutorials.py", "test_directory.py",
     "test_nat.py", "test_like_docker.py", "test_application_placement.py", "test_operation.py",
     "test_placement.py", "test_recovery.py", "test_faults.py", "test_full_disk.py", "test_data_safety.py",
     "test_cluster.py", "test_alerts.py", "test_monitoring.py", "test_remote_services.py", "test_home_servers.py",

@@ -302,6 +302,7 @@ PAGES = {
         before={"user invite ana": "trousseau up"},
         skip={"www.example.net": "needs a name server and a CA; test_domains.py emulates them"},
     ),
+    "docs/operations/directory.md": Page(before={"export home": "trousseau up"}),
     "docs/operations/sites.md": Page(
         before={
             "site deploy": "trousseau up\nmkdir public && echo one >public/index.html",
