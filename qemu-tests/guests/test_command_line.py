@@ -93,7 +93,7 @@ def test_node_need_not_see_the_files(node, tmp_path, monkeypatch):
 def test_concurrent_commands_get_their_own_results(node):
     with ThreadPoolExecutor(4) as threads:
         errors = list(threads.map(lambda name: node.trousseau("uninstall", name).stderr, "abcd"))
-    assert all(f"no server {json.dumps(name)}" in error for name, error in zip("abcd", errors, strict=True))
+    assert all(f"no application {json.dumps(name)}" in error for name, error in zip("abcd", errors, strict=True))
 
 
 def test_request_without_a_socket_grants_nothing(node):

@@ -148,9 +148,9 @@ def test_changes_expose_no_port_by_accident(node, install):
 
 def test_unclear_destination_is_refused(node, install):
     for options, expected in [
-        ("--site abc", "one, two all have port 8080; name one of them: --port SERVICE:8080"),
-        ("--listen 127.0.0.1:90:8080", "--listen 127.0.0.1:90:SERVICE:8080"),
-        ("--site abc=three", "no service three"),
+        ("--site abc", "one, two all have port 8080; name one of them: --port CONTAINER:8080"),
+        ("--listen 127.0.0.1:90:8080", "--listen 127.0.0.1:90:CONTAINER:8080"),
+        ("--site abc=three", "no container three"),
         ("--site abc=one --site abc=two", "--site abc is given twice"),
         ("--listen 127.0.0.1:440-449", "127.0.0.1:443 is in use"),
         ("--listen 127.0.0.1:20000-25000/udp", "at most 4096 ports"),

@@ -318,7 +318,7 @@ def test_dry_run_checks_the_ports_and_describes_sites(node, tmp_path):
         return app(node, "install", compose, "--site", site, "--dry-run", status=status)
 
     assert "--port N; its containers expose [80, 81]" in dry_run([80, 81], "pad", 1)
-    assert "--port SERVICE:80" in dry_run([80, 80], "pad", 1)
+    assert "--port CONTAINER:80" in dry_run([80, 80], "pad", 1)
     assert "site pad to all visitors, from the container b, at its port 80\n" in dry_run([80, 80], "pad=b:80", 0)
 
 

@@ -29,12 +29,12 @@ def wait_for_finding(node, text):
 
 def test_status_on_every_node_reports_the_local_server(nodes):
     for node in nodes:
-        cluster, finding = wait_for_finding(node, "server db is on n0 only. It has no backup.")
+        cluster, finding = wait_for_finding(node, "application db is on n0 only. It has no backup.")
         assert not cluster["safe"] and "z0" in cluster["losses"]["data"]
-        assert cluster["summary"].startswith("The server db has its data on one node only.")
+        assert cluster["summary"].startswith("The application db has its data on one node only.")
         assert "on n0: `trousseau app backup db`" in finding["do"]
     nodes[0].run_json("backup", "--server", "db")
-    cluster, finding = wait_for_finding(nodes[1], "server db is on n0 only. Its last backup was made")
+    cluster, finding = wait_for_finding(nodes[1], "application db is on n0 only. Its last backup was made")
     assert finding["level"] == "note" and "one node only" in cluster["summary"]
 
 

@@ -209,7 +209,7 @@ def test_invalid_installation_restarts_nothing(home, tmp_path):
         ("box", [tmp_path / "cut"], "cut: "),
         ("box", [tmp_path / "packed"], "decompress the image first"),
         ("box", packages("busybox-static"), "--port N"),
-        ("box", [good, "--use", "metadata"], "install this server first"),
+        ("box", [good, "--use", "metadata"], "install this application first"),
         ("box", [good, "--bucket", "none"], "--bucket none"),
         ("box", [good, "--keep", "/a/../b"], "absolute path"),
         ("box", [good, "--listen", f"127.0.0.1:{home.port}"], "in use"),

@@ -135,7 +135,7 @@ def test_files_and_compose_caches_in_a_cluster(tmp_path):
     options = [compose, shell_image(tmp_path / "box.tar", name="box:1"), "--disk", 40960, "--cache"]
     with Cluster.of(3) as cluster:
         first, second, _ = cluster
-        assert "no service mounts" in install(first, "box", *options, "typo", fails=True)
+        assert "no container mounts" in install(first, "box", *options, "typo", fails=True)
         assert "at each start: chosen, declared" in install(first, "box", *options, "chosen")
         assert owner(cluster, "box") == 0
         # The journal wraps around, and revokes blocks.

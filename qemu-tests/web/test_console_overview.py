@@ -247,7 +247,7 @@ def test_local_application_is_updated_restored_and_removed(home, log_in, wiki):
     operator.install()
 
     operator.go("Overview")
-    operator.waits_for("The data of the server wiki is on attic only")
+    operator.waits_for("The data of the application wiki is on attic only")
     operator.run("Back up now")
     operator.go("Applications")
     operator.check_view("applications")

@@ -34,5 +34,5 @@ def starts_with_its_data(app):
 @column.refused(Service)
 def has_no_backup(lost):
     service = Service(lost.world)
-    service.world.refuse("backup", "--server", service.name, because="no server")
+    service.world.refuse("backup", "--server", service.name, because="no application")
     is_intact(service)

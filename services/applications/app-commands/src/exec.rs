@@ -8,7 +8,7 @@ pub struct ExecOptions {
     /// The application.
     pub name: String,
     /// The container, if the application has several.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long = "container", visible_alias = "service", value_name = "NAME")]
     pub service: Option<String>,
     /// Run the command as this user of the container.
     #[arg(long, value_name = "USER[:GROUP]")]
@@ -20,7 +20,7 @@ pub struct ExecOptions {
 
 /// The options of `app run`.
 #[derive(clap::Args, Serialize, Deserialize)]
-#[command(mut_arg("command", |command| command.required(false).help("The arguments of its entry point. The default is the service's command")))]
+#[command(mut_arg("command", |command| command.required(false).help("The arguments of its entry point. The default is the container's command")))]
 pub struct RunOptions {
     /// The service and the command.
     #[command(flatten)]

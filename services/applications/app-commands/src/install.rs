@@ -19,7 +19,7 @@ pub struct InstallOptions {
     #[arg(long)]
     pub name: Option<String>,
     /// Let it read and write this bucket, with a dedicated key in its environment.
-    #[arg(long = "bucket", value_name = "[SERVICES=]BUCKET")]
+    #[arg(long = "bucket", value_name = "[CONTAINERS=]BUCKET")]
     pub buckets: Vec<String>,
     /// Install these files as the function runtime for this language, instead of as an application:
     /// python or javascript.

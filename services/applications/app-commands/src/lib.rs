@@ -90,7 +90,7 @@ pub enum ApplicationCommand {
     /// Run a command in a container of an application. The exit status is the command's.
     ///
     /// Over ssh, it has no input, and runs for at most 10 minutes.
-    #[command(add = admin("app exec cloud --service db -- psql"))]
+    #[command(add = admin("app exec cloud --container db -- psql"))]
     Exec(ExecOptions),
     /// Revoke one right of an application.
     #[command(add = admin("app withdraw wiki --internet"))]
@@ -181,7 +181,7 @@ impl Command {
     pub fn parse_remote(mut words: Vec<String>) -> Self {
         let mut options = words.iter().take_while(|word| *word != "--");
         if options.any(|word| word.starts_with("--passphrase-file")) {
-            return Self::Invalid("--passphrase-file does not apply to servers".into());
+            return Self::Invalid("--passphrase-file does not apply to applications".into());
         }
         let takes_upload = matches!(&words[..], [first, second, ..] if first == "install" && second.starts_with('-'));
         if takes_upload {

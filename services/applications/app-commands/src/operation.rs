@@ -18,22 +18,22 @@ pub enum AppCommand {
     /// Stop an application, or one of its containers, until `app start`.
     ///
     /// It stays stopped after a reboot or a failover, and keeps its data, rights and addresses.
-    #[command(add = admin("app stop cloud\napp stop cloud --service cron"))]
+    #[command(add = admin("app stop cloud\napp stop cloud --container cron"))]
     Stop(Target),
     /// Start a stopped application, or one container with its dependencies.
     #[command(add = admin("app start cloud"))]
     Start(Target),
     /// Restart an application, or one of its containers, and wait until it is ready.
-    #[command(add = admin("app restart cloud --service web"))]
+    #[command(add = admin("app restart cloud --container web"))]
     Restart(Target),
-    /// Run a command in a new container with a service's image, variables and volumes.
+    /// Run a command in a temporary copy of a container, with its image, variables and volumes.
     ///
-    /// The application can be stopped; the service's dependencies then run meanwhile. The exit
+    /// The application can be stopped; the container's dependencies then run meanwhile. The exit
     /// status is the command's. Over ssh, it has no input, and runs for at most 10 minutes.
-    #[command(add = admin("app run chat --service synapse -- generate"))]
+    #[command(add = admin("app run chat --container synapse -- generate"))]
     Run(RunOptions),
     /// Show the log of an application, including that of earlier starts and other nodes.
-    #[command(add = admin("app logs cloud --service db --lines 20"))]
+    #[command(add = admin("app logs cloud --container db --lines 20"))]
     Logs(LogsOptions),
     /// Change the rights, limits and variables of an application, and restart it.
     ///
@@ -49,7 +49,7 @@ pub struct Target {
     /// The application.
     pub name: String,
     /// Only this container.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long = "container", visible_alias = "service", value_name = "NAME")]
     pub service: Option<String>,
     /// How long to wait for the result.
     #[arg(long, value_name = "SECONDS", default_value = "300", value_parser = number(1..=u32::MAX))]
@@ -62,7 +62,7 @@ pub struct LogsOptions {
     /// The application.
     pub name: String,
     /// Only this container.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long = "container", visible_alias = "service", value_name = "NAME")]
     pub service: Option<String>,
     /// The number of lines.
     #[arg(long, value_name = "N", default_value = "100", value_parser = number(1..=u32::MAX))]

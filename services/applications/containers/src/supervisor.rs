@@ -134,7 +134,7 @@ impl Supervisor {
             _ = states.wait_for(|all| all.values().all(|one| *one == State::Completed)) => None,
         };
         sleep(LOG_DELAY).await;
-        why.unwrap_or("the program exited; a server must stay in the foreground".into())
+        why.unwrap_or("the program exited; an application must stay in the foreground".into())
     }
 
     /// Returns when all containers have started. A version on trial must also be healthy.

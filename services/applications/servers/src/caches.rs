@@ -20,7 +20,7 @@ pub(crate) enum Error {
     #[error("--no-cache {0}: --cache has not set it")]
     NotChosen(String),
     #[error(
-        "--cache {0}: no service mounts a volume of this name; --no-cache removes an earlier --cache"
+        "--cache {0}: no container mounts a volume of this name; --no-cache removes an earlier --cache"
     )]
     NotMounted(String),
 }

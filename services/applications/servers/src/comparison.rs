@@ -37,7 +37,7 @@ impl Version<'_> {
     pub fn difference(&self, new: &Self) -> Difference {
         let settings = new.server.in_sandbox_of(self.server);
         if without_sources(&settings) != without_sources(self.server) {
-            return Difference::Sandbox("its rights, limits, ports or services change");
+            return Difference::Sandbox("its rights, limits, ports or containers change");
         }
         let has_same_settings = settings == *self.server;
         let applications = self

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
-/// `ADDRESS:PORT[-LAST][:[SERVICE:]INNER[-LAST]][/udp|/tls]`.
+/// `ADDRESS:PORT[-LAST][:[CONTAINER:]INNER[-LAST]][/udp|/tls]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Listen {
@@ -96,7 +96,7 @@ impl FromStr for Listen {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         Self::parse(text).ok_or(
-"expected IP:PORT, IP:PORT:INNER or IP:PORT:SERVICE:INNER, optionally with /udp or /tls; \
+"expected IP:PORT, IP:PORT:INNER or IP:PORT:CONTAINER:INNER, optionally with /udp or /tls; \
              PORT and INNER can be ranges of the same length, such as 5000-5999")
     }
 }

@@ -73,7 +73,7 @@ fn rank(server: &Server, all: &[Server]) -> Result<usize, String> {
         }
     }
     Err(format!(
-        "the servers that {} uses form a cycle",
+        "the applications that {} uses form a cycle",
         server.name
     ))
 }
@@ -175,7 +175,7 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
         .processes
         .map_or(PROCESSES, |count| count.saturating_add(reaper));
     Ok(json!({
-        "name": server.name, "about": "An installed server.",
+        "name": server.name, "about": "An installed application.",
         "profile": containers.map_or("server", |_| CONTAINER_PROFILE),
         "rank": rank, "user": server.user, "root": data_of(server), "tree": tree_of(server),
         "folder": folder,

@@ -27,15 +27,15 @@ pub struct Options {
     /// Expose the application's main port, or its port INNER, at this address. Add /udp for UDP, or
     /// /tls for TLS with the node's certificates. Addresses given in an update replace the existing
     /// ones. PORT and INNER can be ranges, such as 5000-5999.
-    #[arg(long, value_name = "ADDRESS:PORT[:[SERVICE:]INNER]")]
+    #[arg(long, value_name = "ADDRESS:PORT[:[CONTAINER:]INNER]")]
     listen: Vec<Listen>,
     /// Expose it at the web site address of a bucket with this name, including https, or only below
-    /// PATH. TARGET is SERVICE, PORT or SERVICE:PORT; the default is its main port. Sites given in an
+    /// PATH. TARGET is CONTAINER, PORT or CONTAINER:PORT; the default is its main port. Sites given in an
     /// update replace the existing ones.
     #[arg(long = "site", value_name = "NAME[/PATH][=TARGET]")]
     pub sites: Vec<Site>,
     /// Let it connect to that application by name, for example db:5432.
-    #[arg(long = "use", value_name = "[SERVICES=]APPLICATION")]
+    #[arg(long = "use", value_name = "[CONTAINERS=]APPLICATION")]
     uses: Vec<String>,
     /// The values of `--bucket`, which `install` and `restore` each declare.
     #[arg(skip)]
@@ -50,11 +50,11 @@ pub struct Options {
     #[arg(long)]
     internet: bool,
     /// The same for only these containers, for example web,cron.
-    #[arg(long, value_name = "SERVICES", conflicts_with = "internet")]
+    #[arg(long, value_name = "CONTAINERS", conflicts_with = "internet")]
     internet_for: Vec<String>,
     /// Let it connect to this port of this host, for example smtp.example.org:587. `*:25` means
     /// port 25 of any host on the internet. Add /udp for UDP.
-    #[arg(long, value_name = "[SERVICES=]HOST:PORT", value_parser = host)]
+    #[arg(long, value_name = "[CONTAINERS=]HOST:PORT", value_parser = host)]
     connect: Vec<String>,
     /// Put all its containers into one network, with one loopback interface and one set of rights.
     #[arg(long)]
@@ -73,7 +73,7 @@ pub struct Options {
     #[arg(long)]
     loopback_clients: bool,
     /// Its main port, for --site, --use and --listen. The default is the image's.
-    #[arg(long, value_name = "[SERVICE:]N", value_parser = crate::routes::service_and_port)]
+    #[arg(long, value_name = "[CONTAINER:]N", value_parser = crate::routes::service_and_port)]
     port: Option<(Option<String>, u16)>,
     /// Make this directory writable and persistent. The default is the image's volumes.
     #[arg(long, value_name = "DIRECTORY", value_parser = |text: &str| below_root(text).ok_or("expected an absolute path"))]
@@ -354,7 +354,7 @@ impl Options {
         if self.runtime.is_some() && server.runtime.is_none() {
             if is_installed(&server.name, installed) {
                 return Err(format!(
-                    "{} is the name of a server; uninstall it first",
+                    "{} is the name of an application; uninstall it first",
                     server.name
                 ));
             }
@@ -409,7 +409,7 @@ impl Options {
             .iter()
             .find(|name| !is_installed(name, installed))
         {
-            return Err(format!("--use {name}: install this server first"));
+            return Err(format!("--use {name}: install this application first"));
         }
         server.check_runtime()?;
         if self.storage.local && server.volume.take().is_some() {

@@ -237,7 +237,9 @@ impl fmt::Display for Permission {
                 names.join(", ")
             ),
             Self::Folder { path } => write!(f, "read everything in {path}"),
-            Self::Servers { names } => write!(f, "connect to these servers: {}", names.join(", ")),
+            Self::Servers { names } => {
+                write!(f, "connect to these applications: {}", names.join(", "))
+            }
             Self::Buckets { names } => write!(
                 f,
                 "read and write these buckets, and use public ones: {}",

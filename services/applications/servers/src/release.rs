@@ -29,8 +29,8 @@ impl Server {
                 self.listen
                     .iter()
                     .any(|one| one.is_range() || one.service.is_some()),
-                "a port range, or a service in --listen",
-                "list single ports without a service",
+                "a port range, or a container in --listen",
+                "list single ports without a container",
             ),
             // Volumes.
             (

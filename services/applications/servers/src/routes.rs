@@ -28,11 +28,11 @@ pub enum RouteError {
     TooManySites,
     #[error("{0} is given twice")]
     Duplicate(String),
-    #[error("the application has no service {0} with a network")]
+    #[error("the application has no container {0} with a network")]
     UnknownService(String),
-    #[error("name the port of the service: --site {0}:PORT")]
+    #[error("name the port of the container: --site {0}:PORT")]
     NoSitePort(String),
-    #[error("the services {} all have port {port}; name one of them: {option}", services.join(", "))]
+    #[error("the containers {} all have port {port}; name one of them: {option}", services.join(", "))]
     Ambiguous {
         services: Vec<String>,
         port: Port,
@@ -199,7 +199,7 @@ impl Server {
             self.port_service.as_ref(),
             tcp(port),
             None,
-            format!("--port SERVICE:{port}"),
+            format!("--port CONTAINER:{port}"),
         )
     }
 
@@ -212,7 +212,7 @@ impl Server {
             inner,
             count: listen.range.count,
         });
-        (example.service, example.has_tls) = (Some("SERVICE".into()), listen.has_tls);
+        (example.service, example.has_tls) = (Some("CONTAINER".into()), listen.has_tls);
         self.target(
             listen.service.as_ref(),
             inner,
@@ -230,7 +230,7 @@ impl Server {
                 .ok_or_else(|| RouteError::NoSitePort(site.to_string()))?,
             (None, None) => return self.main_target(),
         };
-        let option = format!("--site {}=SERVICE:{port}", site.location());
+        let option = format!("--site {}=CONTAINER:{port}", site.location());
         self.target(site.service.as_ref(), tcp(port), None, option)
     }
 
@@ -305,14 +305,14 @@ pub(crate) fn is_service_name(text: &str) -> bool {
     text.bytes().all(is_plain) && text.bytes().any(|byte| byte.is_ascii_alphabetic())
 }
 
-/// Parses `[SERVICE:]PORT`.
+/// Parses `[CONTAINER:]PORT`.
 pub(crate) fn service_and_port(text: &str) -> Result<(Option<String>, u16), &'static str> {
     let (service, port) = text.split_once(':').unzip();
     match port.unwrap_or(text).parse() {
         Ok(port @ 1..) if service.is_none_or(is_service_name) => {
             Ok((service.map(Into::into), port))
         }
-        _ => Err("expected a number from 1 to 65535, or SERVICE:PORT"),
+        _ => Err("expected a number from 1 to 65535, or CONTAINER:PORT"),
     }
 }
 

@@ -297,7 +297,7 @@ impl Server {
     pub fn check_idle(&self) -> Result<(), &'static str> {
         if self.idle_s > 0 && self.listen.iter().any(Listen::is_range) {
             return Err(
-                "--idle does not work with a port range, whose clients cannot start the server",
+                "--idle does not work with a port range, whose clients cannot start the application",
             );
         }
         match self.idle_s > 0
@@ -305,7 +305,9 @@ impl Server {
             && self.listen.is_empty()
             && self.sites.is_empty()
         {
-            true => Err("--idle needs a port, because only a connection starts the server again"),
+            true => {
+                Err("--idle needs a port, because only a connection starts the application again")
+            }
             false => Ok(()),
         }
     }

@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 const PATH_BYTES_MAX: usize = 128;
 
-/// `NAME[/PATH][=SERVICE|=PORT|=SERVICE:PORT]`.
+/// `NAME[/PATH][=CONTAINER|=PORT|=CONTAINER:PORT]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Site {

@@ -29,7 +29,7 @@ pub enum Error {
     )]
     OtherSource(String),
     #[error(
-        "this node has no ssh; run the command without the word `server`, or for the web console run on the host: `trousseau config set console.allow+=host`"
+        "this node has no ssh; run the command on its host, or allow it in the web console with `trousseau config set console.allow+=host`"
     )]
     ServicesNotAllowed,
     #[error(
@@ -56,7 +56,7 @@ pub enum Error {
         "over ssh, a service must have the profile {GUEST_PROFILE:?}, and each listener an IP address and a port"
     )]
     NotAGuest,
-    #[error("there is no upload; send it with `server upload < FILE`")]
+    #[error("there is no upload; send the file on standard input")]
     NoUpload,
     #[error("its {0} is not a file")]
     NotAFile(String),
@@ -82,7 +82,7 @@ pub enum Error {
     ComposeImage(String, ReferenceError),
 
     // Applications and their rights.
-    #[error("no server {0:?} is installed; see `trousseau app list`")]
+    #[error("no application {0:?} is installed; see `trousseau app list`")]
     NotInstalled(String),
     #[error("installation cancelled; --yes skips the confirmation")]
     Declined,
@@ -102,7 +102,7 @@ pub enum Error {
     Listen(String),
     #[error(transparent)]
     Route(#[from] servers::RouteError),
-    #[error("{0} does not belong to an installed server; move or remove it first")]
+    #[error("{0} does not belong to an installed application; move or remove it first")]
     ForeignData(PathBuf),
     #[error("`{0}` is not one of its rights. {1} is allowed to:\n{2}")]
     NoSuchRight(String, String, String),
@@ -245,7 +245,7 @@ pub enum Error {
     Sync(Vec<(String, Self)>),
     #[error("the cluster's definition is older than this node's")]
     OlderRecord,
-    #[error("this node has a server of that name with its own data")]
+    #[error("this node has an application of that name with its own data")]
     HasLocalData,
     #[error("it uses {0}, which this node cannot run")]
     UsesMissing(String),
@@ -346,10 +346,10 @@ pub enum Error {
     #[error("the running node has a release before 0.4; restart it with this program first")]
     OldNode,
     #[error(
-        "{0} has no containers; `app exec`, `app run` and --service work for images and Compose files"
+        "{0} has no containers; `app exec`, `app run` and --container work for images and Compose files"
     )]
     NoContainers(String),
-    #[error("choose a container of {0} with --service: {1}")]
+    #[error("choose a container of {0} with --container: {1}")]
     ChooseContainer(String, String),
     #[error("{0} runs on {1}; run this command there, or use `trousseau app move`")]
     Elsewhere(String, String),

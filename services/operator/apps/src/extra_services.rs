@@ -112,7 +112,7 @@ pub(crate) fn from_servers(
     secrets: &servers::Secrets,
 ) -> Result<Vec<Service>, Error> {
     let service = |(name, manifest)| Service {
-        file: format!("server {name}"),
+        file: format!("application {name}"),
         name,
         manifest,
         program: None,

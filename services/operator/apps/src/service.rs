@@ -23,7 +23,7 @@ use upload::Upload;
 pub const MANIFEST: &str = include_str!("../manifest.toml");
 
 /// The response to `server` on a host without ssh.
-const NEEDS_SSH: &str = "this node has no ssh; run the command without the word `server`, or for the web console run on the host: `trousseau config set console.allow+=applications`";
+const NEEDS_SSH: &str = "this node has no ssh; run the command on its host, or allow it in the web console with `trousseau config set console.allow+=applications`";
 
 /// What the service gets from the boot stage.
 #[derive(Serialize, Deserialize)]

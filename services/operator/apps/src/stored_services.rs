@@ -84,11 +84,11 @@ impl StoredServices {
         warnings.extend(
             errors
                 .iter()
-                .map(|why| format!("a server was not started: {why}")),
+                .map(|why| format!("an application was not started: {why}")),
         );
         match extra_services::from_servers(&installed, &secrets) {
             Ok(servers) => services.extend(servers),
-            Err(why) => warnings.push(format!("cannot start the installed servers: {why}")),
+            Err(why) => warnings.push(format!("cannot start the installed applications: {why}")),
         }
         (services, warnings)
     }
@@ -267,7 +267,7 @@ fn name_of(manifest: &Path) -> String {
 
 fn skip_warning(name: &str, why: &str) -> String {
     format!(
-        "service {name} was not started: {why}; remove it with `trousseau service stop {name}`, or with `app uninstall` if it is a server"
+        "service {name} was not started: {why}; remove it with `trousseau service stop {name}`, or with `app uninstall` if it is an application"
     )
 }
 

@@ -158,7 +158,7 @@ fn losses(plan: &RecoveryPlan) -> Vec<String> {
             plan.partitions_lost
         ));
     }
-    losses.push("The files of servers that are installed on the lost nodes.".into());
+    losses.push("The files of applications that are installed on the lost nodes.".into());
     losses
 }
 

@@ -111,12 +111,12 @@ impl Servers {
         let servers = match self.all.len() {
             1 => message!(
                 "one-server-has-data",
-                "The server {name} has its data",
+                "The application {name} has its data",
                 name = first.installed.name
             ),
             count => message!(
                 "servers-have-data",
-                "Each of {count} installed servers has its data",
+                "Each of {count} applications has its data",
                 count
             ),
         };
@@ -186,7 +186,7 @@ impl Servers {
             },
             message: message!(
                 "server-data",
-                "The data of the server {name} is on {node} only. {backup}",
+                "The data of the application {name} is on {node} only. {backup}",
                 name,
                 node,
                 backup
@@ -208,7 +208,7 @@ fn shared_network_finding(name: &String) -> Finding {
         ),
         remedy: message!(
             "server-shared-network-advice",
-            "Make sure that they use each other's service names, and trust 172.18.0.1 as their proxy. Then run `trousseau app set {name} --separate-networks`.",
+            "Make sure that they use each other's names, and trust 172.18.0.1 as their proxy. Then run `trousseau app set {name} --separate-networks`.",
             name
         ),
     }
@@ -223,7 +223,7 @@ fn isolation_findings(server: &Server) -> impl Iterator<Item = Finding> {
         subject: format!("clients of server {name} on {node}"),
         message: message!(
             "server-loopback",
-            "The server {name} on {node} sees all its clients as 127.0.0.1. Many programs trust this address without a password.",
+            "The application {name} on {node} sees all its clients as 127.0.0.1. Many programs trust this address without a password.",
             name,
             node
         ),
@@ -240,7 +240,7 @@ fn isolation_findings(server: &Server) -> impl Iterator<Item = Finding> {
         subject: format!("folder of server {name} on {node}"),
         message: message!(
             "server-folder",
-            "The server {name} on {node} runs without its folder {why}.",
+            "The application {name} on {node} runs without its folder {why}.",
             name,
             node,
             why
@@ -291,7 +291,7 @@ mod tests {
     fn summary_guarantees_exclude_server_data() {
         for zones in [&["a", "b", "c"][..], &["a", "b"]] {
             let Assessment { summary, data, .. } = assess_with_server(zones, LastBackup::At(0));
-            let store = summary.strip_prefix("The server db has its data on one node only. ");
+            let store = summary.strip_prefix("The application db has its data on one node only. ");
             assert!(
                 store.is_some_and(|store| !store.contains("data")),
                 "{summary}"

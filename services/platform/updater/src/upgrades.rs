@@ -22,7 +22,7 @@ const TASK_TIMEOUT: Duration = Duration::from_secs(900);
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error(
-        "this command is only available on an appliance; on a host, install the package and run `trousseau cluster upgrade`, or use `app install` for a server"
+        "this command is only available on an appliance; on a host, install the package and run `trousseau cluster upgrade`, or use `app install` for an application"
     )]
     NotAnAppliance,
     #[error(

@@ -127,7 +127,7 @@ impl Server {
         };
         let Some((upstream, extra_slot)) = worker.connections.reserve_upstream() else {
             ALL_SITES_FULL.log(format_args!(
-                "limit of connections to all installed servers reached: new requests get 503"
+                "limit of connections to all applications reached: new requests get 503"
             ));
             return overloaded();
         };

@@ -100,7 +100,7 @@ impl Plan {
             choose_storage(context, installed, &mut self.installation, self.storage)?;
         } else if self.storage == Storage::Any && self.installation.server.runtime.is_none() {
             warn(
-                "the node is not running; in a cluster with three copies in three zones, the server would also get a replicated volume",
+                "the node is not running; in a cluster with three copies in three zones, the application would also get a replicated volume",
             );
         }
         Ok(self.installation.server)

@@ -147,7 +147,7 @@ export default {
     "voir tous ses clients comme 127.0.0.1, adresse à laquelle beaucoup de programmes font confiance sans mot de passe",
   "read these files beside its Compose file: {}": "lire ces fichiers à côté de son fichier Compose : {}",
   "read everything in {}": "tout lire dans {}",
-  "connect to these servers: {}": "se connecter à ces serveurs : {}",
+  "connect to these applications: {}": "se connecter à ces applications : {}",
   "read and write these buckets, and use public ones: {}":
     "lire et écrire dans ces buckets, et utiliser ceux qui sont publics : {}",
   "connect to these hosts: {}": "se connecter à ces hôtes : {}",

@@ -102,7 +102,7 @@ const PERMISSIONS = {
   "folder": ["warning", "warn", ({path}) =>
     t("read everything in {}", path)],
   "servers": ["link", "info", ({names}) =>
-    t("connect to these servers: {}", names.join(", "))],
+    t("connect to these applications: {}", names.join(", "))],
   "buckets": ["bucket", "warn", ({names}) =>
     t("read and write these buckets, and use public ones: {}", names.join(", "))],
   "hosts": ["globe", "warn", ({names}) =>
