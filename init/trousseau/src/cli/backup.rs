@@ -198,7 +198,7 @@ pub(super) fn with_old_target(
 ) -> Vec<String> {
     if let [command, word, rest @ ..] = args.as_slice()
         && command == "backup"
-        && ["create", "restore", "result"].contains(&word.as_str())
+        && ["create", "restore", "result", "show"].contains(&word.as_str())
         && is_directory(Path::new(word))
     {
         let old = [&[command.clone(), format!("./{word}")], rest].concat();

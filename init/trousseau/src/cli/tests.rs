@@ -141,6 +141,10 @@ fn help_is_short_and_errors_use_the_listed_spelling() {
         ("membres", "did you mean `node list`?"),
         ("instal", "did you mean `app install`?"),
         ("app lst", "did you mean `list`?"),
+        ("bucket rm b", "did you mean `delete`?"),
+        ("user add ada", "`user invite NAME`"),
+        ("backup show", "`backup list`"),
+        ("site list", "`bucket list --details`"),
         ("node list x", "`node list` takes no argument `x`"),
         ("app backup --help", "Usage: trousseau app backup NAME"),
         ("backup", "`trousseau help backup` lists the commands"),
@@ -151,6 +155,31 @@ fn help_is_short_and_errors_use_the_listed_spelling() {
         assert!(text.contains(part), "{line}: {text}");
     }
     assert!(error_of("--help").unwrap().lines().count() < 45);
+}
+
+#[test]
+fn common_verbs_work_or_name_a_listed_command() {
+    let on_host = listing(&definitions());
+    let known = runnable_commands("", &on_host);
+    for root in [definitions(), store_commands::APPLICATION.definitions()] {
+        for noun in ["app", "bucket", "site", "user", "node", "backup", "key"] {
+            for verb in ["list", "show", "create", "delete"] {
+                let args = words(&format!("{noun} {verb} --help"));
+                match command_syntax::parse(&root, &args, Role::Admin).unwrap_err() {
+                    Rejection::Help(text) => assert!(text.contains(&format!("{noun} {verb}"))),
+                    Rejection::Usage(text) => {
+                        let advice = text.lines().next().unwrap().split_once("; ").unwrap().1;
+                        for quoted in advice.split('`').skip(1).step_by(2) {
+                            assert!(
+                                known.iter().any(|(name, _)| quoted.starts_with(name)),
+                                "{text}"
+                            );
+                        }
+                    }
+                }
+            }
+        }
+    }
 }
 
 #[test]
@@ -268,7 +297,7 @@ fn directory_named_like_a_new_command_stays_a_backup_target() {
     let root = definitions();
     let rewrite =
         |line: &str, exists| super::backup::with_old_target(&root, words(line), exists).join(" ");
-    for rest in ["create", "restore --bucket b", "result --keep 2"] {
+    for rest in ["create", "restore --bucket b", "result --keep 2", "show"] {
         let line = format!("backup {rest}");
         assert_eq!(rewrite(&line, |_| true), format!("backup ./{rest}"));
         assert_eq!(rewrite(&line, |_| false), line);

@@ -15,6 +15,7 @@
 //! all use this one definition. `spellings.txt` says under which words they list it.
 #![forbid(unsafe_code)]
 
+mod guesses;
 mod help;
 mod listing;
 mod parse;

@@ -1,6 +1,6 @@
 //! Parses the arguments of a command, and explains a usage error in two lines.
 
-use crate::{Access, Audience, Spellings, VARIABLE, help, listing};
+use crate::{Access, Audience, Spellings, VARIABLE, guesses, help, listing};
 use clap::builder::ArgExt;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
@@ -60,6 +60,10 @@ pub fn parse(root: &Command, args: &[String], role: Role) -> Result<Parsed, Reje
     let Some(Spellings { place, .. }) = root.get() else {
         return parse_exactly(root, args, role);
     };
+    // This comes first, because `backup show` would parse as a backup to the directory `show`.
+    if let Some(advice) = guesses::advice(args) {
+        return Err(Rejection::Usage(advice));
+    }
     let as_listed = || parse_exactly(&listing(root), args, role);
     let spelling = place.find(args).map(|(spelling, _)| spelling);
     if spelling.is_some_and(|one| one.forwarded.is_some()) {
@@ -102,7 +106,7 @@ fn parse_exactly(root: &Command, args: &[String], role: Role) -> Result<Parsed, 
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {
             return Err(Rejection::Help(help::text(root, path, command, role)));
         }
-        Err(error) => return Err(usage(describe(root, &error, &path.join(" ")))),
+        Err(error) => return Err(usage(describe(root, command, &error, &path.join(" ")))),
     };
     // Derive the access level from the parsed command, not from the raw arguments.
     let (mut path, mut command, mut sub_matches) = (Vec::new(), &parser, &matches);
@@ -182,7 +186,7 @@ fn check_repeats(option: &Arg, matches: &ArgMatches) -> Result<(), String> {
 
 /// Summarizes clap's error in one line. Quotes a value only if its parser does, because it may be
 /// a token or a password.
-fn describe(root: &Command, error: &clap::Error, command: &str) -> String {
+fn describe(root: &Command, group: &Command, error: &clap::Error, command: &str) -> String {
     let context = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.as_str(),
         // Suggestions are sorted by increasing similarity.
@@ -202,12 +206,18 @@ fn describe(root: &Command, error: &clap::Error, command: &str) -> String {
             format!("{name} needs a value")
         }
         (ErrorKind::InvalidSubcommand, _) => {
-            let args = format!("{command} {}", context(ContextKind::InvalidSubcommand));
+            let verb = context(ContextKind::InvalidSubcommand);
+            let args = format!("{command} {verb}");
             let word = context(ContextKind::SuggestedSubcommand);
             let name = help::join(command, word);
             let spellings = root.get::<Spellings>().filter(|_| !word.is_empty());
             let listed = spellings.and_then(|all| all.place.replacement(&name));
-            let suggestion = suggestion(listed.unwrap_or(word));
+            let place = root.get::<Spellings>().map(|all| all.place);
+            let suggestion =
+                match place.and_then(|place| guesses::alternative(place, group, command, verb)) {
+                    Some(advice) => format!("; {advice}"),
+                    None => suggestion(listed.unwrap_or(word)),
+                };
             format!("`{}` is not a command{suggestion}", args.trim_start())
         }
         (ErrorKind::UnknownArgument, _) if command.is_empty() => {
