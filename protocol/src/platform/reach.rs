@@ -9,7 +9,7 @@ use std::net::IpAddr;
 pub const ROUTES: &str = "routes";
 /// The scope of [`ReachCall::CheckHost`].
 pub const LEADS: &str = "leads";
-/// The scope of [`ReachCall::Last`].
+/// The scope of [`ReachCall::Last`]. It includes [`ROUTES`].
 pub const RESULTS: &str = "results";
 /// The scope of [`ReachCall::Test`].
 pub const TESTS: &str = "tests";
@@ -26,7 +26,7 @@ impl Conversation for Reach {
     const SCOPES: &'static [&'static str] = &[ROUTES, LEADS, RESULTS, TESTS];
     fn is_in_scope(scope: &str, call: &ReachCall) -> bool {
         match call {
-            ReachCall::Routes => scope == ROUTES,
+            ReachCall::Routes => scope == ROUTES || scope == RESULTS,
             ReachCall::CheckHost(_) => scope == LEADS,
             ReachCall::Last => scope == RESULTS,
             ReachCall::Test(_) => scope == TESTS,

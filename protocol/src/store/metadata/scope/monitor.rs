@@ -6,6 +6,7 @@ use crate::bucket_settings::SettingKind::Website;
 /// The prefixes of the vault entries from which findings are derived.
 const VAULT_PREFIXES: &[&str] = &[
     "alerts/",
+    "backup/endpoints/",
     "backup/schedule/",
     "certificate/",
     "crash-loops/",
