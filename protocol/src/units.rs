@@ -1,4 +1,9 @@
-//! Parses human-readable sizes and durations.
+//! Parses and formats human-readable sizes, and parses durations.
+
+use crate::message;
+use crate::message::Message;
+
+const MIB: u64 = 1 << 20;
 
 /// Parses a size: `10GiB`, `10G` (the same), `1.5TB` (powers of 1000), `4096`. `Err` explains the
 /// error.
@@ -35,6 +40,62 @@ pub fn size(text: &str) -> Result<u64, String> {
     u64::try_from(bytes).map_err(|_| invalid())
 }
 
+/// Formats a size. A round one keeps the unit in which it was typed: `5 GB`, `1500 MiB`. Any other
+/// is rounded down, in the largest binary unit. `ui/format.js` of the web console does the same.
+pub fn format_size(bytes: u64) -> Message {
+    let (hundredths, prefix) = exact_size(bytes).unwrap_or_else(|| {
+        let mut units = [("Ti", 40), ("Gi", 30), ("Mi", 20), ("Ki", 10)].into_iter();
+        let (prefix, bits) = units.find(|(_, bits)| bytes >> bits > 0).unwrap_or(("", 0));
+        (((u128::from(bytes) * 10) >> bits) * 10, prefix)
+    });
+    let whole = hundredths / 100;
+    match format!("{:02}", hundredths % 100).trim_end_matches('0') {
+        "" => message!("whole-size", "{whole} {prefix}B", whole, prefix),
+        fraction => message!(
+            "size",
+            "{whole}.{fraction} {prefix}B",
+            whole,
+            fraction,
+            prefix
+        ),
+    }
+}
+
+/// The hundredths of the largest unit that needs at most four digits and no rounding.
+fn exact_size(bytes: u64) -> Option<(u128, &'static str)> {
+    let units: [(&str, u128); 7] = [
+        ("Ti", 1 << 40),
+        ("T", 1_000_000_000_000),
+        ("Gi", 1 << 30),
+        ("G", 1_000_000_000),
+        ("Mi", 1 << 20),
+        ("M", 1_000_000),
+        ("K", 1_000),
+    ];
+    units.into_iter().find_map(|(prefix, unit)| {
+        let hundredths = (u128::from(bytes) * 100).div_ceil(unit);
+        let step = match hundredths {
+            ..100 | 1_000_000.. => return None,
+            // Many measured sizes are an exact fraction of a kilobyte.
+            ..10_000 if prefix != "K" => 1,
+            _ => 100,
+        };
+        let is_exact = hundredths * unit / 100 == u128::from(bytes);
+        (is_exact && hundredths % step == 0).then_some((hundredths, prefix))
+    })
+}
+
+/// Formats a limit that is stored in whole MiB, so that `5GB` does not become `4768 MiB`.
+pub fn format_mebibytes(count: impl Into<u64>) -> Message {
+    let count = count.into();
+    let bytes = count.saturating_mul(MIB);
+    let is_round = count % 128 == 0 || count % 100 == 0;
+    let steps = [50_000_000, 64_000_000].into_iter();
+    let mut decimal = steps.filter_map(|step| bytes.checked_next_multiple_of(step));
+    let typed = decimal.find(|one| !is_round && one / MIB == count && exact_size(*one).is_some());
+    format_size(typed.unwrap_or(bytes))
+}
+
 /// Parses a duration: `30m`, `24h`, `7d`. `None` if it is invalid, or 0.
 pub fn duration_ms(text: &str) -> Option<u64> {
     let units = [("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
@@ -49,6 +110,22 @@ pub fn duration_ms(text: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sizes_are_shown_as_they_were_typed() {
+        let parse = |text: &str| size(&text.replace(' ', "")).unwrap_or_default();
+        for text in [
+            "5 GB", "5 GiB", "1.5 TB", "1.25 GiB", "1500 MiB", "512 MB", "96 MiB",
+        ] {
+            assert_eq!(format_size(parse(text)), text);
+            assert_eq!(format_mebibytes(parse(text) / MIB), text);
+        }
+        for text in ["0 B", "1023 B", "1.5 KiB", "500 KB", "1.2 GiB"] {
+            assert_eq!(format_size(parse(text)), text);
+        }
+        assert_eq!(format_size(5_000_000_001), "4.6 GiB");
+        assert_eq!(format_size(u64::MAX), "16777215.9 TiB");
+    }
 
     #[test]
     fn sizes_parse_with_binary_and_decimal_units() {

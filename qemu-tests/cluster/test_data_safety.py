@@ -107,7 +107,7 @@ def test_full_replica_respects_its_capacity_and_is_reported(cluster):
     found = wait_for_cluster(first, lambda found: blocks_behind(found) == [0, 0, 4] and len(full.blocks()) == 3)
     assert bytes_on_disk(full.data / "blocks") <= 12 * MIB
     assert found["state"] == "degraded" and "Losing zone z0 or z1 would make uploads fail" in found["summary"]
-    assert any("free of its capacity of 12.0 MiB. It is full" in item["what"] for item in found["findings"])
+    assert any("free of its capacity of 12 MiB. It is full" in item["what"] for item in found["findings"])
     assert all(full.get(f"large/{number}") == bytes_of(4 * MIB, number) for number in range(6))
     assert full.stop() == 0
     full.arguments[-1] = "1GB"

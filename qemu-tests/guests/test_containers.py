@@ -144,7 +144,7 @@ def test_compose_file_is_one_application(node, tmp_path):
         image(tmp_path / "web.tar", web, ACCOUNTS, name="docker.io/library/web:2"),
     ]
     assert node.run_json("install", compose, "--dry-run")["rights"] == [
-        "run its containers (db, migrate, web) and use 1536 MiB of memory",
+        "run its containers (db, migrate, web) and use 1.5 GiB of memory",
         "store 10 GiB of data",
         f"listen on {address}:8080",
         "read these files beside its Compose file: .env, config, config/greeting",

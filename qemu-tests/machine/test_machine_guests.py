@@ -166,7 +166,7 @@ def test_replicated_volume_grows_while_in_use_and_survives_an_update(machine, tm
 
     # A restart would empty /tmp.
     output(address, "touch /tmp/running", host="notes.localhost")
-    assert "is now 1280 MiB" in server(machine, "volume grow notes --disk 1280")
+    assert "is now 1.25 GiB" in server(machine, "volume grow notes --disk 1280")
     output(address, "cat /tmp/running && fallocate -l 1100M /srv/large", host="notes.localhost")
 
     assert "notes is running" in server(machine, f"install {options} --disk 1536 --watch 0", file)

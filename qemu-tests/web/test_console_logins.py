@@ -62,7 +62,7 @@ def test_user_accepts_stays_logged_in_and_manages_the_account(home, user):
     submit(page, "Set the password", Repeat_the_password=PASSWORD)
     open_account(user)
     page.reload()
-    user.sees("0 B of 47.6 MiB")
+    user.sees("0 B of 50 MB")
     assert page.evaluate(STORED_LOGIN) == [False, False] and page.context.cookies() == []
 
     access_key, secret_key = user.do("New key", Name="laptop", Everything=True, read=["Access key", "Secret key"])

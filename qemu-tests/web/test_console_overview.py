@@ -158,7 +158,7 @@ def test_operator_installs_loses_a_home_and_replaces_it(log_in, wiki):
 
 
 def test_lone_node_shows_its_risks_and_fixes_one(home, log_in):
-    home.put("film", bytes_of(2_000_000), "open")
+    home.put("film", bytes_of(2_000_001), "open")
     home.run_json("bucket", "public", "open", "on")
     operator = log_in(home)
     operator.sees("This is the only copy of your data.")

@@ -279,7 +279,7 @@ def test_user_goes_from_the_invitation_to_a_site_on_their_own_domain(world, open
     for label in ("New password", "Repeat the password"):
         user.page.get_by_label(label, exact=True).fill(PASSWORD)
     user.click("Set the password")
-    user.sees("of 47.6 MiB used")
+    user.sees("of 50 MB used")
     user.check_view("home")
     user.go("Publish a site")
     files = {"index.html": "one", "a/b.css": "", ".env": "x", "_redirects": "/a?b /"}

@@ -69,7 +69,7 @@ pub(super) fn is_full(seen: &Observation, finding: Finding<'_>, node: &Node) -> 
             state.is_full() || state.is_metadata_disk_small
         });
     }
-    let space = format!("has 0 B free of {}.0 MiB. It is full", DISK_BYTES >> 20);
+    let space = format!("has 0 B free of {} MiB. It is full", DISK_BYTES >> 20);
     seen.was_ever_full(node) && finding.what.contains(&space)
 }
 

@@ -1,6 +1,6 @@
 //! `trousseau volume`.
 
-use command_syntax::{admin, local, number};
+use command_syntax::{admin, local, mebibytes};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -15,7 +15,7 @@ pub enum VolumeCommand {
         /// The application.
         name: String,
         /// The size of the volume. The default is the application's limit on disk space.
-        #[arg(long, value_name = "MIB", value_parser = number(1..=u32::MAX))]
+        #[arg(long, value_name = "SIZE", value_parser = mebibytes(1..=u32::MAX))]
         disk: Option<u32>,
         /// Skip the confirmation prompt.
         #[arg(long)]
@@ -28,8 +28,8 @@ pub enum VolumeCommand {
     Grow {
         /// The application.
         name: String,
-        /// The new size of the volume.
-        #[arg(long, value_name = "MIB", value_parser = number(1..=u32::MAX))]
+        /// The new size of the volume, such as 20GB.
+        #[arg(long, value_name = "SIZE", value_parser = mebibytes(1..=u32::MAX))]
         disk: u32,
     },
     /// Replace an application's data, or a part of it, with a copy of a directory.

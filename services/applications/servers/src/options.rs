@@ -5,7 +5,7 @@ use crate::outgoing::{self, host};
 use crate::server::{Containers, ExplicitOptions};
 use crate::{Listen, REPLICATED_USERS, Server, Site, State, StorageOptions};
 use clap::Args;
-use command_syntax::{VARIABLE, number, variable};
+use command_syntax::{VARIABLE, mebibytes, number, variable};
 use protocol::functions::Language;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -117,14 +117,14 @@ pub struct Options {
     /// it. `never` turns this off.
     #[arg(long, value_name = "DURATION", value_parser = seconds_or_never)]
     idle: Option<u32>,
-    /// Its memory limit. The default is 512 for each container.
-    #[arg(long, value_name = "MIB", value_parser = number(1..=u32::MAX))]
+    /// Its memory limit. The default is 512MiB for each container.
+    #[arg(long, value_name = "SIZE", value_parser = mebibytes(1..=u32::MAX))]
     memory: Option<u32>,
-    /// Its limit on disk space, or the size of its volume. The default is 10240.
-    #[arg(long, value_name = "MIB", value_parser = number(1..=u32::MAX))]
+    /// Its limit on disk space, or the size of its volume. The default is 10GiB.
+    #[arg(long, value_name = "SIZE", value_parser = mebibytes(1..=u32::MAX))]
     pub disk: Option<u32>,
     /// Its disk throughput limit per second, applied separately to reads and writes.
-    #[arg(long, value_name = "MIB", value_parser = number(1..=u32::MAX))]
+    #[arg(long, value_name = "SIZE", value_parser = mebibytes(1..=u32::MAX))]
     disk_rate: Option<u32>,
     /// Its share of CPU time under contention. The default is 100.
     #[arg(long, value_name = "WEIGHT", value_parser = number(1..=u32::MAX))]

@@ -164,10 +164,7 @@ impl Server {
 
 impl fmt::Display for Permission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let size = |mib: &u32| match mib % 1_024 {
-            0 => format!("{} GiB", mib / 1_024),
-            _ => format!("{mib} MiB"),
-        };
+        let size = |mib: &u32| protocol::units::format_mebibytes(*mib);
         match self {
             Self::RunFunctions {
                 language,

@@ -149,7 +149,9 @@ fn check_size(current_mb: u32, new_mb: u32) -> Result<(), String> {
     match (current_mb..=VOLUME_MB_MAX).contains(&new_mb) {
         true => Ok(()),
         false => Err(format!(
-            "--disk: a volume cannot shrink, and this one can have {current_mb} to {VOLUME_MB_MAX} MiB"
+            "--disk: a volume cannot shrink, and this one can have {} to {}",
+            protocol::units::format_mebibytes(current_mb),
+            protocol::units::format_mebibytes(VOLUME_MB_MAX)
         )),
     }
 }

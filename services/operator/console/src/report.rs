@@ -4,6 +4,7 @@ use command_syntax::Rejection;
 use protocol::message;
 use protocol::message::Message;
 use protocol::metadata::MetadataError;
+pub use protocol::units::format_size as size;
 use serde_json::{Map, Value};
 
 /// The result of a command.
@@ -298,23 +299,9 @@ fn cell(value: &Value) -> String {
     }
 }
 
-/// A human-readable size, in the largest unit that gives at least 1.
+/// [`size`] as plain text.
 pub fn format_bytes(bytes: u64) -> String {
     size(bytes).into()
-}
-
-/// [`format_bytes`] as a parameter of a message.
-pub fn size(bytes: u64) -> Message {
-    let units = [("Ti", 40), ("Gi", 30), ("Mi", 20), ("Ki", 10)];
-    let unit = units.iter().find(|(_, bits)| bytes >> bits > 0);
-    match unit {
-        Some((prefix, bits)) => {
-            let tenths = (u128::from(bytes) * 10) >> bits;
-            let (whole, tenths) = (tenths / 10, tenths % 10);
-            message!("size", "{whole}.{tenths} {prefix}B", whole, tenths, prefix)
-        }
-        None => message!("bytes", "{bytes} B", bytes),
-    }
 }
 
 /// A duration, or a Unix timestamp relative to now.
@@ -420,25 +407,12 @@ mod tests {
         ];
         let text = Report::Table(columns, vec![row.clone()]).render(false);
         let expected = "\
-SIZE     MAX SIZE  MEMORY   CPU  ROOMS  CREATED
-2.0 KiB  -         3.0 MiB  5 s  7      3 min ago
+SIZE   MAX SIZE  MEMORY  CPU  ROOMS  CREATED
+2 KiB  -         3 MiB   5 s  7      3 min ago
 ";
         assert_eq!(text, expected);
         let facts = Report::Facts(row).render(false);
         assert!(facts.contains("\ncreated   3 min ago\n"), "{facts}");
-    }
-
-    #[test]
-    fn bytes_are_shown_in_the_largest_whole_unit() {
-        for (bytes, expected) in [
-            (0, "0 B"),
-            (1_023, "1023 B"),
-            (1_536, "1.5 KiB"),
-            (500_000_000_000, "465.6 GiB"),
-            (u64::MAX, "16777215.9 TiB"),
-        ] {
-            assert_eq!(format_bytes(bytes), expected);
-        }
     }
 
     #[test]

@@ -129,7 +129,7 @@ mod tests {
         check(
             node(Some(30), Some(600 << 20), 50 << 20, false),
             Some(120),
-            "n3: 30 blocks missing (about 600.0 MiB), 5.0 MiB/s, about 2 min left",
+            "n3: 30 blocks missing (about 600 MiB), 5 MiB/s, about 2 min left",
         );
         check(
             node(Some(30), Some(5), 0, false),

@@ -126,7 +126,7 @@ fn status_shows_the_size_of_all_objects() {
             text(&console, &["bucket", "create", bucket]).await;
         }
         let shown = text(&console, &["status"]).await;
-        assert!(shown.contains("\nStored: 4 objects, 2.0 KiB"), "{shown}");
+        assert!(shown.contains("\nStored: 4 objects, 2 KiB"), "{shown}");
     });
 }
 

@@ -250,7 +250,8 @@ impl ManagedService {
             .take_if(|disk| disk.is_exceeded(runtime::since_boot_ms()))
         {
             self.process.kill(Reason::Failed(format!(
-                "it stores more than {mb_max} MiB: raise the limit with --disk or disk_mb"
+                "it stores more than {}: raise the limit with --disk or disk_mb",
+                protocol::units::format_mebibytes(mb_max)
             )));
         }
         for event in polled.turn(&mut self.process, buffer) {

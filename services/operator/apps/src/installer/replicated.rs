@@ -329,7 +329,8 @@ impl Installer<'_> {
             }
             std::thread::sleep(POLL_INTERVAL);
         }
-        let text = format!("The volume of {name} is now {disk_mb} MiB.\n");
+        let size = protocol::units::format_mebibytes(disk_mb);
+        let text = format!("The volume of {name} is now {size}.\n");
         Ok((text, json!({"name": name, "disk_mb": disk_mb})))
     }
 

@@ -18,7 +18,7 @@ fn members_has_address_capacity_and_services() {
         assert_eq!(first["capacity_bytes"], 5_u64 << 30);
         assert_eq!(first["address"], "127.0.0.1:3901");
         let shown = text(&console, &["members"]).await;
-        for word in ["5.0 GiB", "0.1.0", "metadata console"] {
+        for word in ["5 GiB", "0.1.0", "metadata console"] {
             assert!(shown.contains(word), "{shown}");
         }
     });

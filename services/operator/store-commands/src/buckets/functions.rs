@@ -3,7 +3,7 @@
 
 use super::{QuotaOptions, check_name, create, find, set_quota, settings, sharing, usage};
 use crate::access_keys;
-use command_syntax::{admin, number};
+use command_syntax::{admin, mebibytes, number};
 use console::Console;
 use console::report::{Answer, CommandError, done};
 use protocol::bucket_settings::{SettingKind, SettingKinds};
@@ -50,9 +50,9 @@ pub enum FunctionCommand {
 /// The limits of a function. Unspecified limits keep the values from the last `function allow`.
 #[derive(clap::Args)]
 pub struct LimitOptions {
-    /// The memory limit of a function: 8 to 512. The default is the value from the last `function
-    /// allow`, or 64.
-    #[arg(long, value_name = "MIB", value_parser = number(Limits::MIN.memory_mb..=Limits::MAX.memory_mb))]
+    /// The memory limit of a function: 8MiB to 512MiB. The default is the value from the last
+    /// `function allow`, or 64MiB.
+    #[arg(long, value_name = "SIZE", value_parser = mebibytes(Limits::MIN.memory_mb..=Limits::MAX.memory_mb))]
     pub memory: Option<u32>,
     /// The time limit of one request: 1 to 900. The default is the value from the last `function
     /// allow`, or 10.
@@ -127,9 +127,10 @@ async fn allow(console: &Console, name: &str, limits: &LimitOptions) -> Answer {
     )
     .await?;
     let (name, programs) = (bucket.name, programs.name);
+    let memory = protocol::units::format_mebibytes(memory_mb);
     done(
         format!(
-            "Allowed functions for bucket {name}, with {memory_mb} MiB and {seconds} s per request. Any key with write access to {programs} can deploy; see `trousseau bucket key list {programs}`"
+            "Allowed functions for bucket {name}, with {memory} and {seconds} s per request. Any key with write access to {programs} can deploy; see `trousseau bucket key list {programs}`"
         ),
         json!({"bucket": name, "programs": programs, "memory_mb": memory_mb, "seconds": seconds, "site_url": url}),
     )

@@ -204,7 +204,7 @@ fn node_with_missing_blocks_does_not_count_as_a_copy() {
             "Losing zone lille would lose data: 3 of 256",
             "Metadata of 4 of 4 shards is on 2 of 3",
             "n2 in zone nantes does not answer",
-            "n3 is missing 7 blocks, about 7.0 MiB",
+            "n3 is missing 7 blocks, about 7 MiB",
         ],
     );
 }
@@ -446,7 +446,7 @@ fn problems_of_single_nodes_are_reported() {
     let assessment = assess(&health);
     for expected in [
         "n1 has 2 damaged blocks",
-        "The disk of n1 has 0 B free of 1.0 TiB",
+        "The disk of n1 has 0 B free of 1 TiB",
         "n2 answers, but its block-store does not (block-store: the disk)",
         "The disk of n3 has an older state than the cluster has seen",
     ] {

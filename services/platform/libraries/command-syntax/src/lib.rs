@@ -155,6 +155,21 @@ where
     }
 }
 
+/// A value parser for a size within `bounds`, rounded down to MiB. A number without a unit is MiB.
+pub fn mebibytes(bounds: RangeInclusive<u32>) -> impl Fn(&str) -> Result<u32, String> + Clone {
+    move |text| {
+        let with_unit = || u32::try_from(protocol::units::size(text).ok()? >> 20).ok();
+        let count = text
+            .parse::<u64>()
+            .map_or_else(|_| with_unit(), |count| count.try_into().ok());
+        count.filter(|count| bounds.contains(count)).ok_or_else(|| {
+            let [min, max] =
+                [*bounds.start(), *bounds.end()].map(protocol::units::format_mebibytes);
+            format!("{text:?}: expected a size from {min} to {max}, such as 256MiB")
+        })
+    }
+}
+
 /// A value parser for a duration such as `24h`, in milliseconds.
 pub fn duration_ms(text: &str) -> Result<u64, String> {
     let duration = protocol::units::duration_ms(text);

@@ -100,6 +100,17 @@ fn help_lists_only_commands_that_the_role_may_run() {
     }
 }
 
+#[test]
+fn limits_take_units_and_default_to_mebibytes() {
+    let parse = mebibytes(1..=8_192);
+    for (text, count) in [("512", 512), ("2G", 2_048), ("5GB", 4_768)] {
+        assert_eq!(parse(text), Ok(count));
+    }
+    for text in ["0", "1KB", "9GiB", "5000000000", "-1", "much"] {
+        assert!(parse(text).is_err(), "{text}");
+    }
+}
+
 proptest! {
     #[test]
     fn arbitrary_arguments_never_panic_the_parser(line in "((help|key|create|status|--capacity|--|-h|=|1|\\PC) ?){0,8}") {

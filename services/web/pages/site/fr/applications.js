@@ -21,7 +21,7 @@ export default {
   "Copies {} with its data into the store. It is stopped while its data is copied.":
     "Copie {} et ses données dans le stockage. L’application est arrêtée pendant la copie de ses données.",
   "Data": "Données",
-  "Disk limit, in MiB": "Limite de disque, en Mio",
+  "Disk limit": "Limite de disque",
   "Environment variables": "Variables d’environnement",
   "Faster, but it needs its own backups.": "Plus rapide, mais il faut la sauvegarder séparément.",
   "Flush latency": "Latence de synchronisation",
@@ -56,7 +56,7 @@ export default {
   "Log": "Journal",
   "Manual": "Manuel",
   "Memory": "Mémoire",
-  "Memory limit, in MiB": "Limite de mémoire, en Mio",
+  "Memory limit": "Limite de mémoire",
   "More actions": "Autres actions",
   "More options": "Autres options",
   "Move": "Déplacer",

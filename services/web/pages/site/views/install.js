@@ -60,7 +60,7 @@ const fields = (name, canReplicate) => [
     textArea(t("Environment variables"), "env", "", {...OPTIONAL, rows: 3, placeholder: "NAME=value"}, t("One on each line.")),
     h("div", {class: "field-pair"},
       field(t("Listen at"), "listen", {...OPTIONAL, placeholder: "0.0.0.0:8080"}), field(t("Its main port"), "port", NUMBER),
-      field(t("Memory limit, in MiB"), "memory", {...NUMBER, placeholder: 512}), field(t("Disk limit, in MiB"), "disk", {...NUMBER, placeholder: 10240}),
+      field(t("Memory limit"), "memory", {...OPTIONAL, placeholder: "512MiB"}), field(t("Disk limit"), "disk", {...OPTIONAL, placeholder: "10GiB"}),
       field(t("A bucket that it may use"), "bucket", OPTIONAL), field(t("An application that it may use"), "use", OPTIONAL)))),
 ];
 

@@ -2,7 +2,7 @@
 
 import {s3, text} from "../s3.js";
 import {command, isAdmin, may} from "../session.js";
-import {action, badge, card, checkbox, errorMessage, facts, field, meter, navigate, number, size, translator} from "../ui.js";
+import {action, badge, card, checkbox, errorMessage, facts, field, meter, navigate, number, size, sizeArgument, translator} from "../ui.js";
 import {bucketHeader, fileCount} from "./bucket/header.js";
 import {lifecycleCard} from "./bucket/lifecycle.js";
 import {policyCard} from "./bucket/policy.js";
@@ -32,10 +32,10 @@ function quotaCard({name, bytes, max_bytes, objects, max_objects, user}) {
   const edit = isAdmin() && action(t("Set quota"), {
     description: t("Leave a field empty for no limit."),
     fields: () => [
-      field(t("Size"), "space", {required: false, placeholder: "10GiB", value: max_bytes}),
+      field(t("Size"), "space", {required: false, placeholder: "10GiB", value: sizeArgument(max_bytes)}),
       field(t("Files"), "count", {required: false, type: "number", min: 0, value: max_objects}),
     ],
-    args: ({space, count}) => ["trousseau", "bucket", "quota", name, "--none", space && ["--max-size", space], count && ["--max-objects", count]],
+    args: ({space, count}) => ["trousseau", "bucket", "quota", name, "--none", space && ["--max-size", space.replaceAll(" ", "")], count && ["--max-objects", count]],
   });
   const hasLimit = max_bytes !== null || max_objects !== null;
   const description = [!hasLimit && t("This bucket has no limit of its own."), user && t("It counts towards the quota of {}.", user)].filter(Boolean).join(" ");

@@ -46,7 +46,7 @@ fn normal_lag_is_not_safe_and_raises_no_alert() {
     let assessment = assess(&lagging());
     assert_eq!(
         assessment.summary,
-        "42.0 MiB written in the last 20 s are in zone lille only. The other copies are being made."
+        "42 MiB written in the last 20 s are in zone lille only. The other copies are being made."
     );
     assert_eq!(
         (assessment.state(), assessment.is_safe()),
@@ -54,7 +54,7 @@ fn normal_lag_is_not_safe_and_raises_no_alert() {
     );
     assert_eq!(assessment.data.zones, ["lille".to_owned()].into());
     assert_eq!(alerts(&assessment), [""; 0]);
-    let expected = "n3 is missing 11 blocks, about 42.0 MiB; the other nodes are copying them.";
+    let expected = "n3 is missing 11 blocks, about 42 MiB; the other nodes are copying them.";
     assert_eq!(assessment.findings[0].message, expected);
 }
 

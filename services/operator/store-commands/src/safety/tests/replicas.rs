@@ -33,7 +33,7 @@ fn finding(kind: &str, edit: fn(&mut ReplicaProgress)) -> Option<Finding> {
 fn snapshot_shows_its_progress_and_is_no_stall() {
     assert_eq!(
         finding("metadata-behind", |_| ()).unwrap().message,
-        "n3 has yet to apply 2500 changes of metadata. It has received 3.0 MiB so far. The rest takes about 20 s."
+        "n3 has yet to apply 2500 changes of metadata. It has received 3 MiB so far. The rest takes about 20 s."
     );
     assert_eq!(finding("node-stalled", |_| ()), None);
     assert!(finding("node-stalled", |one| one.received_bytes = None).is_some());

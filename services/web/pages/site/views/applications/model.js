@@ -1,7 +1,7 @@
 // The applications of the cluster: where each one runs, and what this node knows about it.
 
 import {command} from "../../session.js";
-import {badge, emblem, externalLink, h, size, translator} from "../../ui.js";
+import {badge, emblem, externalLink, h, mebibytes, translator} from "../../ui.js";
 import {canChange, loadOverview} from "../overview/model.js";
 
 const t = await translator("applications");
@@ -62,9 +62,6 @@ export const sourceName = source => source.includes("/server.projects/") ? t("Co
 export const address = text => /^https?:\/\//.test(text) ? externalLink(text, text.replace(/^https?:\/\/|\/$/g, "")) : h("code", {}, text);
 
 /** @typedef {{code: string, parameters: Record<string, any>}} Permission */
-
-/** @param {number} count */
-const mebibytes = count => size(count * 2 ** 20);
 
 /**
  * @type {Record<string, [icon: import("../../ui/icons.js").IconName, tone: import("../../ui/messages.js").Tone,

@@ -2,7 +2,7 @@
 
 import {command, me} from "../../session.js";
 import {
-  action, avatar, badge, copyField, date, field, h, hint, identity, link, menu, meter, navigate, nodeMessage, notice, refresh, relativeTime, row, size,
+  action, avatar, badge, copyField, date, field, h, hint, identity, link, menu, meter, navigate, nodeMessage, notice, refresh, relativeTime, row, size, sizeArgument,
   stylesheet, translator,
 } from "../../ui.js";
 import {dataTable} from "../../ui/data-table.js";
@@ -77,17 +77,9 @@ export function invitationResult(invitation) {
 export const quotaField = value =>
   field(t("Quota"), "quota", {required: false, value, placeholder: t("No limit")}, t("For all buckets and sites of the user together, such as 500MiB or 20GiB."));
 
-/** A size as the commands accept it, without rounding. @param {number} bytes */
-function exactSize(bytes) {
-  /** @type {[string, number][]} */
-  const units = [["TiB", 2 ** 40], ["TB", 1e12], ["GiB", 2 ** 30], ["GB", 1e9], ["MiB", 2 ** 20], ["MB", 1e6]];
-  const [unit, factor] = units.find(([, one]) => bytes > 0 && bytes % one === 0) ?? ["B", 1];
-  return `${bytes / factor}${unit}`;
-}
-
 /** @param {User} user */
 export const quotaButton = ({name, quota_bytes}) => action(t("Set quota"), {
-  icon: "gauge", title: t("Quota of {}", name), fields: () => quotaField(quota_bytes === null ? "" : exactSize(quota_bytes)),
+  icon: "gauge", title: t("Quota of {}", name), fields: () => quotaField(sizeArgument(quota_bytes)),
   args: ({quota}) => ["trousseau", "user", "quota", name, quota.replaceAll(" ", "") || "none"],
 });
 
