@@ -7,6 +7,11 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} does not answer, or cannot verify the key"}
+      - alert: TrousseauOffline
+        expr: trousseau_offline > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} reports an outage ({{ $labels.kind }}); see `trousseau status`"}
       - alert: TrousseauDataAtRisk
         expr: trousseau_findings{level=~"at risk|out of reach"} > 0
         for: 2m

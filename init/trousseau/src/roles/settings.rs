@@ -509,6 +509,10 @@ fn public_address(node: &NodeConfig) -> store_commands::PublicAddress {
         has_authority: https.authority().is_some(),
         web_url: node.web.url.as_ref().map(|url| url.as_str().into()),
         web: web_port.zip(web_domains(node).into_iter().next()),
+        updates_records: node.dns.is_some(),
+        has_remote_console: node.console_with_tls().is_some()
+            || (node.has_console() && node.console.url.is_some()),
+        console_host: node.public_console_host().map(Into::into),
     }
 }
 

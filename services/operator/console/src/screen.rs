@@ -51,7 +51,10 @@ fn summarize(status: &Value) -> ClusterSummary {
         format!("The state of the cluster is not known: {why}")
     } else if let Some(state) = text("/cluster/state") {
         let summary = text("/cluster/summary").unwrap_or_default();
-        format!("The cluster is {state}. {summary}")
+        match text("/offline/0/what") {
+            Some(outage) => format!("{outage} The cluster is {state}."),
+            None => format!("The cluster is {state}. {summary}"),
+        }
     } else {
         let finding = text("/findings/0/what").unwrap_or_default();
         format!("This node has no other cluster members. {finding}")

@@ -1,9 +1,10 @@
 //! Reads and writes the vault in the metadata service.
 
 use crate::report::CommandError;
-use crate::{Console, ReadOnlyConsole};
+use crate::{Console, ReadOnlyConsole, optional_with_timeout};
 use protocol::metadata::reply::VaultEntries;
 use protocol::metadata::{VaultEntry, VaultSecret, request};
+use std::time::Duration;
 
 /// The entry of this name, with its secret.
 pub async fn get(
@@ -38,6 +39,21 @@ pub async fn list(
     let mut all = Vec::new();
     each(console, prefix, |entry| all.push(entry)).await?;
     Ok(all)
+}
+
+/// Like [`list`], within a bounded time. Without a quorum, it reads this node's last copy.
+pub async fn list_or_last_copy(
+    console: &ReadOnlyConsole,
+    prefix: &str,
+    timeout: Duration,
+) -> Option<Vec<VaultEntry>> {
+    let read = || optional_with_timeout(timeout, list(console, prefix));
+    if let Some(entries) = read().await {
+        return Some(entries);
+    }
+    // A gateway has no copy, and would report that there are no entries.
+    let entries = ReadOnlyConsole::with_last_copy(read()).await;
+    entries.filter(|entries| !entries.is_empty())
 }
 
 /// Like [`list`], with one page in memory at a time.

@@ -108,8 +108,10 @@ async fn open_alerts(
     let status::Collected {
         node,
         mut assessment,
+        outages,
         ..
     } = collected?;
+    assessment.findings.splice(..0, outages.findings());
     assessment.findings.retain(|one| !one.subject.is_empty());
     assessment.findings.truncate(FINDINGS_MAX);
     assessment.findings.extend(test);

@@ -34,7 +34,7 @@ pub static APPLICATION: Application = Application {
 /// A command of the store, or one of the platform that the store extends.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Show whether the data is safe, each risk with its remedy, and the state of the services.
+    /// Show what is offline, whether the data is safe, and each risk with its remedy.
     ///
     /// It also lists the features that this host lacks.
     #[command(add = inspect("status"))]

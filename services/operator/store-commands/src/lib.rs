@@ -39,6 +39,7 @@ mod leaving;
 mod maintenance;
 pub mod monitoring;
 pub mod offline;
+mod outages;
 mod overview;
 mod policy_status;
 mod policy_survey;

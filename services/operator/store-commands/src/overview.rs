@@ -48,11 +48,13 @@ pub(crate) async fn overview(console: &ReadOnlyConsole) -> Answer {
         None => assessment.state(),
     };
     findings.extend(no_backup.into_iter().chain(public));
+    findings.extend(collected.outages.unknown_addresses());
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
 
     let (nodes, applications) = (nodes(&collected), applications(&collected));
     let (homes, mut lines) = homes(&collected, &nodes, &applications);
     lines.insert(0, summary.to_string());
+    lines.splice(..0, collected.outages.lines());
     lines.extend(status::lines(&findings));
     let copies = match &collected.membership {
         Membership::Cluster(safety) => safety.health.layout.as_ref().map(|one| one.placed.copies),
@@ -63,6 +65,7 @@ pub(crate) async fn overview(console: &ReadOnlyConsole) -> Answer {
         "copies": copies, "stored": stored, "last_backup_ms": node.get("last_backup_ms"),
         "homes": homes, "nodes": nodes, "links": links(&node.members, &collected.routes),
         "applications": Value::from_iter(applications.iter().map(Application::to_json)),
+        "offline": collected.outages.to_json(),
         "findings": Value::from_iter(findings.iter().map(finding_json)),
     });
     Ok(Report::Page(vec![Report::Lines(lines)], fields))
@@ -171,15 +174,10 @@ fn homes(
     applications: &[Application<'_>],
 ) -> (Vec<Value>, Vec<String>) {
     let (mut homes, mut lines) = (Vec::new(), Vec::new());
-    let web_servers = Vec::from_iter(collected.node.members.iter().filter(|member| {
-        member.state != MemberState::Left && member.services.split(' ').any(|one| one == "web")
-    }));
     for zone in BTreeSet::from_iter(nodes.iter().map(|row| text(row, "zone"))) {
         let here = || nodes.iter().filter(move |row| text(row, "zone") == zone);
         let names = Vec::from_iter(here().map(|row| text(row, "node")));
-        let is_elsewhere = |one: &&Member| one.zone != zone && one.state == MemberState::Alive;
-        let serves_sites = (!web_servers.is_empty()).then(|| web_servers.iter().any(is_elsewhere));
-        let scenario = Scenario::of_zone(zone, collected, serves_sites, applications);
+        let scenario = Scenario::of_zone(zone, collected, applications);
         lines.push(String::new());
         lines.push(format!("If zone {zone} ({}) is lost:", names.join(", ")));
         lines.extend(scenario.sentences().iter().map(|one| format!("  {one}")));

@@ -63,6 +63,7 @@ const METRICS: &[(&str, &str)] = &[
     ("volume_flush_seconds", "The mean duration of a volume's flushes in the last 30 s."),
     ("volume_throttled", "1 if an application writes faster than its node can replicate."),
     ("findings", "Findings of `trousseau status`, by level."),
+    ("offline", "Outages for users that `trousseau status` reports, by kind."),
     ("last_backup_timestamp_seconds", "The end of the last backup."),
     ("certificates", "Host certificates, including pending orders."),
     ("certificates_failing", "Certificates whose last order has failed."),
@@ -160,6 +161,11 @@ impl Samples {
                 .count();
             let count = count + usize::from(is_unknown && level == "degraded");
             self.add("findings", &[("level", &level)], count);
+        }
+        for kind in crate::outages::KINDS.into_iter().filter(|_| !is_unknown) {
+            let outages =
+                list("/offline").filter(|one| one.get("kind").is_some_and(|own| own == kind));
+            self.add("offline", &[("kind", &kind)], outages.count());
         }
         for node in list("/cluster/nodes") {
             if let (Some(Value::String(name)), Some(Value::Number(behind))) =

@@ -44,6 +44,12 @@ pub struct PublicAddress {
     pub web: Option<(u16, String)>,
     /// `web.url`: where a proxy serves the sites.
     pub web_url: Option<String>,
+    /// Whether the node has `[dns]`.
+    pub updates_records: bool,
+    /// Whether browsers on other computers can log in to this node's console.
+    pub has_remote_console: bool,
+    /// The host at which the https listener serves the console.
+    pub console_host: Option<String>,
 }
 
 thread_local! {
@@ -233,6 +239,9 @@ mod tests {
     fn bucket_host_is_a_subdomain_or_its_own_domain() {
         let address = |domains: &[&str]| PublicAddress {
             web_url: None,
+            updates_records: false,
+            has_remote_console: false,
+            console_host: None,
             https_port: Some(443),
             domains: domains.iter().map(|name| (*name).to_owned()).collect(),
             opens_ports: false,

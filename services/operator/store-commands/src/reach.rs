@@ -61,16 +61,25 @@ pub(crate) async fn last_addresses(console: &Console) -> Vec<IpAddr> {
     tests.flat_map(|test| test.addresses).collect()
 }
 
+/// The public addresses of this node, as far as it knows them.
+pub(crate) async fn own_addresses(console: &ReadOnlyConsole) -> Option<Vec<IpAddr>> {
+    match query(console, &ReachCall::Routes).await {
+        Some(ReachAnswer::Routes(routes)) => Some(routes.own),
+        _ => None,
+    }
+}
+
 /// The results of the last tests; empty if `reach` does not respond.
 async fn last(console: &ReadOnlyConsole) -> Vec<Test> {
-    if !is_public() {
-        return Vec::new();
-    }
-    let query = console.query::<Reach>("reach", &ReachCall::Last);
-    match optional_with_timeout(QUERY_TIMEOUT, query).await {
+    match query(console, &ReachCall::Last).await {
         Some(ReachAnswer::Tests(tests)) => tests,
         _ => Vec::new(),
     }
+}
+
+async fn query(console: &ReadOnlyConsole, call: &ReachCall) -> Option<ReachAnswer> {
+    is_public().then_some(())?;
+    optional_with_timeout(QUERY_TIMEOUT, console.query::<Reach>("reach", call)).await
 }
 
 fn is_public() -> bool {

@@ -91,6 +91,8 @@ pub(crate) struct Assessment {
     pub(crate) data: Losses,
     /// The zones whose loss would stop the store.
     pub(crate) service: Losses,
+    /// Too few nodes accept blocks now.
+    pub(crate) uploads_fail: bool,
     /// All blocks, voters and leaders are in their target state, and nothing is being repaired.
     pub(crate) settled: bool,
     /// Recent writes are in one zone only, and their other copies are being made.
@@ -270,6 +272,7 @@ pub(crate) fn assess_with(
         is_catching_up: !lag.is_empty(),
         data,
         service,
+        uploads_fail: uploads.fail_now,
         settled: assessor.settled,
         findings: assessor.findings,
     }

@@ -31,7 +31,7 @@ use tokio::time::timeout;
 
 /// Vault entries are named with this prefix plus a node's key. The value is a [`Record`] in JSON.
 /// Backups leave out everything below `backup/`.
-const PREFIX: &str = "backup/schedule/";
+pub(crate) const PREFIX: &str = "backup/schedule/";
 /// A node changes this entry before it starts a backup to a bucket. Of the nodes that have read the
 /// same revision, only one succeeds.
 const TURN: &str = "backup/schedule/turn";

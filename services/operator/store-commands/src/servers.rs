@@ -81,6 +81,12 @@ impl Servers {
         all.map(|one| (&*one.installed.name, &*one.node, &*one.zone))
     }
 
+    /// The name and the node of each server that the operator has not stopped.
+    pub(crate) fn started(&self) -> impl Iterator<Item = (&str, &str)> {
+        let started = self.all.iter().filter(|one| !one.installed.is_stopped);
+        started.map(|one| (&*one.installed.name, &*one.node))
+    }
+
     /// The summary's noun for the store's contents: "objects" if servers are installed, because the
     /// store's guarantees do not cover their data.
     pub(crate) fn noun(&self) -> Message {

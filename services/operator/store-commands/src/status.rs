@@ -1,4 +1,4 @@
-//! `status`: the cluster's data safety with advice, a table of all nodes, and this node's details.
+//! `status`: what is offline, data safety with advice, a table of all nodes, and this node's details.
 
 use crate::QUERY_TIMEOUT;
 use crate::applications::crash_loops::CrashLoops;
@@ -7,6 +7,7 @@ use crate::backup_times;
 use crate::buckets;
 use crate::disk;
 use crate::disks::state::Disks;
+use crate::outages::{Outages, endpoints};
 use crate::progress::Progress;
 use crate::reach;
 use crate::router;
@@ -199,6 +200,7 @@ pub(crate) struct Collected {
     pub(crate) servers: Servers,
     pub(crate) applications: Applications,
     pub(crate) routes: BTreeMap<NodeKey, Route>,
+    pub(crate) outages: Outages,
 }
 
 /// Collects and assesses the state for `status` and for alerts, so that both agree.
@@ -215,7 +217,11 @@ async fn read_and_assess(
 ) -> Result<Collected, CommandError> {
     let store = async {
         let node = console::status::of_node(console).await?;
-        Ok::<_, CommandError>((Membership::read(console, &node).await, node))
+        let (membership, reports) = tokio::join!(
+            Membership::read(console, &node),
+            Box::pin(endpoints::Reports::read(console))
+        );
+        Ok::<_, CommandError>((membership, reports, node))
     };
     let (store, (fields, notes), servers, applications, crash_loops, paths, disks, hidden_sites) = tokio::join!(
         store,
@@ -227,7 +233,7 @@ async fn read_and_assess(
         Disks::of_status(console),
         crate::site_owners::hidden::findings(console)
     );
-    let (membership, mut node) = store?;
+    let (membership, reports, mut node) = store?;
     for (name, value) in fields
         .into_iter()
         .chain(applications.to_json().map(|all| ("applications", all)))
@@ -253,7 +259,7 @@ async fn read_and_assess(
     assessment.findings.extend(unconfirmed);
     assessment.findings.extend(notes);
     assessment.findings.extend(hidden_sites);
-    Ok(Collected {
+    let mut collected = Collected {
         node,
         membership,
         replicas,
@@ -262,7 +268,10 @@ async fn read_and_assess(
         servers,
         applications,
         routes: paths.routes,
-    })
+        outages: Outages::default(),
+    };
+    collected.outages = Outages::assess(console, &collected, &reports, &crash_loops);
+    Ok(collected)
 }
 
 /// Output fields and notes that are unrelated to replication: drives, backups, certificates, port
@@ -332,14 +341,18 @@ pub(crate) async fn status(console: &ReadOnlyConsole, freshness: Freshness) -> A
         membership,
         replicas,
         assessment,
+        outages,
         ..
     } = collect(console, freshness).await?;
+    let risks = outages.risks();
+    node.add("offline", outages.to_json());
+    node.add("offline_if_lost", risks.iter().map(finding_json).collect());
     let disk = match &membership {
         Membership::Alone { disk, .. } => disk::to_json(disk),
         _ => disk::to_json(&disk::read(console).await),
     };
     node.add("disk", disk);
-    let (parts, cluster) = match membership {
+    let (mut parts, cluster) = match membership {
         Membership::Excluded(exclusion) => {
             node.exclusion = Some(exclusion);
             return Ok(node.report());
@@ -359,18 +372,25 @@ pub(crate) async fn status(console: &ReadOnlyConsole, freshness: Freshness) -> A
                 verdict
                     .push("This node is not fully working; see `trousseau service list`.".into());
             }
-            return Ok(node.report_after(vec![Report::Lines(verdict)], None));
+            (vec![Report::Lines(verdict)], None)
         }
-        Membership::Cluster(safety) => cluster(&safety, &node.members, &replicas, assessment),
+        Membership::Cluster(safety) => {
+            let (parts, fields) = cluster(&safety, &node.members, &replicas, assessment);
+            (parts, Some(fields))
+        }
         Membership::Unknown(reason) => {
             let line = format!("The state of the cluster is not known: {reason}");
             (
                 vec![Report::Lines(vec![line])],
-                json!({"unknown": reason.as_str()}),
+                Some(json!({"unknown": reason.as_str()})),
             )
         }
     };
-    Ok(node.report_after(parts, Some(cluster)))
+    if let Some(Report::Lines(verdict)) = parts.first_mut() {
+        verdict.splice(..0, outages.lines());
+    }
+    parts.push(Report::Lines(lines(&risks)));
+    Ok(node.report_after(parts, cluster))
 }
 
 /// Human-readable `status`, with the total size of all objects after the summary. The total is left

@@ -36,6 +36,13 @@ impl CrashLoops {
         Self(all)
     }
 
+    /// The name of each application, and its node.
+    pub(crate) fn places(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0
+            .iter()
+            .map(|(node, one)| (one.application.as_str(), node.as_str()))
+    }
+
     /// The crashing containers of each replicated application.
     pub(super) fn of_replicated(self) -> BTreeMap<String, Vec<String>> {
         let replicated = self.0.into_iter().filter(|(_, one)| one.is_replicated);

@@ -3,6 +3,7 @@
 
 use super::crash_loops::CrashLoop;
 use super::volumes::NodeVolumes;
+use crate::outages::endpoints::{self, Endpoints};
 use crate::{QUERY_TIMEOUT, vault};
 use console::{Console, ReadOnlyConsole, node, optional_with_timeout, status};
 use manifests::Policy;
@@ -45,11 +46,18 @@ pub(super) async fn read<R: NodeReport>(console: &ReadOnlyConsole) -> Vec<(Strin
     all
 }
 
-/// Keeps this node's entries current.
+/// Keeps this node's entries current, and that of its [`Endpoints`].
 pub(crate) async fn publish(console: Rc<Console>) {
-    let (mut published_loops, mut published_volumes) = (None, None);
+    let (mut published_loops, mut published_volumes, mut published_endpoints) = (None, None, None);
     loop {
         tokio::time::sleep(PUBLISH_INTERVAL).await;
+        let own = Endpoints::own(&console).await;
+        if published_endpoints
+            .as_ref()
+            .is_none_or(|last| *last != own && !own.is_incomplete)
+        {
+            published_endpoints = store(&console, endpoints::PREFIX, own).await;
+        }
         let Some(services) = services(&console).await else {
             continue;
         };
@@ -59,22 +67,21 @@ pub(crate) async fn publish(console: Rc<Console>) {
             if loops.iter().any(|one| one.is_replicated) {
                 super::request_sync();
             }
-            published_loops = store(&console, loops).await;
+            published_loops = store(&console, Vec::<CrashLoop>::PREFIX, loops).await;
         }
         let volumes = NodeVolumes::new(&services, &console.grants().policy);
         if published_volumes.as_ref() != Some(&volumes) {
-            published_volumes = store(&console, volumes).await;
+            published_volumes = store(&console, NodeVolumes::PREFIX, volumes).await;
         }
     }
 }
 
 /// Returns the report if the vault now has it.
-async fn store<R: NodeReport>(console: &Console, own: R) -> Option<R> {
-    let name = format!(
-        "{}{}",
-        R::PREFIX,
-        status::members(console).await.first()?.key
-    );
+async fn store<R>(console: &Console, prefix: &str, own: R) -> Option<R>
+where
+    R: Default + PartialEq + Serialize + DeserializeOwned,
+{
+    let name = format!("{prefix}{}", status::members(console).await.first()?.key);
     let existing = vault::get(console, name.clone()).await.ok()?;
     let stored = existing.as_ref().map(|entry| parse::<R>(&entry.value));
     if stored.unwrap_or_default() != own {
@@ -93,6 +100,6 @@ async fn services(console: &ReadOnlyConsole) -> Option<Vec<Service>> {
     node::supervised(console).await.ok()
 }
 
-fn parse<R: NodeReport>(value: &[u8]) -> R {
+fn parse<R: Default + DeserializeOwned>(value: &[u8]) -> R {
     serde_json::from_slice(value).unwrap_or_default()
 }

@@ -1,7 +1,7 @@
 //! What the permanent loss of one zone would do, derived from the safety assessment. No I/O.
 
-use crate::safety::{Level, Losses};
-use crate::status::{Collected, Membership};
+use crate::safety::{Finding, Level, Losses};
+use crate::status::{Collected, Membership, finding_json};
 use serde_json::{Value, json};
 
 /// A replicated application, or a server with local data.
@@ -63,16 +63,20 @@ pub(super) struct Scenario<'a> {
     store: Survives,
     /// `None` if no node serves web sites.
     sites: Option<Survives>,
+    /// `None` if no node serves it to other computers.
+    console: Option<Survives>,
+    /// `None` without a schedule.
+    backups: Option<Survives>,
+    /// What only this zone provides, with the remedies.
+    outages: Vec<Finding>,
     /// The affected applications.
     applications: Vec<(&'a Application<'a>, Outcome)>,
 }
 
 impl<'a> Scenario<'a> {
-    /// `serves_sites`: whether a node in another zone serves web sites; `None` if no node does.
     pub(super) fn of_zone(
         zone: &str,
         collected: &Collected,
-        serves_sites: Option<bool>,
         applications: &'a [Application<'a>],
     ) -> Self {
         let assessment = &collected.assessment;
@@ -91,16 +95,31 @@ impl<'a> Scenario<'a> {
             (Survives::Yes, Level::Unavailable) => Survives::Unknown,
             _ => survives,
         };
-        Self::new(zone, doubt(data), doubt(store), serves_sites, applications)
+        let store = doubt(store);
+        let survives = |is_provided| if is_provided { store } else { Survives::No };
+        let provided = collected.outages.provided_without(zone);
+        let [sites, console, backups] = provided.map(|one| one.map(survives));
+        let has_unknown_address = !collected.outages.unknown_addresses().is_empty();
+        let [sites, console] = [sites, console].map(|one| match one {
+            Some(Survives::Yes) if has_unknown_address => Some(Survives::Unknown),
+            known => known,
+        });
+        Self {
+            data: doubt(data),
+            store,
+            sites,
+            console,
+            backups,
+            outages: collected.outages.if_lost(zone),
+            applications: Self::affected(zone, store, applications),
+        }
     }
 
-    fn new(
+    fn affected(
         zone: &str,
-        data: Survives,
         store: Survives,
-        serves_sites: Option<bool>,
         applications: &'a [Application<'a>],
-    ) -> Self {
+    ) -> Vec<(&'a Application<'a>, Outcome)> {
         let outcome = |one: &'a Application<'a>| {
             let (is_here, is_replicated) = (one.zone == Some(zone), one.is_serving.is_some());
             let outcome = match (is_here, is_replicated) {
@@ -113,12 +132,7 @@ impl<'a> Scenario<'a> {
             };
             Some((one, outcome))
         };
-        Self {
-            data,
-            store,
-            sites: serves_sites.map(|is_served| if is_served { store } else { Survives::No }),
-            applications: applications.iter().filter_map(outcome).collect(),
-        }
+        applications.iter().filter_map(outcome).collect()
     }
 
     pub(super) fn sentences(&self) -> Vec<String> {
@@ -132,13 +146,6 @@ impl<'a> Scenario<'a> {
             "The store would stop, or refuse uploads.",
             "Whether the store would keep working is not known now.",
         );
-        let sites = self.sites.and_then(|sites| {
-            sites.choose(
-                Some("Other homes would serve the web sites, if their DNS records point there."),
-                Some("Web sites could go offline."),
-                None,
-            )
-        });
         let applications = self.applications.iter().map(|(one, outcome)| {
             let (name, standbys) = (one.name, one.standbys.join(" or "));
             match outcome {
@@ -149,8 +156,30 @@ impl<'a> Scenario<'a> {
                 ),
             }
         });
+        let sites = self.sites.and_then(|sites| {
+            sites.choose(
+                Some("Other homes would serve the web sites, if their DNS records point there."),
+                Some("Web sites could go offline."),
+                None,
+            )
+        });
+        let others = [
+            ("The web console", self.console),
+            ("Scheduled backups", self.backups),
+        ];
+        let others = others.into_iter().filter_map(|(name, survives)| {
+            let outcome = survives?.choose(Some("would keep working"), Some("could stop"), None)?;
+            Some(format!("{name} {outcome}."))
+        });
+        let causes = crate::status::lines(&self.outages)
+            .into_iter()
+            .filter(|line| !line.is_empty());
         let fixed = [data, store].into_iter().chain(sites).map(String::from);
-        fixed.chain(applications).collect()
+        fixed
+            .chain(others)
+            .chain(applications)
+            .chain(causes)
+            .collect()
     }
 
     pub(super) fn to_json(&self) -> Value {
@@ -166,6 +195,9 @@ impl<'a> Scenario<'a> {
             "data": self.data.choose("safe", "lost", "unknown"),
             "store": self.store.choose("works", "stops", "unknown"),
             "sites": self.sites.map(|sites| sites.choose("work", "stop", "unknown")),
+            "console": self.console.map(|console| console.choose("works", "stops", "unknown")),
+            "backups": self.backups.map(|backups| backups.choose("work", "stop", "unknown")),
+            "offline": Value::from_iter(self.outages.iter().map(finding_json)),
             "applications": Value::from_iter(applications), "sentences": self.sentences(),
         })
     }
@@ -203,8 +235,8 @@ mod tests {
             (application("other", false, &[]), Survives::No, None),
         ] {
             let all = [application];
-            let scenario = Scenario::new("lost", Survives::Yes, store, None, &all);
-            let outcome = scenario.applications.first().map(|(_, outcome)| *outcome);
+            let affected = Scenario::affected("lost", store, &all);
+            let outcome = affected.first().map(|(_, outcome)| *outcome);
             assert_eq!(outcome, expected);
         }
     }

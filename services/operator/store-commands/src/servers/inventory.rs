@@ -33,6 +33,8 @@ pub(super) struct Installed {
     pub(super) shared_network: bool,
     /// The folder that the server was denied, and why.
     pub(super) refused_folder: Option<String>,
+    /// Whether the operator has stopped it.
+    pub(super) is_stopped: bool,
 }
 
 /// The servers of this node.
@@ -49,6 +51,7 @@ pub(super) fn own(console: &ReadOnlyConsole) -> Vec<Installed> {
             loopback_clients: setting("loopback_clients").is_some_and(|which| which == "all"),
             shared_network: setting("shared_network").is_some(),
             refused_folder: setting("refused_folder").cloned(),
+            is_stopped: setting("stopped").is_some(),
         }
     });
     installed.collect()
@@ -63,10 +66,11 @@ pub(super) fn replicated_with_shared_network(console: &ReadOnlyConsole) -> Vec<S
     shared.map(|one| one.name.clone()).collect()
 }
 
-/// Reloads the server lists of all nodes. Returns true on success.
-pub(super) async fn refresh(console: &ReadOnlyConsole) -> bool {
-    let entries = optional_with_timeout(QUERY_TIMEOUT, vault::list(console, PREFIX)).await;
-    entries.map(|entries| ENTRIES.set(entries)).is_some()
+/// Reloads the server lists of all nodes.
+pub(super) async fn refresh(console: &ReadOnlyConsole) {
+    if let Some(entries) = vault::list_or_last_copy(console, PREFIX, QUERY_TIMEOUT).await {
+        ENTRIES.set(entries);
+    }
 }
 
 /// The servers of the node with this key, as of the last [`refresh`].
@@ -93,7 +97,7 @@ pub(crate) async fn publish(console: Rc<Console>) {
 async fn try_publish(console: &Console) -> Option<()> {
     let members = console::status::members(console).await;
     let (node_key, servers) = (members.first()?.key.to_string(), own(console));
-    refresh(console).await.then_some(())?;
+    ENTRIES.set(optional_with_timeout(QUERY_TIMEOUT, vault::list(console, PREFIX)).await?);
     reserved_names::try_publish(console, &node_key).await?;
     if list_for_node(&node_key) == servers {
         return Some(());

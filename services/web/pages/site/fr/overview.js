@@ -9,6 +9,7 @@ export default {
   "Another home": "Un autre foyer",
   "Any one home can fail: no file would be lost, and the store would keep working.":
     "N’importe quel foyer peut tomber en panne : aucun fichier ne serait perdu, et le stockage continuerait de fonctionner.",
+  "As seen from {}.": "Vu depuis {}.",
   "Back up now": "Sauvegarder maintenant",
   "Backup": "Sauvegarde",
   "Charts appear here when people use your files and sites.":
@@ -38,6 +39,7 @@ export default {
   "Not known": "Inconnu",
   "Nothing would be lost": "Rien ne serait perdu",
   "Offline": "Hors ligne",
+  "Offline for users": "Hors ligne pour les utilisateurs",
   "One failure could lose data": "Une seule panne peut faire perdre des données",
   "Online": "En ligne",
   "Only keys and users with access will be able to read this bucket.":
@@ -73,10 +75,14 @@ export default {
   "Starts a backup to the configured target.": "Lance une sauvegarde vers la destination configurée.",
   "Stop draining": "Arrêter le vidage",
   "Stored": "Stocké",
+  "The backup schedule": "La sauvegarde planifiée",
   "The cluster is catching up": "Le cluster rattrape son retard",
   "The cluster needs attention": "Le cluster demande votre attention",
+  "The console": "La console",
+  "The console or backups would stop": "La console ou les sauvegardes s’arrêteraient",
   "The disk is empty, so no data is lost.": "Le disque est vide : aucune donnée n’est perdue.",
   "The disk takes new blocks again.": "Le disque reçoit de nouveau des blocs.",
+  "The recommendations below say how to prevent this.": "Les recommandations ci-dessous indiquent comment l’éviter.",
   "The state is not known yet": "L’état n’est pas encore connu",
   "The store": "Le stockage",
   "The store would stop": "Le stockage s’arrêterait",

@@ -1,4 +1,4 @@
-// The operator's first page: whether the data is safe, what to do, the map of the homes, and the traffic.
+// The operator's first page: what is offline, whether the data is safe, what to do, the map of the homes, and the traffic.
 
 import {codeOf, deferred, emblem, h, nodeMessage, number, pageHeader, plural, relativeTime, size, stat, stats, stylesheet, translator} from "../ui.js";
 import {watch} from "../ui/watch.js";
@@ -10,14 +10,17 @@ import {isMember, loadOverview, quorumNotice} from "./overview/model.js";
 const t = await translator("overview");
 await stylesheet("overview");
 
+/** @import {Child} from "../ui/dom.js" */
 /** @import {Overview} from "./overview/model.js" */
 
 /** @param {import("../ui/navigation.js").ViewParameters} parameters */
 export default async function ({period}) {
   const state = await watch(4, loadOverview, (overview, redraw) => {
     const findings = overview.findings.filter(({kind}) => kind !== "application-placed");
-    const problems = findings.filter(({level}) => level !== "note"), notes = findings.filter(({level}) => level === "note");
+    const problems = findings.filter(({level}) => level !== "note");
+    const notes = [...overview.homes.flatMap(home => home.if_lost.offline), ...findings.filter(({level}) => level === "note")];
     return [
+      overview.offline.length > 0 && banner("bad", t("Offline for users"), t("As seen from {}.", overview.node), findingList(overview.offline)),
       verdict(overview, problems.length > 0 && findingList(problems)),
       quorumNotice(),
       homeMap(overview, redraw),
@@ -39,15 +42,20 @@ function headline({state, standalone}) {
   return ["neutral", t("The state is not known yet")];
 }
 
-/** @param {Overview} overview @param {import("../ui/dom.js").Child} problems */
+/** @param {Overview} overview @param {Child} problems */
 function verdict(overview, problems) {
   const [tone, title] = headline(overview), {summary, summary_coded: coded, findings} = overview;
   const isRepeated = findings.some(finding => finding.level !== "note" && summary.startsWith(finding.what));
   const text = codeOf(coded) === "any-zone-may-fail" && tone === "good"
     ? t("Any one home can fail: no file would be lost, and the store would keep working.") : nodeMessage(summary, coded);
+  return banner(tone, title, !isRepeated && text, problems);
+}
+
+/** @param {import("../ui/messages.js").Tone} tone @param {string} title @param {Child} text @param {Child} problems */
+function banner(tone, title, text, problems) {
   return h("section", {class: `card flush verdict tone-${tone}`},
     h("div", {class: "verdict-header"}, emblem(tone === "good" ? "shield" : tone === "warn" || tone === "bad" ? "warning" : "refresh", tone),
-      h("div", {}, h("h2", {"aria-live": "polite"}, title), !isRepeated && h("p", {}, text))),
+      h("div", {}, h("h2", {"aria-live": "polite"}, title), text && h("p", {}, text))),
     problems);
 }
 

@@ -15,7 +15,7 @@ const SMALL = {small: true};
 const ICONS = [
   [/backup/, "archive"], [/^(disk|drive|damaged|data-directory|older-disk)/, "disk"], [/^(application|server)/, "apps"],
   [/^(node|zone)/, "home"], [/^(layout|voters|no-quorum)/, "cluster"], [/cop(y|ies)/, "copy"], [/^certificate/, "lock"],
-  [/^public/, "globe"], [/^clock/, "clock"],
+  [/^(public|sites|console)/, "globe"], [/^s3/, "cluster"], [/^clock/, "clock"],
 ];
 
 /** @param {Finding[]} findings */

@@ -106,12 +106,14 @@ const outcomeLine = (tone, title, text) => h("li", {class: `tone-${tone}`}, icon
 /** The worst consequence for each home. @param {Home[]} homes */
 function outlook(homes) {
   /** @param {Home} home @returns {[Tone, string]} */
-  const worst = ({online, if_lost: {data, store, sites, applications}}) => {
+  const worst = ({online, if_lost: {data, store, sites, applications, offline}}) => {
     if (data === "lost" || applications.some(one => one.outcome === "lost")) return ["bad", t("Data would be lost")];
     if (!online) return ["neutral", t("Already offline")];
     if (store === "stops") return ["warn", t("The store would stop")];
     if (data === "unknown" || store === "unknown") return ["neutral", t("Not known")];
-    return sites === "stop" || applications.some(one => one.outcome === "stops") ? ["warn", t("Sites or applications would stop")] : ["good", t("Everything would keep working")];
+    if (sites === "stop" || applications.some(one => one.outcome === "stops")) return ["warn", t("Sites or applications would stop")];
+    if (offline.length > 0) return ["warn", t("The console or backups would stop")];
+    return sites === "unknown" ? ["neutral", t("Not known")] : ["good", t("Everything would keep working")];
   };
   return [
     h("div", {}, h("h2", {}, t("What if a home fails?")), hint(t("Select a home on the map to see the consequences."))),
@@ -120,7 +122,7 @@ function outlook(homes) {
 }
 
 /** @param {Home} home @param {Overview} overview @param {() => void} end */
-function simulation({zone, if_lost: {data, store, sites, applications}}, {last_backup_ms: backupMs}, end) {
+function simulation({zone, if_lost: {data, store, sites, console: webConsole, backups, applications, offline}}, {last_backup_ms: backupMs}, end) {
   /** @type {Record<string, [Tone, string]>} */
   const outcomes = {
     safe: ["good", t("Nothing would be lost")], lost: ["bad", t("Data would be lost")], unknown: ["neutral", t("Not known")],
@@ -132,7 +134,9 @@ function simulation({zone, if_lost: {data, store, sites, applications}}, {last_b
     h("ul", {}, line(t("Your files"), data),
       data === "lost" && outcomeLine(backupMs ? "info" : "bad", t("Backup"), backupMs ? relativeTime(backupMs) : t("There is none to restore from")),
       line(t("The store"), store), sites && line(t("Web sites"), sites),
+      webConsole && line(t("The console"), webConsole), backups && line(t("The backup schedule"), {work: "works", stop: "stops", unknown: "unknown"}[backups]),
       applications.map(({name, outcome, nodes}) => outcome === "restarts" ? outcomeLine("good", name, t("Would restart on {}", nodes.toSorted().join(t(" or ")))) : line(name, outcome))),
+    offline.length > 0 && hint(t("The recommendations below say how to prevent this.")),
     button(t("End the simulation"), end, {small: true}),
   ];
 }

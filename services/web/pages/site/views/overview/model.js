@@ -24,6 +24,9 @@ await stylesheet("system");
  * @property {"safe" | "lost" | "unknown"} data
  * @property {"works" | "stops" | "unknown"} store
  * @property {"work" | "stop" | "unknown" | null} sites
+ * @property {"works" | "stops" | "unknown" | null} console
+ * @property {"work" | "stop" | "unknown" | null} backups
+ * @property {Finding[]} offline What only this home provides.
  * @property {{name: string, outcome: "restarts" | "stops" | "lost", nodes: string[]}[]} applications
  */
 /** @typedef {{zone: string, online: boolean, nodes: string[], applications: string[], if_lost: Outcome}} Home */
@@ -55,6 +58,7 @@ await stylesheet("system");
  * @property {ClusterNode[]} nodes
  * @property {Link[]} links
  * @property {Placement[]} applications
+ * @property {Finding[]} offline
  * @property {Finding[]} findings
  */
 
