@@ -131,7 +131,7 @@ def test_sites_functions_and_services_use_local_files(cluster, laptop):
     laptop.json("site", "deploy", "site", "--site", "blog")
     assert {name: cluster[0].visit("blog.localhost", f"/{name}")[2] for name in files} == files
     laptop.json("function", "deploy", "probe", probe_in(laptop.home).name)
-    assert "probe" in cluster[1].trousseau("function", "list").stdout
+    assert "probe" in cluster[1].trousseau("function", "list", "probe").stdout
 
     manifest, port = counter_in(laptop.home)
     laptop.json("service", "run", manifest.name)
@@ -205,6 +205,20 @@ def test_application_from_local_files(cluster, laptop):
     wait_until(lambda: "installer" not in [row["name"] for row in laptop.json("caps")], 60, "all jobs exit")
     assert list((cluster[0].data / "server.copies").iterdir()) == []
     assert [row["name"] for row in laptop.json("service", "list") if row["denied"]] == []
+
+
+def test_node_gets_no_ssh_key_from_a_project(laptop):
+    (laptop.home / ".ssh").mkdir()
+    (laptop.home / ".ssh/key").write_text("A=1")
+    (laptop.home / "compose.yaml").write_text("services: {web: {image: 'a:1', env_file: .ssh/key}}")
+    assert "holds secrets" in refusal(laptop, "app", "install", "compose.yaml", "--name", "web", "--dry-run")
+
+
+def test_key_of_the_context_signs_for_the_cluster(other, laptop):
+    laptop.add("new", address(other))
+    (laptop.home / "new.pub").write_text(other.keys.public("unknown"))
+    laptop.json("config", "set", "--cluster", "ssh.inspect+=@new.pub")
+    wait_until(lambda: other.ssh("status", key="unknown").returncode == 0, 60, "the new key logs in", interval_max=4)
 
 
 def test_next_node_takes_over_except_for_changes_of_one_node(cluster, laptop):

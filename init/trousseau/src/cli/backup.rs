@@ -8,6 +8,7 @@ use app_commands::BackupOptions;
 use backup_repository::{Arguments, Report, read_passphrase};
 use clap::{Args, Subcommand};
 use command_syntax::{admin_unaudited, local};
+use node_client::context;
 use protocol::roles::Role;
 use servers::{Server, State};
 use std::num::NonZeroUsize;
@@ -161,13 +162,15 @@ impl CreateOptions {
         let arguments = Arguments {
             keep: self.keep.map(NonZeroUsize::get),
             is_new: self.new,
-            is_remote: node_client::context::is_selected(),
+            is_remote: context::is_selected(),
             ..arguments(target, self.passphrase, self.buckets)
         };
         if arguments.buckets.is_empty() {
             warn_of_local_servers(&shared.data);
         }
-        let report = backup_repository::back_up(&arguments, &shared.data, connect_for_backup);
+        let report = context::with_progress(|| {
+            backup_repository::back_up(&arguments, &shared.data, connect_for_backup)
+        });
         Ok(show_report(report.map_err(String::from)?, shared.json))
     }
 }

@@ -99,7 +99,9 @@ impl StoreOptions {
         if arguments.name.is_some() && arguments.buckets.len() != 1 {
             return Err(Error::Usage("--as needs exactly one --bucket".into()));
         }
-        let report = backup_repository::restore_from(&arguments, &shared.data, connect_for_backup);
+        let report = node_client::context::with_progress(|| {
+            backup_repository::restore_from(&arguments, &shared.data, connect_for_backup)
+        });
         let mut report = report.map_err(String::from)?;
         if !arguments.is_dry_run {
             restore_applications(&shared.data, &arguments, &mut report);

@@ -75,7 +75,7 @@ impl Host for OwnFiles<'_> {
     }
 
     fn request(&self, request: Request) -> io::Result<Option<HostPath>> {
-        let secrets = || Secrets::of(self.data, &client_keys());
+        let secrets = || Secrets::of(self.data, &context::key_paths());
         let found = match request {
             Request::File(path) => Some(path.metadata().and_then(|_| absolute(path))?),
             Request::Directory(path) if path.is_dir() => Some(path.canonicalize()?),
@@ -100,11 +100,4 @@ impl Host for OwnFiles<'_> {
             local,
         }))
     }
-}
-
-/// The node of a context chooses which files of a project it reads. They must not include these.
-fn client_keys() -> Vec<PathBuf> {
-    let home = std::env::var_os("HOME").filter(|_| context::is_selected());
-    let keys = home.map(|home| Path::new(&home).join(".ssh"));
-    keys.into_iter().chain(context::identity()).collect()
 }

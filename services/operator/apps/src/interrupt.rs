@@ -4,7 +4,7 @@ use crate::progress::block_signals_in_thread;
 use backup_repository::terminating_signals;
 use nix::sys::signal::{SigSet, Signal, raise};
 use std::io::{Write, stderr};
-use std::sync::Mutex;
+use std::sync::{Mutex, Once};
 
 const CANCELLED: &str =
     "cancelled; the node stops the command. `trousseau app list` shows what is installed";
@@ -16,10 +16,16 @@ static MAY_CANCEL: Mutex<bool> = Mutex::new(true);
 
 /// Handles SIGINT in a new thread. All other threads must block it.
 pub(crate) fn watch() {
-    // A process can submit several commands.
+    // A process can submit several commands, so this undoes `forbid`.
+    let _ = SigSet::from_iter([Signal::SIGTERM, Signal::SIGHUP]).thread_unblock();
     if let Ok(mut may_cancel) = MAY_CANCEL.lock() {
         *may_cancel = true;
     }
+    static THREAD: Once = Once::new();
+    THREAD.call_once(start_thread);
+}
+
+fn start_thread() {
     if !terminating_signals().contains(Signal::SIGINT) {
         return;
     }

@@ -8,7 +8,7 @@ mod login;
 mod s3;
 mod stored;
 
-pub use backup::serve_backup;
+pub use backup::{serve_backup, with_progress};
 pub use login::{HostKeys, Login};
 pub use s3::serve_s3;
 pub use stored::{Address, Context, Node};
@@ -65,6 +65,16 @@ pub fn is_selected() -> bool {
 /// The ssh key of the selected context, unless it leaves the choice to ssh.
 pub fn identity() -> Option<PathBuf> {
     selection()?.context.identity.clone()
+}
+
+/// Where the user's ssh keys are, if a context is selected. Its node chooses which files of a
+/// Compose project it reads, and must not get these.
+pub fn key_paths() -> Vec<PathBuf> {
+    let home = selection().and_then(|_| host_network::home_directory());
+    home.map(|home| home.join(".ssh"))
+        .into_iter()
+        .chain(identity())
+        .collect()
 }
 
 /// Logs in. Returns whether another node stands in for the first.

@@ -5,6 +5,8 @@
 
 use super::{open, spawn};
 use crate::output::warn;
+use crate::progress::ProgressLine;
+use console::report::format_bytes;
 use protocol::backup_access::Access;
 use protocol::block::BLOCK_BYTES_MAX;
 use protocol::channel::ReceiveBuffer;
@@ -21,10 +23,13 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The position of the connection to the block-store.
 const BLOCKS: usize = 1;
+
+/// During [`with_progress`]: its line, and the bytes so far.
+static PROGRESS: Mutex<Option<(ProgressLine, u64)>> = Mutex::new(None);
 
 /// The header of a message, after the position of its connection.
 #[derive(Serialize, Deserialize)]
@@ -45,6 +50,21 @@ struct Relay<'a> {
     files: Mutex<BTreeMap<i32, File>>,
     /// On the client: their pipes, each with the thread that reads it.
     pipes: Mutex<Vec<(i32, PipeReader, JoinHandle<io::Result<Vec<u8>>>)>>,
+}
+
+/// Shows on a terminal how much a backup or a restore has transferred through the tunnel.
+pub fn with_progress<T>(command: impl FnOnce() -> T) -> T {
+    *lock(&PROGRESS) = super::is_selected().then(|| (ProgressLine::new(Duration::MAX), 0));
+    let result = command();
+    *lock(&PROGRESS) = None;
+    result
+}
+
+fn count(payload: &[u8]) {
+    if let Some((line, bytes)) = &mut *lock(&PROGRESS) {
+        *bytes += payload.len() as u64;
+        line.show(&format!("{} transferred", format_bytes(*bytes)));
+    }
 }
 
 /// The client's end. The result behaves like a connection to the `backup` service.
@@ -122,8 +142,10 @@ impl<'a> Relay<'a> {
     }
 
     fn send(&self, position: usize, packet: Packet) -> io::Result<()> {
-        let send =
-            |message: Message, payload: &[u8]| self.stream.send(&(position, message), payload);
+        let send = |message: Message, payload: &[u8]| {
+            count(payload);
+            self.stream.send(&(position, message), payload)
+        };
         if position == BLOCKS {
             // First, because the packet may commit one of these blocks.
             let closed =
@@ -152,6 +174,7 @@ impl<'a> Relay<'a> {
         let mut attached: [Option<OwnedFd>; 2] = [None, None];
         loop {
             let ((position, message), payload) = self.stream.receive::<(usize, Message)>()?;
+            count(&payload);
             let found = self
                 .connections
                 .get(position)

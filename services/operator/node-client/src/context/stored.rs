@@ -217,12 +217,10 @@ fn is_name(text: &str) -> bool {
 }
 
 fn root() -> Result<PathBuf, String> {
-    let directory = |name| {
-        std::env::var_os(name)
-            .map(PathBuf::from)
-            .filter(|path| path.is_absolute())
-    };
-    let base = directory("XDG_CONFIG_HOME").or_else(|| Some(directory("HOME")?.join(".config")));
+    let base = std::env::var_os("XDG_CONFIG_HOME")
+        .map(PathBuf::from)
+        .filter(|path| path.is_absolute())
+        .or_else(|| Some(host_network::home_directory()?.join(".config")));
     Ok(base
         .ok_or("contexts need the variable HOME or XDG_CONFIG_HOME")?
         .join("trousseau/contexts"))
