@@ -186,10 +186,9 @@ def test_node_that_does_not_start_returns_to_its_last_settings():
     with Home.start() as home:
         with socket.socket(type=socket.SOCK_DGRAM) as taken:
             taken.bind(("127.0.0.1", port))
-            config(home, "set", f"https.listen=127.0.0.1:{port}", "https.http3=true")
+            config(home, "set", f"https.listen=127.0.0.1:{port}", "https.http3=true", fails=True)
             wait_until(lambda: "did not start with" in home.trousseau("status").stdout, 90, home.log)
-        config(home, "apply")
-        wait_until_applied(home)
+        assert "The node is back" in config(home, "apply")
         # node.toml is now valid only with the cluster's listener.
         home.run_json("config", "set", "https.acme=none", "https.domains=a.localhost")
         home.stop()

@@ -1,6 +1,6 @@
 //! Runs the steps of a plan. Each leaves a state from which a new plan continues.
 
-use crate::format::{items, word};
+use crate::format::word;
 use crate::plan::{Plan, Step};
 use crate::{Error, Input, Node, Result};
 use backup_repository::Prepared;
@@ -8,12 +8,6 @@ use node_client::control::connect_for_backup;
 use node_client::output::{Output, notice};
 use node_client::running_node::{field, query_with};
 use protocol::text::count;
-use serde_json::Value;
-use std::time::{Duration, Instant};
-
-/// A node rolls back a change of its settings after 3 minutes.
-const RESTART_TIMEOUT: Duration = Duration::from_secs(200);
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Shows the plan, and returns it if it is the one that the operator has approved.
 pub(crate) fn confirm(
@@ -99,28 +93,5 @@ fn change_settings(node: Node<'_>, text: String, sign_with: Option<&str>) -> Res
         let why = "the change rolls back unless you run `trousseau config confirm --cluster` now";
         return Err(why.to_owned().into());
     }
-    let until = Instant::now() + RESTART_TIMEOUT;
-    while Instant::now() < until {
-        std::thread::sleep(POLL_INTERVAL);
-        let Ok(shown) = node.settings(&["show"], None) else {
-            continue;
-        };
-        let nodes = shown.get("nodes").map(items).unwrap_or_default();
-        let find = |state| {
-            nodes
-                .iter()
-                .find(|one: &&Value| field(one, "state") == state)
-        };
-        if let Some(failed) = find("failed") {
-            return Err(format!("{}: {}", field(failed, "node"), field(failed, "problem")).into());
-        }
-        if find("pending").or(find("restarting")).is_none() {
-            return Ok(());
-        }
-    }
-    Err(
-        "a node has not applied them; see `trousseau config show --cluster`"
-            .to_owned()
-            .into(),
-    )
+    Ok(())
 }

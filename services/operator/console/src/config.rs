@@ -33,7 +33,7 @@ const CARRY_THE_RESPONSE: [&str; 2] = ["debug-ssh", "network"];
 /// The commands that begin with `config`.
 #[derive(Subcommand)]
 pub enum Command {
-    /// Print node.toml, with <hidden> in place of each secret.
+    /// Print node.toml, with `<hidden>` in place of each secret.
     #[command(add = admin_unaudited("config show"))]
     Show(Scope),
     /// Change settings in node.toml, and apply them.
@@ -62,7 +62,7 @@ pub enum Command {
     /// Apply node.toml after you have edited it, or replace it with another file.
     #[command(add = admin("config apply\nconfig apply - < node.toml"))]
     Apply {
-        /// The new file, or - for standard input. A value <hidden> keeps the current secret.
+        /// The new file, or - for standard input. A value `<hidden>` keeps the current secret.
         file: Option<String>,
         /// How to apply the change.
         #[command(flatten)]
@@ -202,7 +202,7 @@ impl Command {
         let is_dry_run = matches!(call, ConfigCall::Change { is_dry_run, .. } if is_dry_run);
         if self
             .options()
-            .is_some_and(|one| one.sign_with.is_some() && one.signature.is_none())
+            .is_some_and(|one| one.sign_with.is_some() && one.signature.is_none() && !is_dry_run)
         {
             return Err(CommandError::Usage(
                 "--sign-with works only on a host or with a context".into(),
