@@ -138,8 +138,8 @@ def test_sites_functions_and_services_use_local_files(cluster, laptop):
     assert "1" in get(f"127.0.0.1:{port}")
     laptop.json("service", "stop", "counter")
     manifest.write_text(manifest.read_text().replace('"guest"', '"bus"'))
-    for verb in ["run", "install"]:
-        assert "guest" in refusal(laptop, "service", verb, manifest.name)
+    for action in ["run", "install"]:
+        assert "guest" in refusal(laptop, "service", action, manifest.name)
 
 
 def test_backup_on_the_laptop_restores_another_cluster(cluster, other, laptop):
@@ -197,7 +197,9 @@ def test_application_from_local_files(cluster, laptop):
     laptop.json("app", "volume", "export", "shop", "copy", "--path", "data")
     assert (laptop.home / "copy/data").read_bytes() == data
     (laptop.home / "copy/data").write_text("changed")
+    os.chown(laptop.home / "copy/data", 70, 70)
     laptop.json("app", "volume", "import", "shop", "copy", "--path", "data", "--yes")
+    assert laptop.run(*shell, "stat -c %u /srv/data").stdout == "70\n"
     with laptop.start(*shell, "cat /srv/data; exec sleep 600", stdout=subprocess.PIPE) as command:
         assert command.stdout.read(7) == b"changed"
         os.killpg(command.pid, signal.SIGINT)

@@ -73,7 +73,13 @@ fn implied_context() -> Result<Option<String>, Error> {
             "{VARIABLE} is set, and {DEFAULT_DATA} exists; choose with --context or --data"
         ))),
         (Some(name), false) => Ok(Some(name)),
-        (None, false) => Ok(Context::default_name()?),
+        (None, false) => Ok(Context::default_name()?.inspect(|name| {
+            // An interactive shell gives each command its own process group. A script does not, and may
+            // expect a node that has not created its directory yet.
+            if rustix::process::getpgrp() != rustix::process::getpid() {
+                warn(&format!("using the context {name}"));
+            }
+        })),
         (None, true) => {
             if let Ok(Some(name)) = Context::default_name() {
                 warn(&format!("using {DEFAULT_DATA}, not the context {name}"));

@@ -17,12 +17,12 @@ use node_client::running_node::{READY_TIMEOUT, ServiceList, refusal};
 use protocol::Channel;
 use rustix::fs::{Mode, OFlags};
 use rustix::net::{SocketFlags, accept_with, bind, listen};
-use rustix::process::{geteuid, umask};
+use rustix::process::geteuid;
 use serde_json::json;
 use servers::Catalog;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -156,10 +156,9 @@ pub(crate) fn start_job(data: &Path, command: &Command) -> Result<Option<Channel
 
 /// A socket to which only this user can connect.
 fn listen_at(path: &Path) -> io::Result<OwnedFd> {
-    let mask = umask(0o177.into());
-    let listener = control::socket_at(path, |socket, address| bind(socket, address));
-    umask(mask);
-    let listener = listener?;
+    let listener = control::socket_at(path, |socket, address| bind(socket, address))?;
+    // Nobody can connect before `listen`.
+    std::fs::set_permissions(path, PermissionsExt::from_mode(0o600))?;
     rustix::io::ioctl_fionbio(&listener, true)?;
     listen(&listener, 1)?;
     Ok(listener)

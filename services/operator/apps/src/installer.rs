@@ -18,7 +18,7 @@ mod trial;
 mod watch;
 
 pub(crate) use kept_sources::Refresh;
-pub(crate) use plan::Plan;
+pub(crate) use plan::{Plan, ids_of_node};
 pub(crate) use sources::Sources;
 pub use sources::{is_compose_file, is_image_name};
 

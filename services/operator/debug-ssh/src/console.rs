@@ -86,8 +86,8 @@ impl Console {
         chunks
     }
 
-    /// Sends `first` and then `packets` to a new job. Returns the job's packets, and last the reason
-    /// for their end.
+    /// Sends `first` and then `packets` to a new job. Returns the job's packets, and last why the
+    /// connection has closed.
     pub(crate) async fn open_tunnel(
         &self,
         command: OperatorCommand,

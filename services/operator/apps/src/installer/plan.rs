@@ -163,7 +163,7 @@ pub(super) fn check_ids(data: &Path, server: &Server) -> Result<()> {
 
 /// The user IDs of the node. The owner of `empty`, which is set at each start, shows whether it runs
 /// as root. A node that has never run can still be started as root.
-pub(super) fn ids_of_node(data: &Path) -> manifests::HostIds {
+pub(crate) fn ids_of_node(data: &Path) -> manifests::HostIds {
     match data.join("empty").metadata() {
         Ok(found) if found.uid() != 0 => manifests::HostIds::default(),
         _ => supervision::host_ids(),

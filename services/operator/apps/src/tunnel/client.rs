@@ -27,14 +27,6 @@ pub(crate) fn sent_sources(data: &Path) -> Vec<String> {
     text.lines().map(Into::into).collect()
 }
 
-/// Whether the copy for a request keeps the owners of its files. Both ends must agree.
-pub(super) fn owners(request: &Request) -> Owners {
-    match request {
-        Request::File(_) => Owners::Ignored,
-        _ => Owners::InRange(0),
-    }
-}
-
 /// Has the selected context run a command.
 pub(crate) fn submit(
     host: &OwnFiles<'_>,
@@ -89,7 +81,7 @@ impl Files<'_> {
         })?;
         match request {
             Request::NewDirectory(_) => self.export = Some(path),
-            _ if self.sent.insert(path.clone()) => self.send(&path, owners(&request))?,
+            _ if self.sent.insert(path.clone()) => self.send(&path)?,
             _ => {}
         }
         Ok(())
@@ -121,13 +113,14 @@ impl Files<'_> {
         Ok(Some(path))
     }
 
-    fn send(&self, path: &Path, owners: Owners) -> io::Result<()> {
+    fn send(&self, path: &Path) -> io::Result<()> {
         let mut transfer = Transfer::new(self.stream, "Sending", path);
-        let sent = file_trees::stream::encode(&path.canonicalize()?, owners, |segment| {
-            transfer.stream.write_all(segment)?;
-            transfer.advance(segment.len());
-            Ok(())
-        });
+        let sent =
+            file_trees::stream::encode(&path.canonicalize()?, Owners::InRange(0), |segment| {
+                transfer.stream.write_all(segment)?;
+                transfer.advance(segment.len());
+                Ok(())
+            });
         match sent {
             // The node's last message has the reason.
             Err(_) if self.stream.is_closed() => self.stream.receive::<()>().map(drop),
@@ -160,11 +153,14 @@ struct Transfer<'a> {
 }
 
 impl<'a> Transfer<'a> {
-    fn new(stream: &'a Stream, verb: &str, path: &Path) -> Self {
+    fn new(stream: &'a Stream, action: &str, path: &Path) -> Self {
         Self {
             stream,
             line: ProgressLine::new(LOG_INTERVAL),
-            label: format!("{verb} {}", path.file_name().unwrap_or_default().display()),
+            label: format!(
+                "{action} {}",
+                path.file_name().unwrap_or_default().display()
+            ),
             done_bytes: 0,
             total_bytes: path
                 .metadata()

@@ -1,7 +1,6 @@
 //! The node's end of a command in a tunnel. It starts a job as the owner's command line does, and
 //! gives it copies of the client's files.
 
-use super::client::owners;
 use crate::command_line::{open, start_job};
 use crate::host::{Host, HostPath, OwnFiles, Request};
 use crate::session::{Call, Order, Reply, receive, send};
@@ -131,9 +130,13 @@ impl Copies<'_> {
         if let Request::NewDirectory(_) = request {
             return Ok(self.export.insert(local).clone());
         }
+        let owners = match crate::installer::ids_of_node(self.data).separates_services() {
+            true if !matches!(request, Request::File(_)) => Owners::InRange(0),
+            _ => Owners::Ignored,
+        };
         let disk = rustix::fs::fstatvfs(lock)?;
         let mut content = self.stream.take(disk.f_bavail * disk.f_frsize / 2);
-        match file_trees::stream::decode(&mut content, &local, owners(request)) {
+        match file_trees::stream::decode(&mut content, &local, owners) {
             Err(_) if content.limit() == 0 => Err(io::Error::other(
                 "it takes more than half of the free space",
             )),
