@@ -10,6 +10,7 @@ import pytest
 from cluster import Cluster
 from console import command, console_options
 from home import Home, program, wait_until
+from laptop import Laptop
 from mixed_cluster import MixedCluster
 from ports import free_port
 from ssh import Keys, SshHome
@@ -86,6 +87,7 @@ def test_change_reaches_all_nodes_and_node_toml_overrides(cluster):
     assert "No setting has changed" in second.ssh("config apply --cluster -", input=shown).stdout
     assert SECRET not in output + shown + first.trousseau("logs", "--audit").stdout + first.log() + third.log()
 
+    assert "add --cluster" in third.trousseau("config", "set", "s3.hosts+=b.test").stderr
     assert "overrides the cluster's s3.hosts" in third.trousseau("config", "set", "s3.hosts=b.test").stdout
     assert "overridden on this node: s3.hosts" in third.trousseau("config", "show").stdout
     wait_until(lambda: "n2: applied; it overrides s3.hosts" in config(first, "show"), 30, "n2 reports")
@@ -143,6 +145,7 @@ def test_ssh_keys_need_an_operator_and_reach_a_node_that_was_down(cluster):
     own = "set", f"ssh.admin={keys.public('unknown')}", "--sign-with", keys.path("unknown")
     assert "no administrator of the node has signed" in config(third, *own, "--confirm-within", "1h", fails=True)
     assert [logs_in(home, "unknown") for home in cluster] == [False, False, True]
+    assert first.run_json("config", "show", "--cluster")["settings"]["ssh.admin"] == [keys.public("ecdsa")]
     config(first, "rollback")
     assert logs_in(third, "ecdsa")
 
@@ -181,6 +184,20 @@ def test_node_joins_after_the_signer_was_revoked(cluster):
     config(new, "unset", "webhooks")
 
 
+def test_context_signs_with_its_key_and_waits_for_a_restart(tmp_path):
+    laptop, keys = Laptop(tmp_path), Keys(tmp_path)
+    with SshHome.start(keys=keys, authorized=f"admin {laptop.public_key}") as home:
+        laptop.add("home", f"127.0.0.1:{home.ssh_port}")
+
+        def state(*words):
+            return laptop.json("--context", "home", "config", *words, "--cluster")["state"]
+
+        assert state("set", f"web.listen=127.0.0.1:{free_port()}") == "saved" and "web" in home.services()
+        assert state("set", f"ssh.admin+=@{keys.path('rsa')}.pub") == "saved" and logs_in(home, "rsa")
+        assert state("set", "ssh.admin-=rsa") == "unconfirmed"
+        assert state("confirm") == "saved" and not logs_in(home, "rsa")
+
+
 def test_node_that_does_not_start_returns_to_its_last_settings():
     port = free_port()
     with Home.start() as home:
@@ -193,6 +210,8 @@ def test_node_that_does_not_start_returns_to_its_last_settings():
         home.run_json("config", "set", "https.acme=none", "https.domains=a.localhost")
         home.stop()
         assert inherited(home.run())["https.http3"]
+        home.run_json("config", "set", "console.allow=host")
+        assert "only the node itself" in config(home, "set", "console.url=https://c.a.localhost", fails=True)
 
 
 @pytest.mark.long

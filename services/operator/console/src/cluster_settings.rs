@@ -21,8 +21,9 @@ use tokio::time::{sleep, timeout};
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval while the node starts, or waits for its turn to restart.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval while something has failed.
-const RETRY_INTERVAL: Duration = Duration::from_secs(15);
+/// While the node has a problem, the interval doubles between these bounds.
+const RETRY_INTERVAL_MIN: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(600);
 
 /// The state of the task [`follow`].
 #[derive(Default)]
@@ -124,18 +125,26 @@ pub async fn poll(console: &Console, interval: Duration) -> Infallible {
 
 /// Syncs at the start, after each change, and when an unconfirmed change expires.
 pub(crate) async fn follow(console: Rc<Console>) {
+    let mut retry = RETRY_INTERVAL_MIN;
     loop {
-        let delay = Box::pin(turn(&console)).await.unwrap_or(Some(READ_TIMEOUT));
-        let _ = timeout(
+        let delay = Box::pin(turn(&console, retry))
+            .await
+            .unwrap_or(Some(READ_TIMEOUT));
+        let woken = timeout(
             delay.unwrap_or(Duration::MAX),
             console.settings.wake_up.notified(),
         )
         .await;
+        retry = match woken {
+            Ok(()) => RETRY_INTERVAL_MIN,
+            Err(_) if delay < Some(retry) => retry,
+            Err(_) => RETRY_INTERVAL_MAX.min(retry * 2),
+        };
     }
 }
 
 /// Returns the time until the next turn is due.
-async fn turn(console: &Console) -> Result<Option<Duration>, CommandError> {
+async fn turn(console: &Console, retry: Duration) -> Result<Option<Duration>, CommandError> {
     let (stored, begin_ms) = (Stored::read(console).await, runtime::unix_ms());
     if Rc::strong_count(&console.settings.pause) > 1 {
         return Ok(Some(BUSY_INTERVAL));
@@ -150,11 +159,16 @@ async fn turn(console: &Console) -> Result<Option<Duration>, CommandError> {
     let expiry = header
         .confirm_within_ms(begin_ms)
         .map(Duration::from_millis);
-    let retry = match (&stored, replacement) {
+    let delay = match (&stored, replacement) {
         (None, _) => {
             // The first poll with a quorum wakes the task.
             console.settings.observed.take();
-            is_used.then_some(READ_TIMEOUT)
+            let has_expired = header.confirm_by_ms.is_some() && expiry.is_none();
+            // The change itself may have cut this node off, so its rollback waits for no lock.
+            if has_expired && progress.stage == Stage::NeedsRestart {
+                sync(console, None, true).await?;
+            }
+            is_used.then_some(retry)
         }
         (Some(stored), Some(new)) => stored
             .replace(console, &new)
@@ -172,10 +186,10 @@ async fn turn(console: &Console) -> Result<Option<Duration>, CommandError> {
                 return Ok(Some(BUSY_INTERVAL));
             }
             restart_lock::release(console).await?;
-            (!progress.problems.is_empty()).then_some(RETRY_INTERVAL)
+            (!progress.problems.is_empty()).then_some(retry)
         }
     };
-    Ok(retry.into_iter().chain(expiry).min())
+    Ok(delay.into_iter().chain(expiry).min())
 }
 
 /// Has `config` apply what is stored, or else its last copy.

@@ -69,6 +69,8 @@ pub enum Error {
         "another change is not confirmed yet; run `config confirm --cluster` or `config rollback --cluster` first"
     )]
     ClusterTrialPending,
+    #[error("{0} comes from the cluster; add --cluster, or override the whole list with {0}=…")]
+    Inherited(String),
     #[error(
         "the cluster's settings are too large; remove comments, or move `authorities` to node.toml"
     )]

@@ -2,6 +2,7 @@
 
 use crate::Error;
 use node_config::{ConfigError, Document, NodeConfig, Platform};
+use protocol::config::Permission;
 use serde::{Deserialize, Serialize};
 
 /// What a node's settings are made of.
@@ -35,6 +36,17 @@ impl Layers {
     ) -> Result<NodeConfig, ConfigError> {
         let cluster = NodeConfig::cluster_layer(cluster)?;
         let node = NodeConfig::parse_between(cluster, text, self.flags.clone())?;
+        // Every member has the root keys, so none may open a console that gives access to the host.
+        if Permission::Host.is_in(&node.console.allow)
+            && node.public_console().is_some()
+            && NodeConfig::local_layers(text, self.flags.clone())
+                .console
+                .url
+                .is_none()
+        {
+            let message = "with `host` in console.allow, only the node itself can open its console; set console.url there too, without --cluster".into();
+            return Err(ConfigError { line: 0, message });
+        }
         Ok(NodeConfig::defaults(self.platform).overridden_by(node))
     }
 
@@ -49,6 +61,26 @@ impl Layers {
         all.filter(|one| local.overrides(one))
             .map(|one| one.name)
             .collect()
+    }
+
+    /// Refuses `KEY+=ITEM` and `KEY-=ITEM` for an inherited list, whose other items would be lost.
+    pub(crate) fn check_list_edits(
+        &self,
+        assignments: &[String],
+        saved: &str,
+    ) -> Result<(), Error> {
+        let cluster = Document::parse(&self.cluster).unwrap_or_default();
+        let (all, overridden) = (cluster.settings(), self.overridden_in(&cluster, saved));
+        let lists = assignments
+            .iter()
+            .filter_map(|one| one.split_once('=')?.0.trim().strip_suffix(['+', '-']));
+        let is_inherited = |name: &String| {
+            all.contains_key(name) && !overridden.contains(name) && !name.starts_with("ssh.")
+        };
+        lists
+            .map(str::to_owned)
+            .find(is_inherited)
+            .map_or(Ok(()), |name| Err(Error::Inherited(name)))
     }
 
     /// Says which options override the file.

@@ -3,16 +3,13 @@
 
 use super::LastCopy;
 use super::operator_keys::{CHANGES_MAX, KeyList, SignedKeys, admins_in};
-use super::record::{Record, Version};
+use super::record::{CLOCK_SKEW_MS_MAX, Record, Version};
 use crate::reader::cluster::{Outline, Request};
 use crate::reader::{self, CONFIRM_TIMEOUT, Sender};
 use crate::{Error, Node};
 use protocol::cluster_settings::{ClusterCall, ClusterReport};
 use protocol::config::{ConfigCall, ConfigReport, Edit};
 use protocol::inspect::InspectCall;
-
-/// A signature from the future would block all others until then.
-const CLOCK_SKEW_MS_MAX: u64 = 300_000;
 
 /// A command's origin, and the settings to which it refers.
 struct Context {
@@ -106,10 +103,20 @@ impl Node<'_> {
         }
     }
 
+    /// Any member can write a key into the text. An operator must not see it there, and sign it.
+    fn with_accepted_keys(&mut self, version: &Version) -> Result<ConfigReport, Error> {
+        let keys = self.source()?.cluster.keys.clone();
+        let request = Request::WithKeys(version.text().into(), keys);
+        Ok(self.compute_cluster(request, Sender::Owner)?.report)
+    }
+
     fn show_cluster(&mut self, context: &Context) -> Outcome {
         let (record, now_ms) = (&context.record, context.now_ms);
-        let request = Request::Show(record.current(now_ms).text().into());
-        let mut report = self.compute_cluster(request, context.sender)?.report;
+        let ConfigReport { text, notes, .. } = self.with_accepted_keys(record.current(now_ms))?;
+        let mut report = self
+            .compute_cluster(Request::Show(text), context.sender)?
+            .report;
+        report.notes = notes;
         report.confirm_within_ms = record.header.confirm_within_ms(now_ms);
         if record.fallback.is_some() && report.confirm_within_ms.is_none() {
             report
@@ -136,7 +143,11 @@ impl Node<'_> {
         }
         let old = context.record.confirmed();
         let is_retry = edit == Edit::Reread && context.record.header.serial > 0;
-        let request = reader::Request::Cluster(Request::Edit(old.text().into(), edit));
+        let text = match context.signature {
+            Some(_) => self.with_accepted_keys(old)?.text,
+            None => old.text().into(),
+        };
+        let request = reader::Request::Cluster(Request::Edit(text, edit));
         let (mut report, change) = self.plan(request, context.sender, String::new())?;
         let outline = self.outline(&change.text)?;
         let mut key_changes = old.key_changes.clone();
@@ -182,6 +193,7 @@ impl Node<'_> {
     ) -> Result<SignedKeys, Error> {
         let signed =
             SignedKeys::from_argument(signature, keys.clone()).ok_or(Error::InvalidSignature)?;
+        // A signature from the future would block all others until then.
         if signed.statement.issued_ms > now_ms.saturating_add(CLOCK_SKEW_MS_MAX) {
             return Err(Error::SignatureTime);
         }

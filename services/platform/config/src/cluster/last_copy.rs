@@ -26,7 +26,7 @@ pub(crate) struct LastCopy {
     pub(super) attempt: Option<String>,
     /// The newest confirmed list of operators' keys that the node has accepted.
     pub(crate) operators: Statement,
-    /// The member that has invited this node, until the first sync.
+    /// The member that has invited this node, until the node has taken its keys or needs none.
     pub(super) inviter: Option<NodeKey>,
 }
 

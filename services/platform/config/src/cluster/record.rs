@@ -12,6 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A node refuses a larger step, so that one record cannot use up the serial numbers.
 const SERIAL_STEP_MAX: u64 = 1 << 20;
+/// The tolerated difference between two clocks.
+pub(super) const CLOCK_SKEW_MS_MAX: u64 = 300_000;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -124,8 +126,9 @@ impl Record {
     /// The version that applies at this time. A rollback therefore needs no write, and no quorum.
     pub(super) fn current(&self, now_ms: u64) -> &Version {
         match self.header.confirm_within_ms(now_ms) {
-            Some(_) => &self.newest,
-            None => self.confirmed(),
+            // A clock that was reset must not revive a change that has rolled back.
+            Some(_) if self.changed_ms.saturating_sub(now_ms) <= CLOCK_SKEW_MS_MAX => &self.newest,
+            _ => self.confirmed(),
         }
     }
 
@@ -154,7 +157,10 @@ impl Record {
                 one.newest.complete.is_some(),
             )
         };
-        let serial_max = self.header.serial.saturating_add(SERIAL_STEP_MAX);
+        let serial_max = match self.header.serial {
+            0 => u64::MAX / 2,
+            own => own.saturating_add(SERIAL_STEP_MAX),
+        };
         match Self::open(stored, node).filter(|one| one.header.serial <= serial_max) {
             Some(stored) if age(&stored) >= age(self) => Verdict::Accept,
             Some(_) => Verdict::Replace,

@@ -58,6 +58,7 @@ impl Node<'_> {
         identity: &Identity,
         copy: &mut LastCopy,
     ) -> Result<Option<SignedSettings>, Error> {
+        let has_admins = copy.operators.issued_ms > 0 || !self.local_admins().is_empty();
         let running = &mut self.source_mut()?.cluster;
         let mut record = Record::open(&copy.signed, identity).unwrap_or_default();
         running.refusal = None;
@@ -71,7 +72,12 @@ impl Node<'_> {
                 record = Record::open(&stored, identity).unwrap_or_default();
                 copy.signed = stored;
                 if let Some(inviter) = copy.inviter.take() {
-                    copy.operators = vouched(&record, inviter, vouchers).unwrap_or_default();
+                    match vouched(&record, inviter, vouchers) {
+                        Some(statement) => copy.operators = statement,
+                        None if has_admins || record.newest.key_changes.is_empty() => {}
+                        // The inviter may not have reported yet, and nobody could log in.
+                        None => copy.inviter = Some(inviter),
+                    }
                 }
                 if running
                     .trusted_members(identity)

@@ -8,11 +8,15 @@ use node_config::{ConfigError, Document, Effect, KeyRules, NodeConfig, Platform}
 use protocol::config::{Edit, Permission};
 use serde::{Deserialize, Serialize};
 
+const OTHER_KEYS: &str = "Warning: [ssh] shows the keys that this node accepts. The stored list differs, and no administrator of this node has signed it.";
+
 /// Each string is a text of the cluster's settings.
 #[derive(Serialize, Deserialize)]
 pub enum Request {
     /// The text without its secrets.
     Show(String),
+    /// The text with these ssh keys in place of its own, and with its secrets.
+    WithKeys(String, KeyList),
     /// Its [`Outline`].
     Outline(String),
     /// The [`Change`] from the text with which the node runs to this one.
@@ -38,6 +42,20 @@ pub(super) fn run(task: &Task, request: &Request) -> Result<Output, Error> {
     let layers = &task.layers;
     match request {
         Request::Show(text) => Ok(show::of_document(task, &parse(text)?).into()),
+        Request::WithKeys(text, keys) => {
+            let (mut document, mut output) = (parse(text)?, Output::default());
+            if KeyList::of(&document) != *keys {
+                document.unset("ssh").map_err(Error::Invalid)?;
+                for (role, key) in keys.0.lines().filter_map(|line| line.split_once(' ')) {
+                    document
+                        .assign(&format!("ssh.{role}+={key}"))
+                        .map_err(Error::Invalid)?;
+                }
+                output.report.notes.push(OTHER_KEYS.into());
+            }
+            output.report.text = document.to_string();
+            Ok(output)
+        }
         Request::Outline(text) => {
             NodeConfig::cluster_layer(text).map_err(invalid)?;
             let document = parse(text)?;

@@ -54,6 +54,9 @@ impl Plan {
         if sender == Sender::Web {
             web_limits::check_edit(edit, allowed)?;
         }
+        if let Edit::Set(assignments) = edit {
+            layers.check_list_edits(assignments, saved)?;
+        }
         let Some(new) = edited(&old, edit)? else {
             return Self::of_text(layers, saved.into());
         };
