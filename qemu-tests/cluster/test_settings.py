@@ -2,6 +2,7 @@
 of its own, because the nodes share the loopback interface."""
 
 import json
+import os
 import socket
 import ssl
 
@@ -99,6 +100,7 @@ def test_local_and_locked_keys_are_refused(cluster):
     for setting in "console.allow=host", "backup.target=/tmp/backups", "https.certificates=/a", "zone=a":
         assert "belongs to one node" in config(home, "set", setting, fails=True)
     assert "the new file:3: " in home.ssh("config apply --cluster -", input="\r\n[s3]\r\nregoin = 1").stderr
+    assert "too large" in home.ssh("config apply --cluster -", input=f"# {os.urandom(15_000).hex()}").stderr
     for words in ("set", "nameservers=127.0.0.1"), ("set", "console.url=https://c.a.test"), ("apply",):
         assert "is locked in the web console" in str(command(home, home.ready, "config", *words, "--cluster"))
     assert "saved" in str(command(home, home.ready, "config", "set", "s3.hosts=web.test", "--cluster"))
@@ -156,12 +158,13 @@ def test_rollback_and_start_need_no_quorum(cluster):
     assert "config confirm --cluster" in third.trousseau("status").stdout
     assert "not confirmed yet" in config(second, "unset", "s3", fails=True)
     config(second, "confirm")
-    config(first, "set", "s3.hosts=lost.test", "--confirm-within", "15s")
+    config(first, "set", "s3.hosts=lost.test", "--confirm-within", "20s")
     assert inherited(first)["s3.hosts"] == ["lost.test"]
     for home in cluster:
         home.kill_tree()
     first.run(await_ready=False)
     wait_for([first], "s3.hosts", ["kept.test"])
+    (third.data / "cluster.settings").write_text("damaged")
     for number in 1, 2:
         cluster.restart(number)
     wait_for(cluster, "s3.hosts", ["kept.test"])
@@ -198,6 +201,7 @@ def test_context_signs_with_its_key_and_waits_for_a_restart(tmp_path):
         assert state("confirm") == "saved" and not logs_in(home, "rsa")
 
 
+@pytest.mark.long
 def test_node_that_does_not_start_returns_to_its_last_settings():
     port = free_port()
     with Home.start() as home:

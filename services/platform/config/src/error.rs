@@ -80,22 +80,20 @@ pub enum Error {
     )]
     Unsigned,
     #[error(
-        "the cluster's settings are signed by {0}, which is not trusted yet; run `trousseau node trust {0}`"
+        "the cluster's settings are signed by {0}, which is not trusted yet; run `node trust {0}` on a node that reports this"
     )]
     UntrustedSigner(String),
     #[error("the settings that {0} has signed are invalid, or need a newer release")]
     Unreadable(String),
     #[error(
-        "{0} gets the cluster's secrets, and can change its settings, once it is trusted; run `trousseau layout assign {0}` or `trousseau node trust {0}` on another node"
+        "{0} gets the cluster's secrets, and can change its settings, once it is trusted; run `layout assign {0}` or `node trust {0}` on another node"
     )]
     NoSecrets(String),
     #[error(
         "the node did not start with these settings, and uses its previous ones; its output says why"
     )]
     DidNotStart,
-    #[error(
-        "the node must restart, but its node.toml was edited; run `trousseau config apply` there"
-    )]
+    #[error("the node must restart, but its node.toml was edited; run `config apply` there")]
     NotApplied,
     #[error(
         "the cluster's ssh keys need an operator's signature; run `trousseau config` on a host or with a context, and add `--sign-with KEY`"
@@ -114,7 +112,7 @@ pub enum Error {
     )]
     UnknownOperator(String),
     #[error(
-        "no administrator of the node has signed the cluster's ssh keys; add your key to ssh.admin in its node.toml, and run `trousseau config apply --cluster FILE --sign-with KEY`"
+        "no administrator of the node has signed the cluster's ssh keys; see docs/operations/configuration.md#operators-keys"
     )]
     KeysNotAccepted,
     /// A file, the TPM, the job or init has failed.
