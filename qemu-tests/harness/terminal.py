@@ -74,7 +74,7 @@ class Terminal(Network):
         }
         unshare = ["unshare", "--pid", "--kill-child", "--mount-proc"]
         self.shell = subprocess.Popen(
-            [*self.inside, *unshare, "bash", "-o", "pipefail"],
+            [*self.inside, *unshare, "setsid", "bash", "-o", "pipefail"],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment, text=True,
         )
         self.enter_context(self.shell)

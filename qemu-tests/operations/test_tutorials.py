@@ -12,6 +12,7 @@ import shutil
 import subprocess
 import time
 from contextlib import ExitStack
+from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
 from guests import image
@@ -84,13 +85,14 @@ class Operator(Reader):
             terminal.ip("link set lan up", f"address add 192.168.1.{number}/24 dev lan")
         self.check(self.own, "mkdir etc && touch etc/hosts && mount --bind etc/hosts '/etc/hosts'")
         self.check(self.own, "sed -i /HostName/d .ssh/config")
-        image(self.own.home / "busybox.tar", "", name="busybox:stable")
+        image(self.own.home / "busybox.tar", "", {"bin/sh": Path("busybox")}, name="busybox:stable")
         unit = (REPOSITORY / "packaging/trousseau.service").read_text()
         [self.start] = re.findall(r"ExecStart=/usr/bin/(.*)", unit)
         self.values = {
             "sudo apt install ./trousseau_*.deb": "mkdir -p /etc/trousseau",
             "sudo systemctl enable --now trousseau": self.start,
             "ssh-keygen": "ssh-keygen -q -N ''",
+            "context add": "context add --accept-host-keys",  # ssh asks only on a terminal
             "install compose.yaml": "install compose.yaml busybox.tar",
         }
         self.logins = []
@@ -125,7 +127,7 @@ class Operator(Reader):
         """Sends the request of the console's form."""
         origin = f"https://{self.link.netloc}"
         request = f"-H 'Origin: {origin}' --json '{json.dumps(body)}' {origin}/login/{action}"
-        self.check(self.own, f"curl --cacert club.pem {request}", "secret_key")
+        self.check(self.own, f"curl --connect-timeout 9 --cacert club.pem {request}", "secret_key")
         self.logins.append(action)
 
 
