@@ -76,7 +76,7 @@ fn implied_context() -> Result<Option<String>, Error> {
         (None, false) => Ok(Context::default_name()?.inspect(|name| {
             // An interactive shell gives each command its own process group. A script does not, and may
             // expect a node that has not created its directory yet.
-            if rustix::process::getpgrp() != rustix::process::getpid() {
+            if nix::unistd::getpgrp() != nix::unistd::getpid() {
                 warn(&format!("using the context {name}"));
             }
         })),

@@ -2,6 +2,7 @@
 //! opens the files that the command names, and shows the progress.
 
 use crate::host::{Host, HostPath, OwnFiles, Request};
+use crate::installer::is_compose_file;
 use crate::session::{Call, Order, Reply, receive, send, socket_path};
 use crate::tunnel::client;
 use crate::{Context, Error, RegistryAccess, Result, execute, extra_services, interrupt, progress};
@@ -228,13 +229,15 @@ pub(crate) fn is_named(data: &Path, command: &Command, request: &Request) -> boo
     use VolumeCommand::{Export, Import};
     let is_in = |sources: &[String], path: &Path| sources.iter().any(|one| path == Path::new(one));
     match (command, request) {
-        (_, CheckFolder(_)) | (Application(App(_)) | Service(_), Stage(_)) => true,
+        (_, ProjectFile { compose, .. }) if !is_compose_file(compose) || !compose.exists() => false,
+        (_, CheckFolder(_)) => !context::is_selected(),
+        (Application(App(_)) | Service(_), Stage(_)) => true,
         (Application(Install(options)), File(path) | ProjectFile { compose: path, .. }) => {
             is_in(&options.sources, path)
         }
         (Application(Update(options)), File(path) | ProjectFile { compose: path, .. }) => {
             if context::is_selected() {
-                return is_in(&client::sent_sources(data), path);
+                return is_in(&client::sent_sources(data, &options.name), path);
             }
             let (installed, _) = Catalog(data).readable();
             installed
@@ -245,9 +248,9 @@ pub(crate) fn is_named(data: &Path, command: &Command, request: &Request) -> boo
         | (Application(Volume(Export { directory, .. })), NewDirectory(path)) => directory == path,
         (Service(command), File(path)) => {
             let manifests = command.manifests();
-            // A pipe cannot be read a second time.
+            // A pipe cannot be read a second time. A context sends only regular files.
             let has_program = |manifest: &PathBuf| {
-                !manifest.is_file()
+                (!manifest.is_file() && !context::is_selected())
                     || extra_services::read_file(manifest)
                         .is_ok_and(|one| one.program.as_ref() == Some(path))
             };
@@ -287,6 +290,32 @@ pub(crate) fn open(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_compose_file_has_project_files() {
+        let data = tempfile::tempdir().unwrap();
+        for (name, exists, expected) in [
+            ("a.yaml", true, true),
+            ("b.yaml", false, false),
+            ("a.tar", true, false),
+        ] {
+            let (compose, path) = (data.path().join(name), ".env".into());
+            if exists {
+                std::fs::write(&compose, "").unwrap();
+            }
+            let command =
+                Command::parse_remote(vec!["install".into(), compose.display().to_string()]);
+            assert_eq!(
+                is_named(
+                    data.path(),
+                    &command,
+                    &Request::ProjectFile { compose, path }
+                ),
+                expected,
+                "{name}"
+            );
+        }
+    }
 
     #[test]
     fn job_gets_only_the_files_that_the_command_names() {

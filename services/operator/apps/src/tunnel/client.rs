@@ -9,22 +9,42 @@ use file_trees::Owners;
 use node_client::context;
 use node_client::output::{self, Output};
 use node_client::progress::ProgressLine;
+use node_client::running_node::field;
 use ssh_tunnel::{Stream, Target};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// In the context's directory: the sources that `app install` has sent, one path per line.
-const SOURCES_FILE: &str = "sources";
+/// In the context's directory: the sources that `app install` has sent, by application.
+const SOURCES_FILE: &str = "sources.json";
 /// The interval between progress lines without a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The files that `app update` may send again. The node's own list could name any file here.
-pub(crate) fn sent_sources(data: &Path) -> Vec<String> {
-    let text = fs::read_to_string(data.join(SOURCES_FILE)).unwrap_or_default();
-    text.lines().map(Into::into).collect()
+pub(crate) fn sent_sources(data: &Path, name: &str) -> Vec<String> {
+    read_sources(data).remove(name).unwrap_or_default()
+}
+
+fn read_sources(data: &Path) -> BTreeMap<String, Vec<String>> {
+    serde_json::from_slice(&fs::read(data.join(SOURCES_FILE)).unwrap_or_default())
+        .unwrap_or_default()
+}
+
+fn record_sources(data: &Path, name: &str, sources: &[String]) -> io::Result<()> {
+    let paths = sources
+        .iter()
+        .flat_map(std::path::absolute)
+        .filter(|path| path.is_file());
+    let mut all = read_sources(data);
+    all.insert(
+        name.into(),
+        paths.map(|path| path.display().to_string()).collect(),
+    );
+    servers::replace(&data.join(SOURCES_FILE), |new| {
+        fs::write(new, serde_json::to_vec(&all)?)
+    })
 }
 
 /// Has the selected context run a command.
@@ -49,7 +69,17 @@ pub(crate) fn submit(
             Step::Reply(reply) if needs_reply => stream.send(&reply, &[])?,
             Step::Reply(_) => {}
             Step::Host(request) => files.answer(request)?,
-            Step::Finish(result) => return files.receive_export().map(|()| result),
+            Step::Finish(result) => {
+                if let (Command::Application(ApplicationCommand::Install(options)), Ok((_, facts))) =
+                    (command, &result)
+                    && !options.dry_run
+                    && !options.sources.is_empty()
+                {
+                    // A context can be read-only. `app update` then uses the installed copy.
+                    let _ = record_sources(host.data, field(facts, "name"), &options.sources);
+                }
+                return files.receive_export().map(|()| result);
+            }
         }
     }
 }
@@ -91,22 +121,14 @@ impl Files<'_> {
         let Some(path) = self.host.request(request.clone())?.map(|found| found.name) else {
             return Ok(None);
         };
-        match (request, self.command) {
-            (Request::NewDirectory(_), _) if path.exists() => {
-                return Err(ErrorKind::AlreadyExists.into());
-            }
-            (Request::NewDirectory(_), _) => _ = path.parent().map(fs::metadata).transpose()?,
-            (Request::File(_), _) if !path.is_file() => {
+        match request {
+            Request::NewDirectory(_) => check_new(&path)?,
+            Request::File(_) if !path.is_file() => {
                 return Err(io::Error::other("it is not a regular file"));
             }
-            (Request::File(_), Command::Application(ApplicationCommand::Install(_))) => {
-                let name = path.display().to_string();
-                if !sent_sources(self.host.data).contains(&name) {
-                    let list = self.host.data.join(SOURCES_FILE);
-                    let file = fs::File::options().create(true).append(true).open(list);
-                    // A context can be read-only. `app update` then uses the installed copy.
-                    let _ = file.and_then(|mut file| file.write_all((name + "\n").as_bytes()));
-                }
+            // The node has chosen it, not the operator.
+            Request::ProjectFile { .. } if !self.sent.contains(&path) => {
+                output::notice(&format!("Sending {}\n", path.display()))
             }
             _ => {}
         }
@@ -136,10 +158,21 @@ impl Files<'_> {
             true => Owners::InRange(0),
             false => Owners::Ignored,
         };
-        let received =
-            file_trees::stream::decode(Transfer::new(self.stream, "Receiving", path), path, owners);
-        received
-            .map_err(|error| io::Error::other(format!("{} is incomplete: {error}", path.display())))
+        check_new(path)?;
+        file_trees::stream::decode(Transfer::new(self.stream, "Receiving", path), path, owners)
+            .and_then(|()| Ok(rustix::fs::syncfs(fs::File::open(path)?)?))
+            .map_err(|error| {
+                let _ = file_trees::remove(path);
+                io::Error::other(format!("cannot receive {}: {error}", path.display()))
+            })
+    }
+}
+
+/// Fails unless only the last part of `path` is missing.
+fn check_new(path: &Path) -> io::Result<()> {
+    match path.symlink_metadata() {
+        Ok(_) => Err(ErrorKind::AlreadyExists.into()),
+        Err(_) => path.parent().unwrap_or(path).metadata().map(drop),
     }
 }
 
