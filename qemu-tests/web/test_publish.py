@@ -92,6 +92,8 @@ def test_site_and_renewals_continue_when_one_of_three_homes_is_lost(report):
             lambda: second.run_json("certificate", "show", f"photos.s3.club.{DOMAIN}")["valid_until"], 60, first.log
         )
         read_with_clients(homes, published["url"])
+        wait_until(lambda: all(one["if_lost"]["sites"] == "work" for one in second.run_json("overview")["homes"]), 90,
+                   lambda: second.trousseau("overview").stdout)
         first.kill_tree()
         wait_until(lambda: internet.records("photos.club") == ["9.9.0.3", "9.9.0.4"], 90, second.log)
         wait_until(lambda: homes.fetch(published["url"]) == PAGE, 60, second.log)
@@ -156,6 +158,9 @@ def test_home_behind_carrier_nat_is_reached_through_another(tmp_path):
         assert SERVERS in home.trousseau("logs", "--requests").stdout
         assert "photos" not in homes[1].trousseau("logs", "--requests").stdout
         assert not [one["name"] for node in homes for one in node.run_json("caps") if one["alarm"]]
+        risk = "Visitors reach the cluster only at the public address of n1."
+        wait_until(lambda: risk in home.trousseau("status").stdout, 60, lambda: home.trousseau("status").stdout)
+        assert home.run_json("status")["offline"] == []
         home.kill("https")
         wait_until(lambda: homes.fetch(url) == PAGE, 60, home.log)
 
