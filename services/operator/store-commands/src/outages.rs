@@ -116,13 +116,13 @@ impl Outages {
         })
     }
 
-    /// A note for each domain of a cluster that [`Outages::if_lost`] cannot assess.
+    /// A note for each public domain of a cluster that [`Outages::if_lost`] cannot assess.
     pub(crate) fn unknown_addresses(&self) -> Vec<Finding> {
         let domains = Coverage::new(&self.nodes, None)
             .unlocated_domains()
             .into_iter();
         domains
-            .filter(|_| self.nodes.len() > 1)
+            .filter(|domain| self.nodes.len() > 1 && s3_wire::hosts::is_public(domain))
             .map(outage::unknown_address)
             .collect()
     }

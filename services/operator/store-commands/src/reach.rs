@@ -55,6 +55,14 @@ pub(crate) async fn recent(console: &ReadOnlyConsole) -> Vec<Test> {
     tests
 }
 
+/// Like [`recent`], without private names such as `s3.club.internal`, which have no visitors from
+/// the internet.
+pub(crate) async fn recent_public(console: &ReadOnlyConsole) -> Vec<Test> {
+    let mut tests = recent(console).await;
+    tests.retain(|test| is_address(&test.host) || s3_wire::hosts::is_public(&test.host));
+    tests
+}
+
 /// The addresses that this node's hosts had in the last tests.
 pub(crate) async fn last_addresses(console: &Console) -> Vec<IpAddr> {
     let tests = last(console).await.into_iter();

@@ -300,7 +300,7 @@ async fn auxiliary_checks(
         optional_with_timeout(QUERY_TIMEOUT, crate::imports::findings(console)),
         Box::pin(crate::certificate_survey::summary(console, freshness)),
         router::ports(console),
-        reach::recent(console),
+        reach::recent_public(console),
         crate::drives::status(console)
     );
     let backups = backups.flatten();
