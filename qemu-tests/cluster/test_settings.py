@@ -174,7 +174,8 @@ def test_rollback_and_start_need_no_quorum(cluster):
 def test_node_joins_after_the_signer_was_revoked(cluster):
     (first, second, _), keys = cluster, cluster.keys
     wait_until_applied(first)
-    settings = "s3.hosts=new.test", "webhooks.hook=http://127.0.0.1:9/", f"ssh.admin={keys.public('ecdsa')}"
+    hook = f"webhooks.hook=http://127.0.0.1:{free_port()}/"
+    settings = "s3.hosts=new.test", hook, f"ssh.admin={keys.public('ecdsa')}"
     config(second, "set", *settings, "--sign-with", keys.path("admin"))
     second.kill_tree()
     wait_until(lambda: first.trousseau("node", "revoke", "n1").returncode == 0, 60, "n1 is revoked")
@@ -229,3 +230,16 @@ def test_upgrade_from_0_3_takes_the_settings_and_promotes_none():
         cluster[0].switch_program(program())
         wait_until_applied(cluster[1])
         assert [inherited(home) for home in cluster] == [{"s3.hosts": ["a.test"]}] * 3
+
+
+@pytest.mark.long
+def test_rollback_restarts_a_node_without_a_quorum():
+    with Cluster.of(3) as cluster:
+        target = "target=s3://backups", f"endpoint=http://127.0.0.1:{free_port()}", "access_key=a", "secret_key=b"
+        config(cluster[0], "set", *(f"backup.{one}" for one in target), "--confirm-within", "90s")
+        wait_until_applied(cluster[1])
+        assert inherited(cluster[0])["backup.target"] == "s3://backups"
+        for number in 1, 2:
+            cluster[number].kill_tree()
+        wait_until(lambda: cluster[0].log().count("new settings work") == 2, 180, cluster[0].log)
+        assert cluster[0].run_json("config", "show")["cluster"] == {}

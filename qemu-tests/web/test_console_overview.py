@@ -214,6 +214,16 @@ def test_risky_setting_is_undone_unless_confirmed(home, log_in):
     assert "s3.example.org" not in saved.read_text()
 
 
+def test_inherited_setting_is_changed_for_the_cluster(home, log_in):
+    home.run_json("config", "set", "--cluster", "web.url=https://*.example.org")
+    operator = log_in(home)
+    operator.go("Cluster", "Configuration")
+    operator.preview("Change: Address of sites", **{"web.url": ""})
+    expect(operator.dialog).to_contain_text("all nodes of the cluster")
+    operator.submit("Apply")
+    assert home.run_json("config", "show", "--cluster")["settings"] == {}
+
+
 def test_crash_loop_is_shown(home, log_in, tmp_path):
     back = {"image": "a:1", "restart": "always", "command": ["sleep 3; exit 1"]}
     (compose := tmp_path / "compose.yaml").write_text(json.dumps({"services": {"web": {"image": "a:1"}, "back": back}}))

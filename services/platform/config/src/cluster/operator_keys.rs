@@ -146,7 +146,7 @@ impl Verifier {
         }
     }
 
-    /// The last statement that valid changes lead to.
+    /// The statement in effect after all valid changes.
     pub(super) fn follow(&self, accepted: &Statement, changes: &[SignedKeys]) -> Statement {
         let mut last = accepted;
         for next in changes.iter().take(CHANGES_MAX) {
