@@ -167,7 +167,7 @@ PAGES = {
         skip={"qemu-tests/all": "runs this test"},
     ),
     "docs/install.md": Page(
-        before={"systemctl enable": f"{INSTALLED_NODE}\n{AS_PACKAGED}"},
+        before={"systemctl enable": f"{INSTALLED_NODE}\n{AS_PACKAGED}\nrm -r trousseau-data"},
         replace={"target/x86_64-unknown-linux-gnu/release/": ".bin/"},
         skip={
             "cargo build": "has built the program under test",
