@@ -74,6 +74,8 @@ def test_output_and_status_are_those_of_the_host(cluster, laptop):
         texts = [text.replace(f"--data {cluster[0].data}", "--context home") for text in (there.stdout, there.stderr)]
         assert [here.returncode, here.stdout, here.stderr] == [there.returncode, *texts]
     assert "appliance" in refusal(laptop, "node", "install", laptop.home / "counter")
+    laptop.json("key", "import", "GK0123456789abcdef", "--name", "imported", input="s" * 40 + "\n")
+    assert "GK0123456789abcdef" in cluster[0].trousseau("key", "list").stdout
 
 
 def test_data_directory_is_never_replaced_by_a_context(cluster, laptop):
