@@ -4,7 +4,17 @@
 #![allow(clippy::print_stdout, reason = "the program prints its results")]
 
 use sandbox_profiles::{DefaultAction, Profile, Rule, profiles};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Row {
+    list: &'static str,
+    call: String,
+    reason: &'static str,
+}
+
+/// The rules of each include.
+type Shared = BTreeMap<&'static str, BTreeSet<Row>>;
 
 fn main() {
     println!("# System calls of each process\n");
@@ -31,8 +41,18 @@ fn main() {
             name = profile.name,
         );
     }
+    let mut shared = Shared::new();
     for profile in profiles() {
-        print_profile(profile);
+        for name in includes(profile) {
+            shared.entry(name).or_default().extend(rows(profile, name));
+        }
+    }
+    for profile in profiles() {
+        print_profile(profile, &shared);
+    }
+    for (name, rows) in shared {
+        println!("\n## Shared: {name}");
+        print_rows(&rows);
     }
 }
 
@@ -43,7 +63,7 @@ fn distinct<'a>(rules: impl Iterator<Item = &'a &'a Rule>) -> usize {
         .len()
 }
 
-fn print_profile(profile: &Profile) {
+fn print_profile(profile: &Profile, shared: &Shared) {
     println!("\n## {}\n\n{}\n", profile.name, profile.about);
     match profile.default_action {
         DefaultAction::Notify => {}
@@ -56,28 +76,22 @@ fn print_profile(profile: &Profile) {
         println!("Its filter also allows the calls of its children, because they inherit it:");
         println!("{}.\n", profile.children.join(", "));
     }
+    let base = base_of(profile);
+    if let Some(Profile { name, .. }) = base {
+        println!(
+            "It also has the `allow` and `tolerate` rules in the table of [{name}](#{name}).\n"
+        );
+    }
+    let mut own = rows(profile, "");
+    let inherited = base.map(|base| rows(base, "")).unwrap_or_default();
+    own.retain(|row| row.list == "start" || !inherited.contains(row));
+    print_includes(profile, shared);
     for capability in profile.capabilities {
         for (name, _) in capability.set.iter_names() {
             println!("- keeps `CAP_{name}`: {}", capability.reason);
         }
     }
-    println!("\n| list | call | arguments | reason |\n|---|---|---|---|");
-    for (list, rules) in [
-        ("allow", profile.allow),
-        ("start", profile.start),
-        ("tolerate", profile.tolerate),
-    ] {
-        let mut sorted: Vec<&Rule> = rules.to_vec();
-        sorted.sort_by_key(|rule| rule.syscall);
-        for rule in sorted {
-            let arguments: Vec<&str> = rule.args.iter().map(|one| one.meaning).collect();
-            let arguments = arguments.join("; ");
-            println!(
-                "| {list} | `{}` | {arguments} | {} |",
-                rule.syscall, rule.reason
-            );
-        }
-    }
+    print_rows(&own);
     if let Some(ring) = &profile.ring {
         println!(
             "\nio_uring instances: {}, with at most {} entries each. Used for {}.\n",
@@ -86,6 +100,83 @@ fn print_profile(profile: &Profile) {
         println!("| operation | reason |\n|---|---|");
         for operation in ring.operations {
             println!("| {} | {} |", operation.name, operation.reason);
+        }
+    }
+}
+
+/// A profile omits a shared rule if it always allows that call, or if its children need it.
+fn print_includes(profile: &Profile, shared: &Shared) {
+    let mut links = Vec::new();
+    for (name, all) in shared {
+        let used = rows(profile, name);
+        let omitted = all
+            .difference(&used)
+            .map(|row| format!("{} {}", row.list, row.call));
+        match Vec::from_iter(omitted).join(", ") {
+            _ if used.is_empty() => {}
+            omitted if omitted.is_empty() => links.push(format!("[{name}](#shared-{name})")),
+            omitted => links.push(format!("[{name}](#shared-{name}) without {omitted}")),
+        }
+    }
+    if !links.is_empty() {
+        println!("Shared rules: {}.\n", links.join("; "));
+    }
+}
+
+/// The profile that this one extends. Only its source says so.
+fn base_of(derived: &Profile) -> Option<&'static Profile> {
+    let path = format!("{}/{}.json", env!("CARGO_MANIFEST_DIR"), derived.name);
+    let source: serde_json::Value = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
+    let name = source.get("extends")?.as_str()?;
+    sandbox_profiles::profile(name)
+}
+
+fn rules(profile: &Profile) -> impl Iterator<Item = (&'static str, &'static Rule)> {
+    [
+        ("allow", profile.allow),
+        ("start", profile.start),
+        ("tolerate", profile.tolerate),
+    ]
+    .into_iter()
+    .flat_map(|(list, rules)| rules.iter().map(move |rule| (list, *rule)))
+}
+
+fn includes(profile: &Profile) -> impl Iterator<Item = &'static str> {
+    let names = BTreeSet::from_iter(rules(profile).map(|(_, rule)| rule.include));
+    names.into_iter().filter(|name| !name.is_empty())
+}
+
+/// The rules that a profile has from an include, or its own if that name is empty.
+fn rows(profile: &Profile, include: &str) -> BTreeSet<Row> {
+    let selected = rules(profile).filter(|(_, rule)| rule.include == include);
+    let rows = selected.map(|(list, rule)| {
+        let arguments = Vec::from_iter(rule.args.iter().map(|one| one.meaning)).join("; ");
+        let call = match arguments.is_empty() {
+            true => format!("`{}`", rule.syscall),
+            false => format!("`{}` ({})", rule.syscall, arguments.replace('|', "\\|")),
+        };
+        Row {
+            list,
+            call,
+            reason: rule.reason,
+        }
+    });
+    rows.collect()
+}
+
+/// Prints one line for all calls of a list that have the same reason.
+fn print_rows(rows: &BTreeSet<Row>) {
+    if !rows.is_empty() {
+        println!("\n| list | calls (arguments) | reason |\n|---|---|---|");
+    }
+    let mut printed = BTreeSet::new();
+    for &Row { list, reason, .. } in rows {
+        if printed.insert((list, reason)) {
+            let alike = rows
+                .iter()
+                .filter(|row| (row.list, row.reason) == (list, reason));
+            let calls = Vec::from_iter(alike.map(|row| row.call.as_str()));
+            println!("| {list} | {} | {reason} |", calls.join(", "));
         }
     }
 }
