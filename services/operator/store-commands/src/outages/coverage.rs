@@ -11,8 +11,8 @@ pub(super) struct Node {
     pub(super) is_online: bool,
     pub(super) endpoints: Endpoints,
     pub(super) makes_backups: bool,
-    /// It has public https and no report, so it may serve any domain.
-    pub(super) has_unknown_domains: bool,
+    /// It has sites and no report, so it may serve any domain, and its own console.
+    pub(super) may_have_https: bool,
 }
 
 /// The nodes, without those that are offline or in `lost_zone`.
@@ -65,6 +65,12 @@ impl<'a> Coverage<'a> {
         node.is_online && self.lost_zone != Some(&node.zone)
     }
 
+    fn has_unknown_spare(&self) -> bool {
+        self.nodes
+            .iter()
+            .any(|node| node.may_have_https && self.remains(node))
+    }
+
     fn domains(&self) -> impl Iterator<Item = &'a str> {
         let all = self
             .nodes
@@ -103,7 +109,7 @@ impl<'a> Coverage<'a> {
     fn domain(&self, domain: &str) -> Option<Outage> {
         let feature = || Feature::Domain(domain.into());
         let serves =
-            |node: &Node| node.endpoints.domains.contains_key(domain) || node.has_unknown_domains;
+            |node: &Node| node.endpoints.domains.contains_key(domain) || node.may_have_https;
         if let Some(outage) = self.unless_provided(feature(), Cause::NoDomain, &serves) {
             return Some(outage);
         }
@@ -145,7 +151,7 @@ impl<'a> Coverage<'a> {
 
     /// The sites of a cluster without a domain. Plain HTTP on another node does not replace HTTPS.
     fn sites(&self) -> Option<Outage> {
-        if self.domains().next().is_some() {
+        if self.domains().next().is_some() || self.has_unknown_spare() {
             return None;
         }
         let check = |cause, test: fn(&Endpoints) -> bool| {
@@ -162,6 +168,9 @@ impl<'a> Coverage<'a> {
             .nodes
             .iter()
             .find_map(|node| node.endpoints.console_host.as_ref());
+        if host.is_none() && self.has_unknown_spare() {
+            return None;
+        }
         let serves = |Node { endpoints, .. }: &Node| {
             endpoints.has_remote_console && endpoints.console_host.as_ref() == host
         };

@@ -106,7 +106,8 @@ impl Reports {
                 0 => Some(self.own.clone()),
                 _ => entry(PREFIX).and_then(|entry| serde_json::from_slice(&entry.value).ok()),
             };
-            let runs = |service| member.services.split(' ').any(|one| one == service);
+            // Gossip truncates the list, so later services such as `https` may be missing.
+            let runs_web = member.services.split(' ').any(|one| one == "web");
             let report = health.and_then(|health| health.node(&member.key));
             Node {
                 name: member.name.clone(),
@@ -114,13 +115,11 @@ impl Reports {
                 is_online: member.state == MemberState::Alive
                     || report.is_some_and(|one| one.silent.is_none()),
                 makes_backups: entry(scheduled_backups::PREFIX).is_some(),
-                has_unknown_domains: reported.is_none() && runs("reach"),
+                may_have_https: reported.is_none() && runs_web,
                 // A node of release 0.3 has no entry. In doubt, it counts as a replacement.
                 endpoints: reported.unwrap_or_else(|| Endpoints {
-                    has_sites: runs("web"),
-                    has_https: runs("https"),
-                    has_remote_console: runs("pages") && runs("https"),
-                    updates_records: runs("reach"),
+                    has_sites: runs_web,
+                    updates_records: runs_web,
                     ..Endpoints::default()
                 }),
             }

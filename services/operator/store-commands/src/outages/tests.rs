@@ -15,7 +15,7 @@ fn cluster(descriptions: &[&str], records: &[u8]) -> Vec<Node> {
             zone: format!("z{number}"),
             is_online: !has("down"),
             makes_backups: has("backup"),
-            has_unknown_domains: has("old"),
+            may_have_https: has("old"),
             endpoints: endpoints::Endpoints {
                 has_sites: has("web") || has("https") || has("domain"),
                 has_https: has("https") || has("domain"),
@@ -91,6 +91,9 @@ fn sites_console_and_backups_need_another_node() {
     );
     check(&["web console backup", "web console backup"], &[], &[]);
     check(&["https", "web"], &[], &[NoHttps]);
+    check(&["https console", "web old"], &[], &[]);
+    check(&["https", "web old down"], &[], &[NoHttps]);
+    check(&["domain 443", "web old"], &[], &[NoConsole]);
     check(&["domain 443", "domain console"], &[], &[NoConsole]);
     check(
         &["domain 443 public", "domain 443"],
