@@ -159,7 +159,7 @@ def test_compose_file_is_one_application(node, tmp_path):
 
     assert app()["containers"] == {"db": "healthy", "migrate": "completed", "web": "running"}
     assert re.search(rf"shop +ready +\S+ +{address} +healthy +[\d.]+ MiB +1", node.trousseau("apps").stdout)
-    assert "--service: db, migrate, web" in shell(node, "shop", "true").stderr
+    assert "--container: db, migrate, web" in shell(node, "shop", "true").stderr
     assert "Read-only" in shell(node, "shop", "touch /www/config/new", "--service", "web", "--user", "0").stderr
 
     pid = node.pid("shop")
