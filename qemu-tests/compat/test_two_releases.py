@@ -125,25 +125,32 @@ def test_cluster_is_updated_node_by_node_during_use(old_program, pause, report):
 
 
 def test_rollback_to_0_3_works_until_the_format_changes(tmp_path):
-    old_program = released_program(RELEASE_0_3)
-    with Home.start() as home:
-        expected = fill(home)
-        home.run_json("backup", tmp_path / "backup")
-        home.switch_program(old_program)
-        check(home.s3, expected)
-    with Home.start() as home:
-        home.run_json("restore", tmp_path / "backup")  # It has a KMS key.
+    def check_that_rollback_is_refused(home):
         home.switch_program(old_program, await_ready=False)
         wait_until(lambda: "has format 9" in home.log(), 30, home.log)
         home.kill_tree()
         home.program = program()
         check(home.run().s3, expected)
 
+    old_program = released_program(RELEASE_0_3)
+    with Home.start() as home:
+        expected = fill(home, with_snapshot=False)
+        home.run_json("backup", tmp_path / "backup")
+        home.switch_program(old_program)
+        check(home.s3, expected)
+        home.switch_program(program())
+        home.run_json("snapshot", "create", "moments")
+        check_that_rollback_is_refused(home)
+    with Home.start() as home:
+        home.run_json("restore", tmp_path / "backup")  # It has a KMS key.
+        check_that_rollback_is_refused(home)
+
 
 def test_new_command_line_backs_up_a_node_of_0_3(tmp_path):
     with Home.start() as home:
-        expected = fill(home)
+        expected = fill(home, with_snapshot=False)
         home.switch_program(released_program(RELEASE_0_3))
+        home.run_json("snapshot", "create", "moments")
         home.program = program()
         home.run_json("backup", tmp_path / "backup")
     with Home.start() as home:

@@ -46,8 +46,9 @@ def sha256(body):
     return hashlib.sha256(body).hexdigest()
 
 
-def fill(home):
-    """Stores everything; returns what `check` needs, as JSON-serialisable data."""
+def fill(home, with_snapshot=True):
+    """Stores everything; returns what `check` needs, as JSON-serialisable data. The snapshot raises
+    the format to 9."""
     s3 = home.s3
     expected = {"objects": [], "versions": []}
 
@@ -128,8 +129,9 @@ def fill(home):
     s3.create_bucket(Bucket="moments")
     old_body = bytes_of(40_000, "then")
     s3.put_object(Bucket="moments", Key="k", Body=old_body)
-    run_command(home, "snapshot", "create", "moments", "--name", "then")
-    expected["snapshot"] = {"sha256": sha256(old_body)}
+    if with_snapshot:
+        run_command(home, "snapshot", "create", "moments", "--name", "then")
+        expected["snapshot"] = {"sha256": sha256(old_body)}
     put("moments", "k", 50_000)
     friend = run_command(home, "key", "create", "friend")
     run_command(home, "key", "allow", "friend", "--bucket", "plain", "--read")
