@@ -323,8 +323,8 @@ fn format_of_setting(kind: SettingKind) -> u32 {
     }
 }
 
-/// Release 0.3 would report such a volume as damaged.
-fn writes_volume_index(change: &Change) -> bool {
+/// Whether the change writes the index of a volume, which release 0.3 would report as damaged.
+pub fn writes_volume_index(change: &Change) -> bool {
     is_fenced(change)
         && matches!(change, Change::PutObject { key, .. } if key.starts_with(INDEX_PREFIX))
 }

@@ -252,9 +252,8 @@ impl Service {
         if let Some((bucket, version)) = change.bucket().zip(change.stored_version()) {
             Box::pin(self.check_restore(bucket, &version.key)).await?;
         }
-        // A backup removes its snapshots soon, and must not prevent the rollback of an upgrade.
-        if let Change::TakeSnapshot { bucket, .. } = change
-            && scope != scope::BACKUP
+        if let Some(bucket) = change.bucket()
+            && snapshots::needs_exact(scope, &change)
         {
             Box::pin(snapshots::make_exact(&self.proposer, bucket)).await?;
         }

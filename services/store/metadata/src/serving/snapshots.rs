@@ -2,13 +2,23 @@
 
 use crate::proposer::{Failure, Proposer};
 use metadata_state::{Allowance, AnyChange};
-use protocol::metadata::{BucketId, Reply};
+use protocol::metadata::{BucketId, Change, Reply, scope};
 use protocol::release;
 
 /// The maximum number of keys per call. Their commands share log syncs.
 const KEYS_MAX: usize = 64;
 
-/// Prepares a bucket's shard for a snapshot that may be kept for long. This raises the format.
+/// Whether [`make_exact`] precedes this change. It raises the format, so the automatic snapshots of
+/// backups and volumes would prevent the rollback of a failed upgrade. A backup removes its
+/// snapshots soon, and the index of a volume raises the format anyway.
+pub(crate) fn needs_exact(scope: &str, change: &Change) -> bool {
+    match change {
+        Change::TakeSnapshot { .. } => ![scope::BACKUP, scope::VOLUME].contains(&scope),
+        _ => metadata_state::writes_volume_index(change),
+    }
+}
+
+/// Proposes [`AnyChange::MakeSnapshotsExact`] in a bucket's shard, once all members support it.
 pub(crate) async fn make_exact(proposer: &Proposer, bucket: BucketId) -> Result<(), Failure> {
     let group = proposer.shard(bucket);
     if proposer.all_support(release::V0_4) && !metadata_state::has_exact_snapshots(group.rows())? {
