@@ -112,7 +112,7 @@ mod tests {
         let buckets = ["a-bucket-list", "b-bucket-list"];
         for (line, expected) in [
             ("trousseau bucket snap", &["snapshot"][..]),
-            ("trousseau ap", &["app"]),
+            ("trousseau ap", &["app", "apply"]),
             ("trousseau app ins", &["install"]),
             ("trousseau bucket show ", &buckets),
             ("trousseau bucket info ", &buckets),
