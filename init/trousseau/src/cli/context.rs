@@ -108,12 +108,14 @@ impl AddOptions {
         if added.is_err() && !context.exists() {
             context.remove()?;
         }
-        let text = added?;
+        let mut text = added?;
         context.save()?;
-        let advice = format!(
-            "Use it with --context {name}, or make it the default: `trousseau context use {name}`\n"
-        );
-        Ok((text + &advice, describe(&context)?))
+        if Context::default_name()?.as_ref() != Some(&context.name) {
+            text += &format!(
+                "Use it with --context {name}, or make it the default: `trousseau context use {name}`\n"
+            );
+        }
+        Ok((text, describe(&context)?))
     }
 
     /// Returns a line for each node.

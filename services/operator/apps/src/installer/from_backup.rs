@@ -38,7 +38,7 @@ impl<'a> Installer<'a> {
             ..
         } = stage(context, &wanted, has_target)?;
         notice(&format!(
-            "This replaces the program and the data of {name} with those in backup {backup}. Any current data is kept.\n"
+            "This replaces the program and the data of {name} with those in backup {backup}. Any current data is set aside, not deleted.\n"
         ));
         let installer = Self::open(context)?;
         let (bucket, prefix, result) = match volume {
