@@ -189,6 +189,10 @@ class TestOneNode:
         key = {f"{kind}_key": value for kind, value in re.findall(r"(access|secret) key  (\S+)", text)}
         assert node.client(key).list_objects_v2(Bucket="notes")["KeyCount"] == 0
         assert json.loads(directory.run("plan", "--json"))["changes"] == []
+        directory.edit("[bucket.notes]", "[key.script]\nbuckets.notes = ['read']\n[bucket.notes]")
+        (key,) = node.run_json("apply", directory.path, "--yes")["generated_keys"]
+        assert node.client(key).list_objects_v2(Bucket="notes")["KeyCount"] == 0
+        node.run_json("key", "delete", key["name"])
 
     def test_only_prune_removes_and_data_stays(self, node, directory):
         directory.apply()

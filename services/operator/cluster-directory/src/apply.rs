@@ -8,6 +8,7 @@ use node_client::control::connect_for_backup;
 use node_client::output::{Output, notice};
 use node_client::running_node::{field, query_with};
 use protocol::text::count;
+use serde_json::{Value, json};
 
 /// Shows the plan, and returns it if it is the one that the operator has approved.
 pub(crate) fn confirm(
@@ -41,15 +42,18 @@ pub(crate) fn confirm(
 }
 
 pub(crate) fn run(node: Node<'_>, plan: Plan, sign_with: Option<&str>) -> Result<(Output, bool)> {
-    let (mut text, facts) = plan.output();
+    let (mut text, mut facts) = plan.output();
+    let mut generated_keys = Vec::new();
     let mut previous = String::new();
     for (subject, step) in plan.steps {
         if subject != previous {
             notice(&format!("Applying: {subject}\n"));
             previous.clone_from(&subject);
         }
-        perform(node, step, sign_with).map_err(|why| Error::Step(subject, why.into()))?;
+        let key = perform(node, step, sign_with).map_err(|why| Error::Step(subject, why.into()))?;
+        generated_keys.extend(key);
     }
+    console::report::insert(&mut facts, "generated_keys", generated_keys);
     if !plan.changes.is_empty() {
         text = format!("Applied {}.\n", count(plan.changes.len(), "change"));
         text.extend(plan.waiting.iter().map(|line| format!("Waiting: {line}\n")));
@@ -57,7 +61,9 @@ pub(crate) fn run(node: Node<'_>, plan: Plan, sign_with: Option<&str>) -> Result
     Ok(((text, facts), !plan.lacks_application))
 }
 
-fn perform(node: Node<'_>, step: Step, sign_with: Option<&str>) -> Result<()> {
+/// Returns the key that the step has generated. It is also shown at once, because a later step can
+/// fail.
+fn perform(node: Node<'_>, step: Step, sign_with: Option<&str>) -> Result<Option<Value>> {
     match step {
         Step::Prepare(names) => {
             let mark = async |node: &backup_repository::Node| Prepared::begin(node, names).await;
@@ -76,13 +82,16 @@ fn perform(node: Node<'_>, step: Step, sign_with: Option<&str>) -> Result<()> {
                 notice(&format!(
                     "key {name}\n  access key  {id}\n  secret key  {secret}\n"
                 ));
+                return Ok(Some(
+                    json!({"name": name, "access_key": id, "secret_key": secret}),
+                ));
             }
         }
         Step::Application(command, _files) => {
             notice(&(node.manage)(node.data, app_commands::Command::Application(command))?.0);
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Returns when the nodes run with the new settings, which the applications may need.
