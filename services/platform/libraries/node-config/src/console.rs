@@ -66,7 +66,7 @@ impl NodeConfig {
         self.console.address().xor(self.console_with_tls())
     }
 
-    /// `console.url`, if it leads to this node's https listener, which then serves the console.
+    /// `console.url`, if it names this node's https listener, which then serves the console.
     pub fn public_console(&self) -> Option<&PublicUrl> {
         let url = self.console.url.as_ref()?;
         let (host, port) = url.host_and_port()?;
