@@ -41,8 +41,8 @@ pub(crate) fn call(
     json: bool,
     input: Option<String>,
 ) -> Result<(u8, String), Error> {
-    let command = parse_command(words).or(Err(Error::Usage("not a config command".into())))?;
-    match command.to_call(input.as_deref()).map_err(Error::Usage)? {
+    let (command, call) = parse_call(words, input.as_deref())?;
+    match call {
         InspectCall::ClusterConfig(ClusterCall {
             call:
                 ConfigCall::Change {
@@ -66,8 +66,7 @@ fn send(
     json: bool,
     input: Option<String>,
 ) -> Result<(u8, String), Error> {
-    let command = parse_command(words).or(Err(Error::Usage("not a config command".into())))?;
-    let call = command.to_call(input.as_deref()).map_err(Error::Usage)?;
+    let (command, call) = parse_call(words, input.as_deref())?;
     let approval = data.join(node_data::approval_file(&call));
     // If this fails, connecting to the node or the node itself reports why.
     let _ = fs::write(&approval, "");
@@ -75,6 +74,13 @@ fn send(
     let response = control::exchange(data, control::command(words, json, input), on_progress);
     let _ = fs::remove_file(approval);
     Ok(response?)
+}
+
+/// The command, and the call that the node derives from it.
+fn parse_call(words: &[String], input: Option<&str>) -> Result<(Command, InspectCall), Error> {
+    let command = parse_command(words).or(Err(Error::Usage("not a config command".into())))?;
+    let call = command.to_call(input).map_err(Error::Usage)?;
+    Ok((command, call))
 }
 
 fn parse_command(words: &[String]) -> Result<Command, ExitCode> {

@@ -1,5 +1,5 @@
 //! The client of a running node, for the command line and `apps`: its control and backup sockets,
-//! its S3 endpoint, and the output of a command. A [`context`] leads them to another computer.
+//! its S3 endpoint, and the output of a command. A [`context`] forwards them to another computer.
 #![forbid(unsafe_code)]
 
 pub mod context;

@@ -66,7 +66,7 @@ impl Restore<'_> {
         )
     }
 
-    /// Whether `apply` has created this bucket, which therefore gets the settings that it lacks.
+    /// Whether `apply` has created this bucket, which therefore gets its missing settings.
     async fn is_prepared_for(&self, known: &Bucket, copy: &BucketCopy) -> Result<bool> {
         Ok(self.result.applications.is_some()
             && known.owner.is_empty()
