@@ -15,7 +15,7 @@ from cluster import Sites
 from guests import archive, image, install, minimal_packages, python
 from home import Home, wait_until
 from ports import free_port
-from replicated import SERVE, append_and_sync, output, owner, shell, shell_image, state_of
+from replicated import SERVE, SHELL, append_and_sync, output, owner, shell, shell_image, state_of
 from site_passwords import CREDENTIALS, protected
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a volume")
@@ -133,6 +133,26 @@ def test_failed_update_is_undone_and_snapshots_are_restored(cluster, tmp_path):
     install(second, "wiki", tmp_path / "1.tar", "--site", "wiki")
     assert run_on_site(second, "wiki", "ls /srv") == ""
     second.run_json("uninstall", "wiki")
+
+
+@pytest.mark.parametrize("kind", ["image", "package"])
+def test_backup_from_any_node_includes_unsynced_writes(cluster, tmp_path, kind):
+    options = ["--site", kind, "--disk", 128, "--watch", 0]
+    if kind == "image":
+        install(cluster[0], kind, shell_image(tmp_path / "image.tar"), *options)
+    else:
+        (tmp_path / "shell.tar").write_bytes(archive({"www/cgi-bin/sh": SHELL}))
+        files, command = [*minimal_packages("busybox-static"), tmp_path / "shell.tar"], SERVE.split()[1:]
+        install(cluster[0], kind, *files, *options, "--port", 8080, "--", "busybox", *command)
+    assert owner(cluster, kind) == 0
+    of_store = ["backup", "create", tmp_path / "usb", "--bucket", f"trousseau-app-{kind}-volume"]
+    for number, (words, time_of_copy) in enumerate([(of_store, "latest"), (["app", "backup", kind], "now")] * 2):
+        run_on_site(cluster[0], kind, f"echo unsynced > {'/srv' if kind == 'image' else '/data'}/file-{number}")
+        ended = cluster[number // 2].trousseau(*words)
+        assert ended.returncode == 0 and "may lack" not in ended.stderr, ended
+        cluster[2].run_json("app", "volume", "export", kind, copy := tmp_path / str(number), "--at", time_of_copy)
+        assert [file.read_text() for file in copy.rglob(f"file-{number}")] == ["unsynced\n"]
+    cluster[0].run_json("uninstall", kind)
 
 
 def test_local_server_is_converted_and_files_are_copied_in_and_out(cluster, tmp_path):

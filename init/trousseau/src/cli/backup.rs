@@ -10,6 +10,7 @@ use clap::{Args, Subcommand};
 use command_syntax::{admin_unaudited, local};
 use node_client::context;
 use protocol::roles::Role;
+use protocol::volumes::bucket_of;
 use servers::{Server, State};
 use std::num::NonZeroUsize;
 use std::path::Path;
@@ -165,9 +166,7 @@ impl CreateOptions {
             is_remote: context::is_selected(),
             ..arguments(target, self.passphrase, self.buckets)
         };
-        if arguments.buckets.is_empty() {
-            warn_of_local_servers(&shared.data);
-        }
+        prepare_applications(&shared.data, &arguments.buckets);
         let report = context::with_progress(|| {
             backup_repository::back_up(&arguments, &shared.data, connect_for_backup)
         });
@@ -175,20 +174,34 @@ impl CreateOptions {
     }
 }
 
-fn warn_of_local_servers(data: &Path) {
+/// Flushes the replicated volumes among `buckets`, and warns of data that is on this node only.
+fn prepare_applications(data: &Path, buckets: &[String]) {
+    let mut replicated = Vec::new();
+    let installed = apps::installed(data).unwrap_or_default().into_iter();
     for Server {
         name,
-        state,
         volume,
         runtime,
         ..
-    } in apps::installed(data).unwrap_or_default()
+    } in installed.filter(|one| one.state != State::Stopped)
     {
-        if state != State::Stopped && volume.is_none() && runtime.is_none() {
-            warn(&format!(
+        match volume {
+            Some(_) if buckets.is_empty() || buckets.contains(&bucket_of(&name)) => {
+                replicated.push(name)
+            }
+            None if buckets.is_empty() && runtime.is_none() => warn(&format!(
                 "the data of {name} is on this node only; this backup has only the copies that `trousseau app backup {name}` has made"
-            ));
+            )),
+            _ => {}
         }
+    }
+    if !replicated.is_empty()
+        && let Err(Error::Failed(why) | Error::Usage(why)) =
+            manage_guests(data, app_commands::Command::Flush(replicated))
+    {
+        warn(&format!(
+            "the applications' volumes were not flushed: {why}"
+        ));
     }
 }
 

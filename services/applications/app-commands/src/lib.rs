@@ -54,6 +54,9 @@ pub enum Command {
     /// Returns a list with the [`Description`] of each application, or the full one of this one.
     #[command(skip)]
     Describe(Option<String>),
+    /// Flushes the replicated volumes of these applications, before a backup of the store.
+    #[command(skip)]
+    Flush(Vec<String>),
 }
 
 /// An application, for `export` and `plan`. It has secrets.

@@ -65,9 +65,20 @@ impl Supervisor {
     ) -> Result<Value, Error> {
         let stdio = <[OwnedFd; 3]>::try_from(stdio).or(Err(Error::Invalid));
         let admission = self.admit_request();
+        let is_program = self.application().program.is_some();
         match serde_json::from_slice(request).or(Err(Error::Invalid))? {
             Request::States => return Ok(json!(*self.states.borrow())),
             _ if admission.is_none() => return Err(Error::Stopping),
+            Request::Flush => {
+                let storage = std::fs::File::open(match is_program {
+                    true => "/data".into(),
+                    false => crate::volumes::storage(),
+                })?;
+                let flushed =
+                    run_in_thread(|| rustix::fs::syncfs(storage).map_err(io::Error::from));
+                flushed?.await.map_err(io::Error::other)??;
+            }
+            _ if is_program => return Err(Error::Invalid),
             Request::Exec(exec) => return Ok(self.exec(exec, stdio?, hang_up).await?.into()),
             Request::Run(mut exec, has_entry_point) => {
                 let installed = self.find(&exec.container)?;
@@ -92,12 +103,6 @@ impl Supervisor {
             }
             Request::WaitUp(names) => self.wait_up(&names, &|| true, hang_up).await?,
             Request::Pause => crate::pause::begin(admission).await?,
-            Request::Flush => {
-                let storage = std::fs::File::open(crate::volumes::storage())?;
-                let flushed =
-                    run_in_thread(|| rustix::fs::syncfs(storage).map_err(io::Error::from));
-                flushed?.await.map_err(io::Error::other)??;
-            }
             Request::WaitUpdated {
                 version,
                 names,

@@ -137,8 +137,10 @@ pub fn run(mut given: Given) -> Result<(), Error> {
         let gate = gate::Gate::new(network.clone());
         let clients = Conversations::of::<Port, _>(gate.clone());
         if let Some(proxy) = &network.proxy {
-            if has_images {
-                spawn_local(containers::requests::serve(proxy.clone())?);
+            match containers::requests::serve(proxy.clone()) {
+                Ok(requests) => drop(spawn_local(requests)),
+                // Clients are served also on a full disk.
+                Err(error) => runtime::warn!("cannot forward commands: {error}"),
             }
             supervisor.ready("as a proxy")?;
             gate.open();

@@ -146,24 +146,24 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
         .map(|(service, name)| json!({"service": service, "conversation": name, "why": WHY}))
         .collect();
     if server.volume.is_some() {
-        let (name, why) = (
-            &server.name,
-            "Clients of other nodes reach it where it runs.",
-        );
-        serves
-            .push(json!({"conversation": Tunnel::NAME, "to": [name], "across": true, "why": why}));
-        calls.push(
-            json!({"service": name, "conversation": Tunnel::NAME, "across": true, "why": why}),
-        );
-    }
-    if server.volume.is_some() && containers.is_some() {
-        let (name, conversation) = (&server.name, server_init::RemoteRequests::NAME);
-        let why = "Commands from trusted nodes.";
-        serves
-            .push(json!({"conversation": conversation, "to": [name], "across": true, "why": why}));
-        calls.push(
-            json!({"service": name, "conversation": conversation, "across": true, "why": why}),
-        );
+        let name = &server.name;
+        for (conversation, why) in [
+            (
+                Tunnel::NAME,
+                "Clients of other nodes reach it where it runs.",
+            ),
+            (
+                server_init::RemoteRequests::NAME,
+                "Commands from trusted nodes.",
+            ),
+        ] {
+            serves.push(
+                json!({"conversation": conversation, "to": [name], "across": true, "why": why}),
+            );
+            calls.push(
+                json!({"service": name, "conversation": conversation, "across": true, "why": why}),
+            );
+        }
     }
     let (folder, refused_folder) = match server.folder.as_ref().map(|path| secrets.check(path)) {
         Some(Err(why)) => (None, Some(why)),

@@ -77,7 +77,10 @@ pub fn submit(
 fn is_read_only(command: &Command) -> bool {
     match command {
         Command::Application(ApplicationCommand::Install(options)) => options.dry_run,
-        other => matches!(other, Command::Application(ApplicationCommand::Apps)),
+        other => matches!(
+            other,
+            Command::Application(ApplicationCommand::Apps) | Command::Flush(_)
+        ),
     }
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod list;
 pub(crate) mod logs;
 pub(crate) mod services;
 
+use crate::flush::flush_all;
 use crate::host::Request;
 use crate::installer::replicated::snapshot_files;
 use crate::installer::run_state::Action;
@@ -44,6 +45,7 @@ pub(crate) fn execute(context: Context<'_>, command: Command) -> Result<Output> 
             Installer::open(context)?.restore(&options.name, &options.at, server)
         }
         Command::Describe(name) => Installer::describe(context, name.as_deref()),
+        Command::Flush(names) => flush_all(context.data, &names).map(|()| Output::default()),
         Command::Invalid(why) => Err(Error::Usage(why)),
     }
 }

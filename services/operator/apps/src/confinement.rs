@@ -72,6 +72,7 @@ pub(crate) fn needs_privileges(command: &Command) -> bool {
             ServiceCommand::Run { .. }
                 | ServiceCommand::Service(ClusterServiceCommand::Install { .. })
         ) | Command::Backup(_)
+            | Command::Flush(_)
     )
 }
 

@@ -9,6 +9,7 @@ mod commands;
 mod confinement;
 mod error;
 pub mod extra_services;
+mod flush;
 pub mod guest_reader;
 mod host;
 mod installer;

@@ -69,6 +69,7 @@ fn restrict(data: &Path, command: &mut Command, may_run_services: bool) -> Resul
         | Command::Backup(_)
         | Command::Restore(_)
         | Command::Describe(_)
+        | Command::Flush(_)
         | Command::Invalid(_) => Ok(()),
     }
 }

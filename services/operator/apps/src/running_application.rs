@@ -67,10 +67,12 @@ pub(crate) fn call(
                 name, request, stdio, timeout,
             )?);
         }
-        // Any other server could put anything at the socket's path.
-        server
-            .container_names()
-            .ok_or(Error::NoContainers(name.into()))?;
+        // A local program could put anything at the socket's path. A replicated one sees its volume
+        // instead, and only its proxies have the socket.
+        let is_flush = matches!(request, Request::Flush) && server.volume.is_some();
+        if server.container_names().is_none() && !is_flush {
+            return Err(Error::NoContainers(name.into()));
+        }
         match requests::call(&Catalog(data).data(&server), request, stdio, timeout) {
             Err(requests::Error::NotDelivered(_)) if begin.elapsed() < patience => {}
             result => return result.map_err(|error| Error::Request(name.into(), error)),

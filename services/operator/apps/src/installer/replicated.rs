@@ -461,7 +461,7 @@ fn files_name(server: &Server) -> String {
 
 /// The mounted volume of an application whose init process runs on this node, as seen by that
 /// process.
-fn mounted_volume(data: &Path, server: &Server) -> Option<std::path::PathBuf> {
+pub(crate) fn mounted_volume(data: &Path, server: &Server) -> Option<std::path::PathBuf> {
     let services = ServiceList::measure(data).ok()?;
     let row = services
         .get(&server.name)

@@ -1,7 +1,7 @@
 //! `backup --server`, `restore --at` and `volume delete` for an application with a replicated volume.
 
-use super::mounted_volume;
 use super::restored::warn_unsigned;
+use crate::flush::{flush, warn_unflushed};
 use crate::installer::backup::parse_time_prefix;
 use crate::installer::kept_version::{self, PREVIOUS};
 use crate::installer::{Installer, ask_yes_no};
@@ -17,8 +17,6 @@ use protocol::volumes::{
 use s3_wire::dates::iso8601;
 use serde_json::json;
 use servers::{Options, Server};
-use std::fs::File;
-use std::time::Duration;
 
 /// The name prefix of the snapshots that `backup --server` takes.
 const MANUAL_SNAPSHOT: &str = "manual-";
@@ -49,13 +47,12 @@ impl Installer<'_> {
         if keep.min(manual.len() + 1) > MANUAL_SNAPSHOTS_MAX {
             return Err(Error::TooManySnapshots(MANUAL_SNAPSHOTS_MAX));
         }
-        // Also include the writes that the program has not synced.
-        if let Some(path) = mounted_volume(self.data, server) {
-            let flushed = File::open(path).and_then(|mount| Ok(rustix::fs::syncfs(mount)?));
-            flushed.map_err(|error| Error::Flush(name.into(), error))?;
+        match flush(self.data, server) {
+            Ok(()) => {}
+            // A snapshot of a failing file system must not displace a good one.
+            Err(error @ Error::Flush(..)) => return Err(error),
+            Err(why) => warn_unflushed(server, &why.to_string()),
         }
-        let lag_ms = server.volume.and_then(|volume| volume.lag_ms);
-        std::thread::sleep(Duration::from_millis(lag_ms.unwrap_or(0).into()));
         let take = TakeSnapshot {
             bucket,
             name: format!("{MANUAL_SNAPSHOT}{}", runtime::unix_ms()),

@@ -205,10 +205,7 @@ impl Installer<'_> {
             return;
         };
         let keys = String::from_iter(identity.trusted.iter().map(|key| format!("{key}\n")));
-        for server in servers
-            .iter()
-            .filter(|one| one.volume.and(one.container_names()).is_some())
-        {
+        for server in servers.iter().filter(|one| one.volume.is_some()) {
             let _ = self.change.announce_trust(server, &keys);
         }
     }
