@@ -6,7 +6,7 @@ use crate::control::connect_for_backup;
 use crate::output::{Error, show_output, warn};
 use crate::running_node::field;
 use app_commands::{AppCommand, AppRestoreOptions, ApplicationCommand, Command, RestoreOptions};
-use backup_repository::{Arguments, Report};
+use backup_repository::{Arguments, Node, Prepared, Report};
 use serde_json::Value;
 use std::io::IsTerminal;
 use std::path::Path;
@@ -110,7 +110,8 @@ impl StoreOptions {
     }
 }
 
-/// Completes the restore of a cluster that `apply` has prepared.
+/// Completes the restore of a cluster that `apply` has prepared. If it is interrupted, the
+/// next restore starts over with the applications.
 fn restore_applications(data: &Path, arguments: &Arguments, report: &mut Report) {
     let Some(Value::Array(names)) = report.facts.get("applications") else {
         return;
@@ -137,4 +138,9 @@ fn restore_applications(data: &Path, arguments: &Arguments, report: &mut Report)
         }
     }
     report.lines.push("The backup may have brought back earlier secrets and rights. To check: `trousseau plan DIR --secrets FILE`".into());
+    let finish = |socket| Node::run(socket, Prepared::finish).map_err(String::from);
+    if let Err(why) = connect_for_backup(data).and_then(finish) {
+        report.lines.push(format!("Run this command again before the applications are used, because the end of the restore was not recorded: {why}"));
+        report.is_success = false;
+    }
 }

@@ -32,8 +32,8 @@ impl Prepared {
         .await
     }
 
-    /// Removes the mark.
-    pub(crate) async fn finish(node: &Node) -> Result<()> {
+    /// Removes the mark, after the applications have been restored.
+    pub async fn finish(node: &Node) -> Result<()> {
         Self::default().store(node).await
     }
 

@@ -161,9 +161,6 @@ pub(crate) async fn restore(
     for destination in destinations.iter().filter(|one| one.is_created_by_restore) {
         restore.limits(destination).await?;
     }
-    if restore.result.applications.is_some() && !restore.is_dry_run {
-        Prepared::finish(node).await?;
-    }
     progress.advance(Stage::Finished).await?;
     Ok(restore.result)
 }
