@@ -5,13 +5,13 @@ use super::send;
 use crate::output::{Error, notice};
 use config::cluster::operator_keys::{NAMESPACE, Statement};
 use console::report::{insert, printable};
-use node_client::running_node::field;
+use node_client::running_node::{field, refusal};
 use protocol::config::Edit;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Enough for a start that fails, and the start after it.
+/// For each node: enough for a start that fails, and the start after it.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The keys in `~/.ssh` that sign by default.
@@ -59,7 +59,7 @@ pub(super) fn change(
 
 /// Returns their rows when all nodes that are online have applied the settings.
 fn wait_for_nodes(data: &Path) -> Result<Vec<Value>, Error> {
-    let until = Instant::now() + RESTART_TIMEOUT;
+    let (mut until, mut fewest) = (Instant::now() + RESTART_TIMEOUT, usize::MAX);
     while Instant::now() < until {
         let shown = show(data).unwrap_or_default();
         let rows = shown
@@ -67,16 +67,19 @@ fn wait_for_nodes(data: &Path) -> Result<Vec<Value>, Error> {
             .and_then(Value::as_array)
             .cloned()
             .unwrap_or_default();
-        let find = |state| rows.iter().find(|row| field(row, "state") == state);
-        if let Some(row) = find("failed") {
+        let in_state = |state| rows.iter().filter(move |row| field(row, "state") == state);
+        if let Some(row) = in_state("failed").next() {
             let (node, why) = (field(row, "node"), field(row, "problem"));
             return Err(printable(&format!(
                 "the change is saved, but not in effect on {node}: {why}"
             ))
             .into());
         }
-        if !rows.is_empty() && find("pending").or(find("restarting")).is_none() {
-            return Ok(rows);
+        match in_state("pending").count() + in_state("restarting").count() {
+            _ if rows.is_empty() => {}
+            0 => return Ok(rows),
+            left if left < fewest => (until, fewest) = (Instant::now() + RESTART_TIMEOUT, left),
+            _ => {}
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -91,8 +94,7 @@ fn show(data: &Path) -> Result<Value, Error> {
         true,
         None,
     )?;
-    let refusal = |_| text.trim().trim_start_matches("trousseau: ").to_owned();
-    Ok(serde_json::from_str(&text).map_err(refusal)?)
+    Ok(serde_json::from_str(&text).map_err(|_| refusal(&text).to_owned())?)
 }
 
 fn with_option(words: &[String], option: Option<String>) -> Vec<String> {
