@@ -68,6 +68,7 @@ def test_output_and_status_are_those_of_the_host(cluster, laptop):
     for words in [
         ["key", "list"], ["key", "list", "--json"], ["bucket", "show", "absent"], ["app", "list"],
         ["app", "logs", "absent"], ["app", "uninstall", "absent"], ["caps", "--can", "web", "metadata:keys"],
+        ["app", "show", "absent"], ["node", "show", "absent"],
         ["caps", "--can", "counter", "metadata", "--service", manifest], ["app", "install", "/absent.yaml"],
     ]:
         here, there = laptop.run("--context", "home", *words), cluster[0].trousseau(*words)

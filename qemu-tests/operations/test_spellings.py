@@ -109,10 +109,23 @@ def test_application_is_managed_over_ssh(home, tmp_path):
     with shell_image(tmp_path / "image.tar").open("rb") as file:
         run("app install --name wiki --yes", stdin=file)
     assert [row["name"] for row in json.loads(home.ssh("app list --json").stdout)] == ["wiki"]
+    rights = home.run_json("app", "list")[0]["rights"]
+    assert rights and home.run_json("app", "show", "wiki")["rights"] == rights
+    for shown in home.ssh("app show wiki").stdout, home.trousseau("app", "show", "wiki").stdout:
+        assert "containers:\n  wiki running\n" in shown and all(right in shown for right in rights), shown
     run("app backup --keep 1 wiki")
     home.run_json("app", "rollback", "wiki", "--at", "now", "--watch", "0", "--yes")
     run("app uninstall wiki")
     assert home.run_json("app", "list") == []
+    assert home.trousseau("app", "show", "wiki").returncode == 1
+
+
+def test_one_node_is_shown(home):
+    [row] = home.run_json("node", "list")
+    assert home.run_json("node", "show", row["name"])["key"] == row["key"]
+    assert row["key"] in home.ssh(f"node show {row['name']}", key="inspect").stdout
+    unknown = home.trousseau("node", "show", "absent")
+    assert unknown.returncode == 1 and 'unknown node "absent"' in unknown.stderr
 
 
 def test_error_of_a_job_reaches_the_web_console_with_its_code(home):

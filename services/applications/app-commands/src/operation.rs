@@ -7,6 +7,12 @@ use serde::{Deserialize, Serialize};
 /// The subcommands of `app`.
 #[derive(clap::Subcommand, Serialize, Deserialize)]
 pub enum AppCommand {
+    /// Show the state, containers, sources and rights of an application.
+    #[command(add = admin("app show wiki"))]
+    Show {
+        /// The application.
+        name: String,
+    },
     /// Replace an application's program and data with those in a backup of the store.
     ///
     /// It need not be installed. Its current data is kept, and if it fails to start, nothing

@@ -77,6 +77,9 @@ pub fn submit(
 fn is_read_only(command: &Command) -> bool {
     match command {
         Command::Application(ApplicationCommand::Install(options)) => options.dry_run,
+        Command::Application(ApplicationCommand::App(command)) => {
+            matches!(**command, AppCommand::Show { .. })
+        }
         other => matches!(
             other,
             Command::Application(ApplicationCommand::Apps) | Command::Flush(_)

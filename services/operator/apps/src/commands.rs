@@ -74,6 +74,7 @@ fn exit_status(status: u8) -> Result<Output> {
 fn app(context: Context<'_>, command: AppCommand) -> Result<Output> {
     let change = |action, target| Installer::open(context)?.change_run_state(action, &target);
     match command {
+        AppCommand::Show { name } => list::show(context.data, &name),
         AppCommand::Restore(options) => restore(context, options),
         AppCommand::Stop(target) => change(Action::Stop, target),
         AppCommand::Start(target) => change(Action::Start, target),

@@ -107,6 +107,7 @@ fn restrict_application(data: &Path, command: &mut ApplicationCommand) -> Result
                 Ok(())
             }
             AppCommand::Restore(_)
+            | AppCommand::Show { .. }
             | AppCommand::Logs(_)
             | AppCommand::Set(_)
             | AppCommand::Stop(_)

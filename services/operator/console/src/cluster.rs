@@ -4,13 +4,26 @@ use crate::console::{Console, ReadOnlyConsole, response};
 use crate::report::{Answer, CommandError, Report, done, format_bytes, insert};
 use crate::{encryption, schedule, status};
 use clap::Subcommand;
-use command_syntax::admin;
+use command_syntax::{admin, inspect};
 use protocol::cluster::{NodeEntry, NodeStatus, Roster};
 use protocol::membership::{Member, MemberState, MembershipAnswer, MembershipCall};
 use protocol::message;
 use protocol::metadata::request;
 use protocol::paths::{Path, Route};
 use serde_json::{Value, json};
+
+const COLUMNS: &[&str] = &[
+    "name",
+    "zone",
+    "state",
+    "draining",
+    "address",
+    "path",
+    "round_trip",
+    "capacity",
+    "version",
+    "services",
+];
 
 /// All nodes as this node sees them, this node first. Needs no quorum.
 pub(crate) async fn known_members(console: &ReadOnlyConsole) -> Result<Vec<Member>, CommandError> {
@@ -23,28 +36,37 @@ pub(crate) async fn known_members(console: &ReadOnlyConsole) -> Result<Vec<Membe
 
 /// `members`: all nodes, as this node sees them.
 pub(crate) async fn members(console: &Console) -> Answer {
+    Ok(Report::Table(COLUMNS, rows(console).await?))
+}
+
+/// `node show`. A member takes precedence over a former one with the same name.
+async fn show(console: &Console, name: &str) -> Answer {
+    let has =
+        |row: &Value, field: &str, text: &str| row.get(field).is_some_and(|value| value == text);
+    let named = rows(console)
+        .await?
+        .into_iter()
+        .filter(|row| has(row, "name", name));
+    let Some(row) = named.min_by_key(|row| has(row, "state", "left")) else {
+        return Err(CommandError::Failed(format!(
+            "unknown node {name:?}; see `trousseau node list`"
+        )));
+    };
+    let facts = Report::some_facts(&row, &[COLUMNS, &["key"]].concat());
+    Ok(Report::Page(vec![facts], row))
+}
+
+async fn rows(console: &Console) -> Result<Vec<Value>, CommandError> {
     let members = known_members(console).await?;
     let schedule = schedule::schedule(console).await;
     let draining = schedule.map_or_else(Vec::new, |schedule| schedule.draining);
-    let columns = &[
-        "name",
-        "zone",
-        "state",
-        "draining",
-        "address",
-        "path",
-        "round_trip",
-        "capacity",
-        "version",
-        "services",
-    ];
     let routes = status::paths(console).await.routes;
     let rows = members.iter().map(|member| {
         let mut row = row(member, &draining);
         add_route(&mut row, routes.get(&member.key), &members);
         row
     });
-    Ok(Report::Table(columns, rows.collect()))
+    Ok(rows.collect())
 }
 
 /// Adds how this node reaches a member. For a direct path, the address is the one in use.
@@ -89,6 +111,12 @@ fn row(member: &Member, draining: &[String]) -> Value {
 /// The commands that begin with `node`.
 #[derive(Subcommand)]
 pub enum NodeCommand {
+    /// Show one node of the cluster, with its key.
+    #[command(add = inspect("node show attic"))]
+    Show {
+        /// The node's name.
+        node: String,
+    },
     /// Move placed services and shard leadership away from a node; its blocks stay.
     #[command(add = admin("node drain attic"))]
     Drain {
@@ -140,6 +168,7 @@ impl NodeCommand {
     /// refuses `node leave` without `--force`.
     pub(crate) async fn run(self, console: &Console) -> Answer {
         match self {
+            Self::Show { node } => show(console, &node).await,
             Self::Drain { node } => schedule::drain(console, &node, true).await,
             Self::Undrain { node } => schedule::drain(console, &node, false).await,
             Self::Leave { node, .. } => remove(console, &node, NodeStatus::Left).await,

@@ -115,6 +115,14 @@ impl Report {
         }
     }
 
+    /// Those fields of a table's row that have one of these names, and a value.
+    pub fn some_facts(row: &Value, names: &[&str]) -> Self {
+        let fields = names
+            .iter()
+            .filter_map(|name| Some((*name, row.get(name)?.clone())));
+        Self::Facts(fields.filter(|(_, value)| !value.is_null()).collect())
+    }
+
     /// The text of the report.
     pub fn render(self, json: bool) -> String {
         match (self, json) {

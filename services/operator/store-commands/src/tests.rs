@@ -407,8 +407,8 @@ fn inspect_role_may_run_exactly_these_commands() {
         names.join(", "),
         "alerts show, ban list, bucket check-policy, bucket info, bucket list, caps, \
          certificate authority, certificate list, certificate show, disk list, fds, layout, \
-         layout preview, layout show, logs, members, metrics, overview, reach, services, shards, \
-         snapshot list, status, trace"
+         layout preview, layout show, logs, members, metrics, node show, overview, reach, \
+         services, shards, snapshot list, status, trace"
     );
     run(async {
         let mock = MockNode::new();

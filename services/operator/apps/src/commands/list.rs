@@ -1,7 +1,7 @@
-//! `trousseau apps`: the installed servers of this node.
+//! `app list` and `app show`: the installed applications of this node.
 
-use crate::Result;
 use crate::installer::replicated::Placement;
+use crate::{Error, Result};
 use console::report::{Report, format_bytes, insert};
 use containers::State;
 use node_client::output::Output;
@@ -30,10 +30,40 @@ const CRASHING: &str = "crashing";
 const STOPPED: &str = "stopped";
 
 pub(crate) fn list(data: &Path) -> Result<Output> {
+    let rows = rows(data, None)?;
+    let text = match rows.is_empty() {
+        true => {
+            "No application is installed on this node; see `trousseau app install --help`.\n".into()
+        }
+        false => Report::Table(COLUMNS, rows.iter().map(with_load_cells).collect()).render(false),
+    };
+    Ok((text, rows.into()))
+}
+
+pub(crate) fn show(data: &Path, name: &str) -> Result<Output> {
+    let row = rows(data, Some(name))?
+        .pop()
+        .ok_or(Error::NotInstalled(name.into()))?;
+    let mut cells = with_load_cells(&row);
+    let containers = row
+        .get("containers")
+        .and_then(Value::as_object)
+        .into_iter()
+        .flatten();
+    let lines =
+        containers.map(|(name, state)| format!("{name} {}", state.as_str().unwrap_or_default()));
+    insert(&mut cells, "containers", Vec::from_iter(lines));
+    let fields = [COLUMNS, &["replicated", "containers", "sources", "rights"]].concat();
+    Ok((Report::some_facts(&cells, &fields).render(false), row))
+}
+
+/// Describes all applications, or `only` one.
+fn rows(data: &Path, only: Option<&str>) -> Result<Vec<Value>> {
     let (services, members) = (ServiceList::measure(data)?, query(data, &["members"])?);
     let node = members.get(0).map_or("", |own| field(own, "name"));
     let mut servers = Catalog(data).all()?;
     servers.retain(|server| server.state != servers::State::Stopped);
+    servers.retain(|server| only.is_none_or(|name| name == server.name));
     let is_replicated = servers.iter().any(|server| server.volume.is_some());
     let placement = is_replicated.then(|| Placement::fetch(data).ok()).flatten();
     let describe = |server: &Server| {
@@ -92,14 +122,7 @@ pub(crate) fn list(data: &Path) -> Result<Output> {
             "caches": server.caches(),
         })
     };
-    let rows = Vec::from_iter(servers.iter().map(describe));
-    let text = match rows.is_empty() {
-        true => {
-            "No application is installed on this node; see `trousseau app install --help`.\n".into()
-        }
-        false => Report::Table(COLUMNS, rows.iter().map(with_load_cells).collect()).render(false),
-    };
-    Ok((text, rows.into()))
+    Ok(servers.iter().map(describe).collect())
 }
 
 /// Adds the cells that show the field `volume` in the table.

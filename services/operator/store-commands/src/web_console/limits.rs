@@ -28,7 +28,8 @@ pub(crate) async fn check(
         [
             "server",
             "apps" | "result" | "backup" | "withdraw" | "uninstall" | "stop",
-        ] => return Ok(()),
+        ]
+        | ["server", "app", "show"] => return Ok(()),
         ["server", "run" | "service"] | ["recovery-key" | "unlock", ..] => Permission::Host,
         ["declarations", "secrets"] => Permission::Host,
         ["server", ..] | ["backups", "stage"] => Permission::Applications,
