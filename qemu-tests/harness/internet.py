@@ -76,6 +76,7 @@ class Network(ExitStack):
         """Runs a command and returns its output, or None if it fails and `check` is false."""
         result = subprocess.run([*self.inside, *map(str, args)], input=text, capture_output=True, text=True)
         assert result.returncode == 0 or not check, (args, result.stdout, result.stderr)
+        print(result.stderr, end="")
         return None if result.returncode else result.stdout
 
     def ip(self, *commands):
@@ -146,4 +147,6 @@ zone:
 
     def fetch(self, *args):
         """The output of curl; None if it fails."""
-        return self.client("curl", "-sS", "--connect-timeout", "10", "--max-time", "60", *args, check=False)
+        # One curl advances all its handshakes in turn, so on a busy host each would take over 10 s.
+        curl = ["nice", "-n", "-10", "curl", "-sS"]
+        return self.client(*curl, "--connect-timeout", "10", "--max-time", "60", *args, check=False)
