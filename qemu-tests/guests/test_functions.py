@@ -202,7 +202,7 @@ def test_invalid_deployment_creates_nothing(home, probe):
         (["wrong", "/bin/sh"], "link it statically"),
         (["wrong", "/etc/passwd"], "not a Linux executable for x86-64 or aarch64"),
         (["wrong", probe, "--every", "often"], "such as 5m"),
-        (["wrong", probe, "--memory", "1"], "8 to 512"),
+        (["wrong", probe, "--memory", "1"], "8 MiB to 512 MiB"),
         (["wrong", probe, "--wirte"], "not an option"),
         (["wrong"], "usage"),
     ]:

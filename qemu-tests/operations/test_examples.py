@@ -243,7 +243,14 @@ PAGES = {
         retry=("invite", "layout assign"),
     ),
     "docs/operations/configuration.md": Page(
-        before={"s3.hosts": "trousseau up"}, skip={"ssh root@": APPLIANCE, "nano": "needs a person"}
+        before={
+            "s3.hosts": f"{AUTHORIZE_SSH_KEY}\ntrousseau up --ssh 127.0.0.1:2222",
+            "colleague.pub": """
+                mkdir laptop && cd laptop && ssh-keygen -q -t ed25519 -N "" -C colleague@laptop -f colleague
+                trousseau context add home 127.0.0.1:2222 --accept-host-keys && export TROUSSEAU_CONTEXT=home
+            """,
+        },
+        skip={"ssh root@": APPLIANCE, "nano": "needs a person"},
     ),
     "docs/operations/disks.md": Page(
         before={"disk add": "trousseau up\nmkdir -p mnt/disk1"},
