@@ -18,8 +18,14 @@ pub struct Extra {
     pub program: Vec<u8>,
 }
 
-/// Higher levels take several times as long, and save a few per cent.
-const ZSTD_LEVEL: i32 = 9;
+/// A level of zstd.
+#[derive(Clone, Copy)]
+pub enum Compression {
+    /// Takes a second or two.
+    Quick = 9,
+    /// Takes twelve times as long, and makes the program an eighth smaller.
+    Strong = 18,
+}
 
 /// Intel's processors need their microcode at a multiple of 16 bytes. The zeros after the name move
 /// it there, if it is the first file.
@@ -36,6 +42,7 @@ pub fn initramfs(
     loader: &[u8],
     extras: &[Extra],
     firmware: &Firmware,
+    compression: Compression,
 ) -> Result<Vec<u8>, Error> {
     let mut archive = Archive::default();
     archive.add("init", Kind::File(0o555), program);
@@ -63,7 +70,11 @@ pub fn initramfs(
         }
         archive.add(path, Kind::File(0o444), content);
     }
-    Ok([microcode(firmware), compress(&archive.finish())?].concat())
+    Ok([
+        microcode(firmware),
+        compress(&archive.finish(), compression)?,
+    ]
+    .concat())
 }
 
 /// The archive has no directories. The kernel finds the microcode without them, and then cannot
@@ -130,8 +141,8 @@ impl Archive {
 
 /// The kernel looks for the next archive, which the stub appends with the system's tag
 /// (`system_files::tag`), at a multiple of four bytes.
-fn compress(archive: &[u8]) -> Result<Vec<u8>, Error> {
-    let mut frame = zstd::bulk::compress(archive, ZSTD_LEVEL).map_err(Error::Initramfs)?;
+fn compress(archive: &[u8], level: Compression) -> Result<Vec<u8>, Error> {
+    let mut frame = zstd::bulk::compress(archive, level as i32).map_err(Error::Initramfs)?;
     frame.resize(frame.len().next_multiple_of(4), 0);
     Ok(frame)
 }
@@ -157,7 +168,8 @@ mod tests {
             intel: b"intel".into(),
             ..Firmware::default()
         };
-        let archives = initramfs(b"program", b"loader", &[], &firmware).unwrap();
+        let archives =
+            initramfs(b"program", b"loader", &[], &firmware, Compression::Strong).unwrap();
         assert!(archives.starts_with(b"070701"));
         assert_eq!(archives[160..165], *b"intel");
     }
@@ -168,10 +180,24 @@ mod tests {
             .flat_map(|n| (n / 7).to_le_bytes())
             .take(9_000_000)
             .collect();
-        let archive = initramfs(&program, b"loader", &[], &Firmware::default()).unwrap();
+        let archive = initramfs(
+            &program,
+            b"loader",
+            &[],
+            &Firmware::default(),
+            Compression::Quick,
+        )
+        .unwrap();
         assert_eq!(
             archive,
-            initramfs(&program, b"loader", &[], &Firmware::default()).unwrap()
+            initramfs(
+                &program,
+                b"loader",
+                &[],
+                &Firmware::default(),
+                Compression::Quick
+            )
+            .unwrap()
         );
         let length = zstd::zstd_safe::find_frame_compressed_size(&archive).unwrap();
         assert_eq!(archive.len(), length.next_multiple_of(4));

@@ -23,7 +23,7 @@ pub use disk::{SIZE_BYTES_DEFAULT, SIZE_BYTES_MAX, SIZE_BYTES_MIN, write_disk, w
 pub use efi::unified_image;
 pub use error::Error;
 pub use firmware::Firmware;
-pub use initramfs::{Extra, initramfs};
+pub use initramfs::{Compression, Extra, initramfs};
 pub use kernel::Kernel;
 pub use program::{erase_unwind_tables, loadable_segments};
 pub use signing::{Keys, ssh_signature};

@@ -3,13 +3,16 @@
 
 use crate::output::{Output, warn};
 use crate::{extra_services, text_file};
-use ::image::{Error, Extra, Firmware, Kernel, Keys, SIZE_BYTES_DEFAULT};
+use ::image::{Compression, Error, Extra, Firmware, Kernel, Keys, SIZE_BYTES_DEFAULT};
 use clap::ArgGroup;
 use node_config::NodeConfig;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use system_files::signature::fingerprint;
 use system_files::system_file::{self, SYSTEM_BYTES_MAX};
+
+/// The room for the trailer and for the certificates of Secure Boot.
+const SIGNATURES_BYTES_MAX: u64 = 64 << 10;
 
 #[derive(clap::Args)]
 #[command(group = ArgGroup::new("results").required(true).multiple(true).args(["output", "efi", "check"]))]
@@ -92,12 +95,19 @@ impl Options {
             ::image::erase_unwind_tables(&mut executable);
         }
         let program = ::image::loadable_segments(&executable).map_err(text)?;
-        let initramfs =
-            ::image::initramfs(&program, &kernel.loader, &extras, &firmware).map_err(text)?;
-        let efi = ::image::unified_image(&kernel.stub, &kernel.bz_image, &initramfs);
-        let efi = keys
-            .finish_system(efi.map_err(text)?, &program)
-            .map_err(text)?;
+        let build = |compression| {
+            let initramfs =
+                ::image::initramfs(&program, &kernel.loader, &extras, &firmware, compression)?;
+            let efi = ::image::unified_image(&kernel.stub, &kernel.bz_image, &initramfs)?;
+            Ok::<_, Error>((initramfs, efi))
+        };
+        let (mut initramfs, mut efi) = build(Compression::Quick).map_err(text)?;
+        let excess = (efi.len() as u64 + SIGNATURES_BYTES_MAX).saturating_sub(SYSTEM_BYTES_MAX);
+        // Strong compression cannot save more than this.
+        if (1..initramfs.len() as u64 / 6).contains(&excess) {
+            (initramfs, efi) = build(Compression::Strong).map_err(text)?;
+        }
+        let efi = keys.finish_system(efi, &program).map_err(text)?;
         let signer = system_file::describe(&efi).map(|system| fingerprint(&system.signer));
         if efi.len() as u64 > SYSTEM_BYTES_MAX {
             warnings.push(format!(
