@@ -11,11 +11,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// The arguments of `disk add`; `None` for any other command.
-pub(super) fn add_options(matches: &ArgMatches) -> Option<(&String, bool)> {
-    let add = matches
-        .subcommand_matches("disk")?
-        .subcommand_matches("add")?;
+/// The arguments of `disk add`; `None` if the node must run it.
+pub(super) fn add_options(add: &ArgMatches) -> Option<(&String, bool)> {
     // The node explains that these are for appliances, and that a directory needs its owner.
     if node_client::context::is_selected() || add.contains_id("erase") || add.get_flag("backup") {
         return None;
@@ -43,13 +40,10 @@ pub(super) fn add(shared: &SharedOptions, directory: &str, force: bool) -> Resul
 /// The arguments of `disk drain` or `disk remove` with the disk's id in place of its path, because
 /// the node knows neither this working directory nor its links. `None` if nothing is replaced.
 pub(super) fn with_disk_id(
-    matches: &ArgMatches,
+    command: &ArgMatches,
     data: &Path,
     args: &[String],
 ) -> Option<Vec<String>> {
-    let ("drain" | "remove", command) = matches.subcommand_matches("disk")?.subcommand()? else {
-        return None;
-    };
     let name: &String = command.get_one("disk")?;
     let disks = node_data::disks::list(data).ok()?;
     // An exact name needs no access to the disk, which may hang.

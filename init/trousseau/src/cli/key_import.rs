@@ -5,7 +5,6 @@ use crate::control::with_data;
 use crate::output::{Error, notice, print, show_output};
 use crate::running_node::{query, query_with};
 use crate::text_file;
-use clap::{ArgMatches, FromArgMatches};
 use console::report::printable;
 use key_exports::{Batch, Bucket, EXPORT_BYTES_MAX, Key, Outcome, Plan};
 use protocol::inspect::INPUT_BYTES_MAX;
@@ -47,14 +46,6 @@ struct Sender<'a> {
     shared: &'a SharedOptions,
     cli_args: &'a [String],
     outcome: Outcome,
-}
-
-/// The options, if the command is `key import`.
-pub(super) fn options(matches: &ArgMatches) -> Option<KeyImportOptions> {
-    let matches = matches
-        .subcommand_matches("key")?
-        .subcommand_matches("import")?;
-    KeyImportOptions::from_arg_matches(matches).ok()
 }
 
 pub(super) fn run(

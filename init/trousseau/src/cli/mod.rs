@@ -37,6 +37,7 @@ use protocol::roles::Role;
 use shared_options::SharedOptions;
 use std::path::Path;
 use std::process::ExitCode;
+use store_commands::KeyImportOptions;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -214,23 +215,30 @@ fn dispatch(
     let (data, json) = (shared.data.as_path(), shared.json);
     let send_to_node = || Ok(control::run(data, cli_args, json)?);
     let Ok(command) = Command::from_arg_matches(&parsed.matches) else {
-        if parsed.matches.subcommand_name() == Some("config") {
-            return config::run(shared, cli_args);
-        }
-        if let Some((directory, force)) = disk::add_options(&parsed.matches) {
-            return disk::add(shared, directory, force);
-        }
-        if let Some(args) = disk::with_disk_id(&parsed.matches, data, cli_args) {
-            return Ok(control::run(data, &args, json)?);
-        }
-        if let Some(options) = key_import::options(&parsed.matches) {
-            return key_import::run(&options, shared, cli_args);
-        }
-        if let Some(options) = parsed.matches.subcommand_matches("publish") {
-            publish::confirm(options, shared)?;
-        }
-        return match parsed.matches.subcommand_matches("logs") {
-            Some(logs) if logs.get_flag("follow") => Ok(logs::follow(data, cli_args, json)),
+        let arguments = parsed.arguments();
+        return match Vec::from_iter(parsed.path.iter().map(String::as_str)).as_slice() {
+            ["config", ..] => config::run(shared, cli_args),
+            ["disk", "add"] => match disk::add_options(arguments) {
+                Some((directory, force)) => disk::add(shared, directory, force),
+                None => send_to_node(),
+            },
+            ["disk", "drain" | "remove"] => {
+                let args = disk::with_disk_id(arguments, data, cli_args);
+                Ok(control::run(
+                    data,
+                    args.as_deref().unwrap_or(cli_args),
+                    json,
+                )?)
+            }
+            ["key", "import"] => match KeyImportOptions::from_arg_matches(arguments) {
+                Ok(options) => key_import::run(&options, shared, cli_args),
+                Err(_) => send_to_node(),
+            },
+            ["publish"] => {
+                publish::confirm(arguments, shared)?;
+                send_to_node()
+            }
+            ["logs"] if arguments.get_flag("follow") => Ok(logs::follow(data, cli_args, json)),
             _ => send_to_node(),
         };
     };

@@ -89,7 +89,14 @@ fn parse_exactly(root: &Command, args: &[String], role: Role) -> Result<Parsed, 
             ((path, command), _) => Rejection::Help(help::text(root, path, command, role)),
         });
     }
-    let mut parser = collect_repeats(root.clone())
+    // A copy of all commands would cost more than the rest of most commands.
+    let needed = match args.first().and_then(|word| root.find_subcommand(word)) {
+        Some(named) => Command::new("")
+            .args(root.get_arguments())
+            .subcommand(named),
+        None => root.clone(),
+    };
+    let mut parser = collect_repeats(needed)
         .no_binary_name(true)
         // Otherwise clap's own help asks for the terminal's size, which no service may do.
         .term_width(0)
