@@ -150,7 +150,7 @@ class Machine(Store):
 
     def __init__(
         self, disk, bus="virtio", card="virtio-net-pci", write_log=None, memory_mb=512, processors=1, devices=(),
-        model="max", is_isolated=False, tunnels=(), secure_boot=False,
+        model="max", is_isolated=False, tunnels=(), secure_boot=False, is_debug_build=False,
     ):  # fmt: skip
         """`bus` is a key of DISKS. `card` and `model` are QEMU's names for the network card and the
         CPU. `write_log` is a file that records every write and flush. With `secure_boot`, the
@@ -163,6 +163,7 @@ class Machine(Store):
         )
         self.directory = Path(tempfile.mkdtemp(prefix="trousseau-machine-"))
         self.disk = Path(disk)
+        self.niceness = -12 if is_debug_build else -3  # A debug build needs a whole core.
         self.bus, self.card, self.model, self.write_log = bus, card, model, write_log
         self.memory_mb, self.processors, self.devices = memory_mb, processors, list(devices)
         self.port, self.ssh_port, self.https_port, self.pages_port = (free_port() for _ in range(4))
@@ -198,7 +199,7 @@ class Machine(Store):
         self.process = subprocess.Popen([
             # A guest that gets too little CPU time loses clock ticks, so it takes precedence over
             # the other tests. Without root, nice only warns.
-            "nice", "-n", "-3",
+            "nice", "-n", str(self.niceness),
             "qemu-system-x86_64", "-name", "trousseau", "-nodefaults", "-display", "none",
             "-machine", BOARD, "-accel", "tcg,thread=multi",
             "-cpu", f"{self.model},{WITHOUT_TSC},{WITHOUT_FAST_STRINGS}",

@@ -16,7 +16,8 @@ def exercise_drives(learner, directory):
     devices = [word for bus in ("sata", "nvme") for word in extra_disk(new_drive(directory / bus, 256 << 20), bus)]
     with closing(Tpm(directory / "tpm", "crb")) as tpm:
         tpm.switch_on()
-        with Machine.start(image.path, devices=[*devices, *tpm.devices], memory_mb=1024) as machine:
+        devices = [*devices, *tpm.devices]
+        with Machine.start(image.path, devices=devices, memory_mb=1024, is_debug_build=True) as machine:
             def fingerprint():
                 found = drives(machine)
                 return found["sata"]["health"] == found["nvme"]["health"] == "good" and found["nvme"]["fingerprint"]

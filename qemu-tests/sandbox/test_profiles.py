@@ -324,7 +324,7 @@ def exercise_machine_daemons(learner, directory):
     settings = node_toml(clock=[server.address], admin=[public(ssh_key())])
     small_system = systems.without_sections(systems.make_system(), b".linux", b".initrd")
     image = Image(settings, directory=directory, built=learner / "trousseau")
-    with Machine.start(image.path, devices=cable.devices, memory_mb=1024) as machine:
+    with Machine.start(image.path, devices=cable.devices, memory_mb=1024, is_debug_build=True) as machine:
         wait_until(lambda: "stepped the clock by" in machine.console(), 240, "the clock is set")
         wait_until(lambda: cable.renewals, 240, "a lease is renewed")
         for _ in range(2):  # The second one replaces the first.
@@ -352,7 +352,7 @@ def exercise_setup(learner, directory):
     """Finds an unconfigured machine, and lists its disks. Returns its serial console output."""
     directory.mkdir()
     stick = generic_stick(directory, built=learner / "trousseau")
-    with Laptop(directory) as laptop, switched_on(stick, laptop.devices, bus="virtio") as machine:
+    with Laptop(directory) as laptop, switched_on(stick, laptop.devices, bus="virtio", is_debug_build=True) as machine:
         _, code, host = machine.wait_until_console(SETUP).groups()
         laptop.wait_for_machine()
         assert [disk["name"] for disk in laptop.setup(host, "--code", code)["disks"]] == ["vda"]
