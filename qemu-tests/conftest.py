@@ -57,13 +57,16 @@ def report(request):
     return lambda line: request.node.user_properties.append((MEASURED, line))
 
 
-class MeasurementPrinter:
-    """Prints the values that tests report, including those from xdist workers."""
+class ProgressPrinter:
+    """Prints the values that tests report, including those from xdist workers. It also names each
+    failure at once, because a run that is cut off has no summary."""
 
     def __init__(self, terminal):
         self.terminal = terminal
 
     def pytest_runtest_logreport(self, report):
+        if report.failed:
+            self.terminal.write_line(f"{report.nodeid} has failed")
         lines = [line for name, line in report.user_properties if name == MEASURED]
         if report.when == "teardown" and lines:
             self.terminal.ensure_newline()
@@ -75,7 +78,7 @@ class MeasurementPrinter:
 def pytest_configure(config):
     terminal = config.pluginmanager.getplugin("terminalreporter")
     if terminal and not hasattr(config, "workerinput"):
-        config.pluginmanager.register(MeasurementPrinter(terminal))
+        config.pluginmanager.register(ProgressPrinter(terminal))
 
 
 @pytest.fixture
