@@ -11,7 +11,9 @@ import pytest
 from cluster import Cluster
 from console import command, console_options
 from home import Home, program, wait_until
+from identity_provider import CLIENT_ID, CLIENT_SECRET, IdentityProvider
 from laptop import Laptop
+from logins import post
 from mixed_cluster import MixedCluster
 from ports import free_port
 from ssh import Keys, SshHome
@@ -93,6 +95,18 @@ def test_change_reaches_all_nodes_and_node_toml_overrides(cluster):
     assert "overridden on this node: s3.hosts" in third.trousseau("config", "show").stdout
     wait_until(lambda: "n2: applied; it overrides s3.hosts" in config(first, "show"), 30, "n2 reports")
     third.run_json("config", "unset", "s3.hosts")
+
+
+def test_login_provider_works_on_every_node(cluster):
+    origins = [home.ready["console"] for home in cluster]
+    with IdentityProvider(origins) as provider:
+        keys = {"issuer": provider.issuer, "client_id": CLIENT_ID, "client_secret": CLIENT_SECRET}
+        config(cluster[0], "set", "oidc.create_users=true", *(f"oidc.{key}={value}" for key, value in keys.items()))
+        for home in cluster:
+            flow = post(home, "provider")
+            proof = {"method": "provider", "ticket": flow["ticket"], **provider.authorize(flow["url"], "1:eve")}
+            assert post(home, "session", proof)["user"] == "eve"
+        config(cluster[1], "unset", "oidc")
 
 
 def test_local_and_locked_keys_are_refused(cluster):

@@ -79,6 +79,20 @@ def test_member_in_another_zone_finds_each_cause():
         wait_until_reachable(home)
 
 
+def test_domain_and_name_server_of_the_cluster_reach_a_new_home(tmp_path):
+    (settings := tmp_path / "settings.toml").write_text(f'[https]\ndomains = ["club.{DOMAIN}"]\n{RFC_2136}')
+    with public_homes() as homes:
+        first = homes.add_home()
+        first.run_json("config", "apply", "--cluster", settings)
+        url = homes.publish(first)["url"]
+        second = homes.add_home()
+        first.run_json("node", "trust", second.name)
+        wait_until(lambda: homes.internet.records("photos.club") == ["9.9.0.2", "9.9.0.3"], 120, second.log)
+        wait_until(lambda: homes.fetch("--connect-to", "::9.9.0.3:", url) == PAGE, 90, second.log)
+        wait_until(lambda: "dns.key" in second.trousseau("config", "show", "--json").stdout, 90, second.log)
+        assert SECRET not in second.trousseau("config", "show").stdout + second.log()
+
+
 def test_site_and_renewals_continue_when_one_of_three_homes_is_lost(report):
     with public_homes() as homes:
         first, second, _ = (homes.add_home("club", RFC_2136) for _ in range(3))
