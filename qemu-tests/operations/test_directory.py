@@ -19,6 +19,7 @@ from laptop import Laptop
 from logins import log_in, new_user
 from ports import free_port
 from replicated import SHELL, append_and_sync, output, shell_image
+from variants import long
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="containers and volumes need root")
 
@@ -281,7 +282,8 @@ def fill(laptop, home):
     return key
 
 
-def test_laptop_rebuilds_a_cluster_of_three(tmp_path):
+@pytest.mark.parametrize("is_interrupted", [False, long(True)])
+def test_laptop_rebuilds_a_cluster_of_three(tmp_path, is_interrupted):
     laptop = Laptop(tmp_path)
     directory, secrets = laptop.home / "home", laptop.home / "secrets.toml"
     (laptop.home / "passphrase").write_text("open sesame\n")
@@ -292,7 +294,9 @@ def test_laptop_rebuilds_a_cluster_of_three(tmp_path):
         laptop.json("export", "home", "--secrets", secrets)
         assert laptop.run("plan", "home", "--check").stdout == MATCHES
         laptop.json("bucket", "public", "photos", "on")  # The directory has the last word.
-        laptop.json("backup", "create", *target)
+        sql(old[0], "insert into numbers select 1001 except select n from numbers")  # Its commit is not synced.
+        created = laptop.run("backup", "create", *target)
+        assert created.returncode == 0 and "may lack" not in created.stderr, created
 
     exported = "".join(path.read_text() for path in directory.rglob("*") if path.is_file())
     print(exported)
@@ -307,6 +311,10 @@ def test_laptop_rebuilds_a_cluster_of_three(tmp_path):
         assert applied.returncode == 1 and "Waiting: app db" in applied.stdout, applied.stderr
         assert in_wiki(new[1], "echo $TOKEN $MAIL; ls /srv") == "hush-token hush-mail"
         laptop.json("backup", "create", *target)  # as a schedule in the settings would
+        if is_interrupted:
+            streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+            with laptop.start("backup", "restore", *target, **streams) as restore:
+                assert any(b"the data of wiki with" in line for line in restore.stdout)
         restored = laptop.json("backup", "restore", *target)
         assert (restored["applications"], restored["withheld"]) == (["db", "wiki"], [])
         plan = laptop.run("plan", "home", "--secrets", secrets, "--check")
@@ -314,7 +322,7 @@ def test_laptop_rebuilds_a_cluster_of_three(tmp_path):
 
         assert len(laptop.json("key", "list", "--search", "server-wiki")) == 1
         assert objects(new[2]) == saved
-        assert sql(new[2], "select n from numbers order by n") == [str(n) for n in range(1, 1001)]
+        assert sql(new[2], "select n from numbers order by n") == [str(n) for n in range(1, 1002)]
         assert in_wiki(new[1], "cat /srv/page; echo $OWN_PASSWORD").split() == [password, password]
         session = log_in(new[1], "ana")
         for credentials, bucket in [(session, "diary"), (session, "photos"), (key, "photos")]:
