@@ -313,7 +313,7 @@ impl<'a> Init<'a> {
             return;
         }
         let (log, node) = (&mut self.log, &self.board.node);
-        log.announce(&appliance_facts::privileges(&self.processes.all()));
+        log.announce(&appliance_facts::privileges(&self.processes.all_named()));
         log.announce(&appliance_facts::executables());
         log.announce(&appliance_facts::boot_time(self.node.kernel_boot_time));
         if let Some(hint) = appliance_facts::key_hint(node, &s3) {

@@ -11,6 +11,8 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 /// Enough for a typical `status` file. An empty buffer would need eight reads for each.
 const STATUS_BYTES: usize = 2_048;
+/// The kernel truncates the name of a process to this length.
+const NAME_BYTES_MAX: usize = 15;
 const DIRECTORY: OFlags = OFlags::RDONLY
     .union(OFlags::DIRECTORY)
     .union(OFlags::CLOEXEC);
@@ -69,6 +71,18 @@ impl Processes {
                 whole.proportional_bytes += part.proportional_bytes;
                 whole.cpu_ms += part.cpu_ms;
                 whole.threads += part.threads;
+            }
+        }
+        all
+    }
+
+    /// Like [`Self::all`], for a report that cannot wait until new services have named themselves.
+    pub(crate) fn all_named(&self) -> Vec<Process> {
+        let mut all = self.all();
+        for process in &mut all {
+            let cmdline = || read(self.proc.as_fd(), &format!("{}/cmdline", process.host_pid));
+            if let Some(name) = future_name(&process.name, cmdline) {
+                process.name = name;
             }
         }
         all
@@ -221,6 +235,17 @@ impl Processes {
     }
 }
 
+/// The name that a new service will give itself, which is its `argv[0]`. Until its first
+/// instructions, it has the name of its memory file or the number of that file's descriptor.
+fn future_name(name: &str, cmdline: impl FnOnce() -> Option<String>) -> Option<String> {
+    let is_new = name.starts_with("memfd:") || name.parse::<u32>().is_ok();
+    let cmdline = is_new.then(cmdline)??;
+    let argument = cmdline.chars().take_while(char::is_ascii_graphic);
+    let argument: String = argument.take(NAME_BYTES_MAX).collect();
+    // It is empty during execve(2), and after the exit.
+    (!argument.is_empty()).then_some(argument)
+}
+
 /// Keeps the answer within one message, although a port range has thousands of sockets. The policy
 /// treats all unconnected sockets of a process alike, so no alarm is lost.
 fn omit_further_listeners(process: &mut Process) {
@@ -281,4 +306,24 @@ fn read(proc: BorrowedFd<'_>, path: &str) -> Option<String> {
     // A process can exit meanwhile.
     let _ = std::fs::File::from(file).read_to_end(&mut bytes);
     Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn service_is_named_before_its_first_instructions() {
+        for (name, cmdline, expected) in [
+            ("memfd:trousseau", "_apps\0", "_apps"),
+            ("4", "_apps\0", "_apps"),
+            ("4", "", "4"),
+            ("4", "a\ntrousseau: ready\0", "a"),
+            ("4", "0123456789abcdefgh\0", "0123456789abcde"),
+            ("wiki", "server-init\0", "wiki"),
+        ] {
+            let future = future_name(name, || Some(cmdline.into()));
+            assert_eq!(future.as_deref().unwrap_or(name), expected);
+        }
+    }
 }
