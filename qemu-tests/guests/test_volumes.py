@@ -2,6 +2,7 @@
 
 import os
 import re
+import signal
 import socket
 import subprocess
 import time
@@ -153,6 +154,23 @@ def test_backup_from_any_node_includes_unsynced_writes(cluster, tmp_path, kind):
         cluster[2].run_json("app", "volume", "export", kind, copy := tmp_path / str(number), "--at", time_of_copy)
         assert [file.read_text() for file in copy.rglob(f"file-{number}")] == ["unsynced\n"]
     cluster[0].run_json("uninstall", kind)
+
+
+@pytest.mark.long  # waits for the timeout of the flush
+def test_backup_without_a_flush_deletes_no_older_snapshot(cluster, tmp_path):
+    first, second, _ = cluster
+    install(first, "hung", shell_image(tmp_path / "image.tar"), "--site", "hung", "--disk", 128, "--watch", 0)
+    words, pid = ["app", "backup", "hung", "--keep", 1], first.pid("hung")
+    flushed = second.run_json(*words)["backup"]
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        ended = second.trousseau(*words, within=120)
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    assert ended.returncode == 0 and "all older snapshots are kept" in ended.stderr, ended
+    removed = second.run_json(*words)["removed"]
+    assert len(removed) == 2 and removed[0] == flushed
+    first.run_json("uninstall", "hung")
 
 
 def test_local_server_is_converted_and_files_are_copied_in_and_out(cluster, tmp_path):

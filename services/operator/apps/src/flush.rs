@@ -11,7 +11,7 @@ use protocol::inspect::ELSEWHERE;
 use servers::Server;
 use std::fs::File;
 use std::path::Path;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 /// Longer than a proxy tries to connect, so that its reason is reported.
@@ -24,14 +24,19 @@ const THREADS_MAX: usize = 16;
 pub(crate) fn flush_all(data: &Path, names: &[String]) -> Result<()> {
     let mut servers = installed(data)?;
     servers.retain(|server| names.contains(&server.name));
-    let start = |server: &Server| {
-        let (data, server, (sender, result)) = (data.to_owned(), server.clone(), mpsc::channel());
-        std::thread::spawn(move || {
-            sender.send(flush(&data, &server).map_err(|why| why.to_string()))
-        });
-        result
-    };
     for servers in servers.chunks(THREADS_MAX) {
+        let measured = Arc::new(ServiceList::measure(data));
+        let start = |server: &Server| {
+            let (data, server, measured) = (data.to_owned(), server.clone(), measured.clone());
+            let (sender, result) = mpsc::channel();
+            std::thread::spawn(move || {
+                sender.send(match &*measured {
+                    Ok(measured) => flush(&data, measured, &server).map_err(|why| why.to_string()),
+                    Err(why) => Err(why.clone()),
+                })
+            });
+            result
+        };
         let (results, begin) = (Vec::from_iter(servers.iter().map(start)), Instant::now());
         for (server, result) in servers.iter().zip(results) {
             match result.recv_timeout(TIMEOUT.saturating_sub(begin.elapsed())) {
@@ -45,14 +50,13 @@ pub(crate) fn flush_all(data: &Path, names: &[String]) -> Result<()> {
 }
 
 /// Flushes the volume of an application, wherever it runs.
-pub(crate) fn flush(data: &Path, server: &Server) -> Result<()> {
+pub(crate) fn flush(data: &Path, measured: &ServiceList, server: &Server) -> Result<()> {
     let name = &server.name;
-    if let Some(path) = mounted_volume(data, server) {
+    if let Some(path) = mounted_volume(measured, server) {
         let flushed = File::open(path).and_then(|mount| Ok(rustix::fs::syncfs(mount)?));
         flushed.map_err(|error| Error::Flush(name.into(), error))?;
     } else if !server.run_state.is_stopped {
-        let services = ServiceList::fetch(data)?;
-        match services.get(name).map_or("", |row| field(row, "state")) {
+        match measured.get(name).map_or("", |row| field(row, "state")) {
             "ready" => return Err("this process cannot open its volume".to_owned().into()),
             state if state.starts_with(ELSEWHERE) => {
                 call(data, name, &Request::Flush, &[], Some(TIMEOUT))?;
@@ -60,9 +64,14 @@ pub(crate) fn flush(data: &Path, server: &Server) -> Result<()> {
             _ => {}
         }
     }
+    wait_for_write_lag(server);
+    Ok(())
+}
+
+/// With `--write-lag`, a flush returns before its writes are stored.
+pub(crate) fn wait_for_write_lag(server: &Server) {
     let lag_ms = server.volume.and_then(|volume| volume.lag_ms);
     std::thread::sleep(Duration::from_millis(lag_ms.unwrap_or(0).into()));
-    Ok(())
 }
 
 pub(crate) fn warn_unflushed(Server { name, .. }: &Server, why: &str) {

@@ -7,6 +7,7 @@
 use super::replicated::Placement;
 use super::{APPLICATION_TIMEOUT, Installer, watch};
 use crate::commands::list::crash_loops;
+use crate::flush::wait_for_write_lag;
 use crate::progress::notice;
 use crate::running_application::call;
 use crate::{Error, Result};
@@ -193,15 +194,6 @@ impl Installer<'_> {
 
     /// Saves all volumes of a running version as they are at one instant.
     fn save_running(&self, old: &Server) -> Result<KeptVersion> {
-        let send = |request| {
-            call(
-                self.data,
-                &old.name,
-                &request,
-                &[],
-                Some(APPLICATION_TIMEOUT),
-            )
-        };
         let mut server = old.clone();
         (server.key, server.kept_version) = (None, None);
         server.has_copied_data = old.volume.is_none();
@@ -210,9 +202,10 @@ impl Installer<'_> {
             snapshot: None,
             replaced_ms: runtime::unix_ms(),
         };
-        if let Some(volume) = old.volume {
-            send(Request::Flush)?;
-            std::thread::sleep(Duration::from_millis(volume.lag_ms.unwrap_or(0).into()));
+        if old.volume.is_some() {
+            let timeout = Some(APPLICATION_TIMEOUT);
+            call(self.data, &old.name, &Request::Flush, &[], timeout)?;
+            wait_for_write_lag(old);
             kept.snapshot = Some(self.take_undo_snapshot(&old.name)?);
             return Ok(kept);
         }

@@ -461,9 +461,11 @@ fn files_name(server: &Server) -> String {
 
 /// The mounted volume of an application whose init process runs on this node, as seen by that
 /// process.
-pub(crate) fn mounted_volume(data: &Path, server: &Server) -> Option<std::path::PathBuf> {
-    let services = ServiceList::measure(data).ok()?;
-    let row = services
+pub(crate) fn mounted_volume(
+    measured: &ServiceList,
+    server: &Server,
+) -> Option<std::path::PathBuf> {
+    let row = measured
         .get(&server.name)
         .filter(|row| ["starting", "ready"].contains(&field(row, "state")))?;
     let mount = if server.container_names().is_some() {

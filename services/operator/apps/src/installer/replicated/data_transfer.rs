@@ -9,7 +9,7 @@ use crate::progress::notice;
 use crate::{Error, Result};
 use file_trees::Owners;
 use node_client::output::Output;
-use node_client::running_node::{READY_TIMEOUT, stop_process};
+use node_client::running_node::{READY_TIMEOUT, ServiceList, stop_process};
 use serde_json::json;
 use servers::{Options, Server, Storage};
 use std::fs::{self, File};
@@ -192,7 +192,9 @@ impl Installer<'_> {
     fn wait_for_mount(&self, server: &Server) -> Result<PathBuf> {
         let until = Instant::now() + READY_TIMEOUT;
         while Instant::now() < until {
-            if let Some(path) = mounted_volume(self.data, server) {
+            if let Ok(measured) = ServiceList::measure(self.data)
+                && let Some(path) = mounted_volume(&measured, server)
+            {
                 return Ok(path);
             }
             std::thread::sleep(POLL_INTERVAL);

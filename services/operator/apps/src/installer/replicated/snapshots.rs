@@ -8,7 +8,7 @@ use crate::installer::{Installer, ask_yes_no};
 use crate::progress::notice;
 use crate::{Error, Result};
 use node_client::output::Output;
-use node_client::running_node::query;
+use node_client::running_node::{ServiceList, query};
 use protocol::metadata::request::{DropSnapshot, Snapshots, TakeSnapshot};
 use protocol::metadata::{BucketId, SNAPSHOTS_MAX, Snapshot};
 use protocol::volumes::{
@@ -44,14 +44,17 @@ impl Installer<'_> {
         let name = &server.name;
         let (bucket, mut manual) = self.snapshots(name)?;
         manual.retain(|one| one.name.starts_with(MANUAL_SNAPSHOT));
+        // A snapshot of a failing file system must not displace a good one.
+        let keep = match flush(self.data, &ServiceList::measure(self.data)?, server) {
+            Ok(()) => keep,
+            Err(error @ Error::Flush(..)) => return Err(error),
+            Err(why) => {
+                warn_unflushed(server, &format!("{why}; all older snapshots are kept"));
+                usize::MAX
+            }
+        };
         if keep.min(manual.len() + 1) > MANUAL_SNAPSHOTS_MAX {
             return Err(Error::TooManySnapshots(MANUAL_SNAPSHOTS_MAX));
-        }
-        match flush(self.data, server) {
-            Ok(()) => {}
-            // A snapshot of a failing file system must not displace a good one.
-            Err(error @ Error::Flush(..)) => return Err(error),
-            Err(why) => warn_unflushed(server, &why.to_string()),
         }
         let take = TakeSnapshot {
             bucket,
