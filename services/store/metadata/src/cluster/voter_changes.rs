@@ -28,6 +28,8 @@ const VOTER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 const LEARNER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time between two attempts to hand over the leadership.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(30);
+/// How long steps fail before the first warning. A joining node is unreachable for a moment.
+const WARNING_DELAY: Duration = Duration::from_secs(10);
 /// The interval at which failed steps are logged.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The half-life of the per-node call counts that locate a shard's traffic.
@@ -43,8 +45,8 @@ struct ShardState {
     attempts: Attempts,
     /// The last attempt to hand over the leadership.
     transfer: Option<Instant>,
-    /// The last time at which a failed step was logged.
-    warned_at: Option<Instant>,
+    /// While steps fail: when the next failure is logged.
+    warn_at: Option<Instant>,
     /// The number of calls that arrived through each node. Decays with [`DEMAND_HALF_LIFE`].
     demand: BTreeMap<u64, f64>,
     /// When this node was first seen leading the shard.
@@ -307,15 +309,13 @@ impl Executor {
         };
         let Some(step) = step else { return };
         match self.execute(group, &plan.roster, &step, state).await {
-            Ok(()) | Err(Error::NotLeader { .. }) => {}
+            Ok(()) | Err(Error::NotLeader { .. }) => state.warn_at = None,
             Err(error) => {
-                if state
-                    .warned_at
-                    .is_none_or(|warned_at| warned_at.elapsed() >= WARNING_INTERVAL)
-                {
+                let now = Instant::now();
+                if now >= *state.warn_at.get_or_insert(now + WARNING_DELAY) {
                     let shard = group.number();
                     runtime::warn!("shard {shard}: {step:?} failed, retrying: {error}");
-                    state.warned_at = Some(Instant::now());
+                    state.warn_at = Some(now + WARNING_INTERVAL);
                 }
             }
         }

@@ -203,7 +203,10 @@ impl Service {
             return Ok(());
         }
         if reads_vault || self.proposer.release() == release::FIRST {
-            let why = "nodes of release 0.1 do not support this request: upgrade them first";
+            let why = match self.proposer.has_member_before(release::V0_2) {
+                true => "nodes of release 0.1 do not support this request: upgrade them first",
+                false => "a node has not reported its release yet",
+            };
             return Err(unavailable(why));
         }
         let remember = Change::PutKmsKey(KmsKey::default_key());
