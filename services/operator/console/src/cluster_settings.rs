@@ -174,7 +174,12 @@ async fn turn(console: &Console, retry: Duration) -> Result<Option<Duration>, Co
             .replace(console, &new)
             .await
             .map(|_| Some(BUSY_INTERVAL))?,
-        _ if !is_used => None,
+        _ if !is_used => {
+            // A first poll that finds no settings either need not start `config` again.
+            let observed = &console.settings.observed;
+            observed.set(observed.get().or(Some((0, 0))));
+            None
+        }
         _ if progress.stage == Stage::Busy => Some(BUSY_INTERVAL),
         (Some(stored), None) => {
             stored

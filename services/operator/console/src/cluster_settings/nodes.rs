@@ -106,7 +106,10 @@ impl Reports {
         let state = match self.of(&member.key).unwrap_or_default() {
             _ if is_old => State::NeedsUpgrade,
             (seen, progress) if seen >= serial => return Row::of_progress(member.name, progress),
-            _ if member.state == MemberState::Alive => State::Pending,
+            // A node that is busy or restarts can be suspect for a moment.
+            _ if matches!(member.state, MemberState::Alive | MemberState::Suspect) => {
+                State::Pending
+            }
             _ => State::Offline,
         };
         Row {
@@ -138,4 +141,33 @@ pub async fn survey(console: &ReadOnlyConsole) -> Result<(Header, Vec<Row>), Com
 
 fn entry_name(node: &str) -> String {
     format!("{PROGRESS_PREFIX}nodes/{node}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_that_is_gone_is_not_waited_for() {
+        for (state, expected) in [
+            (MemberState::Alive, State::Pending),
+            (MemberState::Suspect, State::Pending),
+            (MemberState::Gone, State::Offline),
+        ] {
+            let member = Member {
+                key: NodeKey([1; 32]),
+                name: "n1".into(),
+                zone: "z1".into(),
+                address: String::new(),
+                mesh: String::new(),
+                capacity_bytes: 0,
+                state,
+                incarnation: 0,
+                version: "0.4.0".into(),
+                services: String::new(),
+            };
+            let row = Reports::default().row(member, 1);
+            assert!(row.state == expected, "{state:?}");
+        }
+    }
 }
