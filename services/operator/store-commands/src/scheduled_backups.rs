@@ -27,7 +27,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// Vault entries are named with this prefix plus a node's key. The value is a [`Record`] in JSON.
 /// Backups leave out everything below `backup/`.
@@ -135,12 +135,12 @@ pub(crate) fn is_configured() -> bool {
 /// Runs the backups until the process exits.
 pub(crate) async fn follow(console: Rc<Console>) {
     let wake = STATE.with_borrow(|state| state.wake.clone());
-    let mut retry_delay = RETRY_DELAY;
+    let (mut retry_delay, started) = (RETRY_DELAY, Instant::now());
     loop {
         let (schedule, mut request) =
             STATE.with_borrow_mut(|state| (state.schedule.clone(), state.request.take()));
         let pause = match schedule {
-            Some(schedule) => step(&console, &schedule, &mut request).await,
+            Some(schedule) => step(&console, &schedule, &mut request, started).await,
             None => forget(&console).await.map(|()| Duration::MAX),
         };
         if let (Some(request), Err(error)) = (request, &pause) {
@@ -159,6 +159,7 @@ async fn step(
     console: &Console,
     schedule: &BackupSchedule,
     request: &mut Option<Request>,
+    started: Instant,
 ) -> Result<Duration, CommandError> {
     let Records {
         node_key,
@@ -182,6 +183,11 @@ async fn step(
     {
         let reason = format!("the node {node} is writing a backup to this target now");
         request.take().map(|one| one.reply.send(Err(reason.into())));
+        return Ok(STANDBY_INTERVAL);
+    }
+    // After a start, the writer counts as gone until gossip has reached it.
+    let has_writer = peers.iter().any(|peer| peer.record.is_running);
+    if has_writer && request.is_none() && started.elapsed() < STANDBY_INTERVAL {
         return Ok(STANDBY_INTERVAL);
     }
     let wait_ms = own.next_ms.saturating_sub(runtime::unix_ms());
@@ -310,7 +316,7 @@ impl Records {
             Some(Peer {
                 record: record_of(member)?,
                 node: member.name.clone(),
-                is_alive: member.state == MemberState::Alive,
+                is_alive: matches!(member.state, MemberState::Alive | MemberState::Suspect),
                 has_priority: member.key.0 < own.key.0,
             })
         };
