@@ -5,7 +5,7 @@ import shlex
 from cluster import Cluster
 from console import ConsoleUser, browser_profile, launch_chromium
 from guests import HTTPD, app_install, image
-from home import wait_until
+from home import wait_until, wait_until_passes
 from ports import free_port
 
 ONLY_ON_N1 = ["sites", "application", "console", "backups"]
@@ -23,6 +23,20 @@ def alerts(home):
     return [subject.split("/")[1] for subject in subjects if subject.startswith("offline/")]
 
 
+def assert_loss_is_predicted(first):
+    assert "Losing zone z1 would stop the web sites and S3 at example.org." in first.trousseau("status").stdout
+    lost = first.run_json("cluster", "overview")["homes"][1]["if_lost"]
+    assert (lost["sites"], lost["console"], lost["backups"]) == ("stop", "stops", "stop")
+    first.run_json(*shlex.split(lost["offline"][0]["do"].split("`")[1])[1:], "--dry-run")
+
+
+def assert_loss_is_reported(first):
+    status = first.trousseau("status")
+    assert status.returncode == 0 and status.stdout.startswith("Offline: the web sites and S3 at example.org.")
+    assert alerts(first) == ["domain", *ONLY_ON_N1[1:]]
+    assert 'trousseau_offline{kind="sites"} 1' in first.trousseau("metrics", "--prometheus").stdout
+
+
 def test_loss_of_the_only_public_node_is_predicted_and_reported(tmp_path):
     with Cluster() as cluster, launch_chromium() as chromium, browser_profile(chromium) as profile:
         console, https, nameserver = (f"127.0.0.1:{free_port()}" for _ in range(3))
@@ -38,17 +52,11 @@ def test_loss_of_the_only_public_node_is_predicted_and_reported(tmp_path):
 
         wait_for_kinds(first, "offline_if_lost", ["sites", "console", "backups"])
         wait_for_kinds(first, "offline", [])
-        assert "Losing zone z1 would stop the web sites and S3 at example.org." in first.trousseau("status").stdout
-        lost = first.run_json("cluster", "overview")["homes"][1]["if_lost"]
-        assert (lost["sites"], lost["console"], lost["backups"]) == ("stop", "stops", "stop")
-        first.run_json(*shlex.split(lost["offline"][0]["do"].split("`")[1])[1:], "--dry-run")
+        wait_until_passes(lambda: assert_loss_is_predicted(first))
 
         public.kill_tree()
         wait_for_kinds(first, "offline", ONLY_ON_N1)
-        status = first.trousseau("status")
-        assert status.returncode == 0 and status.stdout.startswith("Offline: the web sites and S3 at example.org.")
-        assert alerts(first) == ["domain", *ONLY_ON_N1[1:]]
-        assert 'trousseau_offline{kind="sites"} 1' in first.trousseau("metrics", "--prometheus").stdout
+        wait_until_passes(lambda: assert_loss_is_reported(first))
         page = profile.new_page()
         page.goto(first.ready["console"])
         ConsoleUser(page, first.ready).sees("Offline for users")

@@ -46,7 +46,7 @@ def cluster(tmp_path_factory):
 
 
 def config(home, *words, fails=False):
-    result = home.trousseau("config", *words, "--cluster", within=130)
+    result = home.trousseau("config", *words, "--cluster", within=400)
     assert bool(result.returncode) == fails, result
     print(result.stderr + result.stdout)
     return result.stderr + result.stdout
@@ -125,7 +125,9 @@ def test_nodes_restart_in_turn_and_survive_a_taken_port(cluster):
     address = ("127.0.0.1", third.https_port)
     with socket.create_server(address):
         assert "is in use" in config(first, "set", f"https.listen=127.0.0.1:{third.https_port}", fails=True)
-        assert "n2 has not applied all" in second.trousseau("status").stdout
+        second.wait_for_status("n2 has not applied all")
+    # n2 retries automatically, and that restart must not fall between the next ones.
+    wait_until_applied(second)
     config(first, "set", "https.http3=true")
     wait_until_applied(second)
     assert "has not applied" not in second.trousseau("status").stdout
@@ -169,10 +171,10 @@ def test_ssh_keys_need_an_operator_and_reach_a_node_that_was_down(cluster):
 def test_rollback_and_start_need_no_quorum(cluster):
     first, second, third = cluster
     config(first, "set", "s3.hosts=kept.test", "--confirm-within", "1h")
-    assert "config confirm --cluster" in third.trousseau("status").stdout
+    third.wait_for_status("config confirm --cluster")
     assert "not confirmed yet" in config(second, "unset", "s3", fails=True)
     config(second, "confirm")
-    config(first, "set", "s3.hosts=lost.test", "--confirm-within", "20s")
+    config(first, "set", "s3.hosts=lost.test", "--confirm-within", "40s")
     assert inherited(first)["s3.hosts"] == ["lost.test"]
     for home in cluster:
         home.kill_tree()
@@ -223,7 +225,7 @@ def test_node_that_does_not_start_returns_to_its_last_settings():
         with socket.socket(type=socket.SOCK_DGRAM) as taken:
             taken.bind(("127.0.0.1", port))
             config(home, "set", f"https.listen=127.0.0.1:{port}", "https.http3=true", fails=True)
-            wait_until(lambda: "did not start with" in home.trousseau("status").stdout, 90, home.log)
+            home.wait_for_status("did not start with", 90)
         assert "The node is back" in config(home, "apply")
         # node.toml is now valid only with the cluster's listener.
         home.run_json("config", "set", "https.acme=none", "https.domains=a.localhost")

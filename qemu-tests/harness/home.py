@@ -374,6 +374,13 @@ class Home(Store):
         command = self._as_user(["--data", self.data, *args])
         return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=within)
 
+    def wait_for_status(self, text, within=60):
+        """`status` leaves out what a busy node cannot collect in time."""
+        def status():
+            return self.trousseau("status").stdout
+
+        wait_until(lambda: text in status(), within, lambda: f"{text!r} is in {status()}")
+
     def run_json(self, *args):
         """Runs a command with --json; returns the parsed output, and fails if the command does."""
         result = self.trousseau(*args, "--json")

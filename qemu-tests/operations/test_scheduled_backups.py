@@ -197,7 +197,9 @@ def test_another_node_finishes_the_backup_of_a_lost_one(home, bucket, tmp_path, 
         cluster.apply_layout(3)
         fill(cluster[0])
         proxy.stalls, keys = True, bucket_keys(home, bucket, proxy.endpoint) | {"passphrase": PASSPHRASE, "keep": 1}
-        cluster[0].run_json("config", "set", "--cluster", *(f"backup.{key}={value}" for key, value in keys.items()))
+        settings = [f"backup.{key}={value}" for key, value in keys.items()]
+        changed = cluster[0].trousseau("config", "set", "--cluster", *settings, within=400)  # restarts each node
+        assert changed.returncode == 0, changed
         wait_until(lambda: agreed(cluster, "backup_nodes") == ["n0", "n1", "n2"], 120, "all have the schedule")
         assert proxy.has_stalled.wait(60)
         lost = cluster[int(wait_until(lambda: agreed(cluster, "backup_node"), 60, "all name the writer")[1:])]
@@ -215,7 +217,7 @@ def test_another_node_finishes_the_backup_of_a_lost_one(home, bucket, tmp_path, 
             proxy.stalls = False
             expire_locks(home, bucket)
             made_ms = wait_until(lambda: agreed(others, "backup_last_success_ms"), 180, "another takes over")
-            assert agreed(others, "backup_nodes") == [node.name for node in others]
+            wait_until(lambda: agreed(others, "backup_nodes") == [node.name for node in others], 60, "two remain")
         lost.wait_until_serving()
         for node in lost, *others:
             status = wait_for_backup(node, within=120)

@@ -117,6 +117,8 @@ class Operator(Reader):
         if "Pull the power plug of lille" in prose:
             self.own.ip("link set lille down")
             self.terminals["lille"].kill_node()
+        if "wait half a minute" in prose:
+            time.sleep(30)
         if "can still log in" in prose:
             self.log_in("session", {"user": "ana"} | password)
         if "Plug lille in again" in prose:

@@ -105,7 +105,7 @@ def test_no_site_answers_for_the_console(cluster, outside):
     for node, port in zip(cluster, PORTS, strict=True):
         assert f"https://s3.{DOMAIN}".encode() in browse(port, HOST, root)[1]
         assert browse(port, HOST, root, "/metrics")[0] == 404
-        assert "hides the site console" in node.trousseau("status").stdout
+        node.wait_for_status("hides the site console")
     for protocol, name in (Http2, f"blog.{DOMAIN}"), (Http3, f"blog.{DOMAIN}"), (Http3, HOST):
         with protocol(PORTS[0], name, root) as client:
             assert client.fetch(host=f"blog.{DOMAIN}").body == b"a site"
