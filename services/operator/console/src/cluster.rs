@@ -1,7 +1,7 @@
 //! Commands that list, drain and remove cluster nodes.
 
 use crate::console::{Console, ReadOnlyConsole, response};
-use crate::report::{Answer, CommandError, Report, done, format_bytes, insert};
+use crate::report::{Answer, CommandError, Report, done, format_limit, insert};
 use crate::{encryption, schedule, status};
 use clap::Subcommand;
 use command_syntax::{admin, inspect};
@@ -102,7 +102,7 @@ fn row(member: &Member, draining: &[String]) -> Value {
     };
     json!({
         "name": member.name, "zone": member.zone, "state": state, "address": address, "gossip": member.address, "mesh": member.mesh,
-        "capacity_bytes": member.capacity_bytes, "capacity": format_bytes(member.capacity_bytes), "version": member.version,
+        "capacity_bytes": member.capacity_bytes, "capacity": format_limit(member.capacity_bytes), "version": member.version,
         "draining": draining.contains(&member.name),
         "services": member.services, "incarnation": member.incarnation, "key": member.key.to_string(),
     })

@@ -4,7 +4,7 @@ use command_syntax::Rejection;
 use protocol::message;
 use protocol::message::Message;
 use protocol::metadata::MetadataError;
-pub use protocol::units::format_size as size;
+pub use protocol::units::format_size as limit;
 use serde_json::{Map, Value};
 
 /// The result of a command.
@@ -266,6 +266,9 @@ const UNITS: [(&str, fn(u64) -> String); 3] = [
     ("ms", format_time),
 ];
 
+/// How the names of the sizes end that follow from what an operator has typed.
+const LIMITS: [&str; 4] = ["capacity_bytes", "max_bytes", "quota_bytes", "usable_bytes"];
+
 /// A field name without its unit suffix, and the formatter for that unit.
 fn unit_of(name: &str) -> Option<(&str, fn(u64) -> String)> {
     let (bare, unit) = name.rsplit_once('_').unwrap_or(("", name));
@@ -286,6 +289,7 @@ fn heading(name: &str) -> String {
 /// Formats the value of the field `name`.
 fn cell_of(name: &str, value: &Value) -> String {
     match unit_of(name).zip(value.as_u64()) {
+        Some((_, bytes)) if LIMITS.iter().any(|end| name.ends_with(end)) => format_limit(bytes),
         Some(((_, format), number)) => format(number),
         None => cell(value),
     }
@@ -305,6 +309,18 @@ fn cell(value: &Value) -> String {
             .join(", "),
         number => number.to_string(),
     }
+}
+
+/// A measured size. Unlike a [`limit`] that someone has typed, it keeps its binary unit when it
+/// happens to be a round decimal number.
+pub fn size(bytes: u64) -> Message {
+    let looks_typed = bytes > 1_024 && bytes.is_multiple_of(1_000);
+    limit(bytes + u64::from(looks_typed))
+}
+
+/// [`limit`] as plain text.
+pub fn format_limit(bytes: u64) -> String {
+    limit(bytes).into()
 }
 
 /// [`size`] as plain text.
@@ -421,6 +437,16 @@ SIZE   MAX SIZE  MEMORY  CPU  ROOMS  CREATED
         assert_eq!(text, expected);
         let facts = Report::Facts(row).render(false);
         assert!(facts.contains("\ncreated   3 min ago\n"), "{facts}");
+    }
+
+    #[test]
+    fn only_typed_sizes_have_decimal_units() {
+        assert_eq!(cell_of("memory_kb", &json!(7_375)), "7.2 MiB");
+        assert_eq!(cell_of("used_bytes", &json!(50_000_000)), "47.6 MiB");
+        assert_eq!(cell_of("quota_bytes", &json!(50_000_000)), "50 MB");
+        for kib in 1_024..20_000 {
+            assert!(cell_of("memory_kb", &json!(kib)).ends_with(" MiB"), "{kib}");
+        }
     }
 
     #[test]

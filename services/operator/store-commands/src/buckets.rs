@@ -14,7 +14,7 @@ pub(crate) mod website;
 use crate::access_keys;
 use clap::{Args, Subcommand, ValueEnum};
 use command_syntax::{Audience, admin, admin_unaudited, inspect};
-use console::report::{Answer, CommandError, LongTable, Report, done, format_bytes, insert};
+use console::report::{Answer, CommandError, LongTable, Report, done, format_limit, insert};
 use console::{Caller, Console, ReadOnlyConsole};
 use protocol::block::HashKey;
 use protocol::bucket_settings::{SettingKind, SettingKinds};
@@ -374,7 +374,7 @@ async fn set_quota(console: &Console, name: &str, options: QuotaOptions) -> Answ
     let objects = quota
         .objects_max
         .map_or("any number of objects".into(), |max| count(max, "object"));
-    let size = quota.bytes_max.map_or("any size".into(), format_bytes);
+    let size = quota.bytes_max.map_or("any size".into(), format_limit);
     let mut sentence = format!("Quota of bucket {}: {objects}, {size}.", bucket.name);
     if quota != Quota::default() && may_create_buckets(console, &bucket).await {
         sentence += "\nThe key that owns it can create other buckets, or delete and recreate this one, without a quota. To limit a person, see `trousseau user invite --help`.";

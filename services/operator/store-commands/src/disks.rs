@@ -9,7 +9,7 @@ use crate::status::read_safety;
 use clap::Subcommand;
 use command_syntax::{admin, inspect};
 use console::Console;
-use console::report::{Answer, CommandError, Report, done, format_bytes};
+use console::report::{Answer, CommandError, Report, done, format_bytes, format_limit};
 use protocol::damage::LISTED_OBJECTS_MAX;
 use protocol::disks::{DiskCall, DiskId};
 use protocol::text::count;
@@ -119,7 +119,7 @@ async fn add(console: &Console, path: String, force: bool) -> Answer {
 /// Waits until the block-store uses a new disk.
 pub(crate) async fn report_added(console: &Console, id: DiskId) -> Answer {
     let disk = wait_for(console, id, |disk| disk.usage.is_some()).await?;
-    let (path, size) = (&disk.entry.path, format_bytes(disk.entry.capacity_bytes));
+    let (path, size) = (&disk.entry.path, format_limit(disk.entry.capacity_bytes));
     if let Some(problem) = disk.problem() {
         let error = format!("disk {path} was added, but it does not work: {problem}");
         return Err(CommandError::Failed(error));

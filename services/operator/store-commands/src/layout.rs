@@ -6,7 +6,7 @@ use crate::{disk, status};
 use command_syntax::{admin, inspect};
 use console::Console;
 use console::cluster::{known_roster, unknown_node};
-use console::report::{Answer, CommandError, Report, format_bytes, insert};
+use console::report::{Answer, CommandError, Report, format_limit, insert};
 use protocol::cluster::Roster;
 use protocol::metadata::{
     ArrangementReport, LayoutEdit, LayoutReport, Role, StagedReport, request,
@@ -132,7 +132,7 @@ async fn preview(console: &Console) -> Answer {
         let changes = capacities(newest, to);
         insert(&mut fields, "usable_bytes_before", newest.usable_bytes);
         insert(&mut fields, "zones", changes.clone());
-        let [before, after] = [newest.usable_bytes, to.usable_bytes].map(format_bytes);
+        let [before, after] = [newest.usable_bytes, to.usable_bytes].map(format_limit);
         let line = format!("Usable space: {before} before, {after} after. Capacity by zone:");
         parts.push(Report::Lines(vec![String::new(), line]));
         parts.push(Report::Table(&["zone", "before", "after"], changes));
@@ -157,7 +157,7 @@ fn capacities(before: &ArrangementReport, after: &ArrangementReport) -> Vec<Valu
     }
     let row = |(zone, [before, after]): (&str, [u64; 2])| {
         json!({
-            "zone": zone, "before": format_bytes(before), "after": format_bytes(after), "before_bytes": before, "after_bytes": after,
+            "zone": zone, "before": format_limit(before), "after": format_limit(after), "before_bytes": before, "after_bytes": after,
         })
     };
     zones.into_iter().map(row).collect()
@@ -294,7 +294,7 @@ fn describe(label: &str, arrangement: &ArrangementReport, roster: &Roster) -> Ve
             "{copies} copies of each block, up to {per_zone_max} in one zone; more zones would be safer"
         ),
     };
-    let usable = format_bytes(arrangement.usable_bytes);
+    let usable = format_limit(arrangement.usable_bytes);
     let summary = Report::Lines(vec![format!("{label}: {zones}; {usable} usable.")]);
     vec![summary, Report::Table(COLUMNS, rows(arrangement, roster))]
 }
@@ -310,7 +310,7 @@ fn rows(arrangement: &ArrangementReport, roster: &Roster) -> Vec<Value> {
         .map(|share| {
             let percent = u32::from(share.partitions) * 100 / total_partitions.max(1);
             json!({
-                "node": roster.name_of(&share.role.key), "zone": share.role.zone, "capacity": format_bytes(share.role.capacity_bytes),
+                "node": roster.name_of(&share.role.key), "zone": share.role.zone, "capacity": format_limit(share.role.capacity_bytes),
                 "capacity_bytes": share.role.capacity_bytes, "partitions": share.partitions, "share": format!("{percent} %"),
             })
         })

@@ -15,7 +15,7 @@ use crate::safety::{self, Assessment, Finding, Kind, Level};
 use crate::servers::Servers;
 use console::exclusion::{self, Exclusion};
 use console::report::{
-    Answer, CommandError, Report, format_bytes, format_duration, format_past, insert,
+    Answer, CommandError, Report, format_bytes, format_duration, format_limit, format_past, insert,
     insert_message,
 };
 use console::status::NodeStatus as OwnStatus;
@@ -578,7 +578,7 @@ fn row(
     };
     let used = usage.map(|usage| usage.capacity_bytes.saturating_sub(usage.free_bytes));
     let disk = usage.zip(used).map(|(usage, used)| {
-        let [used, all] = [used, usage.capacity_bytes].map(format_bytes);
+        let (used, all) = (format_bytes(used), format_limit(usage.capacity_bytes));
         format!("{used} of {all}")
     });
     let lag = safety::MetadataLag::of(replicas, node.number);
@@ -586,7 +586,7 @@ fn row(
         "zone": entry.zone, "node": entry.name, "state": state(node, entry, member), "gateway": entry.capacity_bytes == 0,
         "address": member.map_or(&entry.mesh, |member| &member.mesh), "disk": disk,
         "disk_bytes": usage.map(|usage| usage.capacity_bytes), "used_bytes": used,
-        "capacity": match entry.capacity_bytes { 0 => "none".into(), bytes => format_bytes(bytes) }, "capacity_bytes": entry.capacity_bytes,
+        "capacity": match entry.capacity_bytes { 0 => "none".into(), bytes => format_limit(bytes) }, "capacity_bytes": entry.capacity_bytes,
         "leads": leads.map(|shard| shard.shard).collect::<Vec<u16>>(),
         "behind": node.lacking_blocks, "behind_bytes": safety::missing_bytes(node, &safety.backlog), "seconds_left": Progress::of(node, String::new()).seconds_left, "owes": usage.map(|usage| usage.behind),
         "damaged": usage.map(|usage| usage.damaged),

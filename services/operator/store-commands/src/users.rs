@@ -9,7 +9,7 @@ mod sessions;
 
 use crate::buckets;
 use command_syntax::{Audience, admin, admin_unaudited};
-use console::report::{Answer, CommandError, done, format_bytes};
+use console::report::{Answer, CommandError, done, format_bytes, format_limit};
 use console::{Caller, Console};
 use protocol::bucket_settings::SettingKind;
 use protocol::message;
@@ -167,7 +167,7 @@ async fn sessions_and_keys(
 }
 
 fn describe_quota(quota_bytes: Option<u64>) -> String {
-    quota_bytes.map_or("no limit".into(), format_bytes)
+    quota_bytes.map_or("no limit".into(), format_limit)
 }
 
 async fn set_quota(console: &Console, name: &str, quota_bytes: Option<u64>) -> Answer {
