@@ -2,11 +2,11 @@
 
 import os
 import re
-import signal
 import socket
 import subprocess
 import time
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -156,21 +156,36 @@ def test_backup_from_any_node_includes_unsynced_writes(cluster, tmp_path, kind):
     cluster[0].run_json("uninstall", kind)
 
 
-@pytest.mark.long  # waits for the timeout of the flush
+@contextmanager
+def failing_request(home, name):
+    """Takes the place of an application's proxy, and answers one request with an I/O error."""
+    def answer():
+        with listener.accept()[0] as client:
+            client.recv(4096)
+            client.send(b'{"Err": "Input/output error"}')
+
+    [path] = [path for path in home.data.rglob("control.sock") if name in str(path.relative_to(home.data))]
+    path.unlink()
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener, ThreadPoolExecutor() as threads:
+        listener.settimeout(60)
+        listener.bind(str(path))
+        listener.listen()
+        threads.submit(answer)
+        yield
+
+
+@pytest.mark.long
 def test_backup_without_a_flush_deletes_no_older_snapshot(cluster, tmp_path):
     first, second, _ = cluster
-    install(first, "hung", shell_image(tmp_path / "image.tar"), "--site", "hung", "--disk", 128, "--watch", 0)
-    words, pid = ["app", "backup", "hung", "--keep", 1], first.pid("hung")
+    install(first, "worn", shell_image(tmp_path / "image.tar"), "--site", "worn", "--disk", 128, "--watch", 0)
+    words = "app", "backup", "worn", "--keep", 1
     flushed = second.run_json(*words)["backup"]
-    os.kill(pid, signal.SIGSTOP)
-    try:
-        ended = second.trousseau(*words, within=120)
-    finally:
-        os.kill(pid, signal.SIGCONT)
-    assert ended.returncode == 0 and "all older snapshots are kept" in ended.stderr, ended
-    removed = second.run_json(*words)["removed"]
+    with failing_request(second, "worn"):
+        ended = second.trousseau(*words)
+    assert ended.returncode == 0 and "output error; all older snapshots are kept" in ended.stderr, ended
+    removed = first.run_json(*words)["removed"]
     assert len(removed) == 2 and removed[0] == flushed
-    first.run_json("uninstall", "hung")
+    first.run_json("uninstall", "worn")
 
 
 def test_local_server_is_converted_and_files_are_copied_in_and_out(cluster, tmp_path):
