@@ -235,11 +235,9 @@ impl Processes {
     }
 }
 
-/// The name that a new service will give itself, which is its `argv[0]`. Until its first
-/// instructions, it has the name of its memory file or the number of that file's descriptor.
+/// The name that a new service will give itself, which is its `argv[0]`.
 fn future_name(name: &str, cmdline: impl FnOnce() -> Option<String>) -> Option<String> {
-    let is_new = name.starts_with("memfd:") || name.parse::<u32>().is_ok();
-    let cmdline = is_new.then(cmdline)??;
+    let cmdline = protocol::inspect::is_name_from_exec(name).then(cmdline)??;
     let argument = cmdline.chars().take_while(char::is_ascii_graphic);
     let argument: String = argument.take(NAME_BYTES_MAX).collect();
     // It is empty during execve(2), and after the exit.

@@ -422,6 +422,12 @@ pub struct Machine {
     pub pending_system: Option<SignedSystem>,
 }
 
+/// Whether a process is too new to have named itself. The kernel names a process that executes a
+/// descriptor after its number or, since Linux 6.14, after its file.
+pub fn is_name_from_exec(name: &str) -> bool {
+    name.starts_with("memfd:") || name.parse::<u32>().is_ok()
+}
+
 /// One process, as the kernel reports it (proc(5)).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Process {

@@ -190,3 +190,10 @@ pub enum MemberState {
     /// It is no longer a member.
     Left,
 }
+
+impl MemberState {
+    /// Whether the member counts as running. Most suspects are only slow.
+    pub fn is_up(self) -> bool {
+        matches!(self, Self::Alive | Self::Suspect)
+    }
+}

@@ -86,13 +86,8 @@ fn is_unnamed(process: &Process, services: &[Service]) -> bool {
     let mut own = services.iter().filter(|one| one.pid == process.pid);
     // The kernel truncates long names.
     own.any(|service| service.state == "starting" && !service.name.starts_with(&process.name))
-        || has_name_from_exec(process)
-}
-
-/// Finds the new sandboxes of functions, which no supervisor lists. The kernel names a process that
-/// executes a descriptor after its number or, since Linux 6.14, after its file.
-fn has_name_from_exec(process: &Process) -> bool {
-    process.name.parse::<u32>().is_ok() || process.name.starts_with("memfd:")
+        // No supervisor lists the sandboxes of functions.
+        || protocol::inspect::is_name_from_exec(&process.name)
 }
 
 /// An entry for each service that starts on demand and has no process, even if a client has just

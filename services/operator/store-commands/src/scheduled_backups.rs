@@ -316,7 +316,7 @@ impl Records {
             Some(Peer {
                 record: record_of(member)?,
                 node: member.name.clone(),
-                is_alive: matches!(member.state, MemberState::Alive | MemberState::Suspect),
+                is_alive: member.state.is_up(),
                 has_priority: member.key.0 < own.key.0,
             })
         };

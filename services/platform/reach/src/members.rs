@@ -93,7 +93,7 @@ impl Members {
         let current = members.iter().filter(|one| one.state != MemberState::Left);
         let count = current.count();
         let own = members.first()?.clone();
-        members.retain(|one| matches!(one.state, MemberState::Alive | MemberState::Suspect));
+        members.retain(|one| one.state.is_up());
         let is_majority = own.state != MemberState::Left && members.len() * 2 >= count;
         members.retain(|one| {
             one.key != own.key && one.services.split(' ').any(|name| name == SERVICE)

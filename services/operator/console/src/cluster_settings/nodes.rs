@@ -5,7 +5,7 @@ use crate::report::CommandError;
 use crate::{Console, ReadOnlyConsole, status, vault};
 use protocol::cluster::NodeKey;
 use protocol::cluster_settings::{ENTRY, Header, NodeProgress, PROGRESS_PREFIX, Stage};
-use protocol::membership::{Member, MemberState};
+use protocol::membership::Member;
 use protocol::metadata::VaultEntry;
 use protocol::release;
 use serde::Serialize;
@@ -107,9 +107,7 @@ impl Reports {
             _ if is_old => State::NeedsUpgrade,
             (seen, progress) if seen >= serial => return Row::of_progress(member.name, progress),
             // A node that is busy or restarts can be suspect for a moment.
-            _ if matches!(member.state, MemberState::Alive | MemberState::Suspect) => {
-                State::Pending
-            }
+            _ if member.state.is_up() => State::Pending,
             _ => State::Offline,
         };
         Row {
@@ -146,6 +144,7 @@ fn entry_name(node: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use protocol::membership::MemberState;
 
     #[test]
     fn only_a_node_that_is_gone_is_not_waited_for() {

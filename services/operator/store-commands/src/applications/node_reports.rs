@@ -8,7 +8,6 @@ use crate::{QUERY_TIMEOUT, vault};
 use console::{Console, ReadOnlyConsole, node, optional_with_timeout, status};
 use manifests::Policy;
 use protocol::inspect::Service;
-use protocol::membership::MemberState;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::rc::Rc;
@@ -37,9 +36,7 @@ pub(super) async fn read<R: NodeReport>(console: &ReadOnlyConsole) -> Vec<(Strin
     for entry in entries.unwrap_or_default() {
         let mut others = members.iter().skip(1);
         let owner = others.find(|member| entry.name == format!("{}{}", R::PREFIX, member.key));
-        if let Some(owner) =
-            owner.filter(|one| matches!(one.state, MemberState::Alive | MemberState::Suspect))
-        {
+        if let Some(owner) = owner.filter(|one| one.state.is_up()) {
             all.push((owner.name.clone(), parse(&entry.value)));
         }
     }

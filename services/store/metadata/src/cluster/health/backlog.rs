@@ -81,8 +81,7 @@ pub(super) struct SilentMembers {
 impl SilentMembers {
     /// Records the current state of each member according to gossip.
     pub(super) fn record_gossip(&mut self, members: impl Iterator<Item = (NodeKey, MemberState)>) {
-        let running =
-            members.filter(|(_, state)| matches!(state, MemberState::Alive | MemberState::Suspect));
+        let running = members.filter(|(_, state)| state.is_up());
         self.running = running.map(|(key, _)| key).collect();
         self.recently_running.extend(&self.running);
     }
