@@ -98,7 +98,8 @@ pub(crate) fn filters(
 }
 
 /// The filter of learning mode. It traps every call except the child's report to the spawner, which
-/// is sent before the supervisor has the listener.
+/// is sent before the supervisor has the listener, and clock_gettime(2), which every profile
+/// allows: an emulated machine has no vDSO clock, and would spend its time reporting that call.
 pub(crate) fn learning_filter(
     report: u64,
     architecture: Architecture,
@@ -117,8 +118,18 @@ pub(crate) fn learning_filter(
         include: String::new(),
         comment: String::new(),
     };
-    let mut program = compile(&[&rule], Action::Allow, Action::Trace(MARKER), architecture)?;
-    patch(&mut program, 2)?;
+    let clock = Rule {
+        syscall: "clock_gettime".into(),
+        args: Vec::new(),
+        ..rule.clone()
+    };
+    let mut program = compile(
+        &[&rule, &clock],
+        Action::Allow,
+        Action::Trace(MARKER),
+        architecture,
+    )?;
+    patch(&mut program, 3)?;
     Ok(program)
 }
 

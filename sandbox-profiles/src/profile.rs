@@ -247,6 +247,15 @@ pub(crate) mod generated {
 mod tests {
     use super::*;
 
+    /// Learning mode does not report this call.
+    #[test]
+    fn every_profile_allows_reading_the_clock() {
+        let reads_clock = |rule: &Rule| rule.syscall == "clock_gettime" && rule.args.is_empty();
+        for profile in profiles() {
+            assert!(profile.allowed().any(reads_clock), "{}", profile.name);
+        }
+    }
+
     #[test]
     fn names_match_the_kernel_headers() {
         for (number, name) in [
