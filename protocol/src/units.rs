@@ -5,6 +5,21 @@ use crate::message::Message;
 
 const MIB: u64 = 1 << 20;
 
+/// A prefix and its bytes.
+type Unit = (&'static str, u128);
+const BINARY: [Unit; 4] = [
+    ("Ti", 1 << 40),
+    ("Gi", 1 << 30),
+    ("Mi", 1 << 20),
+    ("Ki", 1 << 10),
+];
+const DECIMAL: [Unit; 4] = [
+    ("T", 1_000_000_000_000),
+    ("G", 1_000_000_000),
+    ("M", 1_000_000),
+    ("K", 1_000),
+];
+
 /// Parses a size: `10GiB`, `10G` (the same), `1.5TB` (powers of 1000), `4096`. `Err` explains the
 /// error.
 pub fn size(text: &str) -> Result<u64, String> {
@@ -40,14 +55,35 @@ pub fn size(text: &str) -> Result<u64, String> {
     u64::try_from(bytes).map_err(|_| invalid())
 }
 
-/// Formats a size. A round one keeps the unit in which it was typed: `5 GB`, `1500 MiB`. Any other
-/// is rounded down, in the largest binary unit. `ui/format.js` of the web console does the same.
+/// Formats a measured size, rounded down, in the largest binary unit. `ui/format.js` of the web
+/// console has the same formats as this module.
 pub fn format_size(bytes: u64) -> Message {
-    let (hundredths, prefix) = exact_size(bytes).unwrap_or_else(|| {
-        let mut units = [("Ti", 40), ("Gi", 30), ("Mi", 20), ("Ki", 10)].into_iter();
-        let (prefix, bits) = units.find(|(_, bits)| bytes >> bits > 0).unwrap_or(("", 0));
-        (((u128::from(bytes) * 10) >> bits) * 10, prefix)
-    });
+    with_unit(rounded_size(bytes, BINARY))
+}
+
+/// Formats a limit. A round one keeps the unit in which it was typed: `5 GB`, `1500 MiB`.
+pub fn format_limit(bytes: u64) -> Message {
+    exact_size(bytes).map_or_else(|| format_size(bytes), with_unit)
+}
+
+/// Formats a measured size that stands beside its limit, in decimal units if the limit has them.
+pub fn format_part(bytes: u64, limit_bytes: u64) -> Message {
+    match exact_size(limit_bytes) {
+        _ if bytes == limit_bytes => format_limit(bytes),
+        Some((_, prefix)) if !prefix.ends_with('i') => with_unit(rounded_size(bytes, DECIMAL)),
+        _ => format_size(bytes),
+    }
+}
+
+/// The hundredths of the largest unit that fits, rounded down to tenths.
+fn rounded_size(bytes: u64, units: [Unit; 4]) -> (u128, &'static str) {
+    let bytes = u128::from(bytes);
+    let largest = units.into_iter().find(|(_, unit)| bytes >= *unit);
+    let (prefix, unit) = largest.unwrap_or(("", 1));
+    (bytes * 10 / unit * 10, prefix)
+}
+
+fn with_unit((hundredths, prefix): (u128, &'static str)) -> Message {
     let whole = hundredths / 100;
     match format!("{:02}", hundredths % 100).trim_end_matches('0') {
         "" => message!("whole-size", "{whole} {prefix}B", whole, prefix),
@@ -63,20 +99,13 @@ pub fn format_size(bytes: u64) -> Message {
 
 /// The hundredths of the largest unit that needs at most four digits and no rounding.
 fn exact_size(bytes: u64) -> Option<(u128, &'static str)> {
-    let units: [(&str, u128); 7] = [
-        ("Ti", 1 << 40),
-        ("T", 1_000_000_000_000),
-        ("Gi", 1 << 30),
-        ("G", 1_000_000_000),
-        ("Mi", 1 << 20),
-        ("M", 1_000_000),
-        ("K", 1_000),
-    ];
+    let ([tebi, gibi, mebi, _], [tera, giga, mega, kilo]) = (BINARY, DECIMAL);
+    let units = [tebi, tera, gibi, giga, mebi, mega, kilo];
     units.into_iter().find_map(|(prefix, unit)| {
         let hundredths = (u128::from(bytes) * 100).div_ceil(unit);
         let step = match hundredths {
             ..100 | 1_000_000.. => return None,
-            // Many measured sizes are an exact fraction of a kilobyte.
+            // Every multiple of ten bytes is an exact fraction of a kilobyte.
             ..10_000 if prefix != "K" => 1,
             _ => 100,
         };
@@ -93,7 +122,7 @@ pub fn format_mebibytes(count: impl Into<u64>) -> Message {
     let steps = [50_000_000, 64_000_000].into_iter();
     let mut decimal = steps.filter_map(|step| bytes.checked_next_multiple_of(step));
     let typed = decimal.find(|one| !is_round && one / MIB == count && exact_size(*one).is_some());
-    format_size(typed.unwrap_or(bytes))
+    format_limit(typed.unwrap_or(bytes))
 }
 
 /// Parses a duration: `30m`, `24h`, `7d`. `None` if it is invalid, or 0.
@@ -112,19 +141,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_shown_as_they_were_typed() {
+    fn limits_are_shown_as_they_were_typed() {
         let parse = |text: &str| size(&text.replace(' ', "")).unwrap_or_default();
         for text in [
             "5 GB", "5 GiB", "1.5 TB", "1.25 GiB", "1500 MiB", "512 MB", "96 MiB",
         ] {
-            assert_eq!(format_size(parse(text)), text);
+            assert_eq!(format_limit(parse(text)), text);
             assert_eq!(format_mebibytes(parse(text) / MIB), text);
         }
         for text in ["0 B", "1023 B", "1.5 KiB", "500 KB", "1.2 GiB"] {
-            assert_eq!(format_size(parse(text)), text);
+            assert_eq!(format_limit(parse(text)), text);
         }
-        assert_eq!(format_size(5_000_000_001), "4.6 GiB");
-        assert_eq!(format_size(u64::MAX), "16777215.9 TiB");
+        assert_eq!(format_limit(5_000_000_001), "4.6 GiB");
+        assert_eq!(format_limit(u64::MAX), "16777215.9 TiB");
+    }
+
+    #[test]
+    fn measured_size_is_decimal_only_beside_a_decimal_limit() {
+        assert_eq!(format_size(7_552_000), "7.2 MiB");
+        assert_eq!(format_size(1_000), "1000 B");
+        assert_eq!(format_part(7_552_000, 1 << 30), "7.2 MiB");
+        assert_eq!(format_part(49_999_999, 50_000_000), "49.9 MB");
+        assert_eq!(format_part(0, 50_000_000), "0 B");
+        assert_eq!(format_part(1_500 * MIB, 1_500 * MIB), "1500 MiB");
     }
 
     #[test]

@@ -170,7 +170,7 @@ impl TryFrom<serde_json::Value> for Size {
 
 impl From<Size> for String {
     fn from(Size(bytes): Size) -> Self {
-        let text = protocol::units::format_size(bytes).replace(' ', "");
+        let text = protocol::units::format_limit(bytes).replace(' ', "");
         match protocol::units::size(&text) == Ok(bytes) {
             true => text,
             false => bytes.to_string(),

@@ -4,7 +4,7 @@ use command_syntax::Rejection;
 use protocol::message;
 use protocol::message::Message;
 use protocol::metadata::MetadataError;
-pub use protocol::units::format_size as limit;
+pub use protocol::units::{format_limit as limit, format_part as part, format_size as size};
 use serde_json::{Map, Value};
 
 /// The result of a command.
@@ -309,13 +309,6 @@ fn cell(value: &Value) -> String {
             .join(", "),
         number => number.to_string(),
     }
-}
-
-/// A measured size. Unlike a [`limit`] that someone has typed, it keeps its binary unit when it
-/// happens to be a round decimal number.
-pub fn size(bytes: u64) -> Message {
-    let looks_typed = bytes > 1_024 && bytes.is_multiple_of(1_000);
-    limit(bytes + u64::from(looks_typed))
 }
 
 /// [`limit`] as plain text.

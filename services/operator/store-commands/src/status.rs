@@ -16,7 +16,7 @@ use crate::servers::Servers;
 use console::exclusion::{self, Exclusion};
 use console::report::{
     Answer, CommandError, Report, format_bytes, format_duration, format_limit, format_past, insert,
-    insert_message,
+    insert_message, part,
 };
 use console::status::NodeStatus as OwnStatus;
 use console::{ReadOnlyConsole, optional_with_timeout};
@@ -578,7 +578,10 @@ fn row(
     };
     let used = usage.map(|usage| usage.capacity_bytes.saturating_sub(usage.free_bytes));
     let disk = usage.zip(used).map(|(usage, used)| {
-        let (used, all) = (format_bytes(used), format_limit(usage.capacity_bytes));
+        let (used, all) = (
+            part(used, usage.capacity_bytes),
+            format_limit(usage.capacity_bytes),
+        );
         format!("{used} of {all}")
     });
     let lag = safety::MetadataLag::of(replicas, node.number);

@@ -9,7 +9,7 @@ mod sessions;
 
 use crate::buckets;
 use command_syntax::{Audience, admin, admin_unaudited};
-use console::report::{Answer, CommandError, done, format_bytes, format_limit};
+use console::report::{Answer, CommandError, done, format_limit, part};
 use console::{Caller, Console};
 use protocol::bucket_settings::SettingKind;
 use protocol::message;
@@ -177,8 +177,8 @@ async fn set_quota(console: &Console, name: &str, quota_bytes: Option<u64>) -> A
         .await
         .map(|used| used.bytes);
     let mut sentence = format!("Quota of user {name}: {}.", describe_quota(quota_bytes));
-    if let Some((used, _)) = used_bytes.zip(quota_bytes).filter(|(used, max)| used > max) {
-        let used = format_bytes(used);
+    if let Some((used, max)) = used_bytes.zip(quota_bytes).filter(|(used, max)| used > max) {
+        let used = part(used, max);
         sentence += &format!(" The user stores {used}, and can add nothing until it is less.");
     }
     let fields = json!({"user": name, "quota_bytes": quota_bytes, "used_bytes": used_bytes});

@@ -4,7 +4,7 @@
 use crate::disk::query;
 use crate::safety::{Assessment, Finding, Kind, Level, UNREADABLE_BLOCKS, count_blocks};
 use console::metrics::metric;
-use console::report::{CommandError, insert_message, limit, size};
+use console::report::{CommandError, insert_message, limit, part, size};
 use console::{Console, ReadOnlyConsole};
 use protocol::block::{BLOCK_BYTES_MAX, BlockAnswer, BlockCall, DiskUsage};
 use protocol::disks::{DiskCall, DiskId, RegisteredDisk};
@@ -383,7 +383,10 @@ impl Disks {
     fn data_directory_finding(&self) -> Option<Finding> {
         let own = self.own.as_ref().filter(|_| !self.extra.is_empty())?;
         let is_full = own.free_bytes < BLOCK_BYTES_MAX;
-        let (free, all) = (size(own.free_bytes), limit(own.capacity_bytes));
+        let (free, all) = (
+            part(own.free_bytes, own.capacity_bytes),
+            limit(own.capacity_bytes),
+        );
         (is_full || own.free_bytes < own.capacity_bytes / FREE_DIVISOR).then(|| Finding {
             kind: Kind::new("data-directory-full"),
             level: if is_full { Level::Degraded } else { Level::Note },

@@ -3,7 +3,7 @@
 use super::advice::Advice;
 use super::{Assessor, Kind, Level, count_blocks};
 use crate::progress::Progress;
-use console::report::{duration, limit, size};
+use console::report::{duration, limit, part, size};
 use protocol::backlog::Backlog;
 use protocol::block::Usage;
 use protocol::cluster::NodeStatus;
@@ -244,7 +244,10 @@ impl<'a> Assessor<'a> {
             ),
             false => (Level::Note, Message::default()),
         };
-        let (free, all) = (size(usage.free_bytes), limit(usage.capacity_bytes));
+        let (free, all) = (
+            part(usage.free_bytes, usage.capacity_bytes),
+            limit(usage.capacity_bytes),
+        );
         let mut remedy = Advice(self.health).more_space(name);
         let lag = self.backlog.node(&node.key);
         let message = if lag.is_some_and(|one| one.is_capped) {

@@ -21,17 +21,35 @@ function exactSize(bytes) {
   return null;
 }
 
-/** A size as the command line prints it (protocol/src/units.rs). @param {number} bytes */
-export function size(bytes) {
-  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
-  const {value, prefix} = exactSize(bytes) ?? {value: Math.floor(bytes * 10 / 1024 ** power) / 10, prefix: ["", "Ki", "Mi", "Gi", "Ti"][power]};
-  return `${value.toLocaleString(language())}\u00a0${prefix}${t("B")}`;
+/** @param {{value: number, prefix: string}} amount */
+const withUnit = ({value, prefix}) => `${value.toLocaleString(language())}\u00a0${prefix}${t("B")}`;
+
+/** @param {number} bytes @param {1000 | 1024} base */
+function roundedSize(bytes, base) {
+  const power = [4, 3, 2, 1].find(one => bytes >= base ** one) ?? 0;
+  const prefix = ["", "K", "M", "G", "T"][power] + (power && base === 1024 ? "i" : "");
+  return withUnit({value: Math.floor(bytes * 10 / base ** power) / 10, prefix});
+}
+
+/** A measured size, as the command line prints it (protocol/src/units.rs). @param {number} bytes */
+export const size = bytes => roundedSize(bytes, 1024);
+
+/** A quota or a capacity, in the unit in which it was typed. @param {number} bytes */
+export function sizeLimit(bytes) {
+  const exact = exactSize(bytes);
+  return exact ? withUnit(exact) : size(bytes);
+}
+
+/** A measured size beside its limit, in decimal units if the limit has them. @param {number} bytes @param {number | null} limit */
+export function sizePart(bytes, limit) {
+  if (bytes === limit) return sizeLimit(bytes);
+  return roundedSize(bytes, exactSize(limit ?? 0)?.prefix.length === 1 ? 1000 : 1024);
 }
 
 /** A limit that is stored in whole MiB. @param {number} count */
 export function mebibytes(count) {
   const bytes = count * 2 ** 20, steps = count % 128 && count % 100 ? [50e6, 64e6] : [];
-  return size(steps.map(step => Math.ceil(bytes / step) * step).find(one => one - bytes < 2 ** 20 && exactSize(one)) ?? bytes);
+  return sizeLimit(steps.map(step => Math.ceil(bytes / step) * step).find(one => one - bytes < 2 ** 20 && exactSize(one)) ?? bytes);
 }
 
 /** A size as the commands accept it, without rounding. @param {number | null} bytes */

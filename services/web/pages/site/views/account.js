@@ -2,7 +2,7 @@
 
 import {loginOptions, postSigned} from "../logins.js";
 import {command, me} from "../session.js";
-import {action, badge, card, emblem, emptyState, hint, identity, meter, pageHeader, relativeTime, row, size, stat, stats, table, translator} from "../ui.js";
+import {action, badge, card, emblem, emptyState, hint, identity, meter, pageHeader, relativeTime, row, sizeLimit, sizePart, stat, stats, table, translator} from "../ui.js";
 import {methodsCard, transferNotice} from "./account/methods.js";
 import {deleteUserKeyButton, keyName, lastUse, newUserKeyButton, scope, userKeys} from "./keys/user-keys.js";
 
@@ -12,10 +12,10 @@ const t = await translator("account");
 
 /** @param {import("../session.js").User} user */
 function usage({quota_bytes: quota, used_bytes: used, buckets, groups}) {
-  const amount = used === null ? t("Unknown") : size(used);
+  const amount = used === null ? t("Unknown") : sizePart(used, quota);
   return stats(
     quota === null ? stat(t("Storage"), amount, hint(t("No limit")))
-      : stat(t("Storage"), t("{} of {}", amount, size(quota)), meter(t("Quota"), used ?? 0, quota)),
+      : stat(t("Storage"), t("{} of {}", amount, sizeLimit(quota)), meter(t("Quota"), used ?? 0, quota)),
     stat(t("Your buckets"), buckets.length),
     groups.length > 0 && stat(t("Groups"), groups.length, hint(groups.join(", "))));
 }

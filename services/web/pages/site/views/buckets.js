@@ -1,7 +1,7 @@
 // The buckets that the user can see, with their access, usage and last change.
 
 import {me} from "../session.js";
-import {badge, emblem, emptyState, h, identity, meter, number, pageHeader, relativeTime, row, size, stat, stats, stylesheet, translator} from "../ui.js";
+import {badge, emblem, emptyState, h, identity, meter, number, pageHeader, relativeTime, row, size, sizeLimit, sizePart, stat, stats, stylesheet, translator} from "../ui.js";
 import {dataTable} from "../ui/data-table.js";
 import {accessBadge, fileCount} from "./bucket/header.js";
 import {bucketLink, listBuckets, mayCreateBuckets, newBucketButton} from "./bucket/list.js";
@@ -54,5 +54,5 @@ function nameCell(bucket) {
 function usage({name, bytes, max_bytes}) {
   if (bytes === undefined) return "";
   if (max_bytes === null || max_bytes === undefined) return size(bytes);
-  return h("div", {class: "usage"}, h("span", {}, size(bytes), h("small", {class: "hide-on-phone"}, ` / ${size(max_bytes)}`)), meter(t("Quota of {}", name), bytes, max_bytes));
+  return h("div", {class: "usage"}, h("span", {}, sizePart(bytes, max_bytes), h("small", {class: "hide-on-phone"}, ` / ${sizeLimit(max_bytes)}`)), meter(t("Quota of {}", name), bytes, max_bytes));
 }

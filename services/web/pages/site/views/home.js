@@ -1,7 +1,7 @@
 // The first page of a user: their storage, the first steps, and the buckets that changed last.
 
 import {me} from "../session.js";
-import {card, emblem, h, hint, identity, linkButton, meter, notice, pageHeader, relativeTime, size, stylesheet, table, translator, viewUrl} from "../ui.js";
+import {card, emblem, h, hint, identity, linkButton, meter, notice, pageHeader, relativeTime, size, sizeLimit, sizePart, stylesheet, table, translator, viewUrl} from "../ui.js";
 import {accessBadge, fileCount} from "./bucket/header.js";
 import {bucketLink, listBuckets, newBucketButton} from "./bucket/list.js";
 
@@ -37,7 +37,7 @@ function storage({used_bytes: used, quota_bytes: quota}) {
   return [
     h("section", {class: "storage"},
       h("h2", {}, t("Your storage")),
-      h("p", {}, h("strong", {}, size(used)), " ", quota === null ? t("used, with no limit") : t("of {} used", size(quota))),
+      h("p", {}, h("strong", {}, sizePart(used, quota)), " ", quota === null ? t("used, with no limit") : t("of {} used", sizeLimit(quota))),
       quota !== null && meter(t("Your storage"), used, quota)),
     quota !== null && used >= .95 * quota
       && notice("warn", t("Your storage is almost full. Delete files, older versions or snapshots, or ask your operator for a larger quota.")),

@@ -2,7 +2,7 @@
 
 import {s3, text} from "../s3.js";
 import {command, isAdmin, may} from "../session.js";
-import {action, badge, card, checkbox, errorMessage, facts, field, meter, navigate, number, size, sizeArgument, translator} from "../ui.js";
+import {action, badge, card, checkbox, errorMessage, facts, field, meter, navigate, number, size, sizeLimit, sizePart, sizeArgument, translator} from "../ui.js";
 import {bucketHeader, fileCount} from "./bucket/header.js";
 import {lifecycleCard} from "./bucket/lifecycle.js";
 import {policyCard} from "./bucket/policy.js";
@@ -40,7 +40,7 @@ function quotaCard({name, bytes, max_bytes, objects, max_objects, user}) {
   const hasLimit = max_bytes !== null || max_objects !== null;
   const description = [!hasLimit && t("This bucket has no limit of its own."), user && t("It counts towards the quota of {}.", user)].filter(Boolean).join(" ");
   return card({title: t("Quota"), icon: "gauge", description, actions: edit}, hasLimit && facts([
-    max_bytes !== null && [t("Size"), [t("{} of {}", size(bytes), size(max_bytes)), meter(t("Size"), bytes, max_bytes)]],
+    max_bytes !== null && [t("Size"), [t("{} of {}", sizePart(bytes, max_bytes), sizeLimit(max_bytes)), meter(t("Size"), bytes, max_bytes)]],
     max_objects !== null && [t("Files"), [t("{} of {}", number(objects), number(max_objects)), meter(t("Files"), objects, max_objects)]],
   ]));
 }

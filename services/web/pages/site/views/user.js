@@ -1,7 +1,7 @@
 // One user, as an administrator sees them: usage, buckets, groups, keys and sessions.
 
 import {command} from "../session.js";
-import {action, card, emblem, grid, hint, identity, link, menu, meter, number, pageHeader, relativeTime, size, stat, stats, table, translator} from "../ui.js";
+import {action, card, emblem, grid, hint, identity, link, menu, meter, number, pageHeader, relativeTime, sizeLimit, sizePart, stat, stats, table, translator} from "../ui.js";
 import {bucketLink} from "./bucket/list.js";
 import {deleteUserKeyButton, keyName, lastUse, scope, userKeys} from "./keys/user-keys.js";
 import {quotaButton, userActions, userBadges} from "./users/list.js";
@@ -25,8 +25,8 @@ export default async function ({name}) {
       parents: [link(t("Users"), "users")], badges: userBadges(user), actions: [quotaButton(user), menu(t("More actions"), () => userActions(user, true))],
     }),
     stats(
-      stat(t("Storage"), used === null ? "–" : size(used), quota !== null && used !== null && meter(t("Quota of {}", name), used, quota)),
-      stat(t("Quota"), quota === null ? t("No limit") : size(quota)), stat(t("Buckets"), number(user.buckets.length)),
+      stat(t("Storage"), used === null ? "–" : sizePart(used, quota), quota !== null && used !== null && meter(t("Quota of {}", name), used, quota)),
+      stat(t("Quota"), quota === null ? t("No limit") : sizeLimit(quota)), stat(t("Buckets"), number(user.buckets.length)),
       stat(t("Last login"), user.last_login_ms ? relativeTime(user.last_login_ms) : t("Never"))),
     grid(
       card({title: t("Buckets")}, list(user.buckets.map(bucket => identity(emblem("bucket"), bucketLink(bucket))))),

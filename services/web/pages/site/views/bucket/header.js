@@ -1,7 +1,7 @@
 // The title and the tabs that all views of a bucket share.
 
 import {command, me, may, mayManage, isAdmin} from "../../session.js";
-import {badge, link, pageHeader, plural, size, tabs, translator, viewUrl} from "../../ui.js";
+import {badge, link, pageHeader, plural, size, sizeLimit, sizePart, tabs, translator, viewUrl} from "../../ui.js";
 
 const t = await translator("buckets");
 
@@ -51,7 +51,7 @@ export function bucketHeader(bucket, info, current, actions) {
     ["files", t("Files"), firstView(bucket) === "files"], ["site", t("Site"), info?.website ? may(bucket, "write") || mayManage(bucket) : mayManage(bucket)],
     ["sharing", t("Sharing"), true], ["snapshots", t("Snapshots"), mayAdminister(bucket)], ["settings", t("Settings"), mayManage(bucket)],
   ];
-  const usage = info && (info.max_bytes === null ? size(info.bytes) : t("{} of {}", size(info.bytes), size(info.max_bytes)));
+  const usage = info && (info.max_bytes === null ? size(info.bytes) : t("{} of {}", sizePart(info.bytes, info.max_bytes), sizeLimit(info.max_bytes)));
   return [
     pageHeader(bucket, {
       parents: [current === "site" ? link(t("Sites"), "sites") : link(t("Buckets"), "buckets")], actions,

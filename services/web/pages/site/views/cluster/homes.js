@@ -2,7 +2,7 @@
 
 import {command} from "../../session.js";
 import {
-  action, badge, button, card, dropdown, emblem, emptyState, field, h, hint, identity, menu, messageOf, meter, nodeMessage, notice, plural, row, size,
+  action, badge, button, card, dropdown, emblem, emptyState, field, h, hint, identity, menu, messageOf, meter, nodeMessage, notice, plural, row, size, sizeLimit, sizePart,
   styled, table, translator,
 } from "../../ui.js";
 import {watch} from "../../ui/watch.js";
@@ -48,7 +48,7 @@ export default function () {
 
 /** @param {string} name @param {number | null} used @param {number | null} total */
 export const usage = (name, used, total) => used !== null && total
-  ? h("div", {class: "usage"}, meter(name, used, total), h("small", {}, t("{} of {}", size(used), size(total)))) : null;
+  ? h("div", {class: "usage"}, meter(name, used, total), h("small", {}, t("{} of {}", sizePart(used, total), sizeLimit(total)))) : null;
 
 /** @param {ClusterNode} node @param {boolean} stores @param {boolean} isDraining @param {boolean} isOwn */
 function actions(node, stores, isDraining, isOwn) {
@@ -102,7 +102,7 @@ function shares({label, copies, usable_bytes, nodes}, names) {
   const parts = nodes.toSorted((a, b) => a.node.localeCompare(b.node));
   const hue = (/** @type {string} */ name) => ({"--hue": 170 + 67 * names.indexOf(name)});
   return h("div", {class: "inset shares"},
-    row(h("h3", {}, label), h("small", {}, plural(copies, t("{} copy"), t("{} copies")), " · ", t("{} usable", size(usable_bytes)))),
+    row(h("h3", {}, label), h("small", {}, plural(copies, t("{} copy"), t("{} copies")), " · ", t("{} usable", sizeLimit(usable_bytes)))),
     h("div", {class: "share-bar"}, parts.map(({node, partitions}) => partitions > 0 && styled(h("div", {}), {...hue(node), "flex-grow": partitions}))),
     h("ul", {}, parts.map(({node, share}) => styled(h("li", {}, node, " ", h("small", {}, share)), hue(node)))));
 }

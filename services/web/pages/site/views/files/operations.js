@@ -1,7 +1,7 @@
 // Deletes, moves and downloads many objects. Each operation reports its progress, and stops when its signal aborts.
 
 import {S3Error, all, decodedText, escapeXml, pathOf, presign, s3, text} from "../../s3.js";
-import {h, number, size, translator} from "../../ui.js";
+import {h, number, size, sizeLimit, translator} from "../../ui.js";
 import {baseName, checkWritable, forEachLimited, objectsOf} from "./listing.js";
 import {ZIP_BYTES_MAX, ZIP_FILES_MAX, zip} from "./zip.js";
 
@@ -111,7 +111,7 @@ export async function downloadArchive(bucket, prefix, entries, {signal, report})
     objects.push(...batch);
     total = batch.reduce((sum, object) => sum + object.bytes, total);
     if (objects.length > ZIP_FILES_MAX || total > ZIP_BYTES_MAX) {
-      throw new Error(t("An archive can have at most {} files and {}. Use the command instead.", number(ZIP_FILES_MAX), size(ZIP_BYTES_MAX)));
+      throw new Error(t("An archive can have at most {} files and {}. Use the command instead.", number(ZIP_FILES_MAX), sizeLimit(ZIP_BYTES_MAX)));
     }
   }
   /** @type {Parameters<typeof zip>[0]} */

@@ -3,7 +3,7 @@
 import {s3} from "../../s3.js";
 import {command} from "../../session.js";
 import {
-  button, choices, emptyState, externalLink, h, hint, navigate, nodeMessage, notice, openAction, openDialog, plural, size, stylesheet,
+  button, choices, emptyState, externalLink, h, hint, navigate, nodeMessage, notice, openAction, openDialog, plural, size, sizeLimit, stylesheet,
   translator,
 } from "../../ui.js";
 import {createBucket, nameField} from "../bucket/list.js";
@@ -32,7 +32,7 @@ function sourceOf(chosen) {
     + (hidden ? ` ${plural(hidden, t("{} hidden file is left out."), t("{} hidden files are left out."))}` : "");
   async function read() {
     if (bytes > ARCHIVE_BYTES_MAX || files.length > FILES_MAX) {
-      throw new Error(t("The console can publish at most {}. For a larger site, use the command.", size(ARCHIVE_BYTES_MAX)));
+      throw new Error(t("The console can publish at most {}. For a larger site, use the command.", sizeLimit(ARCHIVE_BYTES_MAX)));
     }
     return isArchive ? firstFile : zip(files);
   }

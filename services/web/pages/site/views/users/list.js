@@ -2,7 +2,7 @@
 
 import {command, me} from "../../session.js";
 import {
-  action, avatar, badge, copyField, date, field, h, hint, identity, link, menu, meter, navigate, nodeMessage, notice, refresh, relativeTime, row, size, sizeArgument,
+  action, avatar, badge, copyField, date, field, h, hint, identity, link, menu, meter, navigate, nodeMessage, notice, refresh, relativeTime, row, size, sizeLimit, sizePart, sizeArgument,
   stylesheet, translator,
 } from "../../ui.js";
 import {dataTable} from "../../ui/data-table.js";
@@ -34,7 +34,7 @@ function usage({name, used_bytes, quota_bytes}) {
   if (used_bytes === null) return "–";
   if (quota_bytes === null) return size(used_bytes);
   return h("div", {class: "usage"},
-    h("span", {}, size(used_bytes), h("small", {class: "hide-on-phone"}, ` / ${size(quota_bytes)}`)), meter(t("Quota of {}", name), used_bytes, quota_bytes));
+    h("span", {}, sizePart(used_bytes, quota_bytes), h("small", {class: "hide-on-phone"}, ` / ${sizeLimit(quota_bytes)}`)), meter(t("Quota of {}", name), used_bytes, quota_bytes));
 }
 
 /** @param {{group?: string, empty: Child, actions: (user: User) => Child}} options */
