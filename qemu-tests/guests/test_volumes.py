@@ -175,7 +175,7 @@ def failing_request(home, name):
 
 
 @pytest.mark.long
-def test_backup_without_a_flush_deletes_no_older_snapshot(cluster, tmp_path):
+def test_backup_without_a_flush_deletes_no_older_one(cluster, tmp_path):
     first, second, _ = cluster
     install(first, "worn", shell_image(tmp_path / "image.tar"), "--site", "worn", "--disk", 128, "--watch", 0)
     words = "app", "backup", "worn", "--keep", 1
@@ -185,6 +185,16 @@ def test_backup_without_a_flush_deletes_no_older_snapshot(cluster, tmp_path):
     assert ended.returncode == 0 and "output error; all older snapshots are kept" in ended.stderr, ended
     removed = first.run_json(*words)["removed"]
     assert len(removed) == 2 and removed[0] == flushed
+
+    target = tmp_path / "backups"
+    words = "backup", "create", target, "--keep", 1
+    first.run_json(*words)
+    with failing_request(second, "worn"):
+        ended = second.trousseau(*words)
+    assert ended.returncode == 0 and "all older backups are kept" in ended.stderr, ended
+    assert len(first.run_json("backup", "list", target)) == 2
+    first.run_json(*words)
+    assert len(first.run_json("backup", "list", target)) == 1
     first.run_json("uninstall", "worn")
 
 

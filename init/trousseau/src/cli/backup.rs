@@ -160,13 +160,17 @@ impl Options {
 
 impl CreateOptions {
     fn run(self, target: String, shared: &SharedOptions) -> Result<ExitCode, Error> {
-        let arguments = Arguments {
+        let mut arguments = Arguments {
             keep: self.keep.map(NonZeroUsize::get),
             is_new: self.new,
             is_remote: context::is_selected(),
             ..arguments(target, self.passphrase, self.buckets)
         };
-        prepare_applications(&shared.data, &arguments.buckets);
+        let is_flushed = prepare_applications(&shared.data, &arguments.buckets);
+        // A backup of a failing file system must not displace a good one.
+        if !is_flushed && arguments.keep.take().is_some() {
+            warn("all older backups are kept, because a volume was not flushed");
+        }
         let report = context::with_progress(|| {
             backup_repository::back_up(&arguments, &shared.data, connect_for_backup)
         });
@@ -175,7 +179,8 @@ impl CreateOptions {
 }
 
 /// Flushes the replicated volumes among `buckets`, and warns of data that is on this node only.
-fn prepare_applications(data: &Path, buckets: &[String]) {
+/// Returns whether all volumes were flushed.
+fn prepare_applications(data: &Path, buckets: &[String]) -> bool {
     let mut replicated = Vec::new();
     let installed = apps::installed(data).unwrap_or_default().into_iter();
     for Server {
@@ -195,13 +200,17 @@ fn prepare_applications(data: &Path, buckets: &[String]) {
             _ => {}
         }
     }
-    if !replicated.is_empty()
-        && let Err(Error::Failed(why) | Error::Usage(why)) =
-            manage_guests(data, app_commands::Command::Flush(replicated))
-    {
-        warn(&format!(
-            "the applications' volumes were not flushed: {why}"
-        ));
+    if replicated.is_empty() {
+        return true;
+    }
+    match manage_guests(data, app_commands::Command::Flush(replicated)) {
+        Ok((_, is_flushed)) => is_flushed == true,
+        Err(Error::Failed(why) | Error::Usage(why)) => {
+            warn(&format!(
+                "the applications' volumes were not flushed: {why}"
+            ));
+            false
+        }
     }
 }
 

@@ -54,7 +54,8 @@ pub enum Command {
     /// Returns a list with the [`Description`] of each application, or the full one of this one.
     #[command(skip)]
     Describe(Option<String>),
-    /// Flushes the replicated volumes of these applications, before a backup of the store.
+    /// Flushes the replicated volumes of these applications, before a backup of the store. Returns
+    /// whether all were flushed.
     #[command(skip)]
     Flush(Vec<String>),
 }

@@ -45,7 +45,7 @@ pub(crate) fn execute(context: Context<'_>, command: Command) -> Result<Output> 
             Installer::open(context)?.restore(&options.name, &options.at, server)
         }
         Command::Describe(name) => Installer::describe(context, name.as_deref()),
-        Command::Flush(names) => flush_all(context.data, &names).map(|()| Output::default()),
+        Command::Flush(names) => Ok((String::new(), flush_all(context.data, &names)?.into())),
         Command::Invalid(why) => Err(Error::Usage(why)),
     }
 }

@@ -20,8 +20,10 @@ const TIMEOUT: Duration = Duration::from_secs(45);
 const THREADS_MAX: usize = 16;
 
 /// Flushes the volumes of these applications. One that fails or hangs causes only a warning,
-/// because a backup of the store matters most when a node is in trouble.
-pub(crate) fn flush_all(data: &Path, names: &[String]) -> Result<()> {
+/// because a backup of the store matters most when a node is in trouble. Returns whether all were
+/// flushed.
+pub(crate) fn flush_all(data: &Path, names: &[String]) -> Result<bool> {
+    let mut is_complete = true;
     let mut servers = installed(data)?;
     servers.retain(|server| names.contains(&server.name));
     for servers in servers.chunks(THREADS_MAX) {
@@ -39,14 +41,15 @@ pub(crate) fn flush_all(data: &Path, names: &[String]) -> Result<()> {
         };
         let (results, begin) = (Vec::from_iter(servers.iter().map(start)), Instant::now());
         for (server, result) in servers.iter().zip(results) {
-            match result.recv_timeout(TIMEOUT.saturating_sub(begin.elapsed())) {
-                Ok(Ok(())) => {}
-                Ok(Err(why)) => warn_unflushed(server, &why),
-                Err(_) => warn_unflushed(server, "the flush of its volume has timed out"),
+            let result = result.recv_timeout(TIMEOUT.saturating_sub(begin.elapsed()));
+            if let Err(why) = result.unwrap_or(Err("the flush of its volume has timed out".into()))
+            {
+                warn_unflushed(server, &why);
+                is_complete = false;
             }
         }
     }
-    Ok(())
+    Ok(is_complete)
 }
 
 /// Flushes the volume of an application, wherever it runs.

@@ -44,8 +44,9 @@ impl Installer<'_> {
         let name = &server.name;
         let (bucket, mut manual) = self.snapshots(name)?;
         manual.retain(|one| one.name.starts_with(MANUAL_SNAPSHOT));
+        let measured = ServiceList::measure(self.data).map_err(Error::from);
         // A snapshot of a failing file system must not displace a good one.
-        let keep = match flush(self.data, &ServiceList::measure(self.data)?, server) {
+        let keep = match measured.and_then(|measured| flush(self.data, &measured, server)) {
             Ok(()) => keep,
             Err(error @ Error::Flush(..)) => return Err(error),
             Err(why) => {
