@@ -64,3 +64,13 @@ def test_monitor_stops_after_its_last_call(home):
     assert scrape(home, home.ready)[0] == 200
     wait_until(lambda: state(home) == "idle", 200, "the service exits")
     assert scrape(home, home.ready)[0] == 200 and home.services()["_monitor"]["restarts"] == 0
+
+
+def test_status_says_when_checks_have_timed_out(home):
+    pid = home.pid("metadata")
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        assert home.run_json("status")["incomplete"] is True
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    wait_until(lambda: "incomplete" not in home.run_json("status"), 60, "all checks finish")

@@ -57,6 +57,8 @@ pub struct Findings {
     pub summary: String,
     /// Sorted by severity, most serious first.
     pub findings: Vec<Finding>,
+    /// A check has timed out, so the absence of a finding does not mean that it is resolved.
+    pub is_incomplete: bool,
 }
 
 /// A finding, as an alert shows it.

@@ -1,8 +1,10 @@
 //! Runs commands: parses them, checks the operator's role, and queries the services that have the
 //! data. Arguments from an operator are untrusted: their number and length are bounded.
 
+mod optional;
 mod read_only;
 
+pub use optional::{optional_with_timeout, track_timeouts};
 pub use read_only::{Grants, Query, ReadOnlyConsole, ReadScope};
 
 use crate::audit::{AuditLog, Ring};
@@ -27,7 +29,6 @@ use std::cell::RefCell;
 use std::ops::Deref;
 use std::os::fd::OwnedFd;
 use std::pin::Pin;
-use std::time::Duration;
 use tokio::sync::RwLock;
 
 /// The commands of the application that runs on the platform.
@@ -374,12 +375,4 @@ pub(crate) fn response<T>(
         };
         CommandError::Failed(format!("{service}: {error}; {advice}"))
     })
-}
-
-/// The result of an optional query; `None` if it fails or takes longer than `limit`.
-pub async fn optional_with_timeout<T>(
-    limit: Duration,
-    query: impl Future<Output = Result<T, CommandError>>,
-) -> Option<T> {
-    tokio::time::timeout(limit, query).await.ok()?.ok()
 }

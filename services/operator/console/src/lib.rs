@@ -53,7 +53,8 @@ mod withdrawal;
 pub use caller::{Caller, CallingUser};
 pub use can::{CapsOptions, can};
 pub use console::{
-    Application, Console, Grants, Query, ReadOnlyConsole, ReadScope, Running, optional_with_timeout,
+    Application, Console, Grants, Query, ReadOnlyConsole, ReadScope, Running,
+    optional_with_timeout, track_timeouts,
 };
 pub use sessions::{is_interrupted, show_progress};
 

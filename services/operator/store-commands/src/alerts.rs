@@ -84,7 +84,9 @@ async fn show(console: &Console, receivers: Vec<String>) -> Answer {
 
 /// The findings that trigger alerts.
 pub(crate) async fn findings(console: &ReadOnlyConsole) -> Result<monitor::Findings, CommandError> {
-    let (node, assessment) = open_alerts(console, Freshness::Periodic).await?;
+    let open = Box::pin(open_alerts(console, Freshness::Periodic));
+    let (open, is_incomplete) = console::track_timeouts(open).await;
+    let (node, assessment) = open?;
     let alerts = assessment.findings.into_iter().map(|one| monitor::Finding {
         level: status::level_name(one.level).into(),
         what: one.message.as_str().into(),
@@ -95,6 +97,7 @@ pub(crate) async fn findings(console: &ReadOnlyConsole) -> Result<monitor::Findi
         node,
         summary: assessment.summary.as_str().into(),
         findings: alerts.collect(),
+        is_incomplete,
     })
 }
 

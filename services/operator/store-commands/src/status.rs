@@ -336,6 +336,7 @@ async fn auxiliary_checks(
 
 /// `status`.
 pub(crate) async fn status(console: &ReadOnlyConsole, freshness: Freshness) -> Answer {
+    let (collected, is_incomplete) = console::track_timeouts(collect(console, freshness)).await;
     let Collected {
         mut node,
         membership,
@@ -343,7 +344,7 @@ pub(crate) async fn status(console: &ReadOnlyConsole, freshness: Freshness) -> A
         assessment,
         outages,
         ..
-    } = collect(console, freshness).await?;
+    } = collected?;
     let risks = outages.risks();
     node.add("offline", outages.to_json());
     node.add("offline_if_lost", risks.iter().map(finding_json).collect());
@@ -390,6 +391,11 @@ pub(crate) async fn status(console: &ReadOnlyConsole, freshness: Freshness) -> A
         verdict.splice(..0, outages.lines());
     }
     parts.push(Report::Lines(lines(&risks)));
+    if is_incomplete {
+        let line = "Some checks have timed out, so this report may omit problems.";
+        parts.push(Report::Lines(vec![String::new(), line.into()]));
+        node.add("incomplete", true.into());
+    }
     Ok(node.report_after(parts, cluster))
 }
 

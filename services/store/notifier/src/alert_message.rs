@@ -39,6 +39,7 @@ pub(crate) fn no_report(node: &str, why: &str) -> Findings {
             todo: "Check `trousseau status` and `trousseau logs _monitor` on the nodes that send alerts.".into(),
             subject: UNCHECKED.into(),
         }],
+        is_incomplete: true,
     }
 }
 
@@ -49,7 +50,7 @@ pub(crate) fn keep_unchecked(reported: &Reported, now: &mut Findings) {
         let is_unchecked = subjects()
             .filter_map(|other| other.strip_prefix(UNCHECKED))
             .any(|prefix| subject.starts_with(prefix));
-        if is_unchecked && subjects().all(|other| other != subject) {
+        if (now.is_incomplete || is_unchecked) && subjects().all(|other| other != subject) {
             now.findings.push(Finding {
                 level: before.level.clone(),
                 what: before.what.clone(),
@@ -165,6 +166,7 @@ mod tests {
             node: "n1".into(),
             summary: "So it is.".into(),
             findings: all.iter().map(finding).collect(),
+            is_incomplete: false,
         }
     }
 
@@ -186,6 +188,19 @@ mod tests {
             let sent = into_reported(now);
             keep_unchecked(&sent, &mut next);
             assert!(message(&sent, &next).is_none());
+        }
+    }
+
+    #[test]
+    fn incomplete_report_resolves_nothing() {
+        let before = reported(&[("disk", "note")]);
+        for is_incomplete in [true, false] {
+            let mut now = Findings {
+                is_incomplete,
+                ..findings(&[])
+            };
+            keep_unchecked(&before, &mut now);
+            assert_eq!(message(&before, &now).is_none(), is_incomplete);
         }
     }
 
