@@ -126,12 +126,14 @@ fn only_the_operator_creates_invitations_to_this_node() {
             "{for_ms}"
         );
     }
-    for granted in ["objects", "keys", "buckets", "events", "node"] {
+    for granted in ["objects", "keys", "buckets", "events"] {
         let hung_up = test_node
             .connect_in(granted)
             .disconnects_on(invite(hour_ms));
         assert!(hung_up, "{granted}");
     }
+    // No manifest can grant this scope, so the service does not wait for a call.
+    assert!(test_node.connect_in("node").is_disconnected());
     let last = test_node
         .connect_in("cluster")
         .call(Operation::SetStanding {

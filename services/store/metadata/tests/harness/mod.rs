@@ -189,6 +189,11 @@ impl Client {
     /// Whether the service closes the connection because of this call.
     pub fn disconnects_on(mut self, operation: impl Into<Operation>) -> bool {
         self.send(0, operation);
+        self.is_disconnected()
+    }
+
+    /// Waits until the service sends something, or closes the connection.
+    pub fn is_disconnected(&self) -> bool {
         let mut buffer = ReceiveBuffer::new();
         let received = self
             .channel
