@@ -511,11 +511,18 @@ fn dialled_connections_are_cut_and_closed_ones_forgotten() {
     );
 }
 
+/// An address that refuses connections. No other test gets its port while the socket is open.
+pub(crate) fn closed_port() -> (OwnedFd, SocketAddr) {
+    use rustix::net::{AddressFamily, SocketType, bind, getsockname, socket};
+    let socket = socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
+    bind(&socket, &ANY_PORT).unwrap();
+    let address = getsockname(&socket).unwrap().try_into().unwrap();
+    (socket, address)
+}
+
 #[test]
 fn refused_dial_is_reported_by_the_socket() {
-    let closed_port = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = closed_port.local_addr().unwrap();
-    drop(closed_port);
+    let (_reserved, address) = closed_port();
     let mut test_bus = TestBus::start_with(&format!("orders={address}"));
     let notifier = test_bus.pack("notifier");
     for _ in 0..2 * CONNECTIONS_MAX {

@@ -346,12 +346,12 @@ fn stalled_download_times_out_but_a_slow_one_does_not() {
             ..reply
         },
         Some(_) => Reply {
-            pause: Duration::from_millis(150),
+            pause: Duration::from_millis(600),
             ..reply
         },
     });
     let mut client = Client::new();
-    client.settings.stall_timeout = Duration::from_secs(1);
+    client.settings.stall_timeout = Duration::from_secs(4);
     client.pull(&server, ":1").unwrap();
     let timeout = format!("the connection to {} failed: timed out", server.address);
     let warning = Event::Warning(format!("{timeout}; retrying"));

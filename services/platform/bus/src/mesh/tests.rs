@@ -11,7 +11,7 @@ mod remote_services;
 mod session_keys;
 
 use crate::mesh::TlsBackend;
-use crate::tests::{answer, open, received};
+use crate::tests::{answer, closed_port, open, received};
 use node::{Node, ask_on, request_as, roster, two_nodes};
 use protocol::bus::{BusError, Origin, REMOTE_TIMEOUT_MS};
 use protocol::cluster::{NodeEntry, NodeKey, NodeStatus};
@@ -426,6 +426,7 @@ fn new_node_connects_to_the_inviting_node_until_admitted() {
     for node in [&a, &b] {
         node.set_answer(roster(2, vec![b.entry(), a.entry()]));
     }
+    a.wait_for_roster(2);
     drop(ours);
     let client = a.open_with_retry("b");
     let (_, server) = b.accept_client();
@@ -458,11 +459,10 @@ fn unresponsive_node_delays_no_other_connections() {
     let mut entry = b.entry();
     entry.mesh = idle_peer.local_addr().unwrap().to_string();
     entry.name = "c".into();
-    let closed_port = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (_reserved, address) = closed_port();
     let mut closed = b.entry();
-    closed.mesh = closed_port.local_addr().unwrap().to_string();
+    closed.mesh = address.to_string();
     closed.name = "d".into();
-    drop(closed_port);
     let mut entries = vec![a.entry(), b.entry(), entry, closed];
     for (number, entry) in entries.iter_mut().enumerate().skip(2) {
         entry.key = NodeKey([number as u8 + 50; 32]);
@@ -511,11 +511,11 @@ fn connections_to_a_former_address_are_cut_at_once() {
     // A connection to an unchanged address is not cut.
     a.set_answer(roster(3, vec![a.entry(), b.entry()]));
     // Waits for the roster to be applied, because the reverse path already works before then.
-    std::thread::sleep(Duration::from_millis(2_500));
+    a.wait_for_roster(3);
     let client = a.open_with_retry("b");
     let (_, server) = b.accept_client();
     a.set_answer(roster(4, vec![a.entry(), b.entry()]));
-    std::thread::sleep(Duration::from_millis(1_500));
+    a.wait_for_roster(4);
     assert_transfers(&client, &server, b"still");
 }
 

@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -34,6 +35,8 @@ pub(super) struct Node {
     pub(super) mesh: String,
     /// The response of its membership service to requests for the roster.
     answer: Arc<Mutex<MembershipAnswer>>,
+    /// The version of the roster that the bus had at its last request.
+    roster_version: Arc<AtomicU64>,
     /// The streams that the bus has sent to its membership service.
     pub(super) joins: Receiver<OwnedFd>,
     relay: Option<Channel>,
@@ -53,8 +56,11 @@ impl Node {
         let (addresses, address) = channel();
         let (streams, joins) = channel();
         let (_, connection) = accept_client(&test_bus.membership);
-        let shared_answer = answer.clone();
-        std::thread::spawn(move || membership(&connection, &shared_answer, &addresses, &streams));
+        let roster_version = Arc::new(AtomicU64::new(0));
+        let (shared_answer, version) = (answer.clone(), roster_version.clone());
+        std::thread::spawn(move || {
+            membership(&connection, &shared_answer, &version, &addresses, &streams)
+        });
         let metadata = test_bus.pack("metadata");
         let mut node = Self {
             key: Identity::from_seed(&seed).unwrap().key(),
@@ -63,6 +69,7 @@ impl Node {
             name: name.into(),
             mesh: address.recv().unwrap(),
             answer,
+            roster_version,
             joins,
             relay: None,
             metadata,
@@ -139,6 +146,15 @@ impl Node {
     /// Sets the response of its membership service. The bus requests it about every second.
     pub(super) fn set_answer(&self, answer: MembershipAnswer) {
         *self.answer.lock().unwrap() = answer;
+    }
+
+    /// Waits until the bus has applied this version of the roster.
+    pub(super) fn wait_for_roster(&self, version: u64) {
+        let limit = Instant::now() + super::TIMEOUT;
+        while self.roster_version.load(Ordering::Relaxed) < version {
+            assert!(Instant::now() < limit, "roster {version} is not applied");
+            std::thread::sleep(Duration::from_millis(20));
+        }
     }
 
     pub(super) fn ask_on(&self, node: &str, service: &str, conversation: &str) {
@@ -252,6 +268,7 @@ pub(super) fn two_nodes() -> (Node, Node) {
 fn membership(
     connection: &Channel,
     shared_answer: &Mutex<MembershipAnswer>,
+    roster_version: &AtomicU64,
     addresses: &Sender<String>,
     streams: &Sender<OwnedFd>,
 ) {
@@ -264,6 +281,9 @@ fn membership(
         let Ok(Some((Numbered { id, body }, descriptors))) = call else {
             return;
         };
+        if let MembershipCall::Roster { newer_than } = &body {
+            roster_version.store(*newer_than, Ordering::Relaxed);
+        }
         let body = match body {
             MembershipCall::Use { mesh, .. } => {
                 let _ = addresses.send(mesh);
