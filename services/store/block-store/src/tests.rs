@@ -35,11 +35,16 @@ use std::io::Write;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::RwLock;
 
 pub(crate) const KEY: HashKey = HashKey([42; 32]);
 
+/// Until its exec, a subprocess keeps the files and sockets of all other tests open.
+pub(crate) static SUBPROCESS_LOCK: RwLock<()> = RwLock::new(());
+
 /// Runs a test in a runtime with one thread, as the service does.
 pub(crate) fn run(test: impl Future<Output = ()>) {
+    let _shared = SUBPROCESS_LOCK.read();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -52,6 +57,7 @@ pub(crate) fn run(test: impl Future<Output = ()>) {
 pub(crate) fn limit_descriptors(test: &str) -> bool {
     const SUBPROCESS_VARIABLE: &str = "WITHOUT_DESCRIPTORS";
     if std::env::var_os(SUBPROCESS_VARIABLE).is_none() {
+        let _exclusive = SUBPROCESS_LOCK.write();
         let mut subprocess = std::process::Command::new(std::env::current_exe().unwrap());
         subprocess.arg(test);
         let output = subprocess.env(SUBPROCESS_VARIABLE, "1").output().unwrap();

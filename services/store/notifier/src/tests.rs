@@ -134,9 +134,9 @@ fn a_rejected_event_is_retried_before_later_ones() {
 fn a_webhook_gets_all_events_after_an_outage() {
     check(async |fixture| {
         // The port is closed at first and opened later.
-        let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = tokio::net::TcpSocket::new_v4().unwrap();
+        port.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let address = port.local_addr().unwrap();
-        drop(port);
         fixture.add_webhook("hook", address, 1, 5);
         fixture.start("hook", "-", timing());
         while fixture.connects.get() < 3 {

@@ -210,7 +210,8 @@ fn put_in_flight_when_encryption_is_enabled_is_refused() {
     let (begin, rest) = request.split_at(request.len() - MIB);
     client.send(begin);
     harness.eventually("the upload has begun", |harness| {
-        !harness.blocks.lock().unwrap().writers.is_empty()
+        let blocks = harness.blocks.lock().unwrap();
+        !blocks.writers.is_empty() || !blocks.pinned.is_empty()
     });
     harness.metadata.lock().unwrap().encrypt_by_default();
     client.send(rest);

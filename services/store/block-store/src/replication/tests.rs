@@ -345,6 +345,7 @@ fn placement(
 
 /// Runs a test with a simulated clock, which advances only during sleeps.
 fn run(test: impl Future<Output = ()>) {
+    let _shared = crate::tests::SUBPROCESS_LOCK.read();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .start_paused(true)

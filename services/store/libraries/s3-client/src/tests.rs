@@ -7,6 +7,8 @@ use std::net::TcpListener;
 
 const UNAVAILABLE: &str = "HTTP/1.1 503 Busy\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
 const HELLO: &str = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 5\r\n\r\nhello";
+/// Longer than a busy machine delays the server's thread.
+const TEST_STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A bucket whose server reads only the headers of each request, sends the next of `responses`, and
 /// keeps the connection open.
@@ -30,7 +32,7 @@ fn scripted_bucket(responses: &'static [&'static str]) -> Bucket {
         _ => None,
     });
     Bucket {
-        agent: agent::new(None, true, Duration::from_secs(1)).unwrap(),
+        agent: agent::new(None, true, TEST_STALL_TIMEOUT).unwrap(),
         retry_delay: RETRY_DELAY / 100,
         retry_timeout: RETRY_TIMEOUT / 100,
         ..bucket.unwrap()
@@ -54,7 +56,7 @@ fn dialled_bucket(responses: &'static [&'static str]) -> Bucket {
         Ok(socket.into())
     });
     Bucket {
-        agent: agent::dialled(dial, "", Duration::from_secs(1)).unwrap(),
+        agent: agent::dialled(dial, "", TEST_STALL_TIMEOUT).unwrap(),
         ..bucket
     }
 }

@@ -379,7 +379,7 @@ impl World {
                 Ok(opened) => break opened,
                 // The threads of the killed node release the directory a moment later.
                 Err(Error::Shards(metadata_raft::Error::Database(fjall::Error::Locked)))
-                    if attempts < 1_000 =>
+                    if attempts < 60_000 =>
                 {
                     attempts += 1;
                     std::thread::sleep(Duration::from_millis(1));
