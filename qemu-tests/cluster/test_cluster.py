@@ -130,6 +130,7 @@ def test_gateway_serves_and_stores_nothing():
         gateway.put("via gateway", bytes_of(2 * MIB, 1))
         assert gateway.get("via gateway") == cluster[2].get("via gateway") == bytes_of(2 * MIB, 1)
         cluster.wait_until_replicated()
+        wait_until(lambda: "incomplete" not in gateway.run_json("status"), 60, "all checks finish on a gateway")
 
 
 def test_follower_can_issue_invitations():

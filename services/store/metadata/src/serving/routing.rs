@@ -105,8 +105,9 @@ impl Service {
             return Ok(self.list_upload_entries(scope, call).await);
         }
         let Some(group) = self.group(&call.operation) else {
-            // These only gather other calls, and a gateway would wait for a lease in vain.
-            if !is_read_of_release_0_4(&call.operation) {
+            // These do not read the registry here, and a gateway would wait for a lease in vain.
+            let is_clocks = matches!(call.operation, Operation::Clocks);
+            if !is_clocks && !is_read_of_release_0_4(&call.operation) {
                 self.registry_lease.wait_for_revision(call.revision).await;
             }
             let result = self.execute(scope, call, BlockGuard::LocalFence).await;
