@@ -13,6 +13,7 @@ ONLY_IN_TERMINALS = {
     "Objects have aged by {}", "Objects have not aged by the jump of {}", "Raised a test alert for {}", "Receivers: {}",
     "Replaced {}", "Set the time back by {}, to {}", "Stored: {}, {} (without replicas)", "The cluster is {}",
     "The clock shows the expected time, {}", "The time is {}",
+    "Some checks have not finished, so this report may omit problems",
     "This node is not fully working; see `trousseau service list`",
     "This node is ready, and no problem was found", "With --yes, these steps run, and {} can never return:",
     "`trousseau status` shows when all copies are complete", "{} is replaced already", "not since the start", "not yet",

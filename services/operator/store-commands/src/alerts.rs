@@ -1,6 +1,6 @@
 //! `alerts`, and `findings`, from which the notifier sends them.
 
-use crate::safety::{Assessment, Finding, Kind, Level};
+use crate::safety::{Finding, Kind, Level};
 use crate::status::{self, Freshness, finding_json};
 use crate::{QUERY_TIMEOUT, vault};
 use command_syntax::{admin, inspect};
@@ -61,7 +61,11 @@ impl Command {
 }
 
 async fn show(console: &Console, receivers: Vec<String>) -> Answer {
-    let (_, assessment) = open_alerts(console, Freshness::Current).await?;
+    let status::Collected {
+        assessment,
+        is_incomplete,
+        ..
+    } = open_alerts(console, Freshness::Current).await?;
     let call = InspectCall::Logs {
         service: Some("notifier".into()),
         lines: LOG_LINES,
@@ -75,6 +79,7 @@ async fn show(console: &Console, receivers: Vec<String>) -> Answer {
         false => format!("Receivers: {}", receivers.join(", ")),
     }];
     lines.extend(status::lines(&assessment.findings));
+    lines.extend(is_incomplete.then(|| status::INCOMPLETE.to_owned()));
     lines.extend((!log.is_empty()).then(String::new));
     lines.extend(log.iter().cloned());
     let findings = Value::from_iter(assessment.findings.iter().map(finding_json));
@@ -84,9 +89,12 @@ async fn show(console: &Console, receivers: Vec<String>) -> Answer {
 
 /// The findings that trigger alerts.
 pub(crate) async fn findings(console: &ReadOnlyConsole) -> Result<monitor::Findings, CommandError> {
-    let open = Box::pin(open_alerts(console, Freshness::Periodic));
-    let (open, is_incomplete) = console::track_timeouts(open).await;
-    let (node, assessment) = open?;
+    let status::Collected {
+        node,
+        assessment,
+        is_incomplete,
+        ..
+    } = open_alerts(console, Freshness::Periodic).await?;
     let alerts = assessment.findings.into_iter().map(|one| monitor::Finding {
         level: status::level_name(one.level).into(),
         what: one.message.as_str().into(),
@@ -94,31 +102,27 @@ pub(crate) async fn findings(console: &ReadOnlyConsole) -> Result<monitor::Findi
         subject: one.subject,
     });
     Ok(monitor::Findings {
-        node,
+        node: node.name().into(),
         summary: assessment.summary.as_str().into(),
         findings: alerts.collect(),
         is_incomplete,
     })
 }
 
-/// This node's name, and its assessment with only the findings that trigger alerts.
+/// The state of the cluster, with only the findings that trigger alerts.
 async fn open_alerts(
     console: &ReadOnlyConsole,
     freshness: Freshness,
-) -> Result<(String, Assessment), CommandError> {
+) -> Result<status::Collected, CommandError> {
     let (collected, test) =
         tokio::join!(status::collect(console, freshness), test_finding(console));
-    let status::Collected {
-        node,
-        mut assessment,
-        outages,
-        ..
-    } = collected?;
-    assessment.findings.splice(..0, outages.findings());
-    assessment.findings.retain(|one| !one.subject.is_empty());
-    assessment.findings.truncate(FINDINGS_MAX);
-    assessment.findings.extend(test);
-    Ok((node.name().into(), assessment))
+    let mut collected = collected?;
+    let findings = &mut collected.assessment.findings;
+    findings.splice(..0, collected.outages.findings());
+    findings.retain(|one| !one.subject.is_empty());
+    findings.truncate(FINDINGS_MAX);
+    findings.extend(test);
+    Ok(collected)
 }
 
 async fn test_finding(console: &ReadOnlyConsole) -> Option<Finding> {

@@ -56,6 +56,11 @@ pub(crate) async fn overview(console: &ReadOnlyConsole) -> Answer {
     lines.insert(0, summary.to_string());
     lines.splice(..0, collected.outages.lines());
     lines.extend(status::lines(&findings));
+    lines.extend(
+        collected
+            .is_incomplete
+            .then(|| status::INCOMPLETE.to_owned()),
+    );
     let copies = match &collected.membership {
         Membership::Cluster(safety) => safety.health.layout.as_ref().map(|one| one.placed.copies),
         _ => is_standalone.then_some(1),
@@ -65,7 +70,7 @@ pub(crate) async fn overview(console: &ReadOnlyConsole) -> Answer {
         "copies": copies, "stored": stored, "last_backup_ms": node.get("last_backup_ms"),
         "homes": homes, "nodes": nodes, "links": links(&node.members, &collected.routes),
         "applications": Value::from_iter(applications.iter().map(Application::to_json)),
-        "offline": collected.outages.to_json(),
+        "offline": collected.outages.to_json(), "incomplete": collected.is_incomplete,
         "findings": Value::from_iter(findings.iter().map(finding_json)),
     });
     Ok(Report::Page(vec![Report::Lines(lines)], fields))

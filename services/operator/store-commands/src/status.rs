@@ -41,6 +41,10 @@ const METADATA_TIMEOUT: Duration = Duration::from_millis(HEALTH_TIMEOUT_MS + 1_0
 /// All reachable voters respond to a new leader within this time.
 const HANDOVER_DELAY: Duration = Duration::from_millis(500);
 
+/// The warning for [`Collected::is_incomplete`].
+pub(crate) const INCOMPLETE: &str =
+    "Some checks have not finished, so this report may omit problems.";
+
 const COLUMNS: &[&str] = &[
     "zone",
     "node",
@@ -201,6 +205,8 @@ pub(crate) struct Collected {
     pub(crate) applications: Applications,
     pub(crate) routes: BTreeMap<NodeKey, Route>,
     pub(crate) outages: Outages,
+    /// A check has not finished, so findings may be missing.
+    pub(crate) is_incomplete: bool,
 }
 
 /// Collects and assesses the state for `status` and for alerts, so that both agree.
@@ -208,7 +214,11 @@ pub(crate) async fn collect(
     console: &ReadOnlyConsole,
     freshness: Freshness,
 ) -> Result<Collected, CommandError> {
-    ReadOnlyConsole::with_monitor_scope(Box::pin(read_and_assess(console, freshness))).await
+    let work = console::track_timeouts(Box::pin(read_and_assess(console, freshness)));
+    let (collected, has_timed_out) = ReadOnlyConsole::with_monitor_scope(work).await;
+    let mut collected = collected?;
+    collected.is_incomplete |= has_timed_out;
+    Ok(collected)
 }
 
 async fn read_and_assess(
@@ -260,6 +270,7 @@ async fn read_and_assess(
     assessment.findings.extend(notes);
     assessment.findings.extend(hidden_sites);
     let mut collected = Collected {
+        is_incomplete: matches!(membership, Membership::Unknown(_)),
         node,
         membership,
         replicas,
@@ -336,15 +347,15 @@ async fn auxiliary_checks(
 
 /// `status`.
 pub(crate) async fn status(console: &ReadOnlyConsole, freshness: Freshness) -> Answer {
-    let (collected, is_incomplete) = console::track_timeouts(collect(console, freshness)).await;
     let Collected {
         mut node,
         membership,
         replicas,
         assessment,
         outages,
+        is_incomplete,
         ..
-    } = collected?;
+    } = collect(console, freshness).await?;
     let risks = outages.risks();
     node.add("offline", outages.to_json());
     node.add("offline_if_lost", risks.iter().map(finding_json).collect());
@@ -392,8 +403,7 @@ pub(crate) async fn status(console: &ReadOnlyConsole, freshness: Freshness) -> A
     }
     parts.push(Report::Lines(lines(&risks)));
     if is_incomplete {
-        let line = "Some checks have timed out, so this report may omit problems.";
-        parts.push(Report::Lines(vec![String::new(), line.into()]));
+        parts.push(Report::Lines(vec![String::new(), INCOMPLETE.into()]));
         node.add("incomplete", true.into());
     }
     Ok(node.report_after(parts, cluster))

@@ -44,13 +44,20 @@ pub(crate) fn no_report(node: &str, why: &str) -> Findings {
 }
 
 /// Adds the reported findings that could not be checked, so that they do not count as resolved.
-pub(crate) fn keep_unchecked(reported: &Reported, now: &mut Findings) {
+/// `gone` has the reported subjects that an earlier report has shown to be resolved.
+pub(crate) fn keep_unchecked(reported: &Reported, gone: &mut Vec<String>, now: &mut Findings) {
+    let was_gone = std::mem::take(gone);
     for (subject, before) in reported {
         let subjects = || now.findings.iter().map(|item| &item.subject);
-        let is_unchecked = subjects()
-            .filter_map(|other| other.strip_prefix(UNCHECKED))
-            .any(|prefix| subject.starts_with(prefix));
-        if (now.is_incomplete || is_unchecked) && subjects().all(|other| other != subject) {
+        if subjects().any(|other| other == subject) {
+            continue;
+        }
+        let mut prefixes = subjects().filter_map(|other| other.strip_prefix(UNCHECKED));
+        let is_unchecked = prefixes.any(|prefix| subject.starts_with(prefix))
+            || (now.is_incomplete && !subject.starts_with(UNCHECKED));
+        if !is_unchecked || was_gone.contains(subject) {
+            gone.push(subject.clone());
+        } else {
             now.findings.push(Finding {
                 level: before.level.clone(),
                 what: before.what.clone(),
@@ -183,10 +190,10 @@ mod tests {
             (partial, "(1 resolved, 1 still open)"),
         ] {
             let mut next = now.clone();
-            keep_unchecked(&before, &mut now);
+            keep_unchecked(&before, &mut Vec::new(), &mut now);
             assert!(message(&before, &now).unwrap().subject.ends_with(counts));
             let sent = into_reported(now);
-            keep_unchecked(&sent, &mut next);
+            keep_unchecked(&sent, &mut Vec::new(), &mut next);
             assert!(message(&sent, &next).is_none());
         }
     }
@@ -194,13 +201,15 @@ mod tests {
     #[test]
     fn incomplete_report_resolves_nothing() {
         let before = reported(&[("disk", "note")]);
-        for is_incomplete in [true, false] {
+        let mut gone = Vec::new();
+        // The last report does not bring back what the second one has resolved.
+        for (is_incomplete, is_resolved) in [(true, false), (false, true), (true, true)] {
             let mut now = Findings {
                 is_incomplete,
                 ..findings(&[])
             };
-            keep_unchecked(&before, &mut now);
-            assert_eq!(message(&before, &now).is_none(), is_incomplete);
+            keep_unchecked(&before, &mut gone, &mut now);
+            assert_eq!(message(&before, &now).is_some(), is_resolved);
         }
     }
 

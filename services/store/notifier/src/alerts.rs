@@ -60,6 +60,8 @@ pub(crate) struct Alerts {
     /// Whether this process is the active sender. If so, `reported` is up to date.
     is_sender: bool,
     reported: Reported,
+    /// The reported subjects that were resolved at the last poll.
+    gone: Vec<String>,
     /// The subjects and levels at the last poll, and when they last changed.
     last: BTreeMap<String, String>,
     stable_since: Instant,
@@ -91,6 +93,7 @@ impl Alerts {
             timing,
             is_sender: false,
             reported: Reported::new(),
+            gone: Vec::new(),
             last: BTreeMap::new(),
             stable_since: Instant::now(),
             due_since: None,
@@ -117,7 +120,7 @@ impl Alerts {
         let Some(mut findings) = self.findings().await else {
             return;
         };
-        keep_unchecked(&self.reported, &mut findings);
+        keep_unchecked(&self.reported, &mut self.gone, &mut findings);
         let now = Instant::now();
         let current = findings.findings.iter();
         let current = current.map(|one| (one.subject.clone(), one.level.clone()));
@@ -177,6 +180,7 @@ impl Alerts {
                 if !self.is_sender {
                     // Without a note, no finding has been reported yet.
                     self.reported = serde_json::from_str(&note).unwrap_or_default();
+                    self.gone.clear();
                     self.is_sender = true;
                 }
                 true

@@ -39,6 +39,7 @@ export default {
   "Not known": "Inconnu",
   "Nothing would be lost": "Rien ne serait perdu",
   "Offline": "Hors ligne",
+  "Some checks have not finished, so this page may omit problems.": "Certaines vérifications n’ont pas abouti, donc cette page peut omettre des problèmes.",
   "Offline for users": "Hors ligne pour les utilisateurs",
   "One failure could lose data": "Une seule panne peut faire perdre des données",
   "Online": "En ligne",

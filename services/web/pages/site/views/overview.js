@@ -1,6 +1,6 @@
 // The operator's first page: what is offline, whether the data is safe, what to do, the map of the homes, and the traffic.
 
-import {codeOf, deferred, emblem, h, nodeMessage, number, pageHeader, plural, relativeTime, size, stat, stats, stylesheet, translator} from "../ui.js";
+import {codeOf, deferred, emblem, h, hint, nodeMessage, number, pageHeader, plural, relativeTime, size, stat, stats, stylesheet, translator} from "../ui.js";
 import {watch} from "../ui/watch.js";
 import {activity} from "./overview/activity.js";
 import {findingList} from "./overview/findings.js";
@@ -22,7 +22,7 @@ export default async function ({period}) {
     return [
       overview.offline.length > 0 && banner("bad", t("Offline for users"), t("As seen from {}.", overview.node), findingList(overview.offline)),
       verdict(overview, problems.length > 0 && findingList(problems)),
-      quorumNotice(),
+      quorumNotice() || overview.incomplete && hint(t("Some checks have not finished, so this page may omit problems.")),
       homeMap(overview, redraw),
       figures(overview),
       notes.length > 0 && h("section", {class: "card flush"},

@@ -1,6 +1,6 @@
 // The map: this home, its links to the others, and what the failure of one of them would cause.
 
-import {badge, button, classes, currentParameters, h, hint, icon, linkButton, loadModule, meter, number, relativeTime, remember, size, svg, TONE_ICONS, translator, viewUrl} from "../../ui.js";
+import {badge, button, classes, currentParameters, h, hint, icon, linkButton, loadModule, meter, number, relativeTime, remember, sizePart, svg, TONE_ICONS, translator, viewUrl} from "../../ui.js";
 import {canChange, isMember} from "./model.js";
 
 const t = await translator("overview");
@@ -72,7 +72,7 @@ function share(nodes, {copies}) {
 const nodeLine = ({node, online, disk_bytes: total, used_bytes: used}) => h("div", {class: "home-node"},
   h("span", {}, icon("server"), node),
   !online ? h("small", {class: "bad"}, t("No answer")) : Boolean(total) && [
-    h("small", {}, t("{} free", size((total ?? 0) - (used ?? 0)))), meter(t("Disk of {}", node), used ?? 0, total ?? 0),
+    h("small", {}, t("{} free", sizePart((total ?? 0) - (used ?? 0), total ?? null))), meter(t("Disk of {}", node), used ?? 0, total ?? 0),
   ]);
 
 /** The best link to a node of this home. @param {Home} home @param {Overview} overview */

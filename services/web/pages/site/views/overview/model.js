@@ -59,6 +59,7 @@ await stylesheet("system");
  * @property {Link[]} links
  * @property {Placement[]} applications
  * @property {Finding[]} offline
+ * @property {boolean} incomplete
  * @property {Finding[]} findings
  */
 
