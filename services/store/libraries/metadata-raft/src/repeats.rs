@@ -30,6 +30,8 @@ const GATHER_DELAY: Duration = Duration::from_millis(10);
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(50);
 /// No append without entries is longer, in bytes.
 const HEARTBEAT_BYTES_MAX: usize = 96;
+/// A read lease on fewer buckets is renewed in full, which is about as short as a digest.
+const LEASED_BUCKETS_MIN: usize = 8;
 /// The maximum size of a call and its answer in a slot, in bytes.
 const EXCHANGE_BYTES_MAX: usize = 32 * 1_024;
 
@@ -56,6 +58,12 @@ fn slot_of(call: &PeersCall) -> Option<Slot> {
             message: RaftMessage::Lead { append, .. },
         } if append.len() <= HEARTBEAT_BYTES_MAX => {
             Some(6 + Slot::from(*shard)).filter(|slot| *slot < u64::BITS)
+        }
+        // With over 29 shards, some of these share a slot with a heartbeat, and are sent in full.
+        PeersCall::RequestReadLease { shard, buckets } if buckets.len() >= LEASED_BUCKETS_MIN => {
+            63_u32
+                .checked_sub((*shard).into())
+                .filter(|slot| *slot >= 6)
         }
         _ => None,
     }

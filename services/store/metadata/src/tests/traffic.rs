@@ -51,6 +51,42 @@ fn idle_node_sends_a_peer_one_short_message_per_second() {
 }
 
 #[test]
+fn renewal_of_read_leases_does_not_grow_with_the_buckets() {
+    World::run(6, 1, async |world| {
+        settled_cluster(&world, 3).await;
+        let leader = world.leader(0).unwrap();
+        let follower = if leader == "n2" { "n3" } else { "n2" };
+        let mut buckets = Vec::new();
+        for number in 0..100 {
+            buckets.push(world.bucket("n1", &format!("site-{number}")).await);
+        }
+        // Reads through only one node would make it the leader.
+        for bucket in buckets.repeat(5) {
+            for node in world.names() {
+                let reply = world.call(&node, get(bucket, "k")).await;
+                assert_eq!(reply, Err(MetadataError::NoSuchKey));
+            }
+        }
+        sleep(Duration::from_secs(5)).await;
+        let (calls, bytes) = traffic_during(&world, sleep(Duration::from_secs(20))).await;
+        println!("{calls} calls, {bytes} bytes");
+        assert!(bytes as u64 <= 35 * calls);
+
+        assert_eq!(world.leader(0).unwrap(), leader);
+        let read = async |bucket| world.call(follower, get(bucket, "k")).await;
+        for bucket in buckets.into_iter().step_by(20) {
+            let before = world.leased_reads();
+            assert_eq!(read(bucket).await, Err(MetadataError::NoSuchKey));
+            assert_eq!(world.leased_reads(), before + 1);
+            let write = put(bucket, "k", 7, Precondition::None);
+            world.call(&leader, write).await.unwrap();
+            assert_eq!(value_of(&read(bucket).await.unwrap()), 7);
+            sleep(Duration::from_secs(3)).await;
+        }
+    });
+}
+
+#[test]
 fn node_of_release_0_3_gets_only_full_calls() {
     World::run(2, 2, async |world| {
         settled_cluster(&world, 2).await;
