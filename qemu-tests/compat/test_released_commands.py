@@ -7,6 +7,7 @@ program returns.
 import json
 import re
 import subprocess
+import time
 
 import pytest
 
@@ -275,9 +276,14 @@ def test_released_node_toml_is_valid(commit):
 
 def check_manifest_runs(commit, built, directory):
     manifest = directory / "manifest.toml"
-    manifest.write_text((RELEASED / f"{commit}-manifest.toml").read_text().replace("PROGRAM", str(program("hostile"))))
+    text = (RELEASED / f"{commit}-manifest.toml").read_text().replace("PROGRAM", str(program("hostile")))
+    # Only as a server does the test program keep to the system calls of this manifest's profile.
+    manifest.write_text(text.replace('attempts = ""', 'part = "greeter"'))
     with Home.start(built=built, services=[manifest]) as home:
         wait_until(lambda: home.services()["mine"]["state"] == "ready", 30, "it serves")
+        time.sleep(4)  # Longer than the interval of its heartbeats.
+        service = home.services()["mine"]
+        assert (service["state"], service["restarts"]) == ("ready", 0), service
 
 
 @pytest.mark.parametrize("commit", RELEASES)

@@ -33,6 +33,7 @@ pub(crate) fn run(part: &str, mut given: Given) -> Result<(), Error> {
     match part {
         "greeter" => {
             let door = given.channel("door")?;
+            let _other_grants = given.descriptors_named("");
             let supervisor = given.finish()?;
             supervisor.ready("greets")?;
             let greeter = Rc::new(Greeter {
