@@ -188,13 +188,13 @@ grant = [{{ name = "bus", kind = "bus", why = "A target." }}]
         reported = home.services()["guest"]
         assert reported["denied"]["socket"] > 0 and reported["last_reason"] == "filter violation socket"
         assert "guest ended: filter violation socket" in home.ssh("logs").stdout
-        traced = home.ssh("trace", "guest", "--seconds", "12", "--json")
-        if traced.returncode == 1:  # The service was restarting.
-            traced = wait_until(
-                lambda: (result := home.ssh("trace", "guest", "--seconds", "12", "--json")).returncode == 0 and result,
-                60,
-                "the guest runs",
-            )
+        # A trace can begin only while the guest runs, which is soon 0.2 s in every 5 s.
+        traced = wait_until(
+            lambda: (result := home.ssh("trace", "guest", "--seconds", "12", "--json")).returncode != 1 and result,
+            180,
+            "the guest runs",
+            interval_max=0.05,
+        )
         traced = json.loads(traced.stdout)
         assert traced["denied"][0]["system_call"] == "socket" and "filter violation socket" in traced["ended"]
         metrics = {(row["metric"], row["of"]): row["value"] for row in json.loads(home.ssh("metrics", "--json").stdout)}
