@@ -5,6 +5,7 @@
 
 use crate::message;
 use crate::message::Message;
+use crate::metadata::Hidden;
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -18,6 +19,10 @@ pub const LOGINS: &str = "logins";
 pub const TICKET_KEY: &str = "accounts/ticket-key";
 /// The scope of [`AccountsCall::WebIdentity`].
 pub const WEB_IDENTITY: &str = "web-identity";
+/// The scope of [`AccountsCall::CheckSession`].
+pub const SESSION_CHECKS: &str = "session-checks";
+/// The scope of [`AccountsCall::CheckDevicePassword`].
+pub const DEVICE_PASSWORDS: &str = "device-passwords";
 
 /// The maximum size of [`LoginRequest::body`] in bytes.
 pub const BODY_BYTES_MAX: usize = 16 * 1024;
@@ -33,11 +38,13 @@ impl Conversation for Accounts {
     const NAME: &'static str = "accounts";
     const NUMBER: u8 = 60;
     const VERSION: u8 = 1;
-    const SCOPES: &'static [&'static str] = &[LOGINS, WEB_IDENTITY];
+    const SCOPES: &'static [&'static str] = &[LOGINS, WEB_IDENTITY, SESSION_CHECKS, DEVICE_PASSWORDS];
     fn is_in_scope(scope: &str, call: &AccountsCall) -> bool {
         match call {
             AccountsCall::Login(_) => scope == LOGINS,
             AccountsCall::WebIdentity(_) => scope == WEB_IDENTITY,
+            AccountsCall::CheckSession(_) => scope == SESSION_CHECKS,
+            AccountsCall::CheckDevicePassword { .. } => scope == DEVICE_PASSWORDS,
         }
     }
 }
@@ -49,6 +56,15 @@ pub enum AccountsCall {
     Login(LoginRequest),
     /// Verifies an ID token of the OpenID Connect provider → [`AccountsAnswer::WebIdentity`].
     WebIdentity(WebIdentityRequest),
+    /// Verifies the signed body of the action `approve` → [`AccountsAnswer::Signed`].
+    CheckSession(Hidden<Vec<u8>>),
+    /// Verifies a device password, and never the account's own → [`AccountsAnswer::Accepted`].
+    CheckDevicePassword {
+        /// The user's name.
+        user: String,
+        /// The password.
+        password: Hidden<String>,
+    },
 }
 
 /// An HTTP request to `/login/ACTION`. Only `accounts` parses its body.
@@ -98,6 +114,17 @@ pub enum AccountsAnswer {
     Json(String),
     /// The owner of an ID token.
     WebIdentity(WebIdentity),
+    /// A request with a valid signature.
+    Signed {
+        /// The user's name.
+        user: String,
+        /// The access key of the session.
+        session: String,
+        /// The signed text.
+        request: String,
+    },
+    /// The password is right.
+    Accepted,
 }
 
 /// Omits the content, so that the value is safe to log.

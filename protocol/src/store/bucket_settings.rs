@@ -77,7 +77,7 @@ kinds! {
     /// long), and can replace only the preceding version; any other write fails with
     /// `PreconditionFailed`. Since release 0.3.
     Site = 13,
-    /// The hash of the web site's password. Since release 0.3.
+    /// The hash of the web site's password, or its [login](crate::site_login). Since release 0.3.
     SitePassword = 14,
     /// The bucket was imported from a store that ignores the leading slashes of keys; only its
     /// presence matters. Since release 0.4.

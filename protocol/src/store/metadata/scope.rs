@@ -1,5 +1,6 @@
 //! The scopes of metadata. Manifests grant them, and this table lists the calls of each.
 
+pub mod members;
 mod monitor;
 mod self_service;
 
@@ -35,6 +36,10 @@ pub const VOLUME: &str = "volume";
 pub const IMPORT: &str = "import";
 /// The login data and the sessions of users.
 pub const ACCOUNTS: &str = "accounts";
+/// Users without their login data, and the keys and grants of the service `identity`.
+pub const IDENTITY: &str = "identity";
+/// Reads users without their login data, and groups.
+pub const DIRECTORY: &str = "directory";
 /// What users may ask for themselves: a part of the [`OPERATOR`] scopes, without stored secrets.
 pub const SELF_SERVICE: &str = "self-service";
 /// The reads of `status`, alerts and metrics, without stored secrets and contents of objects.
@@ -60,6 +65,8 @@ pub const ALL: &[&str] = &[
     ACCOUNTS,
     SELF_SERVICE,
     MONITOR,
+    IDENTITY,
+    DIRECTORY,
 ];
 /// The scopes that operator commands use.
 pub const OPERATOR: [&str; 4] = [KEYS, BUCKETS, CLUSTER, VAULT];
@@ -114,6 +121,8 @@ impl Operation {
             Self::Clocks | Self::AcceptClock { .. } => &[CLUSTER],
             Self::VaultEntry { name } if name.starts_with(VAULT_PREFIX) => &[KEYS, BACKUP],
             Self::VaultEntry { name } if name == TICKET_KEY => &[BACKUP, ACCOUNTS],
+            Self::VaultEntry { name } if members::covers(name) => members::readers(name),
+            Self::ListVault { prefix, .. } if members::covers(prefix) => members::listers(prefix),
             Self::VaultEntry { .. } | Self::ListVault { .. } => &[VAULT, BACKUP],
             Self::SnapshotVersions { .. } => &[BACKUP, VOLUME],
             Self::SnapshotParts { .. } | Self::SnapshotKeys { .. } | Self::ReadJournal { .. } => {
@@ -209,6 +218,10 @@ impl Change {
             Self::PutVaultEntry(entry) if grants_rights(&entry.name) => &[KEYS, BACKUP],
             Self::DeleteVaultEntry { name, .. } if grants_rights(name) => &[KEYS],
             Self::PutVaultEntry(entry) if entry.name == TICKET_KEY => &[BACKUP, ACCOUNTS],
+            Self::PutVaultEntry(entry) if members::covers(&entry.name) => {
+                members::writers(&entry.name)
+            }
+            Self::DeleteVaultEntry { name, .. } if members::covers(name) => members::deleters(name),
             Self::PutVaultEntry(_) => &[VAULT, BACKUP],
             Self::DeleteVaultEntry { .. } => &[VAULT],
             Self::RemoveAlias { .. } => &[BUCKETS],
@@ -232,14 +245,11 @@ impl UserRead {
     /// The scopes that include this read.
     fn scopes(&self) -> &'static [&'static str] {
         match self {
-            Self::GetUser { .. } => &[KEYS, BACKUP, ACCOUNTS],
-            Self::ListUsers { .. }
-            | Self::ListGroups
-            | Self::ListShares { .. }
-            | Self::FindPolicies { .. } => &[KEYS, BACKUP],
-            Self::ListUserKeys { .. }
-            | Self::ListUserRights { .. }
-            | Self::ListBucketKeys { .. } => &[KEYS],
+            Self::GetUser { .. } => &[KEYS, BACKUP, ACCOUNTS, IDENTITY, DIRECTORY],
+            Self::ListUsers { .. } | Self::ListGroups => &[KEYS, BACKUP, DIRECTORY],
+            Self::ListShares { .. } | Self::FindPolicies { .. } => &[KEYS, BACKUP],
+            Self::ListUserKeys { .. } => &[KEYS, IDENTITY],
+            Self::ListUserRights { .. } | Self::ListBucketKeys { .. } => &[KEYS],
             Self::GetLogin { .. } | Self::FindOpenIdUser(_) | Self::GetSession { .. } => {
                 &[ACCOUNTS]
             }
@@ -270,7 +280,9 @@ impl UserChange {
                 &[ACCOUNTS]
             }
             Self::EndSessions { .. } => &[KEYS, ACCOUNTS],
-            Self::RestoreUser(_) | Self::RestoreGroup { .. } => &[BACKUP],
+            // `user import` creates users with their logins.
+            Self::RestoreUser(_) => &[KEYS, BACKUP],
+            Self::RestoreGroup { .. } => &[BACKUP],
         }
     }
 }
@@ -348,6 +360,8 @@ mod tests {
         check(Operation::VaultEntry { name }, &["backup", "import"]);
         let name = TICKET_KEY.into();
         check(Operation::VaultEntry { name }, &["backup", "accounts"]);
+        let name = members::IDENTITY_KEYS.into();
+        check(Operation::VaultEntry { name }, &["identity"]);
         let user = "ana".into();
         check(UserRead::GetLogin { user }.into(), &["accounts"]);
         let (user, role) = ("ana".into(), None);

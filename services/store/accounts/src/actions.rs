@@ -7,7 +7,7 @@ use crate::proofs::{CHALLENGE, Proof, flow_purpose};
 use crate::provider::Flow;
 use crate::registry::{Account, Record, to_error};
 use crate::sessions::{Method, Signed};
-use protocol::accounts::{AccountsError, BODY_BYTES_MAX, LoginRequest};
+use protocol::accounts::{AccountsAnswer, AccountsError, BODY_BYTES_MAX, LoginRequest};
 use protocol::message;
 use protocol::metadata::Sessions;
 use serde::Deserialize;
@@ -60,6 +60,16 @@ impl Service {
             }
             _ => Err(AccountsError::Invalid("no such action".into())),
         }
+    }
+
+    /// Verifies the request with which a user continues to an application.
+    pub(crate) async fn check_session(&self, body: &[u8]) -> Result<AccountsAnswer, AccountsError> {
+        let signed: Signed = parse(body)?;
+        Ok(AccountsAnswer::Signed {
+            user: self.signer("approve", &signed).await?.user,
+            session: signed.access_key,
+            request: signed.request,
+        })
     }
 
     async fn start_flow(&self, start: StartFlow, origin: &str) -> Result<Value, AccountsError> {

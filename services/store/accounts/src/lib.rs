@@ -165,6 +165,8 @@ impl Serve<Accounts> for Service {
                 let identity = Box::pin(self.web_identity(&request)).await;
                 identity.map(AccountsAnswer::WebIdentity)
             }
+            AccountsCall::CheckSession(body) => Box::pin(self.check_session(&body.0)).await,
+            AccountsCall::CheckDevicePassword { .. } => Err(AccountsError::Expired),
         };
         if let Err(error @ AccountsError::Provider(_)) = &answer {
             PROVIDER_FAILURE.log(format_args!("{error}"));

@@ -8,6 +8,7 @@ use crate::provider::{Flow, Identity};
 use crate::registry::{Account, to_error};
 use crate::sessions::Method;
 use crate::webauthn::Assertion;
+use members::Registry as _;
 use protocol::accounts::{AccountsError, LoginRequest};
 use protocol::message;
 use protocol::message::Message;
@@ -191,7 +192,7 @@ impl Service {
     }
 
     async fn find_user(&self, subject: &OpenIdSubject) -> Result<Option<String>, AccountsError> {
-        match self.registry.call(FindOpenIdUser(subject.clone())).await {
+        match self.registry.ask(FindOpenIdUser(subject.clone())).await {
             Ok(user) => Ok(Some(user.name)),
             Err(MetadataError::NoSuchUser) => Ok(None),
             Err(error) => Err(to_error(error)),
@@ -227,7 +228,7 @@ impl Service {
             quota_bytes: provider.settings.quota_bytes,
             openid: identity.subject.clone(),
         };
-        match self.registry.call(create).await {
+        match self.registry.ask(create).await {
             Ok(_) => {
                 let subject = &identity.subject.subject;
                 runtime::info!("created the user {user} for the provider's subject {subject:?}");

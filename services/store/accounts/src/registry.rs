@@ -4,12 +4,13 @@ use crate::encoding::Bytes;
 use crate::password::PasswordHash;
 use crate::tickets::UsedTickets;
 use crate::webauthn::Credential;
+use members::Registry as _;
 use protocol::accounts::AccountsError;
 use protocol::message;
 use protocol::metadata::request::{GetLogin, GetSession, PutLogin};
 use protocol::metadata::scope::ACCOUNTS;
 use protocol::metadata::{
-    Call, Hidden, Metadata, MetadataError, OpenIdSubject, Request, UserInvitation, UserKey,
+    Hidden, Metadata, MetadataError, OpenIdSubject, Request, UserInvitation, UserKey,
     is_user_name,
 };
 use runtime::{Bus, Link};
@@ -57,17 +58,17 @@ impl Record {
     }
 }
 
+impl members::Registry for Registry {
+    /// Repeats a call whose response was lost. That is safe for each change here: it is idempotent,
+    /// or fails the second time, or leaves a session whose secret nobody knows.
+    fn ask<R: Request>(&self, request: R) -> impl Future<Output = Result<R::Reply, MetadataError>> {
+        self.0.ask(request)
+    }
+}
+
 impl Registry {
     pub(crate) fn new(bus: Bus) -> Self {
         Self(Link::in_scope(bus, "metadata", ACCOUNTS))
-    }
-
-    /// Repeats a call whose response was lost. That is safe for each change here: it is idempotent,
-    /// or fails the second time, or leaves a session whose secret nobody knows.
-    pub(crate) async fn call<R: Request>(&self, request: R) -> Result<R::Reply, MetadataError> {
-        let answer = self.0.repeat(&Call::from(request)).await;
-        let (answer, _) = answer.map_err(|error| MetadataError::Unavailable(error.to_string()))?;
-        answer.result.and_then(R::unpack)
     }
 
     /// `None` if there is no such user.
@@ -75,7 +76,7 @@ impl Registry {
         if !is_user_name(user) {
             return Ok(None);
         }
-        let login = match self.call(GetLogin { user: user.into() }).await {
+        let login = match self.ask(GetLogin { user: user.into() }).await {
             Err(MetadataError::NoSuchUser) => return Ok(None),
             login => login.map_err(to_error)?,
         };
@@ -110,7 +111,7 @@ impl Registry {
             openid: account.openid.clone(),
             invitation,
         };
-        account.revision = self.call(request).await?.revision;
+        account.revision = self.ask(request).await?.revision;
         Ok(())
     }
 
@@ -120,7 +121,7 @@ impl Registry {
             return Ok(None);
         }
         let access_key = access_key.into();
-        match self.call(GetSession { access_key }).await {
+        match self.ask(GetSession { access_key }).await {
             Err(MetadataError::NoSuchAccessKey) => Ok(None),
             session => session.map(Some).map_err(to_error),
         }

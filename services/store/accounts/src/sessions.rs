@@ -2,6 +2,7 @@
 
 use crate::Service;
 use crate::registry::{Account, to_error};
+use members::Registry as _;
 use protocol::accounts::{AccountsError, LoginRequest};
 use protocol::message;
 use protocol::metadata::request::{CreateSession, EndSessions, GetUser};
@@ -55,7 +56,7 @@ impl Service {
         request: &LoginRequest,
     ) -> Result<Value, AccountsError> {
         let (user, address) = (&account.user, request.address);
-        let found = self.registry.call(GetUser { user: user.clone() }).await;
+        let found = self.registry.ask(GetUser { user: user.clone() }).await;
         let is_short = found.map_err(to_error)?.role.is_some() || method == Method::Provider;
         let create = CreateSession {
             user: user.clone(),
@@ -71,7 +72,7 @@ impl Service {
                 browser: describe_browser(&request.user_agent),
             },
         };
-        let session = self.registry.call(create).await.map_err(to_error)?;
+        let session = self.registry.ask(create).await.map_err(to_error)?;
         let (method, access_key) = (method.as_str(), &session.access_key);
         runtime::info!("{user} logged in from {address} ({method}, session {access_key})");
         Ok(json!({
@@ -86,7 +87,7 @@ impl Service {
         sessions: Sessions,
     ) -> Result<(), AccountsError> {
         let user = account.user.clone();
-        let ended = self.registry.call(EndSessions { user, sessions }).await;
+        let ended = self.registry.ask(EndSessions { user, sessions }).await;
         ended.map_err(to_error)
     }
 

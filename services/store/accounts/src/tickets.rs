@@ -6,6 +6,7 @@
 
 use crate::encoding::{decode, encode};
 use crate::registry::{Registry, to_error};
+use members::Registry as _;
 use protocol::accounts::{AccountsError, TICKET_KEY};
 use protocol::metadata::{MetadataError, VaultEntry, VaultSecret, request};
 use ring::hmac::{self, HMAC_SHA256, Key};
@@ -38,7 +39,7 @@ impl Tickets {
     /// Reads the cluster's key, and creates it if there is none.
     pub(crate) async fn load(registry: &Registry) -> Result<Self, AccountsError> {
         let read = || {
-            registry.call(request::VaultEntry {
+            registry.ask(request::VaultEntry {
                 name: TICKET_KEY.into(),
             })
         };
@@ -51,7 +52,7 @@ impl Tickets {
                 due_ms: None,
                 secret: VaultSecret::Plain(runtime::random::<32>().into()),
             });
-            entry = match registry.call(create).await {
+            entry = match registry.ask(create).await {
                 Ok(()) | Err(MetadataError::PreconditionFailed) => {
                     read().await.map_err(to_error)?
                 }

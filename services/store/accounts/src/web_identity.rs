@@ -4,6 +4,7 @@
 use crate::Service;
 use crate::registry::{Account, to_error};
 use crate::sessions::DAY_MS;
+use members::Registry as _;
 use protocol::accounts::{AccountsError, WebIdentity, WebIdentityRequest};
 use protocol::metadata::request::CreateSession;
 use protocol::metadata::{MetadataError, SessionInfo, Sessions};
@@ -85,7 +86,7 @@ impl Service {
                 browser: String::new(),
             },
         };
-        let access_key = match self.registry.call(create).await {
+        let access_key = match self.registry.ask(create).await {
             Err(MetadataError::PreconditionFailed) => return Ok(None),
             session => session.map_err(to_error)?.access_key,
         };

@@ -95,7 +95,7 @@ async fn forward(
     let (answer, _) = ended.map_err(|error| unavailable(error.to_string()))?;
     match answer? {
         AccountsAnswer::Json(json) => Ok(json),
-        AccountsAnswer::WebIdentity(_) => Err(unavailable("unexpected response".into())),
+        _ => Err(unavailable("unexpected response".into())),
     }
 }
 

@@ -2,7 +2,9 @@
 //! session or a root key, or changes the cluster.
 
 use super::{Change, FIRST_USER_PREFIX, Operation, ROLE_PREFIX, UserChange, UserRead};
-use crate::bucket_settings::SettingKind::{AccessLists, Policy, PublicAccessBlock, Site, Website};
+use crate::bucket_settings::SettingKind::{
+    AccessLists, Policy, PublicAccessBlock, Site, SitePassword, Website,
+};
 use crate::metadata::RESERVED_NAMES_PREFIX;
 
 /// The vault entries that it may read, write and delete: claims of domains, and the deploys of a
@@ -11,7 +13,12 @@ const OWNED: [&str; 2] = ["domain/", "backup/site-snapshot/"];
 /// Those that it may read and write, to order a certificate.
 const WRITTEN: [&str; 2] = ["certificate/", "wanted/"];
 /// Those that it may only read.
-const READ: [&str; 3] = [ROLE_PREFIX, FIRST_USER_PREFIX, RESERVED_NAMES_PREFIX];
+const READ: [&str; 4] = [
+    ROLE_PREFIX,
+    FIRST_USER_PREFIX,
+    RESERVED_NAMES_PREFIX,
+    super::members::PREFIX,
+];
 
 impl Operation {
     /// Whether a command of a caller without a role can need this operation.
@@ -31,7 +38,7 @@ impl Operation {
             | Self::Snapshots { .. }
             | Self::RevertBucket { .. }
             | Self::GetBucketSetting {
-                kind: Policy | Website | Site | PublicAccessBlock | AccessLists,
+                kind: Policy | Website | Site | SitePassword | PublicAccessBlock | AccessLists,
                 ..
             }
             | Self::ReadUsers(

@@ -176,6 +176,7 @@ pub(crate) async fn vault(node: &Node, prefix: &str) -> Result<Vec<VaultEntry>> 
             crate::restore::staging::ENTRY_PREFIX,
             RESERVED_NAMES_PREFIX,
             protocol::accounts::TICKET_KEY,
+            protocol::metadata::scope::members::IDENTITY_PREFIX,
             protocol::import::VAULT_PREFIX,
             protocol::volumes::REPORTS_PREFIX,
             // Only the nodes of this cluster can verify and decrypt its settings.

@@ -1,5 +1,5 @@
 //! The lifecycle worker: removes expired objects and uploads from the buckets that have rules and
-//! whose shard this node leads.
+//! whose shard this node leads. It also aborts the web console's expired uploads, in any bucket.
 //!
 //! Requests have priority. The worker reads at most [`SCAN_ROWS_MAX`] rows at a time, pauses for
 //! [`PAUSE`] between two reads, and has at most [`REMOVALS_MAX`] removals in progress.
@@ -13,6 +13,7 @@ use crate::proposer::Proposer;
 use crate::serving::registry_lease::RegistryLease;
 use crate::state_file::StateFile;
 use futures_util::StreamExt;
+use metadata_raft::Group;
 use metadata_state::{Cursor, ExpiredItem, LifecyclePage};
 use protocol::bucket_settings::Lifecycle;
 use protocol::metadata::{BucketId, MetadataError, Reply};
@@ -135,10 +136,48 @@ impl Worker {
                 result => result?,
             }
         }
+        for group in self.proposer.groups() {
+            match self.abort_console_uploads(group, &mut total).await {
+                Err(_) if !group.is_leader() => {}
+                result => result?,
+            }
+        }
         Ok(Reply::Expired {
             looked: total.looked,
             removed: total.removed,
         })
+    }
+
+    /// Aborts the web console's expired uploads in a shard, if this node leads it.
+    async fn abort_console_uploads(
+        &self,
+        group: &Group,
+        total: &mut PassResult,
+    ) -> Result<(), MetadataError> {
+        let (mut from, mut is_clock_compared) = (None, false);
+        while group.is_leader() {
+            let (start, time) = (from.clone(), self.proposer.clock().expiry_time());
+            // Stale rows are harmless, because an upload's start never changes.
+            let page = group.rows().spawn_read(move |rows| {
+                metadata_state::scan_console_uploads(rows, start, &time, SCAN_ROWS_MAX)
+            });
+            let page = page.await.map_err(unavailable)?;
+            if !page.due.is_empty() && !is_clock_compared {
+                self.proposer.clock().compare(&self.proposer).await;
+                is_clock_compared = true;
+                continue;
+            }
+            for (bucket, upload) in page.due {
+                total.looked += 1;
+                total.removed += self.remove(bucket, vec![upload]).await?;
+            }
+            from = page.next;
+            if from.is_none() {
+                break;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        Ok(())
     }
 
     /// The buckets with rules, in order; none if this node leads no shard.

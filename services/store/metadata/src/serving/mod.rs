@@ -17,6 +17,7 @@
 //! - `program_buckets.rs`: how the functions of a bucket are deleted with it
 //! - `monitor.rs`: the reads for alerts and metrics
 //! - `self_service.rs`: how secrets are kept from the service that runs users' commands
+//! - `site_logins.rs`: which groups the login of a site means
 //! - `site_passwords.rs`: when the password of an application's site is acknowledged
 //! - `snapshots.rs`: how a bucket is reverted to a snapshot
 //! - `upload_entries.rs`: upload listings while some nodes run an older release
@@ -39,6 +40,7 @@ pub(crate) mod registry_lease;
 pub(crate) mod routing;
 mod self_service;
 pub(crate) mod service;
+mod site_logins;
 mod site_passwords;
 pub(crate) mod snapshots;
 pub(crate) mod upload_entries;

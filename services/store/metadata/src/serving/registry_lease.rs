@@ -441,7 +441,9 @@ unavailable(format!("the change is committed, but an unreachable node may still 
 /// applications decides nothing: each node polls it.
 fn decides_access(read: &Operation) -> bool {
     match read {
-        Operation::VaultEntry { name } => scope::grants_rights(name),
+        Operation::VaultEntry { name } => {
+            scope::grants_rights(name) || name.starts_with(scope::members::GRANTS_PREFIX)
+        }
         Operation::ListVault { prefix, .. } => prefix.starts_with(ROLE_PREFIX),
         _ => false,
     }

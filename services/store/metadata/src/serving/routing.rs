@@ -14,10 +14,10 @@ use protocol::accounts::TICKET_KEY;
 use protocol::block::Epoch;
 use protocol::bucket_settings::{Lifecycle, SettingKind};
 use protocol::metadata::identity::FIRST_USER_PREFIX;
-use protocol::metadata::scope::{BACKUP, BUCKETS, CLUSTER, KEYS, NODE};
+use protocol::metadata::scope::{BACKUP, BUCKETS, CLUSTER, KEYS, NODE, members};
 use protocol::metadata::{
     Answer, AttributeChange, Call, Change, Encryption, KeySource, KmsKey, MetadataError, Operation,
-    Reply, UserChange, UserRead,
+    Reply, UserChange, UserRead, VaultEntry,
 };
 use protocol::peers::{PeersAnswer, PeersCall};
 use protocol::release;
@@ -69,6 +69,16 @@ impl Service {
             {
                 BACKUP
             }
+            Operation::VaultEntry { name }
+            | Operation::ListVault { prefix: name, .. }
+            | Operation::Change(Change::PutVaultEntry(VaultEntry { name, .. }))
+                if name.starts_with(members::PREFIX) =>
+            {
+                BACKUP
+            }
+            Operation::ListVault { prefix, .. } if prefix.starts_with(members::IDENTITY_PREFIX) => {
+                BACKUP
+            }
             _ => scope,
         };
         if needs_release_0_2(&call.operation) {
@@ -86,6 +96,14 @@ impl Service {
         {
             let why = "nodes before release 0.4 do not support this setting: upgrade them first";
             return Err(unavailable(why));
+        }
+        if let Operation::Change(Change::PutVaultEntry(VaultEntry { name, .. })) = &call.operation
+            && (name.starts_with(members::PROFILE_PREFIX)
+                || name.starts_with(members::EMAIL_PREFIX))
+            && self.proposer.has_member_before(release::V0_4)
+        {
+            let why = "nodes before release 0.4 do not support profiles: upgrade them first";
+            return Err(MetadataError::Refused(why.into()));
         }
         if let Operation::Change(Change::AddAlias { alias, .. }) = &call.operation
             && s3_wire::names::validate_bucket_name(alias).is_err()

@@ -83,13 +83,20 @@ impl Serve<Metadata> for Service {
         call: Call,
         _descriptors: Vec<OwnedFd>,
     ) -> (Answer, Vec<OwnedFd>) {
+        let may_read_login = super::site_logins::may_read_login(scope, &call.operation);
+        let finish = async |mut answer: Answer| {
+            if may_read_login {
+                Box::pin(self.hide_deleted_groups(&mut answer)).await;
+            }
+            (answer, Vec::new())
+        };
         if call.revision == Call::LAST_COPY && scope == scope::PUBLIC_OBJECTS {
             let answer = Box::pin(self.answer_web_from_last_copy(call.operation)).await;
-            return (answer, Vec::new());
+            return finish(answer).await;
         }
         if scope == scope::SELF_SERVICE {
             let outcome = Box::pin(self.answer_self_service(call.operation)).await;
-            return (self.answer_with(outcome), Vec::new());
+            return finish(self.answer_with(outcome)).await;
         }
         if scope == scope::MONITOR {
             let outcome = Box::pin(self.answer_monitor(call)).await;
@@ -124,7 +131,8 @@ impl Serve<Metadata> for Service {
             );
         }
         let scope = volume_guard::effective_scope(scope, &call.operation);
-        (self.answer_in(scope, call).await, Vec::new())
+        let answer = self.answer_in(scope, call).await;
+        finish(answer).await
     }
 }
 
@@ -362,9 +370,11 @@ impl Service {
                 locked,
             } => {
                 // A restore recreates the names that the operator has given to users' buckets.
-                if scope != scope::BACKUP && user_of_id(&owner).is_some() {
+                if scope != scope::BACKUP
+                    && let Some(user) = user_of_id(&owner)
+                {
                     let registry = self.proposer.read(self.proposer.registry()).await?;
-                    names::check_user_bucket_name(registry, &name)??;
+                    names::check_user_bucket_name(registry, user, &name)??;
                 }
                 let outcome = self.buckets.create(name, owner, hash_key, locked).await;
                 self.propagate_change(outcome).await?

@@ -15,14 +15,15 @@ use std::time::Duration;
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Service {
-    /// Carries out `call`, which sets the password of the bucket `name`. This runs on the caller's
-    /// node, because the leader may have an earlier release.
+    /// Carries out `call`, which sets the password or the login of the bucket `name`. This runs on
+    /// the caller's node, because the leader may have an earlier release.
     pub(super) async fn set_site_password(
         &self,
         scope: &str,
         name: String,
-        call: Call,
+        mut call: Call,
     ) -> Result<Answer, MetadataError> {
+        self.bind_groups(&mut call.operation).await?;
         let find = Authorize {
             access_key: None,
             bucket: Some(name),

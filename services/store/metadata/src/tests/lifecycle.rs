@@ -1,4 +1,4 @@
-//! How many rows the periodic lifecycle passes read.
+//! How many rows the periodic lifecycle passes read, and which uploads they abort.
 
 use super::*;
 use protocol::bucket_settings::{Expiration, Lifecycle, LifecycleRule, SettingKind};
@@ -54,6 +54,33 @@ fn lifecycle_reads_all_rows_once_a_day_and_resumes() {
             assert_eq!(hourly_pass(&world).await, (objects, objects));
         });
     }
+}
+
+#[test]
+fn only_the_consoles_uploads_expire_without_a_rule() {
+    World::run(43, 2, |world| async move {
+        world.create_cluster(1).await;
+        let bucket = world.bucket("n1", "films").await;
+        let console = "x-amz-meta-trousseau-console";
+        for (id, header) in [("a", console), ("b", "x-amz-meta-other"), ("c", console)] {
+            let upload = protocol::metadata::Upload {
+                upload: id.into(),
+                key: "film".into(),
+                headers: vec![(header.into(), "1".into())],
+                checksum: None,
+                attributes: protocol::metadata::Attributes::default(),
+                encryption: None,
+                initiated_ms: 0,
+            };
+            let create = Change::CreateUpload { bucket, upload };
+            world.call("n1", create).await.unwrap();
+        }
+        // After 3, 6, 9 and 12 days.
+        for removed in [0, 0, 2, 0] {
+            world.skip_time(Duration::from_secs(3 * 24 * 3_600));
+            assert_eq!(hourly_pass(&world).await.1, removed);
+        }
+    });
 }
 
 #[test]

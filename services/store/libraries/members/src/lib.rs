@@ -1,0 +1,14 @@
+//! What applications know about users, and which users may log in to them. The records are JSON
+//! values in the vault and in backups, so fields may only be added.
+#![forbid(unsafe_code)]
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
+mod application;
+mod member;
+pub mod profile;
+pub mod vault;
+
+pub use application::Application;
+pub use member::{find_member, login_name, to_member, user_name};
+pub use profile::Profile;
+pub use vault::Registry;
