@@ -103,10 +103,10 @@ pub(crate) use snapshots::{
     snapshot_bucket_of, snapshots,
 };
 pub(crate) use uploads::{
-    HEAD_BLOCKS_MAX, PartHead, UPLOAD_ID_BYTES_MAX, UploadBytes, UploadRow, dead_upload,
-    dead_uploads, key_of_listed_upload, listed_upload, listed_uploads, listed_uploads_of, part,
-    part_blocks, part_number, parts, upload, upload_bytes, upload_of, upload_of_listed,
-    upload_of_part,
+    HEAD_BLOCKS_MAX, PartHead, UPLOAD_ID_BYTES_MAX, UploadBytes, UploadRow, all_uploads,
+    dead_upload, dead_uploads, key_of_listed_upload, listed_upload, listed_uploads,
+    listed_uploads_of, part, part_blocks, part_number, parts, upload, upload_bytes, upload_of,
+    upload_of_listed, upload_of_part,
 };
 
 use crate::Error;

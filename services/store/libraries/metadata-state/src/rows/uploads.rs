@@ -47,6 +47,11 @@ pub(crate) fn upload(bucket: BucketId, upload: &str) -> Vec<u8> {
     key(b'U', Some(bucket), &[upload.as_bytes()])
 }
 
+/// The key prefix of all `U` rows of a shard.
+pub(crate) fn all_uploads() -> Vec<u8> {
+    key(b'U', None, &[])
+}
+
 pub(crate) fn upload_bytes(bucket: BucketId) -> Vec<u8> {
     key(b'y', Some(bucket), &[])
 }
