@@ -39,6 +39,7 @@ export default {
   "Leave a field empty for no limit.": "Laissez un champ vide pour ne fixer aucune limite.",
   "Leave it empty for no owner.": "Laissez vide pour n’avoir aucun propriétaire.",
   "Leave it empty for the whole bucket.": "Laissez vide pour tout le bucket.",
+  "Its trash is deleted, too.": "Sa corbeille est également supprimée.",
   "Lifecycle": "Cycle de vie",
   "Make one folder public": "Rendre un dossier public",
   "Never": "Jamais",
@@ -75,6 +76,7 @@ export default {
   "The policy is valid.": "La politique est valide.",
   "The policy is valid. It lets anyone on the internet access files.":
     "La politique est valide. Elle permet à n’importe qui sur Internet d’accéder à des fichiers.",
+  "The trash needs versioning. Days until it deletes a file: {}.": "La corbeille repose sur la gestion des versions. Jours avant qu’elle efface un fichier : {}.",
   "This bucket belongs to no user.": "Ce bucket n’appartient à aucun utilisateur.",
   "This bucket belongs to {}.": "Ce bucket appartient à {}.",
   "This bucket has no limit of its own.": "Ce bucket n’a pas de limite propre.",

@@ -1,4 +1,4 @@
-// One folder of a bucket: its files, or its deleted files.
+// One folder of a bucket: its files, or its deleted files. Also the bucket's unfinished uploads.
 
 import {s3} from "../s3.js";
 import {may} from "../session.js";
@@ -8,12 +8,17 @@ import {
 } from "../ui.js";
 import {dataTable} from "../ui/data-table.js";
 import {bucketHeader, bucketInfo} from "./bucket/header.js";
+import {bucketLabel} from "./bucket/names.js";
 import {deleteButton, downloadButton, moveButton, newFolderButton, renameButton, undeleteButton} from "./files/actions.js";
 import {chooseFiles, dropZone} from "./files/choose.js";
 import {baseName, listFolder, parentOf, searchFolder} from "./files/listing.js";
 import {enqueue} from "./files/queue.js";
 import {shareButton} from "./files/share.js";
 import {thumbnail} from "./files/thumbnail.js";
+import {foldersOf} from "./files/trash-model.js";
+import {trashDays} from "./files/trash-settings.js";
+import {trashView} from "./files/trash.js";
+import {unfinishedNotices, uploadsView} from "./files/unfinished.js";
 
 const t = await translator("files");
 await stylesheet("files");
@@ -21,12 +26,15 @@ await stylesheet("files");
 /** @import {Entry, Place} from "./files/listing.js" */
 
 /** @param {import("../ui/navigation.js").ViewParameters} parameters */
-export default async function ({bucket, prefix = "", deleted}) {
+export default async function ({bucket, prefix = "", deleted, after, uploads}) {
+  if (uploads) return [bucketHeader(bucket, await bucketInfo(bucket), "files"), await uploadsView(bucket)];
   const place = {bucket, prefix, deleted: Boolean(deleted)}, canUpload = !deleted && may(bucket, "write");
   const receive = (/** @type {import("./files/choose.js").Chosen[]} */ files) => enqueue(bucket, prefix, files);
-  const [info, list] = await Promise.all([
-    bucketInfo(bucket),
-    may(bucket, "read") ? fileTable(place) : card({}, emptyState("lock", t("You cannot see the files in this bucket"), canUpload && t("You can upload files to it."))),
+  const trash = trashDays(bucket).catch(() => 0); // the files can be listed without it
+  const content = async () => deleted && await trash ? trashView(bucket, {prefix, after}, await trash) : fileTable(place);
+  const [info, hasTrash, notices, list] = await Promise.all([
+    bucketInfo(bucket), trash, canUpload && unfinishedNotices(bucket),
+    may(bucket, "read") ? content() : card({}, emptyState("lock", t("You cannot see the files in this bucket"), canUpload && t("You can upload files to it."))),
   ]);
   const actions = canUpload && [
     newFolderButton(bucket, prefix),
@@ -36,13 +44,15 @@ export default async function ({bucket, prefix = "", deleted}) {
     ], {icon: "upload", kind: "primary"}),
   ];
   const filter = (info?.versioned ?? true) && may(bucket, "read") && tabs(t("Show"), [
-    [t("Current"), viewUrl("files", {bucket, prefix}), !deleted], [t("Deleted"), viewUrl("files", {bucket, prefix, deleted: 1}), Boolean(deleted)],
+    [t("Current"), viewUrl("files", {bucket, prefix}), !deleted],
+    [hasTrash ? t("Trash") : t("Deleted"), viewUrl("files", {bucket, prefix, deleted: 1}), Boolean(deleted)],
   ], "segments");
   return [
     bucketHeader(bucket, info, "files", actions),
     info?.website && !prefix && !deleted && await siteNotice(bucket),
+    notices,
     (prefix || filter) && h("div", {class: "path-bar"}, path(place), filter),
-    canUpload ? dropZone(t("Drop to upload to {}", baseName(prefix || bucket)), receive, list) : list,
+    canUpload ? dropZone(t("Drop to upload to {}", baseName(prefix || bucketLabel(bucket, info?.user))), receive, list) : list,
   ];
 }
 
@@ -56,8 +66,7 @@ async function siteNotice(bucket) {
 
 /** @param {Place} place */
 function path({bucket, prefix, deleted}) {
-  const folders = [...prefix.matchAll(/[^/]*\//g)].map(match => prefix.slice(0, match.index + match[0].length));
-  return h("nav", {class: "path", "aria-label": t("Folders")}, ["", ...folders].map(folder => [
+  return h("nav", {class: "path", "aria-label": t("Folders")}, ["", ...foldersOf(prefix)].map(folder => [
     folder && icon("right"),
     h("a", {href: viewUrl("files", {bucket, prefix: folder, deleted: deleted ? 1 : ""}), "aria-current": folder === prefix && "page"},
       folder ? baseName(folder) : t("All files")),
@@ -81,7 +90,7 @@ function fileTable(place) {
     columns.push(
       {label: t("Size"), kind: "number", width: "7rem", hideOn: "phone", cell: entry => !entry.isFolder && size(entry.bytes), sort: entry => entry.bytes},
       {label: t("Actions"), kind: "actions", cell: entry => menu(t("Actions for {}", baseName(entry.key)), () => [
-        downloadButton(bucket, prefix, [entry]), !entry.isFolder && shareButton(bucket, entry.key),
+        downloadButton(bucket, prefix, [entry]), shareButton(bucket, entry.key),
         canWrite && [renameButton(bucket, entry), moveButton(bucket, prefix, [entry]), deleteButton(bucket, prefix, [entry])],
       ])});
   }

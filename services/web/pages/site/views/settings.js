@@ -5,9 +5,13 @@ import {command, isAdmin, may} from "../session.js";
 import {action, badge, card, checkbox, errorMessage, facts, field, meter, navigate, number, size, sizeLimit, sizePart, sizeArgument, translator} from "../ui.js";
 import {bucketHeader, fileCount} from "./bucket/header.js";
 import {lifecycleCard} from "./bucket/lifecycle.js";
+import {bucketLabel} from "./bucket/names.js";
 import {policyCard} from "./bucket/policy.js";
 import {longAction} from "./files/actions.js";
+import {removeRecordsOf} from "./files/move-journal.js";
 import {emptyBucket} from "./files/operations.js";
+import {emptyTrash, hasOnlyTrash} from "./files/trash-operations.js";
+import {trashDays} from "./files/trash-settings.js";
 
 const t = await translator("bucket-settings");
 
@@ -23,7 +27,7 @@ export default async function ({bucket}) {
     quotaCard(info),
     await Promise.all(ownerCards.map(render => render(info.name).catch(errorMessage))),
     isAdmin() && ownerCard(info),
-    deletionCard(info),
+    deletionCard(info, info.versioned && await trashDays(info.name) > 0),
   ];
 }
 
@@ -48,9 +52,11 @@ function quotaCard({name, bytes, max_bytes, objects, max_objects, user}) {
 /** @param {string} bucket */
 async function versioningCard(bucket) {
   const isOn = text((await s3("GET", bucket, {versioning: ""})).xml, "Status") === "Enabled", next = isOn ? "Suspended" : "Enabled";
+  const days = await trashDays(bucket);
   return card({
     title: [t("Versioning"), " ", isOn ? badge(t("On"), "good") : badge(t("Off"))], icon: "history",
-    description: isOn ? t("Overwritten and deleted files are kept as older versions.") : t("Overwritten and deleted files cannot be restored."),
+    description: days ? t("The trash needs versioning. Days until it deletes a file: {}.", days)
+      : isOn ? t("Overwritten and deleted files are kept as older versions.") : t("Overwritten and deleted files cannot be restored."),
     actions: action(isOn ? t("Suspend versioning") : t("Enable versioning"), {
       description: isOn ? t("Existing versions are kept.") : t("Older versions count towards the quota. A lifecycle rule can delete them."),
       args: () => ["aws", "s3api", "put-bucket-versioning", "--bucket", bucket, "--versioning-configuration", `Status=${next}`],
@@ -69,23 +75,25 @@ const ownerCard = ({name, user}) => card({
   }),
 });
 
-/** @param {BucketInfo} info */
-function deletionCard({name, objects, bytes, functions}) {
+/** @param {BucketInfo} info @param {boolean} hasTrash */
+function deletionCard({name, objects, bytes, functions}, hasTrash) {
   const isOwner = may(name, "owner"), canEmpty = isOwner && may(name, "read") && may(name, "write");
   const remove = longAction(t("Delete bucket"), {
-    icon: "trash", danger: true, confirm: name, description: t("This cannot be undone. The name becomes available to others.") + (functions ? ` ${t("Its functions are deleted, too.")}` : ""),
+    icon: "trash", danger: true, confirm: bucketLabel(name), description: t("This cannot be undone. The name becomes available to others.") + (functions ? ` ${t("Its functions are deleted, too.")}` : "")
+      + (hasTrash ? ` ${t("Its trash is deleted, too.")}` : ""),
     fields: () => canEmpty && checkbox(t("Also delete everything in it"), "force", {value: "--force", help: t("{} ({}), and all older versions", fileCount(objects), size(bytes))}),
     args: ({force}) => isOwner ? ["aws", "s3", "rb", `s3://${name}`, force] : ["trousseau", "bucket", "delete", name],
     after: () => navigate("buckets"),
   }, async ({force}, progress) => {
     if (!isOwner) return command("bucket", "delete", name);
-    if (force) {
+    if (force || (canEmpty && await hasOnlyTrash(name))) {
       // Snapshots prevent the deletion, so they must be noticed before any file is gone.
       const snapshots = await command("snapshot", "list", name).catch(() => []); // only users and operators can see them
       if (snapshots.length) throw new Error(t("This bucket has snapshots. Delete them first."));
-      await emptyBucket(name, progress);
+      await (force ? emptyBucket : emptyTrash)(name, progress);
     }
-    return s3("DELETE", name);
+    await s3("DELETE", name);
+    removeRecordsOf(name);
   });
   return card({title: t("Delete this bucket"), icon: "trash", danger: true, description: t("Its site, its links and the keys for it stop working."), actions: remove});
 }

@@ -1,9 +1,11 @@
 // The dialogs that act on files and folders.
 
 import {all, decodedText, s3, text} from "../../s3.js";
-import {action, button, field, fill, h, icon, openAction, plural, refresh, translator} from "../../ui.js";
+import {action, button, deferred, field, fill, h, icon, openAction, plural, refresh, translator} from "../../ui.js";
 import {baseName, checkWritable, listFolder, parentOf} from "./listing.js";
-import {deleteEntries, downloadArchive, downloadFile, moveEntries} from "./operations.js";
+import {moveEntries} from "./move.js";
+import {deleteEntries, downloadArchive, downloadFile} from "./operations.js";
+import {trashDays} from "./trash-settings.js";
 
 const t = await translator("files");
 
@@ -39,7 +41,7 @@ export const longAction = (label, options, work) => button(label, () => {
 }, {...options, kind: options.danger ? "danger" : undefined});
 
 /** @param {Entry[]} entries */
-const describe = entries => entries.length === 1 ? t("“{}”", baseName(entries[0].key)) : plural(entries.length, t("{} item"), t("{} items"));
+export const describe = entries => entries.length === 1 ? t("“{}”", baseName(entries[0].key)) : plural(entries.length, t("{} item"), t("{} items"));
 
 /**
  * The source argument and the options with which aws-cli selects these entries. A long selection is abbreviated.
@@ -66,10 +68,10 @@ export function deleteButton(bucket, prefix, entries, after) {
   const {source, options} = selection(bucket, prefix, entries);
   return longAction(t("Delete"), {
     icon: "trash", danger: true, title: t("Delete {}", describe(entries)), after,
-    description: [
-      entries.some(entry => entry.isFolder) && `${t("Folders are deleted with everything in them.")} `,
-      t("Deleted files can be restored only if versioning is enabled."),
-    ],
+    description: entries.some(entry => entry.isFolder) && t("Folders are deleted with everything in them."),
+    fields: () => deferred(trashDays(bucket).then(days => h("div", {class: "description"}, days
+      ? plural(days, t("You can restore files from the trash for {} day."), t("You can restore files from the trash for {} days."))
+      : t("Deleted files can be restored only if versioning is enabled.")))),
     args: () => ["aws", "s3", "rm", source, options],
   }, (_, progress) => deleteEntries(bucket, entries, progress));
 }
@@ -82,7 +84,7 @@ export function renameButton(bucket, entry, after = refresh) {
     icon: "edit", title: t("Rename {}", describe([entry])), after: (_, values) => after(target(values)),
     fields: () => field(t("New name"), "name", {value: baseName(entry.key), pattern: NAME_PATTERN, title: t("A name cannot contain a slash.")}),
     args: values => ["aws", "s3", "mv", source, `s3://${bucket}/${target(values)}`, options],
-  }, async (values, progress) => moveEntries(bucket, [entry], () => target({name: nonEmpty(values.name)}), progress));
+  }, async (values, progress) => moveEntries(bucket, [{...entry, target: target({name: nonEmpty(values.name)})}], progress));
 }
 
 /** @param {string} name */
@@ -102,7 +104,7 @@ export function moveButton(bucket, prefix, entries) {
   return longAction(t("Move"), {
     icon: "move", title: t("Move {}", describe(entries)), fields: () => folderField(bucket, prefix),
     args: values => ["aws", "s3", "mv", source, `s3://${bucket}/${entries.length === 1 ? target(values, entries[0]) : asPrefix(values.folder)}`, options],
-  }, (values, progress) => moveEntries(bucket, entries, entry => target(values, entry), progress));
+  }, (values, progress) => moveEntries(bucket, entries.map(entry => ({...entry, target: target(values, entry)})), progress));
 }
 
 /** A field for a folder's path, with buttons that walk through the folders. @param {string} bucket @param {string} start */

@@ -2,6 +2,7 @@
 
 import {all, decodedText, s3, text} from "../../s3.js";
 import {number, translator} from "../../ui.js";
+import {searchMatches} from "./search-matches.js";
 
 const t = await translator("files");
 
@@ -12,13 +13,13 @@ const t = await translator("files");
  * @property {number} bytes
  * @property {number} modifiedMs
  * @property {string} [etag]
- * @property {string} [versionId] The delete marker of a deleted file.
+ * @property {string} [versionId] For a deleted file, its delete marker.
  */
 /** @typedef {import("../../ui/data-table.js").Page<Entry>} Page */
 /** @typedef {{bucket: string, prefix: string, deleted?: boolean}} Place */
 
 /** The deploys of a site. Changing them by hand would break it, so they are not listed. */
-const SITE_PREFIX = ".trousseau-site/";
+export const SITE_PREFIX = ".trousseau-site/";
 const FIRST_PAGE_KEYS = 200, PAGE_KEYS = 1000;
 /** A search reads this many names before it asks whether to go on. */
 const SCAN_KEYS = 20_000;
@@ -74,16 +75,13 @@ export async function listFolder(place, start = "", query = {"max-keys": FIRST_P
  * @param {Place} place @param {string} search @returns {Promise<Page>}
  */
 export async function searchFolder(place, search) {
-  const start = place.prefix + search, needle = search.toLowerCase();
-  /** @param {Entry} entry */
-  const isNewMatch = ({key}) => !key.endsWith("/") && key.slice(place.prefix.length).toLowerCase().includes(needle)
-    && !(key.startsWith(start) && !key.includes("/", start.length));
+  const matches = searchMatches(place.prefix, search);
   /** @param {import("../../s3.js").Query} query @param {number} before @returns {Promise<Page>} */
   async function scan(query, before) {
     const {entries, marker, count} = await listOnce(place, query), scanned = before + count;
     const shouldPause = Math.floor(scanned / SCAN_KEYS) > Math.floor(before / SCAN_KEYS);
     return {
-      rows: entries.filter(isNewMatch), next: marker && (() => scan(marker, scanned)),
+      rows: entries.flatMap(matches), next: marker && (() => scan(marker, scanned)),
       paused: shouldPause ? t("Searched {} names. A search for the start of a name is complete at once.", number(scanned)) : undefined,
     };
   }

@@ -1,8 +1,11 @@
-// Deletes, moves and downloads many objects. Each operation reports its progress, and stops when its signal aborts.
+// Deletes, copies and downloads many objects. Each operation reports its progress, and stops when its signal aborts.
 
-import {S3Error, all, decodedText, escapeXml, pathOf, presign, s3, text} from "../../s3.js";
+import {all, decodedText, escapeXml, ignore, pathOf, presign, s3, text} from "../../s3.js";
+import {checkSession} from "../../session.js";
 import {h, number, size, sizeLimit, translator} from "../../ui.js";
-import {baseName, checkWritable, forEachLimited, objectsOf} from "./listing.js";
+import {bucketLabel} from "../bucket/names.js";
+import {baseName, forEachLimited, objectsOf} from "./listing.js";
+import {trashDays} from "./trash-settings.js";
 import {ZIP_BYTES_MAX, ZIP_FILES_MAX, zip} from "./zip.js";
 
 const t = await translator("files");
@@ -10,7 +13,8 @@ const t = await translator("files");
 /** @import {Entry} from "./listing.js" */
 /** @typedef {{signal: AbortSignal, report: (text: string) => void}} Progress */
 
-const PARALLEL_REQUESTS = 4;
+export const PARALLEL_REQUESTS = 4;
+const BATCH_OBJECTS_MAX = 1000;
 const ENCRYPTION_HEADERS = ["x-amz-server-side-encryption", "x-amz-server-side-encryption-aws-kms-key-id"];
 
 /** @param {string} bucket @param {{key: string, versionId?: string}[]} objects At most 1,000. @param {AbortSignal} signal */
@@ -21,8 +25,19 @@ async function deleteBatch(bucket, objects, signal) {
   if (failure) throw new Error(`${text(failure, "Key")}: ${text(failure, "Message")}`);
 }
 
+/** @param {string} bucket @param {{key: string, versionId?: string}[]} objects @param {AbortSignal} signal */
+export async function deleteObjects(bucket, objects, signal) {
+  for (let index = 0; index < objects.length; index += BATCH_OBJECTS_MAX) await deleteBatch(bucket, objects.slice(index, index + BATCH_OBJECTS_MAX), signal);
+}
+
 /** @param {string} bucket @param {Entry[]} entries @param {Progress} progress */
 export async function deleteEntries(bucket, entries, {signal, report}) {
+  const folders = entries.filter(entry => entry.isFolder);
+  if (folders.length && await trashDays(bucket)) {
+    // Two delete markers on a folder's key tell the trash when its deletion began. A full quota must not prevent the deletion.
+    const mark = (/** @type {Entry} */ {key}) => s3("DELETE", `${bucket}/${key}`, {}, undefined, {}, {signal});
+    await forEachLimited(folders, PARALLEL_REQUESTS, folder => mark(folder).then(() => mark(folder)).catch(ignore("QuotaExceeded")));
+  }
   let count = 0;
   for await (const objects of objectsOf(bucket, entries, signal)) {
     await deleteBatch(bucket, objects, signal);
@@ -53,52 +68,12 @@ export async function copyObject(from, to, {versionId, headers}) {
   return s3("PUT", to, {}, undefined, {...headers, ...encryption, "x-amz-copy-source": source});
 }
 
-/**
- * Gives each entry the key that `target` returns. It never replaces a file. If it is interrupted, each
- * file is in at least one of the two places.
- * @param {string} bucket @param {Entry[]} entries @param {(entry: Entry) => string} target @param {Progress} progress
- */
-export async function moveEntries(bucket, entries, target, {signal, report}) {
-  const moves = entries.filter(entry => target(entry) !== entry.key), folders = moves.filter(entry => entry.isFolder);
-  // If a folder and its target overlapped, the listing could return a file again after its move.
-  const overlaps = (/** @type {Entry} */ folder) => folder.key.startsWith(target(folder)) || moves.some(entry => target(entry).startsWith(folder.key));
-  if (folders.some(overlaps)) throw new Error(t("A folder cannot be moved into itself."));
-  for (const entry of moves) checkWritable(target(entry));
-  let count = 0, canRename = true;
-  const remove = (/** @type {Entry} */ {key, etag}) => s3("DELETE", `${bucket}/${key}`, {}, undefined, {"if-match": etag ?? "*"});
-  /** @param {Entry} object @param {string} key */
-  async function move(object, key) {
-    const from = `${bucket}/${object.key}`, to = `${bucket}/${key}`, condition = {"if-none-match": "*"};
-    try {
-      if (canRename) return await s3("PUT", to, {renameObject: ""}, undefined, {...condition, "x-amz-rename-source": pathOf(from)}, {signal});
-    } catch (error) {
-      // A bucket with versions has no atomic rename.
-      if (!(error instanceof S3Error && error.code === "InvalidBucketState")) throw error;
-      canRename = false;
-    }
-    signal.throwIfAborted();
-    await copyObject(from, to, {headers: {...condition, "x-amz-copy-source-if-match": object.etag ?? "*"}});
-    return remove(object);
-  }
-  for await (const objects of objectsOf(bucket, moves, signal)) {
-    await forEachLimited(objects, PARALLEL_REQUESTS, async object => {
-      const folder = folders.find(entry => object.key.startsWith(entry.key));
-      const key = folder ? target(folder) + object.key.slice(folder.key.length) : target(object);
-      await move(object, key).catch(error => {
-        if (error.status !== 412) throw error;
-        if (key.endsWith("/") && !object.bytes) return remove(object); // two folders merge
-        throw new Error(t("“{}” already exists, or “{}” has just changed. It was not moved.", key, object.key));
-      });
-      report(t("Moved so far: {}", number(++count)));
-    });
-  }
-}
-
 /** @param {string} href @param {string} name */
 const save = (href, name) => h("a", {href, download: name, ...!href.startsWith("blob:") && {target: "_blank"}}).click();
 
 /** @param {string} bucket @param {string} key @param {string} [versionId] */
 export async function downloadFile(bucket, key, versionId) {
+  await checkSession(); // the browser would show the refusal in place of the console
   save(await presign(`${bucket}/${key}`, 3600, {versionId, "response-content-disposition": "attachment"}), baseName(key));
 }
 
@@ -118,6 +93,7 @@ export async function downloadArchive(bucket, prefix, entries, {signal, report})
   const files = [];
   await forEachLimited(objects, PARALLEL_REQUESTS, async ({key, modifiedMs}) => {
     const response = await fetch(await presign(`${bucket}/${key}`, 3600), {signal, cache: "no-store"});
+    if (response.status === 403) await checkSession();
     if (!response.ok) throw new Error(`${key}: HTTP ${response.status}`);
     const blob = await response.blob();
     files.push({path: key.slice(prefix.length), blob, modifiedMs});
@@ -125,6 +101,6 @@ export async function downloadArchive(bucket, prefix, entries, {signal, report})
   });
   const url = URL.createObjectURL(await zip(files));
   signal.throwIfAborted();
-  save(url, `${baseName(entries.length === 1 ? entries[0].key : prefix || bucket)}.zip`);
+  save(url, `${baseName(entries.length === 1 ? entries[0].key : prefix || bucketLabel(bucket))}.zip`);
   setTimeout(() => URL.revokeObjectURL(url), 60_000);
 }

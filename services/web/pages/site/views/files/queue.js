@@ -101,6 +101,7 @@ class Batch {
       : existing.slice(0, PROBLEMS_SHOWN).map(([path]) => h("div", {class: "batch-file"}, h("span", {}, path)));
     fill(this.element,
       h("div", {class: `batch-title ${failed.length ? "bad" : "warn"}`, role: "alert"}, icon("warning"), h("strong", {}, title)), lines,
+      failed.some(([, error]) => error instanceof S3Error && error.code === "QuotaExceeded") && h("small", {}, t("If a bucket has a trash, empty it to make room.")),
       row(failed.length
         ? button(t("Try again"), () => { again(failed.map(([chosen]) => chosen), this.replace); next(); }, {small: true})
         : button(t("Replace"), () => { again([...existing], true); next(); }, {small: true, kind: "danger"}),
