@@ -4,6 +4,8 @@ pub mod certificates;
 pub mod clients;
 pub mod functions;
 pub mod handshakes;
+pub mod issuer;
 pub mod passage;
 pub mod self_service;
 pub mod signed;
+pub mod site_login;

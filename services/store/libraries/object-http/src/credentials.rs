@@ -28,7 +28,7 @@ use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use stored_sites::{Password, State};
+use stored_sites::{Protection, State};
 
 /// Metadata's reply about a key and a bucket.
 pub struct Authorized {
@@ -67,7 +67,7 @@ pub struct Authorized {
     read_through: OnceCell<Option<Rc<String>>>,
     website: OnceCell<Option<Rc<WebsiteConfiguration>>>,
     site: OnceCell<Option<Rc<State>>>,
-    site_password: OnceCell<Option<Rc<Password>>>,
+    site_password: OnceCell<Option<Rc<Protection>>>,
     /// The last signing key used, with its day and region. Cached, because deriving it costs more
     /// than verifying a signature.
     signing: RefCell<Option<(String, String, SigningKey)>>,
@@ -174,11 +174,11 @@ pub const SITE: Setting<State> = Setting {
     slot: |authorized| &authorized.site,
     parse: State::from_setting,
 };
-/// The password of a bucket's web site.
-pub const SITE_PASSWORD: Setting<Password> = Setting {
+/// The password or the login of a bucket's web site.
+pub const SITE_PASSWORD: Setting<Protection> = Setting {
     kind: SettingKind::SitePassword,
     slot: |authorized| &authorized.site_password,
-    parse: Password::parse,
+    parse: Protection::parse,
 };
 
 /// The access log of a bucket.

@@ -1,7 +1,7 @@
-//! Trousseau-specific operations for the deploys and the password of a web site. See
+//! Trousseau-specific operations for the deploys, the password and the login of a web site. See
 //! `docs/operations/sites.md`.
 
-use super::bucket_settings::body_within;
+use super::bucket_settings::{self, body_within};
 use super::site_store::{self, check_right, switch};
 use crate::request::Request;
 use crate::site_archives::{Job, Task};
@@ -9,6 +9,7 @@ use http::StatusCode;
 use object_http::budget::Share;
 use object_http::response::{self, Chunk, Response, ResponseBody};
 use protocol::bucket_settings::SettingKind;
+use protocol::site_login::SiteLogin;
 use protocol::units::duration_ms;
 use s3_wire::error::{ErrorCode, S3Error};
 use serde::Serialize;
@@ -18,6 +19,8 @@ use tokio::time::timeout;
 
 /// The length limit of a password's hash.
 const HASH_BYTES_MAX: usize = 256;
+/// The length limit of a login, as JSON.
+const LOGIN_BYTES_MAX: usize = 16 * 1024;
 /// The timeout for receiving an archive. The upload holds memory that other deploys may be waiting
 /// for.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -28,13 +31,15 @@ pub(super) async fn describe(request: &Request<'_>) -> Result<Response, S3Error>
     let admission = &request.admission;
     let name = &admission.bucket()?.name;
     let programs = protocol::functions::bucket_for(name);
+    let login = login(request).await?;
     json(&Description {
         addresses: request.site_addresses.for_bucket(name),
         is_website: admission.has_setting(SettingKind::Website),
         is_public: admission
             .bucket_policy()
             .is_some_and(|policy| policy.is_public()),
-        has_password: admission.has_setting(SettingKind::SitePassword),
+        has_password: admission.has_setting(SettingKind::SitePassword) && login.is_none(),
+        login,
         functions_bucket: admission
             .has_setting(SettingKind::Functions)
             .then_some(programs),
@@ -107,18 +112,50 @@ async fn run(request: &Request<'_>, task: Task, share: Share) -> Result<Response
     json(&outcome.to_json(request.bucket_name(), &addresses))
 }
 
-/// PutBucketSitePassword: the body is the hash, so the password itself is never sent.
+/// PutBucketSitePassword: the body is the hash, so the password itself is never sent. With
+/// `site-password=login`, it is a [`SiteLogin`]. Each replaces the other.
 pub(super) async fn put_password(request: &mut Request<'_>) -> Result<Response, S3Error> {
-    let hash = body_within(request, HASH_BYTES_MAX).await?;
-    Password::parse(&hash).ok_or(invalid("The body is not the hash of a password."))?;
-    switch(request, SettingKind::SitePassword, Some(hash)).await?;
+    let document = if is_about_login(request) {
+        let body = body_within(request, LOGIN_BYTES_MAX).await?;
+        let login: SiteLogin =
+            serde_json::from_slice(&body).map_err(|error| invalid(error.to_string()))?;
+        login.check().map_err(invalid)?;
+        login.to_setting(&[]) // Metadata identifies the groups.
+    } else {
+        let hash = body_within(request, HASH_BYTES_MAX).await?;
+        Password::parse(&hash).ok_or(invalid("The body is not the hash of a password."))?;
+        hash
+    };
+    switch(request, SettingKind::SitePassword, Some(document)).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
-/// DeleteBucketSitePassword.
+/// DeleteBucketSitePassword. It removes only the kind of protection that the request names.
 pub(super) async fn delete_password(request: &Request<'_>) -> Result<Response, S3Error> {
+    let has_login = login(request).await?.is_some();
+    if request.admission.has_setting(SettingKind::SitePassword)
+        && has_login != is_about_login(request)
+    {
+        let why = match has_login {
+            true => "The site has a login, not a password; see `trousseau site login --off`.",
+            false => "The site has a password, not a login; see `trousseau site password --none`.",
+        };
+        return Err(S3Error::with(ErrorCode::InvalidBucketState, why));
+    }
     switch(request, SettingKind::SitePassword, None).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
+}
+
+fn is_about_login(request: &Request<'_>) -> bool {
+    request.parameters.query.get("site-password") == Some("login")
+}
+
+async fn login(request: &Request<'_>) -> Result<Option<SiteLogin>, S3Error> {
+    if !request.admission.has_setting(SettingKind::SitePassword) {
+        return Ok(None);
+    }
+    let document = bucket_settings::read(request, SettingKind::SitePassword).await?;
+    Ok(document.as_deref().and_then(SiteLogin::from_setting))
 }
 
 fn invalid(message: impl Into<String>) -> S3Error {

@@ -61,6 +61,9 @@ pub struct Description {
     pub is_public: bool,
     /// Whether visitors need a password.
     pub has_password: bool,
+    /// The login that visitors need.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<protocol::site_login::SiteLogin>,
     /// The bucket with the site's functions, if it may have any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub functions_bucket: Option<String>,
