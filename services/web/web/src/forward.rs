@@ -11,9 +11,10 @@ mod http1;
 mod http2;
 mod socket;
 
+use crate::login::{Visitor, cookies, wait_for_revocation};
 use crate::sites::Site;
 pub(crate) use body::RequestBody;
-pub(crate) use headers::request_head;
+pub(crate) use headers::{remove_all_spellings, request_head};
 use http::response::Parts;
 use http::{HeaderMap, Request, StatusCode};
 use http_body_util::BodyExt;
@@ -25,6 +26,7 @@ use rustix::net::{Shutdown, shutdown, sockopt};
 use socket::ProgramSocket;
 use std::io;
 use std::os::fd::OwnedFd;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::net::UnixStream;
@@ -105,10 +107,12 @@ impl Connection {
     }
 
     /// Returns once the response head has arrived. The body is streamed as the visitor reads it.
+    /// The exchange ends early if `user` loses their access.
     pub(crate) async fn exchange(
         mut self,
         transport: Transport,
         request: Request<RequestBody>,
+        user: Option<Rc<Visitor>>,
     ) -> Reply {
         let lifetime = self.lifetime.clone();
         let ((send_head, head), (send_chunks, chunks)) = (oneshot::channel(), mpsc::channel(1));
@@ -123,6 +127,7 @@ impl Connection {
             let outcome = tokio::select! {
                 () = send_chunks.closed() => return None,
                 () = lifetime.wait_for_removal() => Outcome::Failed,
+                () = wait_for_revocation(user.as_deref()) => Outcome::Failed,
                 outcome = self.relay(transport, request, visitor) => outcome,
             };
             match outcome {
@@ -196,6 +201,7 @@ impl ResponseSender<'_> {
                 Err(frame) => {
                     let mut trailers = frame.into_trailers().unwrap_or_default();
                     hop_by_hop::remove(&mut trailers);
+                    cookies::remove_from_response(&mut trailers);
                     let _ = self.trailers.send(trailers);
                     break;
                 }

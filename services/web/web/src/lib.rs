@@ -2,7 +2,8 @@
 //!
 //! Given: `web` (a listening socket, if the operator has configured one), `door` (`https` hands
 //! connections over), `bus`. Serves: HTTP. Calls: metadata and block-store, which grant it only
-//! reads, and `functions`. Only objects that the bucket's policy makes public are served. It
+//! reads, `functions` and `_identity`.
+//! Only objects that the bucket's policy makes public are served. It
 //! handles no keys or signatures, cannot write, and knows no paths or addresses. The kernel sends
 //! large objects directly.
 //!
@@ -10,8 +11,8 @@
 //! finds the website and chooses the response; [`object`] serves an object, [`error_page`] writes
 //! the error pages, and [`forward`] passes a request on to one of the [`programs`]. An
 //! installed server is one of the [`sites`]; [`proxy`] serves its requests, and [`tunnel`] its
-//! WebSockets. [`deployed`] serves a site that has deploys, and [`password`] protects a site;
-//! [`server_password`] finds the password of a server.
+//! WebSockets. [`deployed`] serves a site that has deploys, and [`password`] or [`login`] protects
+//! a site; [`protection`] finds that setting for a bucket, and [`server_password`] for a server.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -21,9 +22,11 @@ mod deploy_cache;
 mod deployed;
 mod error_page;
 mod forward;
+mod login;
 mod object;
 mod password;
 mod programs;
+mod protection;
 mod proxy;
 mod request;
 mod server_password;
@@ -36,6 +39,7 @@ use manifests::ENCODED_SETTINGS;
 pub use object_http::Error;
 use object_http::thread_pool::ThreadPool;
 use object_http::worker::{self, Scopes};
+use protocol::site_login::SiteLogin;
 use protocol::{block, metadata};
 use runtime::Given;
 use rustix::net::sockopt;
@@ -64,6 +68,8 @@ pub struct Settings {
     pub console_host: Option<String>,
     /// The networks of the proxies whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<IpNet>,
+    /// The ports at which browsers reach sites with TLS. Empty if the node offers no login.
+    pub login_ports: Vec<u16>,
     /// The sites that are installed servers. This is the only setting that can change at runtime.
     pub servers: Vec<ServerSite>,
 }
@@ -77,6 +83,8 @@ pub struct ServerSite {
     pub service: String,
     /// The paths that the server gets, such as `/api`. The empty one stands for the whole site.
     pub paths: Vec<String>,
+    /// The login that the server requires.
+    pub login: Option<SiteLogin>,
     /// Whether a request may have to wait for the server's start.
     pub stops_when_idle: bool,
     /// Whether the operator has stopped it, so that requests must not wait for it.
@@ -99,6 +107,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
         console: settings.console_host,
         sites: settings.hosts.clone(),
     });
+    login::PORTS.get_or_init(|| settings.login_ports);
     let shared = worker::Settings {
         region: settings.region,
         other_regions: Vec::new(),

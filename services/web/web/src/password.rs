@@ -2,9 +2,7 @@
 
 use crate::request::WebRequest;
 use http::StatusCode;
-use http::header::{AUTHORIZATION, CACHE_CONTROL, HeaderValue};
-use object_http::credentials::SITE_PASSWORD;
-use object_http::metadata::Failure;
+use http::header::AUTHORIZATION;
 use object_http::response::{self, Response};
 use s3_wire::error::ErrorCode;
 use std::cell::RefCell;
@@ -30,20 +28,6 @@ thread_local! {
 /// Called once a second.
 pub(crate) fn tick() {
     ATTEMPTS.take();
-}
-
-/// [`check`] with the password of the request's bucket.
-pub(crate) async fn check_bucket(
-    request: &WebRequest<'_>,
-    fresh: bool,
-) -> Result<(), Box<Response>> {
-    let found = request
-        .worker
-        .setting(&request.bucket, false, &SITE_PASSWORD)
-        .await;
-    let (_, stored) =
-        found.map_err(|error| request.error_page(&Failure::from(error).into(), None))?;
-    check(request, stored.as_deref().ok_or_else(challenge)?, fresh)
 }
 
 /// Checks a request to a site that has a password. The error is the response. Accepts only
@@ -75,12 +59,6 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// Keeps a protected response out of shared caches.
-pub(crate) fn mark_private(response: &mut Response) {
-    let private = HeaderValue::from_static("private");
-    response.headers_mut().append(CACHE_CONTROL, private);
-}
-
 fn admit_attempt(client: IpAddr) -> bool {
     ATTEMPTS.with_borrow_mut(|attempts| {
         let own = attempts.iter().filter(|one| **one == client).count();
@@ -90,7 +68,7 @@ fn admit_attempt(client: IpAddr) -> bool {
     })
 }
 
-fn challenge() -> Response {
+pub(crate) fn challenge() -> Response {
     let mut response = response::empty(StatusCode::UNAUTHORIZED);
     response::set(
         &mut response,

@@ -5,12 +5,15 @@ use object_http::worker::Worker;
 use protocol::bucket_settings::{SettingKind, SettingKinds};
 use protocol::functions::{FunctionError, Functions, OpenFunction, is_function_name};
 use runtime::Link;
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
+use stored_sites::CACHE_TTL;
 
 thread_local! {
     static FUNCTIONS: OnceCell<Rc<Link<Functions>>> = const { OnceCell::new() };
+    /// When [`settings`] last asked metadata, which validates the whole cache of this thread.
+    static VALIDATED_AT: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
 /// The first path segment, if it is a valid function name.
@@ -22,9 +25,20 @@ pub(crate) fn name_in(path: &str) -> Option<&str> {
 pub(crate) async fn settings(worker: &Worker, bucket: &str, fresh: bool) -> Option<SettingKinds> {
     s3_wire::names::check_name_or_alias(bucket).ok()?;
     let (cache, bucket) = (&worker.credentials, Some(bucket));
+    // A request to a function makes no other call to metadata that would reveal a new login.
+    let is_recent = || {
+        VALIDATED_AT
+            .get()
+            .is_some_and(|at| at.elapsed() < CACHE_TTL)
+    };
     let entry = match cache.cached(None, bucket).filter(|_| !fresh) {
-        Some(entry) => entry,
-        None => cache.fetch(&worker.metadata, None, bucket).await.ok()?,
+        Some(entry) if !entry.kinds.has(SettingKind::Functions) || is_recent() => entry,
+        _ => {
+            let started_at = Instant::now();
+            let entry = cache.fetch(&worker.metadata, None, bucket).await.ok()?;
+            VALIDATED_AT.set(Some(started_at));
+            entry
+        }
     };
     let kinds = entry.kinds;
     kinds.has(SettingKind::Functions).then_some(kinds)

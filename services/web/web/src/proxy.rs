@@ -5,6 +5,7 @@
 //! is connected.
 
 use crate::forward::{self, Connection, Lifetime, Reply, RequestBody, Transport};
+use crate::login::Visitor;
 use crate::sites::{SITES, Site};
 use crate::tunnel::{self, Tunnel};
 use http::Request;
@@ -37,9 +38,9 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
 /// The upper bound on the connect retry delay.
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(500);
 /// Once this many links to servers are open, a thread closes one before it opens another. The bus
-/// limits the connections per process. Each thread needs three connections for other services, and
+/// limits the connections per process. Each thread needs four connections for other services, and
 /// one more if it has no link to close.
-const LINKS_MAX: usize = protocol::bus::CONNECTIONS_MAX - 4 * WORKERS_MAX;
+const LINKS_MAX: usize = protocol::bus::CONNECTIONS_MAX - 5 * WORKERS_MAX;
 
 /// The number of open links across all threads.
 static LINKS: AtomicUsize = AtomicUsize::new(0);
@@ -118,6 +119,7 @@ impl Server {
         received: &Parts,
         mut head: Parts,
         body: RequestBody,
+        visitor: Option<Rc<Visitor>>,
     ) -> Response {
         if self.site.is_stopped.load(Ordering::Relaxed) {
             return forward::unavailable("it is stopped");
@@ -145,7 +147,8 @@ impl Server {
         let mut request = Request::from_parts(head, body);
         let reply = loop {
             request = match (
-                self.send(&worker.bus, route, transport, request).await,
+                self.send(&worker.bus, route, transport, request, visitor.clone())
+                    .await,
                 retry_head.take(),
             ) {
                 (Reply::NoHttp2(unsent), _) => {
@@ -161,6 +164,7 @@ impl Server {
                 let tunnel = Tunnel {
                     connection,
                     admission,
+                    user: visitor,
                     _upstream: upstream,
                 };
                 let mut response = tunnel.into_response(head, buffered_bytes);
@@ -181,6 +185,7 @@ impl Server {
         route: &str,
         transport: Transport,
         request: Request<RequestBody>,
+        visitor: Option<Rc<Visitor>>,
     ) -> Reply {
         let timeout = match self.site.stops_when_idle.load(Ordering::Relaxed) {
             true => WAKE_TIMEOUT,
@@ -193,7 +198,7 @@ impl Server {
             () = tokio::time::sleep(timeout) => Err("it is not listening".into()),
         };
         match connected {
-            Ok(connection) => connection.exchange(transport, request).await,
+            Ok(connection) => connection.exchange(transport, request, visitor).await,
             Err(why) => Reply::Response(forward::unavailable(&why)),
         }
     }

@@ -3,17 +3,20 @@
 //!
 //! Source: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/WebsiteHosting.html>
 
+mod proxied;
+
 use crate::deploy_cache;
 use crate::deployed::{DeployRequest, find_preview};
 use crate::error_page::error_page;
-use crate::forward::{self, RequestBody, Transport};
+use crate::forward::RequestBody;
+use crate::login;
 use crate::object::{Purpose, exists, find_redirect, object};
 use crate::password;
-use crate::programs;
+use crate::protection;
 use crate::proxy::Server;
 use crate::server_password;
 use crate::website::{Website, bucket_of, host};
-use http::header::{AUTHORIZATION, HeaderValue, LOCATION, ORIGIN};
+use http::header::{HeaderValue, LOCATION, ORIGIN};
 use http::request::Parts;
 use http::{Method, Request as HttpRequest, StatusCode, Uri};
 use hyper::body::{Body, Incoming};
@@ -21,13 +24,11 @@ use object_http::client::{Client, Peer};
 use object_http::cors;
 use object_http::http2::{self, Http2Body, StreamHandler};
 use object_http::limits::STALE_RETRIES_MAX;
-use object_http::metadata::Failure;
 use object_http::parsed_request::ParsedRequest;
 use object_http::response::{self, Response};
 use object_http::server::Handler;
 use object_http::traffic::RequestRecord;
 use object_http::worker::Worker;
-use percent_encoding::percent_decode_str;
 use protocol::bucket_settings::{SettingKind, SettingKinds};
 use s3_wire::error::{ErrorCode, S3Error};
 use s3_wire::location;
@@ -35,6 +36,7 @@ use s3_wire::names::{Resource, check_key, split_path};
 use s3_wire::routing::Operation;
 use s3_wire::settings::{Protocol, RedirectResponse, WebsiteConfiguration, WebsiteRequest};
 use std::cell::Cell;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -68,6 +70,7 @@ impl Web {
                 RequestRecord::invalid(peer.address),
             ),
         };
+        login::cookies::finish_response(&mut response);
         worker
             .traffic
             .add(record, request_id, started_at, &mut response);
@@ -115,6 +118,7 @@ impl Handler for Web {
         Server::refresh();
         deploy_cache::tick();
         password::tick();
+        login::tick();
         server_password::tick(worker);
     }
 }
@@ -125,8 +129,10 @@ pub(crate) struct WebRequest<'a> {
     /// Without the query, which only redirects use.
     pub(crate) head: Parts,
     /// With the query.
-    uri: Uri,
+    pub(crate) uri: Uri,
     pub(crate) client: Client,
+    /// The other end of the connection, which may be a proxy.
+    peer: IpAddr,
     request_id: &'a str,
     /// As received, for redirects.
     host: String,
@@ -175,6 +181,7 @@ impl<'a> WebRequest<'a> {
             head,
             uri,
             client,
+            peer: peer.address.to_canonical(),
             request_id,
             host,
             protocol,
@@ -211,6 +218,11 @@ impl<'a> WebRequest<'a> {
         if let Some((id, site)) = find_preview(self.worker, &self.bucket).await {
             (self.preview, self.bucket) = (Some(id.to_owned()), site.to_owned());
         }
+        if login::is_own_path(self.uri.path())
+            && let Some(response) = Box::pin(protection::serve_login(self)).await
+        {
+            return response;
+        }
         if let Some(response) = self.call_function(body, false).await {
             return response;
         }
@@ -219,64 +231,6 @@ impl<'a> WebRequest<'a> {
             true => self.call_function(body, true).await.unwrap_or(response),
             false => response,
         }
-    }
-
-    /// `None` if the server has been removed meanwhile.
-    async fn call_server(
-        &self,
-        server: Rc<Server>,
-        body: &mut Option<RequestBody>,
-    ) -> Option<Response> {
-        let stored = match server_password::current(self.worker, &server.site).await {
-            Ok(stored) => stored,
-            Err(error) => return Some(self.error_page(&Failure::from(error).into(), None)),
-        };
-        if server.site.is_removed() {
-            return Box::pin(self.call_server(Server::find(&self.bucket)?, body)).await;
-        }
-        let Some(mut head) = self.forwarded_head() else {
-            return Some(response::empty(StatusCode::NOT_IMPLEMENTED));
-        };
-        if let Some(stored) = &stored {
-            if let Err(refusal) = password::check(self, stored, true) {
-                return Some(*refusal);
-            }
-            head.headers.remove(AUTHORIZATION);
-        }
-        let path = percent_decode_str(self.uri.path()).decode_utf8_lossy();
-        let Some(route) = server.site.route(&path) else {
-            return Some(self.error_page(&ErrorCode::NoSuchKey.into(), None));
-        };
-        let mut response = server
-            .respond(self.worker, &route, &self.head, head, body.take()?)
-            .await;
-        if stored.is_some() {
-            password::mark_private(&mut response);
-        }
-        Some(response)
-    }
-
-    /// `None` if the path names no function.
-    async fn call_function(&self, body: &mut Option<RequestBody>, fresh: bool) -> Option<Response> {
-        let name = programs::name_in(self.uri.path())?;
-        let kinds = programs::settings(self.worker, &self.bucket, fresh).await?;
-        self.settings.set(kinds);
-        // Boxed, because these futures are large and few requests need them.
-        let opened = Box::pin(programs::function(self.worker, &self.bucket, name)).await?;
-        let Some(head) = self.forwarded_head() else {
-            return Some(response::empty(StatusCode::NOT_IMPLEMENTED));
-        };
-        let request = HttpRequest::from_parts(head, body.take()?);
-        Some(match opened {
-            Ok(connection) => Box::pin(connection.exchange(Transport::Http1, request))
-                .await
-                .into_response(),
-            Err(why) => forward::unavailable(&why),
-        })
-    }
-
-    fn forwarded_head(&self) -> Option<Parts> {
-        forward::request_head(&self.head, &self.uri, &self.host, self.client)
     }
 
     async fn serve_objects(&self) -> Response {
@@ -338,10 +292,8 @@ impl<'a> WebRequest<'a> {
                 }
                 Err(error) => return self.error_page(&error, None),
             };
-            let has_password = website.authorized.kinds.has(SettingKind::SitePassword);
-            if has_password
-                && let Err(refusal) = Box::pin(password::check_bucket(self, fresh)).await
-            {
+            let is_protected = website.authorized.kinds.has(SettingKind::SitePassword);
+            if is_protected && let Err(refusal) = Box::pin(protection::check(self, fresh)).await {
                 match fresh {
                     true => return *refusal,
                     false => fresh = true,
@@ -360,8 +312,8 @@ impl<'a> WebRequest<'a> {
                 continue; // unreachable: such a website redirects every request
             };
             let mut response = self.page(&website, index, error.as_deref()).await;
-            if has_password {
-                password::mark_private(&mut response);
+            if is_protected {
+                protection::mark_private(&mut response);
             }
             if self.worker.credentials.revision() == website.authorized.revision {
                 return response;

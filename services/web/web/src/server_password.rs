@@ -1,4 +1,5 @@
 //! Finds the password of an installed server's site: a setting of the bucket with the site's name.
+//! That setting can hold a login instead, which is treated alike.
 //!
 //! A proxied request makes no other call to metadata that would reveal a change. So a lookup is
 //! valid for [`CACHE_TTL`], which passes before a new password is acknowledged.
@@ -13,7 +14,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use stored_sites::{CACHE_TTL, Password};
+use stored_sites::{CACHE_TTL, Protection};
 
 /// How long a request waits for its own lookup and for those before it.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -23,7 +24,7 @@ const LAST_COPY_INTERVAL: Duration = Duration::from_millis(500);
 /// The result of a lookup.
 pub(crate) struct Lookup {
     started_at: Instant,
-    password: Option<Password>,
+    password: Option<Protection>,
 }
 
 /// Called once a second, so that a new password also ends WebSockets and long requests.
@@ -40,7 +41,7 @@ pub(crate) fn tick(worker: &Rc<Worker>) {
 pub(crate) async fn current(
     worker: &Worker,
     site: &Arc<Site>,
-) -> Result<Option<Password>, MetadataError> {
+) -> Result<Option<Protection>, MetadataError> {
     let arrived_at = Instant::now();
     let lookup = async {
         let mut last = site.password.lock().await;
@@ -67,7 +68,7 @@ pub(crate) async fn current(
     found.map_err(|_| MetadataError::Unavailable("timed out".into()))?
 }
 
-async fn fetch(worker: &Worker, site: &Site) -> Result<Option<Password>, MetadataError> {
+async fn fetch(worker: &Worker, site: &Site) -> Result<Option<Protection>, MetadataError> {
     let mut current = pin!(read(worker, &site.name, 0));
     // The node may lose its lease while it waits for the current value.
     while site.is_local.load(Ordering::Relaxed) {
@@ -86,7 +87,7 @@ async fn read(
     worker: &Worker,
     name: &str,
     revision: u64,
-) -> Result<Option<Password>, MetadataError> {
+) -> Result<Option<Protection>, MetadataError> {
     let (metadata, kind) = (&worker.metadata, SettingKind::SitePassword);
     let find = Authorize {
         access_key: None,
@@ -102,6 +103,6 @@ async fn read(
         .await?;
     let damaged = || MetadataError::Refused(format!("the password of site {name} is damaged"));
     document
-        .map(|text| Password::parse(&text).ok_or_else(damaged))
+        .map(|text| Protection::parse(&text).ok_or_else(damaged))
         .transpose()
 }

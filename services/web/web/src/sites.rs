@@ -4,6 +4,7 @@
 use crate::ServerSite;
 use crate::server_password::Lookup;
 use object_http::limits::ConnectionLimits;
+use protocol::site_login::SiteLogin;
 use runtime::log::LimitWarning;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,13 +22,15 @@ pub(crate) struct Sites {
     all: Mutex<Vec<Arc<Site>>>,
 }
 
-/// One site. Assigning its name to another server, or a new password, replaces the entry.
+/// One site. Assigning its name to another server, or a new password or login, replaces the entry.
 pub(crate) struct Site {
     pub(crate) name: String,
     /// The service name of the installed server.
     pub(crate) service: String,
     /// See [`ServerSite::paths`].
     paths: Vec<String>,
+    /// See [`ServerSite::login`].
+    pub(crate) login: Option<SiteLogin>,
     /// See [`ServerSite::stops_when_idle`].
     pub(crate) stops_when_idle: AtomicBool,
     /// See [`ServerSite::is_stopped`].
@@ -73,6 +76,7 @@ impl Sites {
                 site.name == server.name
                     && site.service == server.service
                     && site.paths == server.paths
+                    && site.login == server.login
             };
             let site = match old_sites.iter().position(is_same) {
                 Some(index) => old_sites.swap_remove(index),
@@ -80,6 +84,7 @@ impl Sites {
                     server.name,
                     server.service,
                     server.paths,
+                    server.login,
                     limits.proxied_max() * SITE_SHARE_PERCENT / 100,
                 )),
             };
@@ -104,6 +109,7 @@ impl Sites {
                     old.name.clone(),
                     old.service.clone(),
                     old.paths.clone(),
+                    old.login.clone(),
                     old.connections_max,
                 )
             });
@@ -114,11 +120,18 @@ impl Sites {
 }
 
 impl Site {
-    fn new(name: String, service: String, paths: Vec<String>, connections_max: usize) -> Self {
+    fn new(
+        name: String,
+        service: String,
+        paths: Vec<String>,
+        login: Option<SiteLogin>,
+        connections_max: usize,
+    ) -> Self {
         Self {
             name,
             service,
             paths,
+            login,
             stops_when_idle: AtomicBool::default(),
             is_stopped: AtomicBool::default(),
             is_local: AtomicBool::default(),
@@ -195,6 +208,7 @@ mod tests {
             name: name.into(),
             service: service.into(),
             paths: vec![String::new()],
+            login: None,
             stops_when_idle: false,
             is_stopped: false,
             is_local: true,

@@ -2,6 +2,7 @@
 //! of the handshake, and the bytes between visitor and server afterwards.
 
 use crate::forward::Connection;
+use crate::login::{Visitor, wait_for_revocation};
 use crate::sites::Admission;
 use http::header::{CONNECTION, HeaderValue, UPGRADE};
 use http::request::Parts;
@@ -16,6 +17,7 @@ use rustix::net::{Shutdown, shutdown, sockopt};
 use std::future::poll_fn;
 use std::io;
 use std::os::fd::AsFd;
+use std::rc::Rc;
 use tokio::io::Interest;
 use tokio::net::UnixStream;
 use tokio::net::unix::ReadHalf;
@@ -27,6 +29,8 @@ const REFUSED_PROTOCOLS: [&str; 4] = ["h2c", "h2", "http", "tls"];
 pub(crate) struct Tunnel {
     pub(crate) connection: Connection,
     pub(crate) admission: Admission,
+    /// The tunnel ends when they lose their access.
+    pub(crate) user: Option<Rc<Visitor>>,
     pub(crate) _upstream: Upstream,
 }
 
@@ -86,6 +90,7 @@ impl Tunnel {
         tokio::select! {
             biased;
             () = self.admission.0.wait_for_removal() => {}
+            () = wait_for_revocation(self.user.as_deref()) => {}
             _ended = copied => {}
         }
     }

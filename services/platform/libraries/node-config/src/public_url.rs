@@ -31,6 +31,11 @@ impl PublicUrl {
 }
 
 impl SiteUrl {
+    /// The port, also if it is the default of the scheme.
+    pub fn port(&self) -> Option<u16> {
+        Some(split(&self.0)?.2)
+    }
+
     /// The domain below which the sites are.
     pub fn domain(&self) -> Option<&str> {
         split(&self.0)?.1.strip_prefix("*.")

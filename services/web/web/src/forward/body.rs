@@ -1,6 +1,7 @@
 //! The body of a visitor's request, in any version of HTTP.
 
-use super::headers::remove_untrusted;
+use super::headers::{remove_all_spellings, remove_untrusted};
+use crate::login::IDENTITY_HEADERS;
 use hyper::body::{Body, Bytes, Frame, Incoming};
 use object_http::http2::{Http2Body, InterimSender};
 use std::io;
@@ -41,6 +42,7 @@ impl Body for RequestBody {
             // Some servers merge trailers into the headers.
             if let Some(trailers) = frame.trailers_mut() {
                 remove_untrusted(trailers);
+                remove_all_spellings(trailers, &IDENTITY_HEADERS);
             }
             frame
         })

@@ -52,10 +52,16 @@ pub(super) fn remove_untrusted(headers: &mut HeaderMap) {
     hop_by_hop::remove(headers);
     headers.remove(FORWARDED);
     headers.remove(PROXY_AUTHORIZATION); // meant for a proxy on the visitor's side
+    crate::login::cookies::remove_from_request(headers);
+    remove_all_spellings(headers, &TRUSTED);
+}
+
+/// Removes the headers that a program could take for one of `names`.
+pub(crate) fn remove_all_spellings(headers: &mut HeaderMap, names: &[&str]) {
     let forged = Vec::from_iter(
         headers
             .keys()
-            .filter(|name| is_trusted(name.as_str()))
+            .filter(|name| is_among(name.as_str(), names))
             .cloned(),
     );
     for name in forged {
@@ -64,11 +70,11 @@ pub(super) fn remove_untrusted(headers: &mut HeaderMap) {
 }
 
 /// Ignores the kind of punctuation, because CGI, PHP and WSGI read `X_Real_IP` as `X-Real-IP`.
-fn is_trusted(name: &str) -> bool {
+fn is_among(name: &str, names: &[&str]) -> bool {
     let words = || name.split(|char: char| !char.is_ascii_alphanumeric());
-    TRUSTED
+    names
         .iter()
-        .any(|trusted| trusted.len() == name.len() && trusted.split('-').eq(words()))
+        .any(|one| one.len() == name.len() && one.split('-').eq(words()))
 }
 
 /// The response head as the visitor receives it. `None` if the body has a transfer coding that

@@ -119,6 +119,7 @@ async fn send(
             };
             let (status, mut headers) = *interim;
             hop_by_hop::remove(&mut headers);
+            crate::login::cookies::remove_from_response(&mut headers);
             headers.remove(CONTENT_LENGTH);
             visitor.send(status, headers);
         }
