@@ -1,7 +1,8 @@
-//! `trousseau site deploy`, `list`, `rollback`, `prune` and `password`. They are S3 requests, so a
-//! site's author needs only an access key.
+//! `trousseau site deploy`, `list`, `rollback`, `prune`, `password` and `login`. They are S3
+//! requests, so a site's author needs only an access key.
 
 mod connection;
+mod login;
 
 use super::key_import::read_secret;
 use crate::output::{Output, notice};
@@ -65,6 +66,12 @@ pub(super) enum Command {
         #[command(flatten)]
         target: Target,
     },
+    /// Admit only the members of groups to a site. They log in with their accounts.
+    ///
+    /// It covers files, previews and functions, and replaces the site's password or earlier login.
+    /// The nodes need a `console.url` with https.
+    #[command(add = local("site login minutes --group board --exempt /public\nsite login minutes --off"))]
+    Login(login::LoginOptions),
 }
 
 #[derive(Args)]
@@ -87,6 +94,7 @@ impl Command {
     pub(super) fn run(self, data: &Path) -> Result<Output, String> {
         match self {
             Self::Deploy(options) => deploy(data, &options),
+            Self::Login(options) => login::run(data, options),
             Self::List(target) => list(&target.open(data)?),
             Self::Rollback { id, target } => rollback(&target.open(data)?, id.as_deref()),
             Self::Prune {
@@ -214,10 +222,13 @@ fn list(site: &Connection<'_>) -> Result<Output, String> {
     if description.has_password {
         text += "Visitors need a password.\n";
     }
-    Ok((
-        text,
-        json!({"site": site.name, "password": description.has_password, "deploys": rows}),
-    ))
+    let mut fields =
+        json!({"site": site.name, "password": description.has_password, "deploys": rows});
+    if let Some(login) = &description.login {
+        text += &login::describe(login);
+        console::report::insert(&mut fields, "login", json!(login));
+    }
+    Ok((text, fields))
 }
 
 fn rollback(site: &Connection<'_>, id: Option<&str>) -> Result<Output, String> {
@@ -254,15 +265,13 @@ fn set_password(data: &Path, target: &Target, may_create: bool) -> Result<Output
             "the password must be one line on the standard input; --none removes it".into(),
         );
     }
-    // The password of an application's site is a setting of a private bucket with the site's name.
     let application = target.application(data);
-    let is_new = (may_create || application.is_some()) && target.create(data)?;
-    let site = target.open(data)?;
-    if is_new && application.is_none() {
-        // An S3 endpoint reveals an application only by this refusal.
-        let _refusal = site.publish()?;
-    }
-    site.set_password(Some(&Password::new(password.as_bytes(), runtime::random())))?;
+    let site = target.protect(data, may_create, application.is_some(), &|site| {
+        if site.describe().is_ok_and(|before| before.login.is_some()) {
+            notice("The password replaces the site's login.\n");
+        }
+        site.set_password(Some(&Password::new(password.as_bytes(), runtime::random())))
+    })?;
     let mut text = format!(
         "Site {} now asks for this password, with any user name.\n",
         site.name

@@ -242,7 +242,7 @@ fn rules(caller: &Authorization, object: &Object<'_>) -> Vec<Rule> {
             rule.is_certain = false;
             rule.text += message!(
                 "rule-site-password",
-                ", but only on the web site and with its password"
+                ", but only on the web site and with its password or login"
             );
         }
         (!rule.allows || !object.key.starts_with(stored_sites::PREFIX)).then_some(rule)

@@ -13,6 +13,7 @@ use protocol::membership::MemberState;
 use protocol::metadata::{Bucket, request};
 use protocol::release;
 use protocol::reserved_names::{Holder, ReservedNames};
+use protocol::site_login::SiteLogin;
 use serde_json::{Value, json};
 
 #[derive(clap::Args)]
@@ -117,6 +118,25 @@ async fn serves_visitors(
                 .await?
                 .objects
                 > 0))
+}
+
+/// Adds to a bucket's JSON the login of its site, if it has one in place of a password.
+pub(crate) async fn describe_login(
+    console: &ReadOnlyConsole,
+    fields: &mut Value,
+    bucket: &Bucket,
+    kinds: SettingKinds,
+) -> Result<(), CommandError> {
+    let (bucket, kind) = (bucket.id, SettingKind::SitePassword);
+    let read = request::GetBucketSetting { bucket, kind };
+    if kinds.has(kind)
+        && let Some(document) = console.read(read).await?
+        && let Some(login) = SiteLogin::from_setting(&document)
+    {
+        insert(fields, "site_password", false);
+        insert(fields, "site_login", json!(login));
+    }
+    Ok(())
 }
 
 /// Adds to a bucket's JSON which application has its name, and whether a node of release 0.3 may

@@ -5,6 +5,7 @@ use crate::output::notice;
 use crate::running_node::{enable_web, field, query};
 use clap::Args;
 use http::{HeaderMap, Method};
+use protocol::site_login::SiteLogin;
 use s3_client::{Bucket, Failure};
 use s3_wire::settings::WebsiteConfiguration;
 use site_deploy::{Result, Store};
@@ -14,17 +15,17 @@ use stored_sites::{Addresses, Description, PREFIX, Password, State};
 /// The number of files that are compressed and uploaded concurrently.
 const THREADS: usize = 8;
 /// The hint after a denied request.
-const RIGHTS: &str = "The key needs --read and --write on the bucket, --owner to change the password, and --create-buckets for a new site";
+const RIGHTS: &str = "The key needs --read and --write on the bucket, --owner to change the password or the login, and --create-buckets for a new site";
 
 #[derive(Args)]
 pub(in crate::cli) struct Target {
     /// The site: the name or an alias of its bucket.
     #[arg(long, value_name = "NAME", value_parser = site_name)]
-    site: String,
+    pub(super) site: String,
     /// Use this S3 endpoint instead of the local node, with the key in AWS_ACCESS_KEY_ID and
     /// AWS_SECRET_ACCESS_KEY, and AWS_SESSION_TOKEN if it is temporary.
     #[arg(long, value_name = "URL")]
-    endpoint: Option<String>,
+    pub(super) endpoint: Option<String>,
 }
 
 pub(super) struct Connection<'a> {
@@ -37,7 +38,7 @@ pub(super) struct Connection<'a> {
 /// The objects below [`PREFIX`].
 struct Deploys(Bucket);
 
-fn site_name(name: &str) -> Result<String> {
+pub(super) fn site_name(name: &str) -> Result<String> {
     let checked = s3_wire::names::check_name_or_alias(name);
     checked.map(|()| name.into()).map_err(|error| error.message)
 }
@@ -83,6 +84,31 @@ impl Target {
         let is_missing = query(data, &["bucket", "info", &self.site]).is_err();
         let create = || query(data, &["bucket", "create", &self.site]);
         Ok(is_missing.then(create).transpose()?.is_some())
+    }
+
+    /// Stores a password or a login with `set`. For the site of an application, it is a setting
+    /// of a private bucket with the site's name.
+    pub(super) fn protect<'a>(
+        &self,
+        data: &'a Path,
+        may_create: bool,
+        is_application: bool,
+        set: &dyn Fn(&Connection<'_>) -> Result<()>,
+    ) -> Result<Connection<'a>> {
+        let is_new = (may_create || is_application) && self.create(data)?;
+        let site = self.open(data)?;
+        if let Err(why) = set(&site) {
+            if is_new && !is_application {
+                // Otherwise a second attempt would find the bucket, and not publish it.
+                let _ = site.deploys.request(Method::DELETE, "", &[]);
+            }
+            return Err(why);
+        }
+        if is_new && !is_application {
+            // An S3 endpoint reveals an application only by this refusal.
+            let _refusal = site.publish()?;
+        }
+        Ok(site)
     }
 
     /// A missing bucket is created as a public web site. An existing one is never made public.
@@ -163,6 +189,16 @@ impl Connection<'_> {
                 Some(field(&pattern, "url").to_owned()).filter(|url| !url.is_empty());
         }
         Ok(described)
+    }
+
+    pub(super) fn set_login(&self, login: Option<&SiteLogin>) -> Result<()> {
+        let (method, body) = match login {
+            Some(login) => (Method::PUT, serde_json::json!(login).to_string()),
+            None => (Method::DELETE, String::new()),
+        };
+        self.deploys
+            .request(method, "site-password=login", body.as_bytes())
+            .map(drop)
     }
 
     pub(super) fn set_password(&self, password: Option<&Password>) -> Result<()> {

@@ -1,4 +1,4 @@
-// The site of a bucket: publishing, deploys and rollback, domains, and the password.
+// The site of a bucket: publishing, deploys and rollback, domains, the password and the login.
 
 import {base64, s3} from "../s3.js";
 import {command, may, mayManage} from "../session.js";
@@ -7,6 +7,7 @@ import {
 } from "../ui.js";
 import {bucketHeader, mayAdminister} from "./bucket/header.js";
 import {domainsCard, domainsOf} from "./site/domains.js";
+import {loginCard} from "./site/login.js";
 import {openPublishDialog, publishZone} from "./site/publish.js";
 
 const t = await translator("sites");
@@ -23,7 +24,7 @@ export default async function ({bucket}) {
   /** @type {BucketInfo} */
   const info = await command("bucket", "info", bucket), {name, site_url} = info;
   if (info.application) {
-    return [bucketHeader(name, info, "site"), notice("info", t("The application {} serves this site.", info.application)), may(name, "owner") && passwordCard(info)];
+    return [bucketHeader(name, info, "site"), notice("info", t("The application {} serves this site.", info.application)), await accessCards(info)];
   }
   if (!info.website) return [bucketHeader(name, info, "site"), card({}, offer(info))];
   const canDeploy = may(name, "read") && may(name, "write");
@@ -43,7 +44,7 @@ export default async function ({bucket}) {
     }, canDeploy && publishZone(live ? t("Drop a folder to publish a new version") : t("Drop a folder to publish it"), files => openPublishDialog(name, site_url, files), Boolean(live))),
     domains,
     site && site.state.deploys.length > 0 && deploysCard(name, site),
-    may(name, "owner") && passwordCard(info),
+    await accessCards(info),
     mayManage(name) && card({
       title: t("Take the site offline"), icon: "pause", danger: true, description: t("Its files and deploys are kept."),
       actions: action(t("Unpublish"), {
@@ -88,6 +89,9 @@ function deploysCard(bucket, {addresses, state}) {
   return card({title: t("Deploys"), icon: "history", description: t("The last 10 are kept. They share unchanged files."), flush: true},
     table([t("Published"), t("Contents"), t("State"), t("Actions")], deploys.map(cells)));
 }
+
+/** A site has either a password or a login. @param {BucketInfo} info */
+const accessCards = async info => may(info.name, "owner") && [await loginCard(info), !info.site_login && passwordCard(info)];
 
 /** Only this hash is sent. @param {string} password */
 async function hashOf(password) {
