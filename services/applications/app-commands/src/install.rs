@@ -106,6 +106,19 @@ pub struct Right {
     /// Revoke its access to the internet.
     #[arg(long)]
     pub internet: bool,
+    /// End the logins of this group, or of all groups.
+    #[arg(long, value_name = "GROUP", num_args = 0..=1, action = clap::ArgAction::Set)]
+    pub login: Option<Vec<String>>,
+    /// Require its secret for each login again.
+    #[arg(long)]
+    #[serde(default)]
+    pub login_public: bool,
+    /// Require a login for this path again.
+    #[arg(long, value_name = "PATH")]
+    pub login_exempt: Option<String>,
+    /// Revoke its LDAP access to this group, or to all groups.
+    #[arg(long, value_name = "GROUP", num_args = 0..=1, action = clap::ArgAction::Set)]
+    pub ldap: Option<Vec<String>>,
     /// Unmount its /folder.
     #[arg(long)]
     pub folder: bool,

@@ -24,6 +24,7 @@ impl ProjectContext for SurveyContext<'_> {
             mapped_paths: BTreeMap::new(),
             has_shared_network: false,
             variables: variables.collect(),
+            supplied: Vec::new(),
         }
     }
 

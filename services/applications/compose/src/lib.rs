@@ -48,6 +48,8 @@ pub struct Settings {
     pub has_shared_network: bool,
     /// `--env`. These variables override `.env`.
     pub variables: BTreeMap<String, String>,
+    /// Those of `variables` that every container gets, so that the file need not use them.
+    pub supplied: Vec<String>,
 }
 
 /// Access to the variables and files that a Compose file refers to. This crate does no I/O itself.

@@ -57,7 +57,12 @@ impl<'a> Variables<'a> {
             scope: Environment::new(),
             earlier_lines: BTreeSet::new(),
             project_name: settings.application.clone(),
-            unused: settings.variables.keys().cloned().collect(),
+            unused: settings
+                .variables
+                .keys()
+                .filter(|name| !settings.supplied.contains(name))
+                .cloned()
+                .collect(),
             assigned: BTreeSet::new(),
             expanded_bytes: 0,
             generated,

@@ -191,6 +191,7 @@ impl Blueprint {
         let mut application = Application::default();
         application.environment.extend(server.s3_environment());
         application.key_holders = server.key_holders();
+        application.login_variables = server.login_environment();
         for (number, image) in self.images().into_iter().enumerate() {
             let users = self
                 .project
@@ -208,7 +209,7 @@ impl Blueprint {
                 first_id: server.first_id(),
                 is_compose: self.directory.is_some(),
                 containers: users
-                    .map(|(name, one)| (name.clone(), self.adapt(name, one)))
+                    .map(|(name, one)| (name.clone(), self.adapt(name, one, server)))
                     .collect(),
             })?);
         }
@@ -282,8 +283,9 @@ impl Blueprint {
             .collect()
     }
 
-    fn adapt(&self, name: &str, container: &Container) -> Container {
+    fn adapt(&self, name: &str, container: &Container, server: &Server) -> Container {
         let mut container = container.clone();
+        server.add_login_variables(&mut container.environment);
         // A job that restarts after succeeding would never complete.
         if container.restart == Restart::Always
             && self.conditions_on(name).contains(&Condition::Completed)

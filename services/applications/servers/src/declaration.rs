@@ -52,6 +52,11 @@ impl Server {
             "shared_network": self.shared_network && self.containers.is_some(),
             "folder": self.folder, "loopback_clients": self.loopback_clients,
         });
+        let login = json!({
+            "login": self.login.groups, "login_redirect": self.login.redirects,
+            "login_public": self.login.is_public, "require_login": self.login.is_required,
+            "login_exempt": self.login.exempt, "ldap": self.login.ldap_groups,
+        });
         let program = json!({
             "runtime": self.runtime.map(|language| language.as_str()),
             "keep": BTreeSet::from_iter(start.kept.iter().map(|path| Path::new("/").join(path))),
@@ -71,7 +76,7 @@ impl Server {
             "snapshots": snapshots.filter(|ms| *ms != SNAPSHOT_INTERVAL_MS).map(|ms| duration(ms / 1_000)),
             "on_node": self.places.on_nodes, "in_zone": self.places.in_zones,
         });
-        let groups = [rights, program, resources].map(|one| one.as_object().cloned());
+        let groups = [rights, login, program, resources].map(|one| one.as_object().cloned());
         let mut options = BTreeMap::from_iter(groups.into_iter().flatten().flatten());
         options.retain(|_, value| ![Value::Null, json!(false), json!([])].contains(value));
         // An empty list keeps the ports of a Compose file closed.
@@ -104,6 +109,7 @@ impl Server {
         (self.internet, self.shared_network, self.loopback_clients) = Default::default();
         (self.disk_mb_per_s, self.cpu_weight, self.processes) = Default::default();
         (self.memory_mb, self.idle_s, self.start) = (MEMORY_MB, 0, Start::default());
+        self.login.secret = std::mem::take(&mut self.login).secret;
         match &mut self.volume {
             Some(one) => (one.lag_ms, one.snapshot_interval_ms) = (None, SNAPSHOT_INTERVAL_MS),
             None => self.disk_mb = DISK_MB,

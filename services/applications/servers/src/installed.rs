@@ -12,6 +12,7 @@
 //!
 //! If power fails during a change, the previous version and its data stay intact.
 
+mod login_marks;
 mod shared_sandbox;
 
 use crate::Server;
@@ -272,7 +273,12 @@ impl Change<'_> {
     pub fn commit(&self, server: &Server) -> Result<(), String> {
         let path = self.record_path(server);
         let write = |new: &Path| {
-            fs::write(new, serde_json::to_vec(server)?)?;
+            let mut record = serde_json::to_value(server)?;
+            // After a rollback, release 0.3 would ignore the login. It refuses a list of sites.
+            if let Some(sites) = record.get_mut("site").filter(|_| server.login.is_required) {
+                *sites = serde_json::to_value(&server.sites)?;
+            }
+            fs::write(new, record.to_string())?;
             Ok(rustix::fs::syncfs(&self.lock)?)
         };
         replace(&path, write).map_err(at(&path))?;

@@ -116,12 +116,12 @@ impl KeptSources {
             return Ok(false);
         };
         let mut start: Start = serde_json::from_slice(&fs::read(file)?)?;
-        for (name, _) in old.s3_environment().chain(before.clone()) {
+        for (name, _) in old.granted_environment().chain(before.clone()) {
             start.environment.remove(&name);
         }
         start
             .environment
-            .extend(new.s3_environment().chain(after.clone()));
+            .extend(new.granted_environment().chain(after.clone()));
         file_trees::copy(&self.0, tree, Owners::Ignored)?;
         file_trees::remove(&tree.join(CONTROL_DIR))?;
         file_trees::remove(&tree.join(name))?;

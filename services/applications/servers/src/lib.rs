@@ -15,6 +15,7 @@ mod images;
 mod installed;
 mod kept_sources;
 mod listen;
+pub mod login;
 mod manifest;
 mod options;
 mod outgoing;

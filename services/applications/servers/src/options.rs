@@ -1,6 +1,7 @@
 //! The options of `trousseau install`, and the server version that results from them.
 
 use crate::caches::CacheOptions;
+use crate::login::Login;
 use crate::outgoing::{self, host};
 use crate::server::{Containers, ExplicitOptions};
 use crate::{Listen, REPLICATED_USERS, Server, Site, State, StorageOptions};
@@ -56,6 +57,36 @@ pub struct Options {
     /// port 25 of any host on the internet. Add /udp for UDP.
     #[arg(long, value_name = "[CONTAINERS=]HOST:PORT", value_parser = host)]
     connect: Vec<String>,
+    /// Let the users of these groups log in to it with OpenID Connect. Groups given in an update
+    /// replace the existing ones. See docs/operations/single-sign-on.md.
+    #[arg(long, value_name = "GROUP[,GROUP]", value_delimiter = ',')]
+    #[serde(default)]
+    pub(crate) login: Vec<String>,
+    /// Where a login may return to: a path below its first site, or a complete URI. Can be
+    /// repeated. The default is /oauth2/callback.
+    #[arg(long, value_name = "PATH|URI")]
+    #[serde(default)]
+    pub(crate) login_redirect: Vec<String>,
+    /// Let a client in a browser or on a phone complete a login with PKCE, without the secret.
+    #[arg(long)]
+    #[serde(default)]
+    pub(crate) login_public: bool,
+    /// Admit only the users of --login to its sites, and name them in the header Remote-User.
+    #[arg(long)]
+    #[serde(default)]
+    pub(crate) require_login: bool,
+    /// Undo --require-login, which opens its sites to all visitors.
+    #[arg(long, conflicts_with = "require_login")]
+    #[serde(default)]
+    pub(crate) no_require_login: bool,
+    /// With --require-login: admit all visitors to this path, and below it. Can be repeated.
+    #[arg(long, value_name = "PATH")]
+    #[serde(default)]
+    pub(crate) login_exempt: Vec<String>,
+    /// Let it list the users of these groups, and check their device passwords, with LDAP.
+    #[arg(long, value_name = "GROUP[,GROUP]", value_delimiter = ',')]
+    #[serde(default)]
+    pub(crate) ldap: Vec<String>,
     /// Put all its containers into one network, with one loopback interface and one set of rights.
     #[arg(long)]
     shared_network: bool,
@@ -317,6 +348,11 @@ impl Options {
                 archives_digest: saved.archives_digest,
                 architecture: saved.architecture,
                 containers: saved.containers,
+                login: Login {
+                    // The restored data may have a copy of it.
+                    secret: saved.login.secret.or(next.login.secret.clone()),
+                    ..next.login.clone()
+                },
                 // Its programs may rely on it.
                 shared_network: saved.shared_network || next.shared_network,
                 ..next
@@ -348,6 +384,9 @@ impl Options {
         if !self.keep.iter().all(is_plain) || self.connect.iter().any(|one| host(one).is_err()) {
             return Err("--keep or --connect is invalid".into());
         }
+        let has_site = !self.sites.is_empty() || !server.sites.is_empty();
+        let granted = server.login.grant(&self, has_site);
+        granted.map_err(|error| error.to_string())?;
         let is_first = !installed
             .iter()
             .any(|one| one.name == server.name && !one.is_deleted());

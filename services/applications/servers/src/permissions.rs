@@ -48,6 +48,21 @@ pub enum Permission {
         service: Option<String>,
         #[serde(skip_serializing_if = "Option::is_none")]
         port: Option<u16>,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        requires_login: bool,
+    },
+    LoginExempt {
+        names: Vec<String>,
+    },
+    Login {
+        names: Vec<String>,
+    },
+    LoginRedirects {
+        names: Vec<String>,
+    },
+    LoginPublic {},
+    Ldap {
+        names: Vec<String>,
     },
     Tls {
         site: String,
@@ -118,6 +133,7 @@ impl Server {
                 site: one.location(),
                 service: one.service.clone(),
                 port: one.port,
+                requires_login: self.login.is_required,
             })
         });
         let all = [
@@ -138,7 +154,8 @@ impl Server {
             option,
             names: Vec::from_iter(names),
         });
-        let all = first.into_iter().chain(sites).chain(all);
+        let login = self.login.permissions().map(Some);
+        let all = first.into_iter().chain(sites).chain(login).chain(all);
         all.flatten().chain(limits).collect()
     }
 
@@ -212,14 +229,33 @@ impl fmt::Display for Permission {
                 site,
                 service,
                 port,
+                requires_login,
             } => {
-                write!(f, "serve the web site {site} to all visitors")?;
+                match requires_login {
+                    true => write!(f, "serve the web site {site} only after a login")?,
+                    false => write!(f, "serve the web site {site} to all visitors")?,
+                }
                 service
                     .iter()
                     .try_for_each(|name| write!(f, ", from the container {name}"))?;
                 port.iter()
                     .try_for_each(|number| write!(f, ", at its port {number}"))
             }
+            Self::LoginExempt { names } => {
+                write!(f, "serve these paths without a login: {}", names.join(", "))
+            }
+            Self::Login { names } => write!(
+                f,
+                "log in the users of these groups, and learn their names and email addresses: {}",
+                names.join(", ")
+            ),
+            Self::LoginRedirects { names } => write!(f, "receive logins at {}", names.join(", ")),
+            Self::LoginPublic {} => write!(f, "complete logins without its secret"),
+            Self::Ldap { names } => write!(
+                f,
+                "list the users of these groups with LDAP, and check their device passwords: {}",
+                names.join(", ")
+            ),
             Self::Tls { site } => write!(
                 f,
                 "accept TLS connections for the host names of the site {site}"

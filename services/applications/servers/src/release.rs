@@ -32,6 +32,7 @@ impl Server {
                 "a port range, or a container in --listen",
                 "list single ports without a container",
             ),
+            (!self.login.is_empty(), "--login or --ldap", "leave it out"),
             // Volumes.
             (
                 !self.caches().is_empty(),

@@ -23,6 +23,7 @@ impl Server {
         let start = &self.start;
         let has_right = !self.connections().is_empty()
             || !self.sites.is_empty()
+            || !self.login.is_empty()
             || self.folder.is_some()
             || self.loopback_clients;
         let has_start = self.port.is_some()

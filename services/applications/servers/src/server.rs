@@ -1,5 +1,6 @@
 //! One installed server: everything that the operator has chosen for it.
 
+use crate::login::Login;
 use crate::outgoing::Holders;
 use crate::routes::ServicePorts;
 use crate::{Listen, Site};
@@ -51,6 +52,9 @@ pub struct Server {
     pub buckets: BTreeSet<String>,
     /// The access key that was created for it, and its secret.
     pub key: Option<(String, String)>,
+    /// Who may log in to it.
+    #[serde(default, skip_serializing_if = "Login::is_empty")]
+    pub login: Login,
     /// Whether it may connect to the internet.
     pub internet: bool,
     /// The hosts outside of the cluster that it may connect to, as `HOST:PORT` or `*:PORT`.
@@ -320,6 +324,8 @@ impl Server {
             .chain(self.hosts.iter().cloned().map(Right::Connect))
             .chain(self.listen.first().map(|_| Right::Listen))
             .chain(self.internet.then_some(Right::Internet))
+            .chain(self.login.groups.first().map(|_| Right::Issuer))
+            .chain(self.login.ldap_groups.first().map(|_| Right::Ldap))
             .collect()
     }
 
@@ -335,6 +341,7 @@ impl Server {
 
     /// Revokes the right granted by these `install` options. Returns whether the server had it.
     pub fn withdraw(&mut self, right: &[&str]) -> bool {
+        let earlier_sites = self.sites.clone();
         let had_it = match right {
             ["--listen"] => !std::mem::take(&mut self.listen).is_empty(),
             ["--site"] => !std::mem::take(&mut self.sites).is_empty(),
@@ -350,8 +357,9 @@ impl Server {
                 .hosts
                 .remove(host.to_ascii_lowercase().trim_end_matches("/tcp")),
             ["--bucket", bucket] => self.buckets.remove(*bucket),
-            _ => false,
+            _ => self.login.withdraw(right),
         };
+        self.login.forget_sites(&earlier_sites, &self.sites);
         self.forget_unused_holders();
         had_it
     }
@@ -383,6 +391,11 @@ impl Server {
                 ]
             });
         all.map(|(name, value)| (name.into(), value))
+    }
+
+    /// The variables of all its rights.
+    pub(crate) fn granted_environment(&self) -> impl Iterator<Item = (String, String)> {
+        self.s3_environment().chain(self.login_environment())
     }
 
     /// The same version in another state.

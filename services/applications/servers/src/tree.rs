@@ -24,7 +24,10 @@ pub fn unpack(
     notice: fn(&str),
 ) -> Result<Server, String> {
     let mut start = server.start.clone();
-    start.environment = server.s3_environment().chain(start.environment).collect();
+    start.environment = server
+        .granted_environment()
+        .chain(start.environment)
+        .collect();
     let program = unpacker::Program {
         name: server.name.clone(),
         start,
@@ -107,7 +110,7 @@ pub fn record_service_ports(tree: &Path, server: &mut Server) -> io::Result<()> 
     Ok(())
 }
 
-/// Updates a restored root filesystem with this version's access key.
+/// Updates a restored root filesystem with this version's access key and login variables.
 ///
 /// # Errors
 /// `tree` is not a server's root filesystem.
@@ -126,10 +129,11 @@ pub fn update_access_key(tree: &Path, server: &Server) -> Result<(), String> {
                 serde_json::from_slice(&fs::read(&file)?)?;
             application.environment = server.s3_environment().collect();
             application.key_holders = server.key_holders();
+            server.renew_login_variables(&mut application);
             return fs::write(&file, serde_json::to_vec(&application)?);
         }
         let mut start: Start = serde_json::from_slice(&fs::read(&file)?)?;
-        start.environment.extend(server.s3_environment());
+        start.environment.extend(server.granted_environment());
         fs::write(&file, serde_json::to_vec(&start)?)
     };
     update().map_err(at(&file))

@@ -49,6 +49,7 @@ impl ProjectContext for Given<'_> {
             mapped_paths: map(self.mapped_paths),
             has_shared_network: self.has_shared_network,
             variables: map(self.variables),
+            supplied: Vec::new(),
         }
     }
 

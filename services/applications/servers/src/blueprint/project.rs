@@ -24,6 +24,8 @@ pub(super) fn read(
 ) -> Result<(Project, Directory), String> {
     let text = File::open(file).and_then(compose_reader::read_text);
     let containers = server.containers.clone().unwrap_or_default();
+    let mut variables = server.start.environment.clone();
+    server.add_login_variables(&mut variables);
     let input = compose_reader::Input {
         text: text.map_err(at(file))?,
         settings: compose::Settings {
@@ -35,7 +37,8 @@ pub(super) fn read(
             application: server.name.clone(),
             mapped_paths: containers.mapped_paths,
             has_shared_network: server.shared_network,
-            variables: server.start.environment.clone(),
+            variables,
+            supplied: server.login_environment().into_keys().collect(),
         },
         generated: containers.generated,
         site_url,
