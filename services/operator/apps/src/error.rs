@@ -41,6 +41,12 @@ pub enum Error {
     )]
     TargetNeedsShell,
 
+    // Logins.
+    #[error(transparent)]
+    LoginOptions(#[from] servers::login::Error),
+    #[error(transparent)]
+    Login(#[from] crate::installer::login::LoginError),
+
     // Sources.
     #[error(
         "{0:?}: over ssh and in the web console, an application comes from an upload (`app install --name NAME < FILE`), or from an image with its tag, as in nginx:latest"

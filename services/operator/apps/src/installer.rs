@@ -7,6 +7,7 @@ mod from_backup;
 mod image_sources;
 mod kept_sources;
 mod kept_version;
+pub(crate) mod login;
 mod partial_update;
 mod plan;
 mod pull;
@@ -99,7 +100,7 @@ impl<'a> Installer<'a> {
             ..
         } = plan;
         self.choose_storage(&mut installation, storage)?;
-        self.confirm(&installation)?;
+        self.confirm(&mut installation)?;
         self.begin_deployment(&mut installation.server)?;
         let confirmed = installation.server.permissions();
         // Rebuild the blueprint, because the site's URL is known only now.
@@ -209,11 +210,13 @@ impl<'a> Installer<'a> {
         outcome.into_output()
     }
 
-    /// Shows the rights, asks the operator, and enables web sites if the server needs them.
-    fn confirm(&self, options: &Installation) -> Result<()> {
+    /// Shows the rights, asks the operator, enables web sites if the server needs them, and
+    /// completes its login.
+    fn confirm(&self, options: &mut Installation) -> Result<()> {
         let server = &options.server;
         self.check_buckets(options)?;
         self.check_rights(server)?;
+        login::check(self.context, server, &self.servers)?;
         notice(&format!(
             "{} will be allowed to:\n{}",
             server.name,
@@ -222,16 +225,13 @@ impl<'a> Installer<'a> {
         if !options.is_confirmed && !ask_yes_no("Install it?") {
             return Err(Error::Declined);
         }
-        match server.sites.first() {
-            Some(_)
-                if self.context.is_remote
-                    && ServiceList::fetch(self.data)?.get("web").is_none() =>
-            {
-                Err(Error::WebDisabled)
+        if !server.sites.is_empty() {
+            if self.context.is_remote && ServiceList::fetch(self.data)?.get("web").is_none() {
+                return Err(Error::WebDisabled);
             }
-            Some(_) => Ok(running_node::enable_web(self.data, notice)?),
-            None => Ok(()),
+            running_node::enable_web(self.data, notice)?;
         }
+        self.complete_login(&mut options.server)
     }
 
     fn previous(&self, name: &str) -> Option<&Server> {
@@ -298,6 +298,7 @@ impl<'a> Installer<'a> {
         plan::check_ids(self.data, server)?;
         server.check_idle().map_err(Error::Idle)?;
         server.check_routes(&self.servers)?;
+        server.check_login_bypass()?;
         let mut all = self.servers.clone();
         all.retain(|other| other.name != server.name);
         all.push(server.clone());
@@ -323,25 +324,42 @@ impl<'a> Installer<'a> {
         if let ["--bucket", _] = right {
             self.revoke_unlisted_buckets(&server)?;
         }
-        self.publish(&server, true)?;
-        self.commit(&server)?;
-        self.apply(&server)?;
+        // Other rights of a local server can be withdrawn without a majority.
+        if server.login != self.find(name)?.login {
+            self.begin_login_change(&server)?;
+        }
+        let committed = self
+            .publish(&server, true)
+            .and_then(|()| self.commit(&server));
+        let applied = committed.and_then(|()| self.apply(&server));
+        applied.and(self.end_login_change(name))?;
         let text = format!("{name} is now allowed to:\n{}", server.rights());
         Ok((text, json!({"name": name, "withdrawn": right})))
     }
 
     pub(crate) fn uninstall(&self, name: &str) -> Result<Output> {
+        if self.find(name).is_err() && self.remove_orphaned_login(name) {
+            let text = format!("Removed the login of {name}, which no node has any more.\n");
+            return Ok((text, json!({"name": name})));
+        }
         let server = self.find(name)?.revised();
         if let Some(Server { name: client, .. }) =
             self.servers.iter().find(|other| other.uses.contains(name))
         {
             return Err(Error::InUse(client.clone(), name.into()));
         }
+        let has_login = server.login.secret.is_some();
+        if has_login {
+            let _ = self.change.mark_login(name); // It must work even on a full disk.
+        }
         self.publish(&server, false)?;
         self.commit(&server.clone().uninstalled())?;
         reload(self.data)?;
         let deleted = self.delete_key(&server);
         self.change.remove_tree(&server)?;
+        if has_login {
+            self.reconcile_login(name)?;
+        }
         deleted?;
         if server.runtime.is_some() {
             return Ok((
@@ -377,7 +395,7 @@ impl<'a> Installer<'a> {
     /// Commits a version. The audit log records its rights rather than the command line, which can
     /// contain passwords.
     fn commit(&self, server: &Server) -> Result<()> {
-        let rights = json!({
+        let mut rights = json!({
             "listen": match server.listen.as_slice() {
                 [] | [_] => json!(server.listen.first()),
                 several => json!(several),
@@ -390,6 +408,11 @@ impl<'a> Installer<'a> {
             "uses": server.uses, "buckets": server.buckets, "internet": server.internet,
             "loopback_clients": server.loopback_clients,
         });
+        if !server.login.is_empty() {
+            let mut login = server.login.clone();
+            login.secret = None;
+            console::report::insert(&mut rights, "login", json!(login));
+        }
         let state = format!("{} {:?}", server.version, server.state);
         let note = ["note", "server", &server.name, &state, &rights.to_string()];
         query(self.data, &note)?;

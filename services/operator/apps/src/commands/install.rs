@@ -2,7 +2,7 @@
 
 use crate::installer::{Installer, Plan, Refresh, Sources};
 use crate::{Context, Result};
-use app_commands::{InstallOptions, Right, UpdateOptions, WithdrawOptions};
+use app_commands::{InstallOptions, UpdateOptions, WithdrawOptions};
 use node_client::output::Output;
 use serde_json::json;
 use servers::Catalog;
@@ -55,28 +55,27 @@ pub(super) fn update(context: Context<'_>, options: UpdateOptions) -> Result<Out
 }
 
 pub(super) fn withdraw(context: Context<'_>, options: &WithdrawOptions) -> Result<Output> {
-    let right: &[&str] = match (&options.right, &options.right.server, &options.right.bucket) {
-        (_, Some(server), _) => &["--use", server],
-        (_, _, Some(bucket)) => &["--bucket", bucket],
-        (
-            Right {
-                connect: Some(host),
-                ..
-            },
-            ..,
-        ) => &["--connect", host],
-        (Right { listen: true, .. }, ..) => &["--listen"],
-        (
-            Right {
-                one_site: Some(name),
-                ..
-            },
-            ..,
-        ) => &["--site", name],
-        (Right { site: true, .. }, ..) => &["--site"],
-        (Right { internet: true, .. }, ..) => &["--internet"],
-        (Right { folder: true, .. }, ..) => &["--folder"],
-        _ => &["--loopback-clients"],
-    };
-    Installer::open(context)?.withdraw(&options.name, right)
+    let right = &options.right;
+    let flag = |is_set: bool| is_set.then(Vec::new);
+    let value = |one: &Option<String>| one.clone().map(|one| vec![one]);
+    let all = [
+        ("--use", value(&right.server)),
+        ("--bucket", value(&right.bucket)),
+        ("--connect", value(&right.connect)),
+        ("--listen", flag(right.listen)),
+        ("--site", value(&right.one_site).or(flag(right.site))),
+        ("--internet", flag(right.internet)),
+        ("--folder", flag(right.folder)),
+        ("--loopback-clients", flag(right.loopback_clients)),
+        ("--login", right.login.clone()),
+        ("--login-public", flag(right.login_public)),
+        ("--login-exempt", value(&right.login_exempt)),
+        ("--ldap", right.ldap.clone()),
+    ];
+    let mut words = Vec::new();
+    if let Some((option, Some(values))) = all.iter().find(|(_, values)| values.is_some()) {
+        words.push(*option);
+        words.extend(values.iter().map(String::as_str));
+    }
+    Installer::open(context)?.withdraw(&options.name, &words)
 }

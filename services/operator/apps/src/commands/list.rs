@@ -53,7 +53,14 @@ pub(crate) fn show(data: &Path, name: &str) -> Result<Output> {
     let lines =
         containers.map(|(name, state)| format!("{name} {}", state.as_str().unwrap_or_default()));
     insert(&mut cells, "containers", Vec::from_iter(lines));
-    let fields = [COLUMNS, &["replicated", "containers", "sources", "rights"]].concat();
+    let issuer = field(&row, "issuer");
+    if !issuer.is_empty() && !crate::installer::login::issuer(data).is_ok_and(|now| now == issuer) {
+        let advice =
+            format!("console.url has changed; run `trousseau app set {name} --restart-all`");
+        insert(&mut cells, "issuer", format!("{issuer} ({advice})"));
+    }
+    let details = ["replicated", "containers", "sources", "rights"];
+    let fields = [COLUMNS, &details, &["issuer", "redirect_uris"]].concat();
     Ok((Report::some_facts(&cells, &fields).render(false), row))
 }
 
@@ -120,6 +127,8 @@ fn rows(data: &Path, only: Option<&str>) -> Result<Vec<Value>> {
             "containers": states,
             "volume": placement.as_ref().and_then(|all| all.volumes.get(&server.name)),
             "caches": server.caches(),
+            "issuer": server.login.issuer,
+            "redirect_uris": server.login.issuer.as_ref().map(|_| server.login.redirect_uris()),
         })
     };
     Ok(servers.iter().map(describe).collect())

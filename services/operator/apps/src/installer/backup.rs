@@ -119,17 +119,17 @@ impl Installer<'_> {
         let (time, backup) = backups.at(&until)?;
         let note: Note = serde_json::from_str(&backup.note)
             .map_err(|error| Error::BackupNote(time.clone(), error))?;
-        let options = options.restore(name, note.server, &self.servers)?;
+        let mut options = options.restore(name, note.server.clone(), &self.servers)?;
         self.check_policy(&options.server)?;
         notice(&format!("This copy of {name} was made at {time}.\n"));
-        self.confirm(&options)?;
+        self.confirm(&mut options)?;
         let mut outcome = self.replace(&options, |server| {
             backups.restore(
                 &backup,
                 &[self.change.tree(server), self.change.data(server)],
                 server.owners(),
             )?;
-            servers::update_access_key(&self.change.tree(server), server)?;
+            self.renew_credentials(server, &note.server)?;
             Ok(Prepared {
                 timeout: server
                     .container_names()

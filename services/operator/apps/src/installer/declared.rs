@@ -30,7 +30,7 @@ impl<'a> Installer<'a> {
             let kept = KeptSources(self.change.tree(server));
             let volume = server.volume.filter(|_| only.is_some());
             let mut server = server.clone();
-            (server.key, server.kept_version) = (None, None);
+            (server.key, server.login.secret, server.kept_version) = (None, None, None);
             all.push(Description {
                 files: match server.state {
                     State::Stopped => ProjectFiles::default(),

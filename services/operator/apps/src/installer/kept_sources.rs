@@ -77,7 +77,7 @@ impl Installer<'_> {
             );
         }
         new.is_confirmed |= new.server.permissions() == old.permissions();
-        self.confirm(&new)?;
+        self.confirm(&mut new)?;
         self.begin_deployment(&mut new.server)?;
         let mut outcome = self.replace_in_place(&new, |server| {
             let tree = self.change.tree(server);

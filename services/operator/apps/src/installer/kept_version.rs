@@ -120,9 +120,10 @@ impl Installer<'_> {
         if let Some(missing) = directories(kept).iter().find(|path| !path.exists()) {
             return Err(Error::KeptVersionIncomplete(name.into(), missing.clone()));
         }
-        let installation = options.restore(name, kept.clone(), &self.plan_rollback(&current)?)?;
+        let mut installation =
+            options.restore(name, kept.clone(), &self.plan_rollback(&current)?)?;
         self.check_policy(&installation.server)?;
-        self.confirm(&installation)?;
+        self.confirm(&mut installation)?;
         let mut outcome = self.replace(&installation, |server| {
             file_trees::copy(
                 &self.change.tree(kept),
@@ -131,7 +132,7 @@ impl Installer<'_> {
             )
             .map_err(Error::CopyFiles)?;
             self.change.copy_data(kept, server)?;
-            servers::update_access_key(&self.change.tree(server), server)?;
+            self.renew_credentials(server, kept)?;
             Ok(Prepared::restored())
         })?;
         self.change.keep_passwords(&current)?;

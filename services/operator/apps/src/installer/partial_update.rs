@@ -27,6 +27,11 @@ impl Installer<'_> {
         let Ok(old) = self.find(name) else {
             return Ok(None);
         };
+        if old.login.secret.is_some() {
+            // The node of an earlier trial may have been lost before it could do this.
+            self.reconcile_login(name)
+                .map_err(|why| self.abandon(new, why))?;
+        }
         match self.difference(&old, new) {
             Difference::Sandbox(why) => {
                 if !new.run_state.is_stopped {

@@ -98,6 +98,7 @@ impl Plan {
         }
         if ServiceList::fetch(context.data).is_ok() {
             choose_storage(context, installed, &mut self.installation, self.storage)?;
+            super::login::check(context, &self.installation.server, installed)?;
         } else if self.storage == Storage::Any && self.installation.server.runtime.is_none() {
             warn(
                 "the node is not running; in a cluster with three copies in three zones, the application would also get a replicated volume",

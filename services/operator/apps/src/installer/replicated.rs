@@ -7,7 +7,7 @@
 mod data_transfer;
 mod files;
 mod places;
-mod records;
+pub(super) mod records;
 mod remote_trial;
 mod repair;
 mod restored;
@@ -45,7 +45,7 @@ const ZONES_MIN: u64 = 3;
 const APPLICATIONS_MAX_0_3: usize = 24;
 
 /// How long a command waits for a majority.
-const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a command waits for another node to install a new version, and then for the remaining
 /// nodes, which may be offline.
@@ -91,7 +91,7 @@ impl Installer<'_> {
         choose_storage(self.context, &self.servers, installation, demand)
     }
 
-    fn records(&self) -> Records<'_> {
+    pub(super) fn records(&self) -> Records<'_> {
         Records {
             context: self.context,
             timeout: CALL_TIMEOUT,

@@ -87,6 +87,7 @@ impl Installer<'_> {
         let (mut filled, mut crash) = (None, None);
         let result = self.create_key(&mut server).and_then(|()| {
             let prepared = make(&mut server)?;
+            self.begin_login_change(&server)?;
             if server.runtime.is_none() {
                 let timeout = options.wait.unwrap_or(prepared.timeout);
                 filled = self.start_trial(&mut server, &prepared, timeout)?;
@@ -114,13 +115,16 @@ impl Installer<'_> {
             && let Err(why) = self.commit_replicated(&server)
         {
             let _ = self.change.propose(None).and_then(|()| reload(self.data));
+            let _ = self.end_login_change(&server.name);
             return Err(Error::Uncertain(why.into()));
         }
+        let login = self.end_login_change(&server.name);
         self.apply(&server)?;
         self.previous(&server.name)
             .map_or(Ok(()), |previous| self.delete_key(previous))?;
         self.discard_old_versions(&server)?;
         filled.map_or(Ok(()), replicated::confirm_import)?;
+        login?;
         let (name, has_crashed) = (&server.name, crash.is_some());
         let (text, fields) = match crash {
             Some(why) => {
@@ -190,8 +194,10 @@ impl Installer<'_> {
             }
         }
         let discarded = self.change.discard(server);
+        let login = self.end_login_change(&server.name);
         drop(pause);
         self.delete_key(server)?;
+        login?;
         Ok(discarded?)
     }
 
@@ -215,6 +221,16 @@ impl Installer<'_> {
         text += &run_state::describe_stopped(server);
         for url in super::site::urls(self.data, server) {
             text += &format!("Its site is {url}\n");
+        }
+        if let Some(issuer) = server
+            .login
+            .issuer
+            .as_ref()
+            .filter(|_| !server.login.is_required)
+        {
+            text += &format!(
+                "Its OpenID Connect issuer is {issuer}; the variables OIDC_* in its environment have the client's settings.\n"
+            );
         }
         if server.volume.is_some() {
             text += &self.wait_for_standbys(server);

@@ -141,7 +141,7 @@ impl Installer<'_> {
             .apply(&mut installation.server, Some(current))?;
         self.choose_storage(&mut installation, Storage::Replicated)?;
         if current.volume.is_none() {
-            self.confirm(&installation)?;
+            self.confirm(&mut installation)?;
         }
         self.begin_deployment(&mut installation.server)?;
         self.replace(&installation, |server| {

@@ -120,14 +120,14 @@ impl SignedRecord {
 
 /// Accesses the vault and the volume buckets through the running node.
 #[derive(Clone, Copy)]
-pub(super) struct Records<'a> {
-    pub(super) context: Context<'a>,
+pub(crate) struct Records<'a> {
+    pub(crate) context: Context<'a>,
     /// How long a call waits for a majority.
-    pub(super) timeout: Duration,
+    pub(crate) timeout: Duration,
 }
 
 impl Records<'_> {
-    pub(super) fn call<R: Request>(self, request: R) -> Result<R::Reply> {
+    pub(crate) fn call<R: Request>(self, request: R) -> Result<R::Reply> {
         let socket = connect_for_backup(self.context.data)?;
         Ok(call_metadata(socket, request, self.timeout)??)
     }
@@ -153,7 +153,7 @@ impl Records<'_> {
     }
 
     /// The revision, the value and the secret of an entry.
-    pub(super) fn get(self, name: String) -> Result<Option<(u64, Vec<u8>, Vec<u8>)>> {
+    pub(crate) fn get(self, name: String) -> Result<Option<(u64, Vec<u8>, Vec<u8>)>> {
         Ok(self
             .call(request::VaultEntry { name })?
             .map(|entry| match entry.secret {
@@ -163,7 +163,7 @@ impl Records<'_> {
     }
 
     /// Returns whether the entry now has this content. False if `revision` was outdated.
-    pub(super) fn put(
+    pub(crate) fn put(
         self,
         name: String,
         revision: u64,
@@ -199,6 +199,12 @@ impl Records<'_> {
 
     pub(super) fn record(self, name: &str) -> Result<Option<SignedRecord>> {
         self.record_in(RECORD_PREFIX, name)
+    }
+
+    /// The definition of an installed application, whoever has signed it. It must not be run.
+    pub(crate) fn installed(self, name: &str) -> Result<Option<Server>> {
+        let found = self.record(name)?.filter(|one| one.header.is_installed);
+        found.map(|one| Ok(one.open()?.server)).transpose()
     }
 
     pub(super) fn record_in(
@@ -254,7 +260,7 @@ impl Records<'_> {
     }
 
     /// The names of the current members.
-    pub(super) fn members(self) -> Result<BTreeMap<NodeKey, String>> {
+    pub(crate) fn members(self) -> Result<BTreeMap<NodeKey, String>> {
         let rows = query(self.context.data, &["members"])?;
         let current = rows
             .as_array()
@@ -268,7 +274,7 @@ impl Records<'_> {
 
     /// The name of a member that is known to run a release before 0.4. Unless `is_replicated`,
     /// only this node counts.
-    pub(super) fn member_before_0_4(self, is_replicated: bool) -> Result<Option<String>> {
+    pub(crate) fn member_before_0_4(self, is_replicated: bool) -> Result<Option<String>> {
         let rows = query(self.context.data, &["members"])?;
         let count = if is_replicated { usize::MAX } else { 1 }; // This node comes first.
         let old = rows

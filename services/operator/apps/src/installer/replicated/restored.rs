@@ -97,11 +97,11 @@ impl Installer<'_> {
         }
         self.choose_storage(&mut installation, Storage::Replicated)?;
         self.check_policy(&installation.server)?;
-        self.confirm(&installation)?;
+        self.confirm(&mut installation)?;
         self.begin_deployment(&mut installation.server)?;
         let outcome = self.replace(&installation, |server| {
             self.download_files(saved, prefix, &self.change.tree(server))?;
-            servers::update_access_key(&self.change.tree(server), server)?;
+            self.renew_credentials(server, saved)?;
             Ok(Prepared {
                 is_update: prefix == STAGED_PREFIX,
                 ..Prepared::restored()

@@ -23,6 +23,7 @@ pub(crate) fn run(context: Context<'_>, may_run_services: bool) -> Result<()> {
     let (catalog, timeout) = (Catalog(context.data), CALL_TIMEOUT);
     let records = Records { context, timeout };
     let is_unused = !catalog.has_proposal()
+        && catalog.marked_logins().is_empty()
         && catalog.all()?.iter().all(|one| one.volume.is_none())
         && records.headers()?.is_empty()
         && records.headers_in(SERVICE_RECORD_PREFIX)?.is_empty();
@@ -58,6 +59,9 @@ impl Installer<'_> {
     pub(crate) fn sync(&mut self, timeout: Duration) -> Result<()> {
         let context = self.context;
         let headers = Records { context, timeout }.headers()?;
+        if let Err(why) = self.end_login_changes() {
+            crate::progress::warn(&why.to_string());
+        }
         let mut names = BTreeSet::from_iter(headers.keys().cloned());
         names.extend(
             self.servers
