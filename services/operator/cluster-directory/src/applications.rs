@@ -187,6 +187,7 @@ impl<'a> Planner<'a> {
         } else if !details.is_empty() {
             self.plan.depends_on(json!([old, command, files]));
             self.plan.record(Action::on(old), &subject, details);
+            self.plan.notes.extend(new.login_warnings(&self.servers));
             command.no_start = old.is_some_and(|one| one.run_state.is_stopped);
             if old.is_some() && !command.no_start {
                 let extent = if restarts_all {
@@ -248,6 +249,9 @@ impl<'a> Planner<'a> {
         new.server
             .check_networks()
             .map_err(|why| mistake(why.to_string()))?;
+        new.server
+            .check_login_bypass()
+            .map_err(|why| mistake(why.to_string()))?;
         for site in &new.server.sites {
             s3_wire::names::validate_bucket_name(&site.name)
                 .map_err(|why| entry.mistake("site", why))?;
@@ -266,6 +270,7 @@ impl<'a> Planner<'a> {
                     .values()
                     .any(|one| one.domains.contains(*name))
         };
+        let mut groups = new.login.all_groups().into_iter();
         if let Some(path) = project
             .missing_archive()
             .filter(|_| needs_sources(old, new))
@@ -276,6 +281,8 @@ impl<'a> Planner<'a> {
             ))
         } else if let Some(name) = new.buckets.iter().find(|name| !exists(name)) {
             Some(format!("there is no bucket {name} yet"))
+        } else if let Some(name) = groups.find(|name| !self.store.group.contains_key(*name)) {
+            Some(format!("there is no group {name} yet"))
         } else {
             Some(format!(
                 "it uses {}",

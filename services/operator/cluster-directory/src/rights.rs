@@ -39,7 +39,17 @@ pub(crate) struct RightChange {
 struct Rights(BTreeSet<(String, String, bool)>);
 
 pub(crate) fn changes(before: &World<'_>, after: &World<'_>) -> Vec<RightChange> {
-    let (before, after) = (before.rights().0, after.rights().0);
+    let rights = |world: &World<'_>, other: &World<'_>| {
+        let mut all = world.rights();
+        for name in world
+            .with_sites(false)
+            .intersection(&other.with_sites(true))
+        {
+            all.add(EVERYBODY, format!("visit {name} without a login"));
+        }
+        all.0
+    };
+    let (before, after) = (rights(before, after), rights(after, before));
     let change = |one @ (who, right, is_allowed): &(String, String, bool)| RightChange {
         who: who.clone(),
         right: right.clone(),
@@ -154,6 +164,7 @@ impl<'a> World<'a> {
 
     fn add_application(&self, server: &Server, all: &mut Rights) {
         let name = &server.name;
+        self.add_login(server, all);
         server
             .sites
             .iter()
@@ -190,6 +201,36 @@ impl<'a> World<'a> {
                 all.add_access(&who, bucket, &[Access::Read, Access::Write].into());
             }
         }
+    }
+
+    fn add_login(&self, server: &Server, all: &mut Rights) {
+        let Server { name, login, .. } = server;
+        for (groups, method) in [(&login.groups, ""), (&login.ldap_groups, " with LDAP")] {
+            for group in groups {
+                for who in self.members(group).chain([format!("group {group}")]) {
+                    all.add(&who, format!("log in to {name}{method}"));
+                }
+            }
+        }
+        for group in &login.ldap_groups {
+            all.add(name, format!("list the users of group {group}"));
+        }
+        for redirect in &login.redirects {
+            all.add(name, format!("receive logins at {redirect}"));
+        }
+        if login.is_public {
+            all.add(name, "complete logins without its secret");
+        }
+        for path in &login.exempt {
+            all.add(EVERYBODY, format!("visit {path} of {name} without a login"));
+        }
+    }
+
+    /// The applications with sites whose `--require-login` has this value.
+    fn with_sites(&self, is_required: bool) -> BTreeSet<&String> {
+        let all = self.servers.iter().filter(|one| !one.sites.is_empty());
+        let selected = all.filter(|one| one.login.is_required == is_required);
+        selected.map(|one| &one.name).collect()
     }
 
     /// Leaves out the services and descriptors that only implement another right.

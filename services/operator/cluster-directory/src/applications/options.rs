@@ -9,7 +9,7 @@ use serde_json::Value;
 use servers::Server;
 
 /// The options that describe one run of the command, or undo another option.
-const NOT_DECLARABLE: [&str; 10] = [
+const NOT_DECLARABLE: [&str; 11] = [
     "name",
     "dry_run",
     "no_start",
@@ -17,6 +17,7 @@ const NOT_DECLARABLE: [&str; 10] = [
     "restart_all",
     "current_defaults",
     "no_cache",
+    "no_require_login",
     "unset_env",
     "anywhere",
     "separate_networks",

@@ -55,13 +55,18 @@ const fields = (name, canReplicate) => [
     ["--replicated", t("Replicated"), t("It restarts in another home if this one fails.")],
     ["--local", t("On this node only"), t("Faster, but it needs its own backups.")],
   ]),
+  field(t("Groups that may log in (optional)"), "login", OPTIONAL, t("Their users log in with their account here. Separate several with spaces.")),
+  checkbox(t("Admit only these users to its site"), "require-login", {value: "--require-login"}),
   checkbox(t("Let it connect to the internet"), "internet", {value: "--internet"}),
   h("details", {}, h("summary", {}, t("More options")), stack(
     textArea(t("Environment variables"), "env", "", {...OPTIONAL, rows: 3, placeholder: "NAME=value"}, t("One on each line.")),
     h("div", {class: "field-pair"},
       field(t("Listen at"), "listen", {...OPTIONAL, placeholder: "0.0.0.0:8080"}), field(t("Its main port"), "port", NUMBER),
       field(t("Memory limit"), "memory", {...OPTIONAL, placeholder: "512MiB"}), field(t("Disk limit"), "disk", {...OPTIONAL, placeholder: "10GiB"}),
-      field(t("A bucket that it may use"), "bucket", OPTIONAL), field(t("An application that it may use"), "use", OPTIONAL)))),
+      field(t("A bucket that it may use"), "bucket", OPTIONAL), field(t("An application that it may use"), "use", OPTIONAL),
+      field(t("Where a login returns"), "login-redirect", {...OPTIONAL, placeholder: "/oauth2/callback"}),
+      field(t("Paths that need no login"), "login-exempt", OPTIONAL), field(t("Groups that it sees with LDAP"), "ldap", OPTIONAL)),
+    checkbox(t("Let it complete logins without its secret"), "login-public", {value: "--login-public"}))),
 ];
 
 /** The name of an image is one word. @param {Values} values */
@@ -70,9 +75,11 @@ const isImage = ({source}) => /^\w\S*$/.test(source);
 /** @param {Values} values */
 function options(values) {
   const variables = values.env.split("\n").filter(line => line.trim());
-  const repeated = ["site", "listen"].map(name => values[name].split(/\s+/).map(one => one && `--${name}=${one}`));
+  const repeated = ["site", "listen", "login", "login-redirect", "login-exempt", "ldap"]
+    .map(name => values[name].split(/,?\s+/).map(one => one && `--${name}=${one}`));
   const named = ["name", "port", "memory", "disk", "bucket", "use"].map(name => values[name] && `--${name}=${values[name]}`);
-  return flatten([named, repeated, values.storage, values.internet, variables.map(line => `--env=${line.trim()}`)]).map(String);
+  const flags = ["storage", "internet", "require-login", "login-public"].map(name => values[name]);
+  return flatten([named, repeated, flags, variables.map(line => `--env=${line.trim()}`)]).map(String);
 }
 
 /** @param {Values} values @param {string} flag */

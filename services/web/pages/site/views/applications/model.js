@@ -86,10 +86,20 @@ const PERMISSIONS = {
     t("listen on {}", addresses.join(", "))],
   "forwarded-ports": ["globe", "warn", ({addresses}) =>
     t("be reached from the internet at {}, on nodes with --open-ports", addresses.join(", "))],
-  "site": ["globe", "info", ({site, service, port}) =>
-    t("serve the web site {} to all visitors", site)
+  "site": ["globe", "info", ({site, service, port, requires_login}) =>
+    (requires_login ? t("serve the web site {} only after a login", site) : t("serve the web site {} to all visitors", site))
       + (service ? ", " + t("from the container {}", service) : "")
       + (port ? ", " + t("at its port {}", String(port)) : "")],
+  "login-exempt": ["globe", "warn", ({names}) =>
+    t("serve these paths without a login: {}", names.join(", "))],
+  "login": ["users", "info", ({names}) =>
+    t("log in the users of these groups, and learn their names and email addresses: {}", names.join(", "))],
+  "login-redirects": ["link", "info", ({names}) =>
+    t("receive logins at {}", names.join(", "))],
+  "login-public": ["key", "info", () =>
+    t("complete logins without its secret")],
+  "ldap": ["users", "warn", ({names}) =>
+    t("list the users of these groups with LDAP, and check their device passwords: {}", names.join(", "))],
   "tls": ["globe", "info", ({site}) =>
     t("accept TLS connections for the host names of the site {}", site)],
   "loopback-clients": ["warning", "warn", () =>
