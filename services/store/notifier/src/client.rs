@@ -73,7 +73,7 @@ impl ReceiverClient {
         subject: &str,
         text: &str,
     ) -> Result<(), String> {
-        let sent = mail::send(&self.bus, &self.tls, relay, subject, text);
+        let sent = mail::send(&self.bus, &self.tls, KIND, relay, subject, text);
         with_timeout(self.timing.response_timeout, sent).await
     }
 
@@ -86,7 +86,7 @@ impl ReceiverClient {
     }
 }
 
-async fn with_timeout<T>(
+pub(crate) async fn with_timeout<T>(
     limit: Duration,
     work: impl Future<Output = Result<T, String>>,
 ) -> Result<T, String> {

@@ -10,7 +10,7 @@
 //! Modules: [`receivers`] holds the configuration, [`delivery`] is the loop that serves one
 //! webhook, [`alerts`] reports problems to a receiver, [`alert_message`] and [`discord`] format
 //! those alerts, [`client`] and [`mail`] send HTTP requests and mail over connections from the
-//! bus.
+//! bus. [`mailer`] is a second service, which sends mail to users.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
@@ -21,6 +21,7 @@ mod client;
 mod delivery;
 mod discord;
 mod mail;
+pub mod mailer;
 mod receivers;
 mod starttls;
 #[cfg(test)]
@@ -51,6 +52,9 @@ pub enum Error {
     /// password.
     #[error("the URL of webhook {0:?} is invalid")]
     Receiver(String),
+    /// The mailer was started without a relay.
+    #[error("no mail relay is configured")]
+    NoRelay,
     /// TLS cannot be used.
     #[error("cannot initialise TLS: {0}")]
     Tls(rustls::Error),

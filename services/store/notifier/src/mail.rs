@@ -1,6 +1,6 @@
-//! Alerts by mail, through the relay that the operator has configured.
+//! Sends mail through the relay that the operator has configured.
 
-use crate::receivers::{KIND, MailRelay};
+use crate::receivers::MailRelay;
 use crate::starttls::{self, Upgraded};
 use lettre::message::Mailbox;
 use lettre::message::header::{ContentType, HeaderName, HeaderValue, MIME_VERSION_1_0};
@@ -20,12 +20,13 @@ const MECHANISMS: [Mechanism; 2] = [Mechanism::Plain, Mechanism::Login];
 pub(crate) async fn send(
     bus: &Bus,
     tls: &Tls,
+    dial_kind: &'static str,
     relay: &MailRelay,
     subject: &str,
     text: &str,
 ) -> Result<(), String> {
     let message = compose(relay, subject, text)?;
-    let mut stream = OutsideStream::connect(bus, KIND, &relay.name).await?;
+    let mut stream = OutsideStream::connect(bus, dial_kind, &relay.name).await?;
     let stream: Box<dyn AsyncTokioStream> = if relay.uses_starttls {
         let requested = starttls::request(&mut stream).await;
         requested.map_err(|why| format!("mail relay: {why}"))?;

@@ -26,6 +26,8 @@ pub enum Outside {
     BackupStore,
     /// The servers of the OpenID Connect provider: `[oidc]` in node.toml.
     IdentityProvider,
+    /// The relay for mail to users: the first one in `alerts` of node.toml.
+    MailRelay,
     /// The [`WEB_PORTS`] on any public address.
     PublicWeb,
     /// The same ports on any public address outside the members' home networks, also by host name.
@@ -93,13 +95,14 @@ impl Destination {
 
 impl Outside {
     /// The kinds whose addresses the operator configures.
-    pub const CONFIGURED: [Self; 7] = [
+    pub const CONFIGURED: [Self; 8] = [
         Self::Webhook,
         Self::Nameserver,
         Self::Authority,
         Self::DnsProvider,
         Self::BackupStore,
         Self::IdentityProvider,
+        Self::MailRelay,
         Self::S3,
     ];
 
@@ -113,6 +116,7 @@ impl Outside {
             Self::DnsProvider => "dns-provider",
             Self::BackupStore => "backup-store",
             Self::IdentityProvider => "identity-provider",
+            Self::MailRelay => "mail-relay",
             Self::PublicWeb => "public-web",
             Self::Internet => "internet",
             Self::S3 => "s3",
@@ -130,6 +134,7 @@ impl Outside {
             Self::DnsProvider => "dns_provider",
             Self::BackupStore => "backup-store",
             Self::IdentityProvider => "identity-provider",
+            Self::MailRelay => "mail-relay",
             Self::PublicWeb => "https",
             // Every node has this setting. A host name that cannot be resolved fails when it is
             // dialled.
