@@ -3,8 +3,17 @@
 use crate::report::CommandError;
 use crate::{Console, ReadOnlyConsole, optional_with_timeout};
 use protocol::metadata::reply::VaultEntries;
-use protocol::metadata::{VaultEntry, VaultSecret, request};
+use protocol::metadata::{MetadataError, Request, VaultEntry, VaultSecret, request};
 use std::time::Duration;
+
+impl members::Registry for Console {
+    async fn ask<R: Request>(&self, request: R) -> Result<R::Reply, MetadataError> {
+        self.read(request).await.map_err(|error| match error {
+            CommandError::Metadata(error) => error,
+            error => MetadataError::Unavailable(error.to_string()),
+        })
+    }
+}
 
 /// The entry of this name, with its secret.
 pub async fn get(

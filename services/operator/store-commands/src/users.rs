@@ -1,10 +1,16 @@
 //! `user`: the accounts of people, with their quotas and roles.
 
+mod applications;
 mod deletion;
+mod erasure;
+pub(crate) mod export;
 pub(crate) mod groups;
+mod import;
 pub(crate) mod invitation;
 pub(crate) mod keys;
+mod links;
 pub(crate) mod listing;
+pub(crate) mod profile;
 mod sessions;
 
 use crate::buckets;
@@ -27,9 +33,23 @@ pub(crate) enum Command {
     /// Create a user, and print the link with which they set up their login.
     ///
     /// For an existing user, it prints a recovery link, which replaces earlier links and ends the
-    /// user's sessions when it is used. See docs/operations/users.md.
+    /// user's sessions when it is used. With --email, the node also sends the link there. See
+    /// docs/operations/users.md.
     #[command(add = admin("user invite ana --quota 50MB"))]
     Invite(invitation::Options),
+    /// Create the users and groups of an LDAP directory, with their passwords.
+    ///
+    /// Existing users stay unchanged. See docs/operations/user-import.md.
+    #[command(add = admin("user import directory.ldif --dry-run"))]
+    Import(import::Options),
+    /// Set the display name or the email address of a user.
+    #[command(add = admin("user set ana --display-name Ana --email ana@example.org"))]
+    Set {
+        /// The user.
+        user: String,
+        #[command(flatten)]
+        options: profile::Options,
+    },
     /// List the users by name, with their quotas and usage.
     #[command(add = admin_unaudited("user list --search an --limit 50"))]
     List(listing::Options),
@@ -79,12 +99,29 @@ pub(crate) enum Command {
         /// The user.
         user: String,
     },
+    /// Write a user's account, shares, links and all files of their buckets into a zip archive.
+    ///
+    /// It contains no secret. See docs/operations/users.md#export-and-erasure.
+    #[command(add = admin("user export ana --output ana.zip").or(Audience::NamedUser))]
+    Export(export::UserExportOptions),
+    /// Delete a user with all their buckets, sites, domains and functions.
+    ///
+    /// If it is interrupted, the user stays suspended: run it again. See
+    /// docs/operations/users.md#export-and-erasure.
+    #[command(add = admin("user erase ana --dry-run\nuser erase ana --yes"))]
+    Erase(erasure::Options),
+    /// Manage the links with which visitors read a user's files.
+    #[command(subcommand)]
+    Link(links::Command),
     /// List and end the sessions of a user.
     #[command(subcommand)]
     Session(sessions::Command),
     /// Manage the access keys of a user.
     #[command(subcommand)]
     Key(keys::Command),
+    /// List the applications of a user.
+    #[command(subcommand)]
+    App(applications::Command),
 }
 
 /// A quota in bytes; `None` for no limit.
@@ -113,9 +150,16 @@ fn new_name(name: &str) -> Result<String, String> {
 }
 
 impl Command {
-    pub(crate) async fn run(self, console: &Console, caller: &Caller) -> Answer {
+    pub(crate) async fn run(
+        self,
+        console: &Console,
+        caller: &Caller,
+        input: Option<&str>,
+    ) -> Answer {
         match self {
             Self::Invite(options) => invitation::invite(console, options).await,
+            Self::Import(options) => import::run(console, &options, input).await,
+            Self::Set { user, options } => profile::set(console, &user, &options).await,
             Self::List(options) => listing::list(console, options).await,
             Self::Info { user } => listing::info(console, &user).await,
             Self::Quota { user, quota } => set_quota(console, &user, quota.0).await,
@@ -123,7 +167,11 @@ impl Command {
             Self::Suspend { user } => suspend(console, &user).await,
             Self::Resume { user } => resume(console, &user).await,
             Self::Delete { user } => deletion::delete(console, &user).await,
+            Self::Export(options) => export::export(console, caller, options).await,
+            Self::Erase(options) => erasure::erase(console, options).await,
+            Self::Link(command) => command.run(console).await,
             Self::Session(command) => command.run(console, caller).await,
+            Self::App(command) => command.run(console).await,
             Self::Key(command) => command.run(console, caller).await,
         }
     }

@@ -21,8 +21,8 @@ fn user_list_reads_a_page_of_footprints_in_one_call() {
         let listed = json(&console(&mock), &["user", "list", "--limit", "500"]).await;
         let used = column(&listed["users"], "used_bytes");
         assert_eq!((used[0], &used[1..]), (8_000, &[6_000; 499][..]));
-        // The users, two pages of their buckets, and the functions of the first page.
-        assert_eq!(mock.call_count.get(), 4);
+        // The users, their profiles, two pages of their buckets, and the functions of the first page.
+        assert_eq!(mock.call_count.get(), 5);
     });
 }
 

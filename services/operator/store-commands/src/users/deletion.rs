@@ -8,6 +8,7 @@ use console::Console;
 use console::report::{Answer, CommandError, done};
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::identity::FIRST_USER_PREFIX;
+use protocol::metadata::scope::members::{GRANTS_PREFIX, NAME_PREFIX};
 use protocol::metadata::{PolicyHolder, User, request};
 use protocol::text::count;
 use s3_wire::policy::rename_users;
@@ -31,7 +32,9 @@ pub(super) async fn delete(console: &Console, name: &str) -> Answer {
     };
     change(console, name, suspend).await?;
     record_first_user(console, &user).await?;
+    retire_member(console, &user).await?;
     let policies = qualify_in_policies(console, &user).await?;
+    super::links::delete_records(console, &user, |_| true).await?;
     crate::domains::delete_claims_of(console, name).await?;
     change(console, name, request::DeleteUser { user: name.into() }).await?;
     let mut sentence = format!(
@@ -54,6 +57,19 @@ pub(super) async fn delete(console: &Console, name: &str) -> Answer {
         "id": user.id(), "policies": policies,
     });
     done(sentence, fields)
+}
+
+/// Keeps the login name from later users, and removes the profile and the tokens of applications.
+/// The email address stays reserved.
+async fn retire_member(console: &Console, user: &User) -> Result<(), CommandError> {
+    let (entry, id) = (format!("{NAME_PREFIX}{}", user.name), user.id());
+    if let (None, revision) = members::vault::read::<String>(console, &entry).await? {
+        members::vault::write(console, &entry, revision, &id).await?;
+    }
+    for entry in [members::profile::entry(&id), format!("{GRANTS_PREFIX}{id}")] {
+        members::vault::delete(console, &entry).await?;
+    }
+    Ok(())
 }
 
 /// Records that the plain name in stored ACLs means this user, unless it means an earlier one.

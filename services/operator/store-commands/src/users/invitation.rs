@@ -1,11 +1,12 @@
 //! `user invite`: creates a user, and the link with which they set up or recover their login.
 
-use super::{QuotaBytes, ROLES, change, describe_quota, new_name, quota};
+use super::{QuotaBytes, ROLES, change, describe_quota, new_name, profile, quota};
 use console::Console;
 use console::report::{Answer, CommandError, done, format_duration};
-use protocol::message;
-use protocol::metadata::{INVITATION_MS_MAX, INVITATION_MS_MIN, MetadataError, request};
+use protocol::mail::{self, Mail, SendMail};
+use protocol::metadata::{Hidden, INVITATION_MS_MAX, INVITATION_MS_MIN, MetadataError, request};
 use protocol::roles::Role;
+use protocol::{Conversation, message};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest, Sha256};
@@ -23,6 +24,8 @@ pub struct ConsoleAddress {
     pub host: Option<String>,
     /// `console.url`.
     pub url: Option<String>,
+    /// Whether the node has `console.url` and a mail relay.
+    pub sends_mail: bool,
 }
 
 thread_local! {
@@ -32,6 +35,16 @@ thread_local! {
 /// Called at startup, and when the configuration changes.
 pub(crate) fn set_address(address: ConsoleAddress) {
     ADDRESS.set(address);
+}
+
+/// See [`ConsoleAddress::describe`].
+pub(super) fn describe_address(node: &str) -> (Option<String>, Option<&'static str>) {
+    ADDRESS.with_borrow(|address| address.describe(node))
+}
+
+/// `console.url`.
+pub(crate) fn console_url() -> Option<String> {
+    ADDRESS.with_borrow(|address| address.url.clone())
 }
 
 impl ConsoleAddress {
@@ -75,6 +88,8 @@ pub(crate) struct Options {
     /// How long the link is valid: 1m to 30d.
     #[arg(long = "for", value_name = "DURATION", default_value = "7d", value_parser = lifetime_ms)]
     for_ms: u64,
+    #[command(flatten)]
+    profile: profile::Options,
 }
 
 fn lifetime_ms(text: &str) -> Result<u64, String> {
@@ -116,6 +131,9 @@ async fn create_or_update(console: &Console, options: &Options) -> Result<bool, 
     if let Some(refusal) = refusal {
         return Err(CommandError::Coded(refusal));
     }
+    if let Some(address) = options.profile.address() {
+        check_recipient(console, name, address).await?;
+    }
     if let Some(quota_bytes) = quota_bytes {
         let user = name.into();
         change(console, name, request::SetUserQuota { user, quota_bytes }).await?;
@@ -127,10 +145,47 @@ async fn create_or_update(console: &Console, options: &Options) -> Result<bool, 
     Ok(false)
 }
 
+/// An operator who overlooks that a name is taken must not send that account to a newcomer.
+async fn check_recipient(console: &Console, name: &str, address: &str) -> Result<(), CommandError> {
+    let user = super::find(console, name).await?;
+    let is_unused = user.last_login_ms.is_none() && user.invited_until_ms.is_some();
+    let current = members::Profile::read(console, &user).await?.email;
+    match is_unused || current.as_deref() == Some(address) {
+        true => Ok(()),
+        false => Err(CommandError::Failed(format!(
+            "user {name} exists already, and does not have this address. If it is theirs, first run `trousseau user set {name} --email ADDRESS`"
+        ))),
+    }
+}
+
+/// Returns when the relay has accepted the mail.
+async fn send_link(
+    console: &Console,
+    options: &Options,
+    to: &str,
+    link: Option<&str>,
+) -> Result<(), String> {
+    let link = link.filter(|_| ADDRESS.with_borrow(|address| address.sends_mail));
+    let link = link.ok_or(
+        "this node needs a mail relay and `console.url`; see docs/operations/users.md#email",
+    )?;
+    let (name, lifetime) = (&options.user, format_duration(options.for_ms));
+    let call = SendMail {
+        to: Hidden(to.into()),
+        subject: "Set up your account".into(),
+        text: Hidden(format!(
+            "An operator invites you to set up the login of your account {name}. This link works once, within {lifetime}:\n\n{link}\n\nWhoever opens it gets the account, so do not forward it.\n"
+        )),
+    };
+    let sent = console.call::<Mail>(mail::SERVICE, Mail::NAME, &call).await;
+    sent.map_err(|error| error.to_string())?
+}
+
 pub(super) async fn invite(console: &Console, options: Options) -> Answer {
     let name = options.user.as_str();
     let node = console::node::node(console).await?;
     let token = hex::encode(runtime::random::<32>());
+    options.profile.check(console, name).await?;
     let is_new = create_or_update(console, &options).await?;
     let invite = request::InviteUser {
         user: name.into(),
@@ -138,6 +193,7 @@ pub(super) async fn invite(console: &Console, options: Options) -> Answer {
         lifetime_ms: options.for_ms,
     };
     let user = change(console, name, invite).await?;
+    let profile = options.profile.store(console, &user).await?;
     let (url, obstacle) = {
         let mut address = ADDRESS.with_borrow(Clone::clone);
         address.url = address.url.or_else(crate::web_console::remote_console_url);
@@ -150,10 +206,21 @@ pub(super) async fn invite(console: &Console, options: Options) -> Answer {
         user.role.map(Role::as_str),
     );
     let settings = format!("quota: {quota}, role: {}", role.unwrap_or("none"));
+    let sent = match options.profile.address() {
+        Some(to) => Some(send_link(console, &options, to, link.as_deref()).await),
+        None => None,
+    };
+    let delivery = match (&sent, &profile.email) {
+        (Some(Ok(())), Some(to)) => format!("Sent this link to {to}"),
+        _ => "Send them this link".into(),
+    };
     let opening = match is_new {
-        true => format!("Created user {name} ({settings}). Send them this link"),
+        true => format!("Created user {name} ({settings}). {delivery}"),
         false if user.last_login_ms.is_none() => format!(
-            "User {name} ({settings}) has not logged in yet. Any earlier link is cancelled. Send them this link"
+            "User {name} ({settings}) has not logged in yet. Any earlier link is cancelled. {delivery}"
+        ),
+        false if sent == Some(Ok(())) => format!(
+            "User {name} exists already ({settings}). {delivery}. Whoever opens it takes over the account, and ends its sessions"
         ),
         false => format!(
             "User {name} exists already ({settings}). Whoever opens this recovery link takes over the account, and ends its sessions"
@@ -162,6 +229,9 @@ pub(super) async fn invite(console: &Console, options: Options) -> Answer {
     let shown = link.clone().unwrap_or(format!("CONSOLE-URL{path}"));
     let lifetime = format_duration(options.for_ms);
     let mut text = format!("{opening}. It works once, within {lifetime}:\n\n  {shown}\n");
+    if let Some(Err(why)) = &sent {
+        text += &format!("\nSending the email failed: {why}.");
+    }
     if let Some(obstacle) = obstacle {
         text += &format!(
             "\n{obstacle} Set `console.url`, or `console.listen` and `https.listen`: see docs/operations/console.md#address. The part of the link from `/#` works at the console of any node."
@@ -170,7 +240,8 @@ pub(super) async fn invite(console: &Console, options: Options) -> Answer {
     let fields = json!({
         "user": name, "created": is_new, "link": link, "path": path, "token": token,
         "expires_ms": user.invited_until_ms, "quota_bytes": user.quota_bytes, "role": role,
-        "warning": obstacle, "id": user.id(),
+        "warning": obstacle, "id": user.id(), "display_name": profile.display_name,
+        "email": profile.email, "mailed": sent == Some(Ok(())), "mail_error": sent.and_then(Result::err),
     });
     done(text.trim_end(), fields)
 }
@@ -186,7 +257,7 @@ mod tests {
                 listen: listen.parse().ok(),
                 has_tls,
                 host: host.map(str::to_owned),
-                url: None,
+                ..ConsoleAddress::default()
             };
             let (found, obstacle) = address.describe("attic");
             assert_eq!(found.unwrap_or_default(), url);

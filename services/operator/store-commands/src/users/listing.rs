@@ -1,11 +1,12 @@
 //! `user list` and `user info`.
 
 use super::groups::with_group_name;
-use super::{find, sessions_and_keys};
+use super::{find, profile, sessions_and_keys};
 use command_syntax::number;
 use console::report::{Answer, CommandError, Report, insert};
 use console::{Console, optional_with_timeout};
 use futures_util::{StreamExt, stream};
+use members::Profile;
 use protocol::metadata::reply::Users;
 use protocol::metadata::{BucketId, Footprint, MetadataError, PAGE_MAX, User, request};
 use protocol::roles::Role;
@@ -100,10 +101,15 @@ fn state(user: &User) -> &'static str {
 
 /// A user as a row of `user list`.
 pub(crate) async fn summary(console: &Console, user: &User) -> Value {
-    row(user, footprint(console, user).await)
+    let profile = async { Ok(Profile::read(console, user).await?) };
+    let (used, profile) = tokio::join!(
+        footprint(console, user),
+        optional_with_timeout(USAGE_TIMEOUT, profile)
+    );
+    row(user, &profile.unwrap_or_default(), used)
 }
 
-fn row(user: &User, used: Option<Footprint>) -> Value {
+fn row(user: &User, profile: &Profile, used: Option<Footprint>) -> Value {
     let (used_bytes, used_objects) = used.map(|used| (used.bytes, used.objects)).unzip();
     let quota_objects = user
         .quota_bytes
@@ -111,6 +117,7 @@ fn row(user: &User, used: Option<Footprint>) -> Value {
     let buckets = Vec::from_iter(user.buckets.iter().map(|(name, _)| name));
     json!({
         "name": user.name, "id": user.id(), "state": state(user), "suspended": user.suspended,
+        "display_name": profile.display_name, "email": profile.email,
         "role": user.role.map(Role::as_str), "quota_bytes": user.quota_bytes, "used_bytes": used_bytes,
         "quota_objects": quota_objects, "used_objects": used_objects,
         "buckets": buckets, "groups": user.groups, "created_ms": user.created_ms,
@@ -121,7 +128,7 @@ fn row(user: &User, used: Option<Footprint>) -> Value {
 pub(super) async fn list(console: &Console, options: Options) -> Answer {
     let group = options.group.clone().unwrap_or_default();
     let page = request::ListUsers {
-        search: options.search.unwrap_or_default().to_lowercase(),
+        search: crate::search::fold(&options.search.unwrap_or_default()),
         group: options.group,
         after: options.after,
         limit: options.limit,
@@ -129,8 +136,9 @@ pub(super) async fn list(console: &Console, options: Options) -> Answer {
     let page = console.read(page).await;
     let Users { users, next, total } = page.map_err(|error| with_group_name(&group, error))?;
     let used = read_with_fallback(&users, |users| footprints(console, users)).await;
-    let rows = users.iter().zip(used);
-    let rows = Vec::from_iter(rows.map(|(user, used)| row(user, used)));
+    let profiles = profile::of_users(console, &users).await?;
+    let rows = users.iter().zip(&profiles).zip(used);
+    let rows = Vec::from_iter(rows.map(|((user, profile), used)| row(user, profile, used)));
     let columns = &[
         "name",
         "state",
@@ -139,6 +147,7 @@ pub(super) async fn list(console: &Console, options: Options) -> Answer {
         "quota_bytes",
         "last_login_ms",
         "groups",
+        "email",
     ];
     let fields = json!({"users": rows, "next": next, "total": total});
     let hint = next.map(|next| format!("More follow: add --after {next}"));
@@ -152,7 +161,8 @@ pub(super) async fn list(console: &Console, options: Options) -> Answer {
 pub(super) async fn info(console: &Console, name: &str) -> Answer {
     let user = find(console, name).await?;
     let (sessions, keys) = sessions_and_keys(console, name).await?;
-    let mut fields = summary(console, &user).await;
+    let profile = Profile::read(console, &user).await?;
+    let mut fields = row(&user, &profile, footprint(console, &user).await);
     insert(&mut fields, "sessions", sessions.len());
     insert(&mut fields, "keys", keys.len());
     Ok(Report::Facts(fields))

@@ -4,6 +4,7 @@ use super::{change, sessions_and_keys};
 use command_syntax::{Audience, admin, admin_unaudited};
 use console::report::{Answer, CommandError, Report, done};
 use console::{Caller, Console};
+use protocol::metadata::scope::members::IDENTITY_KEYS;
 use protocol::metadata::{Sessions, UserKey, request};
 use protocol::text::count;
 use serde_json::json;
@@ -16,7 +17,7 @@ pub(crate) enum Command {
         /// The user.
         user: String,
     },
-    /// End sessions of a user, and the share links that were created in them.
+    /// End sessions of a user, and the presigned URLs that were created in them.
     #[command(add = admin("user session end ana --all").or(Audience::NamedUser))]
     #[command(group = clap::ArgGroup::new("which").required(true))]
     End {
@@ -32,12 +33,18 @@ pub(crate) enum Command {
         #[arg(long, group = "which")]
         others: bool,
     },
+    /// Invalidate all tokens and site cookies of applications, by replacing their keys.
+    ///
+    /// Sessions of the web console, and an application's own sessions, stay valid.
+    #[command(add = admin("user session rotate-keys"))]
+    RotateKeys,
 }
 
 impl Command {
     pub(super) async fn run(self, console: &Console, caller: &Caller) -> Answer {
         match self {
             Self::List { user } => list(console, caller, &user).await,
+            Self::RotateKeys => rotate_keys(console).await,
             Self::End {
                 user,
                 session,
@@ -57,7 +64,16 @@ impl Command {
     }
 }
 
-async fn list(console: &Console, caller: &Caller, user: &str) -> Answer {
+pub(super) async fn rotate_keys(console: &Console) -> Answer {
+    super::profile::require_release(console).await?;
+    members::vault::delete(console, IDENTITY_KEYS).await?;
+    done(
+        "Invalidated all tokens and site cookies of applications. The next login creates new keys. An application's own sessions stay valid.",
+        json!({"rotated": true}),
+    )
+}
+
+pub(super) async fn list(console: &Console, caller: &Caller, user: &str) -> Answer {
     let (sessions, _) = sessions_and_keys(console, user).await?;
     let current = caller.user().map(|caller| &caller.access_key);
     let rows = sessions.iter().filter_map(|key| {

@@ -22,6 +22,8 @@ pub struct Profile {
     pub display_name: Option<String>,
     /// An operator has set it, or the user has followed a link that was sent there.
     pub email: Option<String>,
+    /// How often the user has changed the address since an operator last set it.
+    pub own_changes: u8,
 }
 
 /// The user for whom an address is reserved.
@@ -42,6 +44,8 @@ pub struct Change {
     pub email: Option<String>,
     /// Whether the address may be taken from another user.
     pub reassigns: bool,
+    /// Whether the user has chosen the address, and not an operator.
+    pub is_by_user: bool,
 }
 
 impl Profile {
@@ -55,19 +59,27 @@ impl Profile {
 impl Change {
     /// Returns the new profile. `UserExists` if the address is reserved for another user. Harmless
     /// to repeat.
-    pub async fn store(self, registry: &impl Registry, user: &User) -> Result<Profile, MetadataError> {
+    pub async fn store(
+        self,
+        registry: &impl Registry,
+        user: &User,
+    ) -> Result<Profile, MetadataError> {
         if let Some(address) = self.email.as_ref().filter(|one| !one.is_empty()) {
             reserve(registry, user, address, self.reassigns).await?;
         }
         update(registry, &user.id(), &|old| self.applied_to(old)).await
     }
 
-    /// The profile after this change.
-    pub fn applied_to(&self, old: Profile) -> Profile {
+    fn applied_to(&self, old: Profile) -> Profile {
         let field = |new: &Option<String>, old| new.clone().or(old).filter(|one| !one.is_empty());
         Profile {
             display_name: field(&self.display_name, old.display_name),
             email: field(&self.email, old.email),
+            own_changes: match self.email {
+                None => old.own_changes,
+                Some(_) if self.is_by_user => old.own_changes.saturating_add(1),
+                Some(_) => 0,
+            },
         }
     }
 }
@@ -85,12 +97,18 @@ pub fn email_entry(address: &str) -> String {
 }
 
 /// The owner of an address, who may have been deleted or have another address now.
-pub async fn email_owner(registry: &impl Registry, address: &str) -> Result<Option<EmailOwner>, MetadataError> {
+pub async fn email_owner(
+    registry: &impl Registry,
+    address: &str,
+) -> Result<Option<EmailOwner>, MetadataError> {
     Ok(vault::read(registry, &email_entry(address)).await?.0)
 }
 
 /// The user whose current address this is, ignoring case. They may be suspended.
-pub async fn find_by_email(registry: &impl Registry, address: &str) -> Result<Option<User>, MetadataError> {
+pub async fn find_by_email(
+    registry: &impl Registry,
+    address: &str,
+) -> Result<Option<User>, MetadataError> {
     let Some(EmailOwner { id, user }) = email_owner(registry, address).await? else {
         return Ok(None);
     };
@@ -106,10 +124,14 @@ pub async fn find_by_email(registry: &impl Registry, address: &str) -> Result<Op
 /// Checks and trims a display name. It may be empty.
 pub fn parse_display_name(text: &str) -> Result<String, String> {
     // Line separators and changes of direction would affect the text around the name.
-    let is_refused = |one: char| one.is_control() || matches!(one, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let is_refused = |one: char| {
+        one.is_control() || matches!(one, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
     let text = text.trim();
     match text.chars().count() > DISPLAY_NAME_CHARACTERS_MAX || text.contains(is_refused) {
-        true => Err(format!("a display name is one line of at most {DISPLAY_NAME_CHARACTERS_MAX} characters")),
+        true => Err(format!(
+            "a display name is one line of at most {DISPLAY_NAME_CHARACTERS_MAX} characters"
+        )),
         false => Ok(text.into()),
     }
 }
@@ -119,7 +141,8 @@ pub fn parse_display_name(text: &str) -> Result<String, String> {
 pub fn parse_email(text: &str) -> Result<String, String> {
     let is_dotted = |part: &str, symbols: &str| {
         let is_allowed = |one: char| one.is_ascii_alphanumeric() || symbols.contains(one);
-        part.split('.').all(|word| !word.is_empty() && word.chars().all(is_allowed))
+        part.split('.')
+            .all(|word| !word.is_empty() && word.chars().all(is_allowed))
     };
     let text = text.trim();
     let (local, domain) = text.split_once('@').unwrap_or_default();
@@ -133,7 +156,12 @@ pub fn parse_email(text: &str) -> Result<String, String> {
     }
 }
 
-async fn reserve(registry: &impl Registry, user: &User, address: &str, reassigns: bool) -> Result<(), MetadataError> {
+async fn reserve(
+    registry: &impl Registry,
+    user: &User,
+    address: &str,
+    reassigns: bool,
+) -> Result<(), MetadataError> {
     let (name, id, user) = (email_entry(address), user.id(), user.name.clone());
     let (owner, revision) = vault::read::<EmailOwner>(registry, &name).await?;
     match owner {
@@ -142,7 +170,10 @@ async fn reserve(registry: &impl Registry, user: &User, address: &str, reassigns
         Some(_) if !reassigns => return Err(MetadataError::UserExists),
         // First, so that an interruption cannot leave the address in two profiles.
         Some(owner) => {
-            let release = |old: Profile| Profile { email: old.email.filter(|one| one != address), ..old };
+            let release = |old: Profile| Profile {
+                email: old.email.filter(|one| one != address),
+                ..old
+            };
             update(registry, &owner.id, &release).await?;
         }
     }
@@ -150,7 +181,11 @@ async fn reserve(registry: &impl Registry, user: &User, address: &str, reassigns
 }
 
 /// An emptied profile keeps its entry, so that a restore does not fill it again.
-async fn update(registry: &impl Registry, id: &str, change: &dyn Fn(Profile) -> Profile) -> Result<Profile, MetadataError> {
+async fn update(
+    registry: &impl Registry,
+    id: &str,
+    change: &dyn Fn(Profile) -> Profile,
+) -> Result<Profile, MetadataError> {
     let name = entry(id);
     let (old, revision) = vault::read::<Profile>(registry, &name).await?;
     let old = old.unwrap_or_default();
@@ -168,7 +203,9 @@ mod tests {
     #[test]
     fn address_has_one_spelling() {
         assert_eq!(parse_email(" O'Neil+x@A.org "), Ok("o'neil+x@a.org".into()));
-        for invalid in ["a", "a@", "@b", "a@b@c", "a@b.", "\"a\"@b", "a%b@c", "é@b", "a@b\nc", "a,b@c"] {
+        for invalid in [
+            "a", "a@", "@b", "a@b@c", "a@b.", "\"a\"@b", "a%b@c", "é@b", "a@b\nc", "a,b@c",
+        ] {
             assert!(parse_email(invalid).is_err(), "{invalid}");
         }
     }
