@@ -83,6 +83,9 @@ pub(crate) fn run(
         text +=
             "Before you publish it, check the applications' files and commands for passwords.\n";
     }
+    if !cluster.user.is_empty() {
+        text += "It has the display names and email addresses of users.\n";
+    }
     text.extend(export.notes.iter().map(|note| format!("Note: {note}.\n")));
     let facts = json!({
         "applications": app.len(), "buckets": bucket.len(), "keys": key.len(), "groups": group.len(), "notes": export.notes,

@@ -18,6 +18,7 @@ pub(crate) struct Cluster {
     pub(crate) bucket: Named<Bucket>,
     pub(crate) key: Named<Key>,
     pub(crate) group: Named<Group>,
+    pub(crate) user: Named<User>,
     #[serde(skip_serializing)]
     pub(crate) rule: Vec<Rule>,
 }
@@ -93,6 +94,14 @@ pub(crate) struct Key {
 pub(crate) struct Group {
     /// `None` leaves them to `user group add`.
     pub(crate) members: Option<BTreeSet<String>>,
+}
+
+/// `None` leaves a field to the user, and an empty text removes it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct User {
+    pub(crate) display_name: Option<String>,
+    pub(crate) email: Option<String>,
 }
 
 #[derive(Debug, Clone, Deserialize)]

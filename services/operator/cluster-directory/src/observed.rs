@@ -40,6 +40,7 @@ struct Row {
 #[derive(Deserialize)]
 struct Accounts {
     users: BTreeSet<String>,
+    profiles: Named<crate::format::User>,
     groups: Named<Group>,
     keys: Named<Key>,
     user_domains: BTreeSet<(String, String)>,
@@ -67,6 +68,7 @@ impl Observed {
             .filter(|(name, _)| all.application(name).is_none())
             .collect();
         all.cluster.key = accounts.keys;
+        all.cluster.user = accounts.profiles;
         all.cluster.group = accounts.groups;
         all.read_buckets(node, &accounts.user_domains, prunes)?;
         if with_secrets {

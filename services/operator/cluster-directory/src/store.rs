@@ -1,7 +1,8 @@
-//! Plans the groups, the buckets and the keys, in this order. No I/O.
+//! Plans the users' profiles, the groups, the buckets and the keys, in this order. No I/O.
 
 mod buckets;
 mod keys;
+mod users;
 
 use crate::Result;
 use crate::directory::Directory;
@@ -29,6 +30,9 @@ pub(crate) fn plan(directory: &Directory, observed: &Observed, plan: &mut Plan) 
         result,
     };
     planner.prune();
+    for (name, user) in &declared.user {
+        planner.user(name, user)?;
+    }
     for (name, group) in &declared.group {
         planner.group(name, group.clone())?;
     }
@@ -68,6 +72,9 @@ impl Planner<'_> {
                 .groups_in_use
                 .get(name)
                 .map(|_| "users have shared buckets with it");
+            let mut applications = observed.installed();
+            let is_used = applications.any(|one| one.server.login.all_groups().contains(name));
+            let obstacle = obstacle.or(is_used.then_some("an application admits it"));
             declared.group.contains_key(name) || keeps("group", name, obstacle)
         });
         bucket.retain(|name, _| {

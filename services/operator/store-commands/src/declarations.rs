@@ -130,7 +130,10 @@ async fn bucket(
 
 async fn accounts(console: &Console) -> Result<Value, CommandError> {
     let (mut names, mut members) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    let (mut by_id, mut profiles) = (users::profile::all(console).await?, BTreeMap::new());
+    by_id.retain(|_, profile| *profile != members::Profile::default());
     users::listing::each(console, |user| {
+        profiles.extend(by_id.remove(&user.id()).map(|one| (user.name.clone(), one)));
         names.push(user.name.clone());
         for group in &user.groups {
             members
@@ -150,7 +153,7 @@ async fn accounts(console: &Console) -> Result<Value, CommandError> {
     let servers = Servers::read(console, Freshness::Current).await;
     Ok(json!({
         "users": names, "groups": groups, "keys": keys(console, false).await?,
-        "user_domains": domains::claimed_by_users(console).await?,
+        "profiles": profiles, "user_domains": domains::claimed_by_users(console).await?,
         "local_applications": BTreeMap::from_iter(servers.places().map(|(name, node, _)| (name, node))),
     }))
 }

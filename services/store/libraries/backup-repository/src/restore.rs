@@ -10,6 +10,7 @@ mod functions;
 mod identities;
 mod keys;
 mod objects;
+mod profiles;
 mod progress;
 mod repair;
 mod selection;
@@ -136,7 +137,7 @@ pub(crate) async fn restore(
     }
     restore.rights(&keys, &destinations, &rights).await?;
     restore
-        .users(&backup.users, &destinations, is_full_restore)
+        .users(backup, &destinations, is_full_restore)
         .await?;
     progress.advance(Stage::Objects).await?;
 

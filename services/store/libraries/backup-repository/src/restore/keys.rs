@@ -77,6 +77,7 @@ impl Restore<'_> {
                 || self
                     .is_left_to_installer(copy.name.strip_prefix(protocol::volumes::RECORD_PREFIX))
                 || copy.name.starts_with(FIRST_USER_PREFIX)
+                || super::profiles::covers(&copy.name)
                 || self.node.vault_entry(&copy.name).await?.is_some()
             {
                 continue;

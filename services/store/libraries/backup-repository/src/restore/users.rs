@@ -3,6 +3,7 @@
 
 use super::identities::Presence;
 use super::{Destination, Restore};
+use crate::records::Backup;
 use crate::users::UserCopies;
 use crate::{Result, with_context};
 use protocol::bucket_settings::SettingKind;
@@ -22,13 +23,11 @@ impl Restore<'_> {
     /// buckets creates only the users and groups with rights on them.
     pub(super) async fn users(
         &mut self,
-        copies: &UserCopies,
+        backup: &Backup,
         destinations: &[Destination<'_>],
         is_full_restore: bool,
     ) -> Result<()> {
-        if copies.users.is_empty() && copies.groups.is_empty() {
-            return Ok(());
-        }
+        let copies = &backup.users;
         let shares_of = |one: &Destination<'_>| {
             let shares = copies.shares.get(&one.copy.bucket.name);
             shares.map_or(&[][..], Vec::as_slice)
@@ -36,6 +35,12 @@ impl Restore<'_> {
         let shares = destinations.iter().flat_map(shares_of);
         let needed: HashSet<String> = shares.map(|(grantee, _)| grantee.id()).collect();
         let is_needed = |id: &String| is_full_restore || needed.contains(id);
+        let users = copies.users.iter().map(|copy| &copy.user);
+        let users = Vec::from_iter(users.filter(|user| is_needed(&user_id(&user.name))));
+        self.profiles(backup, &users, is_full_restore).await?;
+        if copies.users.is_empty() && copies.groups.is_empty() {
+            return Ok(());
+        }
         // The IDs of the users and groups that the node has, or would have with --with-keys.
         let mut known = HashSet::new();
         for name in &copies.groups {
