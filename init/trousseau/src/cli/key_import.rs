@@ -68,7 +68,7 @@ pub(super) fn run(
             runtime::unix_ms() / 1000,
         )
     };
-    let plan = read_export(path).and_then(parse);
+    let plan = read_export(path, EXPORT_BYTES_MAX).and_then(parse);
     let plan = plan.map_err(|why| format!("{}: {why}", path.display()))?;
     let known = serde_json::from_value(query(&shared.data, &["key", "list"])?);
     let known: Vec<KnownKey> = known.map_err(|error| error.to_string())?;
@@ -157,16 +157,16 @@ pub(super) fn read_secret(prompt: &str) -> io::Result<String> {
     result.map(|_| secret)
 }
 
-fn read_export(path: &Path) -> Result<Vec<u8>, String> {
+pub(super) fn read_export(path: &Path, bytes_max: u64) -> Result<Vec<u8>, String> {
     let source: Box<dyn Read> = match path == Path::new("-") {
         true => Box::new(io::stdin()),
         false => Box::new(File::open(path).map_err(|error| error.to_string())?),
     };
     let mut export = Vec::new();
-    let length = source.take(EXPORT_BYTES_MAX + 1).read_to_end(&mut export);
+    let length = source.take(bytes_max + 1).read_to_end(&mut export);
     match length.map_err(|error| error.to_string())? as u64 {
-        ..=EXPORT_BYTES_MAX => Ok(text_file::transcode(export)),
-        _ => Err(format!("larger than {} MiB", EXPORT_BYTES_MAX >> 20)),
+        length if length <= bytes_max => Ok(text_file::transcode(export)),
+        _ => Err(format!("larger than {} MiB", bytes_max >> 20)),
     }
 }
 

@@ -10,7 +10,7 @@ use crate::interactive_session::{self, INPUTS_MAX, Input};
 use crate::keys::{self, KeyStatus};
 use crate::login::{Login, quoted, quoted_command};
 use crate::session_output::SessionOutput;
-use crate::system_upload;
+use crate::{system_upload, user_import};
 use protocol::roles::Role;
 use russh::keys::{Certificate, PublicKey};
 use russh::server::{
@@ -400,6 +400,7 @@ impl Handler for SshConnection {
                 || line.is(&["server", "upload"])
                 || line.is(&[SESSION_COMMAND])
                 || (system_upload::is_for_job(line) && state.terminal.is_none())
+                || user_import::is_wanted(line)
                 || config_upload::is_wanted(line))
         {
             let (inputs, received) = mpsc::channel(system_upload::INPUTS_MAX);
@@ -422,6 +423,12 @@ impl Handler for SshConnection {
                     match config_upload::read(inputs).await {
                         Ok(text) => run_command(&server, &login, &output, line, Some(text)).await,
                         Err(why) => output.usage_error(&why).await,
+                    }
+                }
+                (Some(inputs), Ok(line)) if user_import::is_wanted(&line) => {
+                    match user_import::run(&server.console, &login, &line, inputs).await {
+                        Ok(text) => output.show(0, &text).await,
+                        Err(failure) => output.show(failure.status, &failure.text).await,
                     }
                 }
                 (Some(inputs), Ok(line)) if system_upload::is_for_job(&line) => {

@@ -31,6 +31,7 @@ mod session_output;
 mod system_upload;
 #[cfg(test)]
 mod tests;
+mod user_import;
 
 pub use keys::check_key;
 

@@ -20,7 +20,11 @@ const ALLOCATION_KIB: usize = 33 * 1024;
 
 /// A hash with its parameters, so that a later release can raise them.
 #[derive(Clone, Serialize, Deserialize)]
+#[serde(default = "PasswordHash::unmatchable")]
 pub(crate) struct PasswordHash {
+    /// A hash of another directory. `user import` writes only this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    imported: Option<String>,
     memory_kib: u32,
     passes: u32,
     salt: Bytes,
@@ -31,6 +35,11 @@ impl PasswordHash {
     /// Hashes a new password of `user`, if it is acceptable.
     pub(crate) fn new(user: &str, password: &str) -> Result<Self, AccountsError> {
         check_strength(user, &normalize(password)).map_err(AccountsError::Invalid)?;
+        Self::of(password)
+    }
+
+    /// Hashes a password of any strength.
+    pub(crate) fn of(password: &str) -> Result<Self, AccountsError> {
         let mut new = Self {
             salt: Bytes(runtime::random::<16>().into()),
             ..Self::unmatchable()
@@ -42,6 +51,7 @@ impl PasswordHash {
     /// Matches no password, and takes as long to check as a real hash.
     pub(crate) fn unmatchable() -> Self {
         Self {
+            imported: None,
             memory_kib: MEMORY_KIB,
             passes: PASSES,
             salt: Bytes(vec![0; 16]),
@@ -49,23 +59,37 @@ impl PasswordHash {
         }
     }
 
+    pub(crate) fn is_imported(&self) -> bool {
+        self.imported.is_some()
+    }
+
+    /// Always computes Argon2id, so that a fast imported hash does not reveal its user.
     pub(crate) fn matches(&self, password: &str) -> Result<bool, AccountsError> {
         let hash = self.compute(password)?;
-        Ok(hash.as_slice().ct_eq(&self.hash.0).into())
+        Ok(match &self.imported {
+            Some(imported) => crate::imported_password::matches(imported, password),
+            None => hash.as_slice().ct_eq(&self.hash.0).into(),
+        })
     }
 
     fn compute(&self, password: &str) -> Result<[u8; 32], AccountsError> {
         let failed =
             |error: argon2::Error| AccountsError::Unavailable(format!("argon2: {error}").into());
         let params = Params::new(self.memory_kib, self.passes, 1, None).map_err(failed)?;
-        let mut memory = Vec::with_capacity(ALLOCATION_KIB);
-        memory.resize(params.block_count(), Block::default());
+        let memory = allocate(&params);
         let (password, mut hash) = (normalize(password), [0; 32]);
         Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
             .hash_password_into_with_memory(password.as_bytes(), &self.salt.0, &mut hash, memory)
             .map_err(failed)?;
         Ok(hash)
     }
+}
+
+/// The memory of one hash.
+pub(crate) fn allocate(params: &Params) -> Vec<Block> {
+    let mut memory = Vec::with_capacity(ALLOCATION_KIB.max(params.block_count()));
+    memory.resize(params.block_count(), Block::default());
+    memory
 }
 
 /// NFKC, because keyboards encode an accented letter in different ways.
