@@ -46,13 +46,30 @@ impl Service {
                 self.start_session(&account, method, request).await
             }
             "invitation" => self.accept(parse(body)?, request).await,
+            "recover" => self.request_recovery(parse(body)?, request.address),
+            action @ ("set-display-name" | "request-email" | "confirm-email") => {
+                self.change_profile(action, parse(body)?, request.address)
+                    .await
+            }
             "finish-transfer" => self.finish_transfer(parse(body)?, request).await,
-            action @ ("methods" | "confirm" | "change" | "start-transfer") => {
+            action @ ("methods"
+            | "confirm"
+            | "change"
+            | "start-transfer"
+            | "add-device-password"
+            | "remove-device-password") => {
                 let signed: Signed = parse(body)?;
                 let account = self.signer(action, &signed).await?;
                 let (session, body) = (signed.access_key.as_str(), signed.request.as_bytes());
                 match action {
-                    "methods" => Ok(self.list_methods(&account)),
+                    "methods" => self.list_methods_and_devices(&account).await,
+                    "add-device-password" => {
+                        self.add_device_password(account, session, parse(body)?)
+                            .await
+                    }
+                    "remove-device-password" => {
+                        self.remove_device_password(account, parse(body)?).await
+                    }
                     "confirm" => self.confirm(&account, session, parse(body)?, request).await,
                     "start-transfer" => self.start_transfer(&account, session, parse(body)?).await,
                     _ => self.change(account, session, parse(body)?, request).await,
@@ -86,8 +103,8 @@ impl Service {
         Ok(json!({"url": url, "ticket": ticket, "state": flow.state()}))
     }
 
-    /// Replaces all login methods, because a recovery may follow their theft. Metadata also ends
-    /// all sessions.
+    /// Replaces all login methods, because a recovery may follow their theft. It also ends all
+    /// sessions, which metadata does by itself for a stored invitation.
     async fn accept(
         &self,
         Invitation { user, token, add }: Invitation,
@@ -101,8 +118,16 @@ impl Service {
         (account.record, account.openid) = (Record::default(), None);
         let method = self.add_method(&mut account, new, request).await?;
         let hash = account.invitation.map(|invitation| invitation.hash);
+        match hash {
+            Some(_) => account.record.suspect_email = self.self_chosen_email(&user).await?,
+            // Also first, because the link is spent if the second call fails.
+            None => self.end_sessions(&account, Sessions::All).await?,
+        }
         let saved = self.registry.save(&mut account, hash).await;
         saved.map_err(to_error)?;
+        if hash.is_none() {
+            self.end_sessions(&account, Sessions::All).await?;
+        }
         runtime::info!("{user} accepted an invitation from {address}");
         self.start_session(&account, method, request).await
     }
@@ -182,7 +207,7 @@ fn confirmation_purpose(session: &str) -> String {
 }
 
 /// The error omits the parser's message, which can quote a password.
-fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, AccountsError> {
+pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, AccountsError> {
     let parsed = (body.len() <= BODY_BYTES_MAX).then(|| serde_json::from_slice(body).ok());
     let invalid = || AccountsError::Invalid("the request is malformed".into());
     parsed.flatten().ok_or_else(invalid)

@@ -12,16 +12,21 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod actions;
+mod device_passwords;
 mod encoding;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 mod id_token;
+mod imported_password;
 mod limits;
+mod mail;
 mod methods;
 mod password;
+mod profile;
 mod proofs;
 mod provider;
 mod public_key;
+mod recovery;
 mod registry;
 mod sessions;
 mod tickets;
@@ -45,7 +50,7 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::time::Duration;
 use tickets::{TICKET_MS, Tickets};
-use tokio::sync::{Mutex, OnceCell};
+use tokio::sync::{Mutex, OnceCell, mpsc};
 
 /// The service's manifest.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
@@ -71,6 +76,8 @@ pub enum Error {
 pub struct Settings {
     /// `None`: the node has no `[oidc]`.
     pub provider: Option<ProviderSettings>,
+    /// `console.url`, if the node has a mail relay.
+    pub mail_url: Option<String>,
     /// Whether the node bans addresses.
     pub has_netfilter: bool,
 }
@@ -105,7 +112,13 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let supervisor = given.finish()?;
     runtime::run(bus, async |bus| {
         let provider = settings.provider;
+        let (recoveries, queue) = mpsc::channel(recovery::QUEUE_MAX);
         let service = Rc::new(Service {
+            mailer: settings.mail_url.map(|console_url| mail::Mailer {
+                bus: bus.clone(),
+                console_url,
+            }),
+            recoveries,
             provider: provider.map(|settings| Provider::new(settings, bus.clone(), tls)),
             abuse: AbuseReports::new(settings.has_netfilter, &bus, bans::ABUSE),
             registry: Registry::new(bus),
@@ -116,6 +129,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
             running_calls: Cell::new(0),
             needed_until_ms: Cell::new(since_boot_ms() + IDLE_MS),
         });
+        tokio::task::spawn_local(service.clone().send_recovery_links(queue));
         supervisor.ready("")?;
         tokio::select! {
             biased;
@@ -130,6 +144,9 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
 struct Service {
     registry: Registry,
     provider: Option<Provider>,
+    mailer: Option<mail::Mailer>,
+    /// The names and addresses for which a recovery link was requested.
+    recoveries: mpsc::Sender<String>,
     abuse: AbuseReports,
     tickets: OnceCell<Tickets>,
     limits: RefCell<Limits>,
@@ -166,7 +183,9 @@ impl Serve<Accounts> for Service {
                 identity.map(AccountsAnswer::WebIdentity)
             }
             AccountsCall::CheckSession(body) => Box::pin(self.check_session(&body.0)).await,
-            AccountsCall::CheckDevicePassword { .. } => Err(AccountsError::Expired),
+            AccountsCall::CheckDevicePassword { user, password } => {
+                Box::pin(self.check_device_password(&user, &password.0)).await
+            }
         };
         if let Err(error @ AccountsError::Provider(_)) = &answer {
             PROVIDER_FAILURE.log(format_args!("{error}"));

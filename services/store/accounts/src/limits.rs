@@ -1,4 +1,4 @@
-//! Rate limits for failed logins.
+//! Rate limits for failed logins, and for mail.
 //!
 //! Failures are counted per address, per user, and per user and network. A user's own count never
 //! refuses a login: it only withdraws the free retries of each network. So attackers cannot lock
@@ -31,6 +31,15 @@ const PER_USER_AND_NETWORK: Rate = Rate {
     burst: 5,
     interval_ms: 60_000,
 };
+const RECOVERIES_PER_NETWORK: Rate = Rate {
+    burst: 10,
+    interval_ms: 60_000,
+};
+/// A link outlasts the interval, so a user has a valid one even if strangers use up the limit.
+const MAILS_PER_USER: Rate = Rate {
+    burst: 3,
+    interval_ms: 20 * 60_000,
+};
 
 #[derive(Default)]
 pub(crate) struct Limits {
@@ -62,6 +71,28 @@ impl Limits {
         let pair = self.key((user, network(address)));
         self.count(pair, PER_USER_AND_NETWORK, now_ms);
         self.count(self.key(user), PER_USER, now_ms);
+    }
+
+    /// Counts a request for a recovery link, or returns the milliseconds until one is allowed.
+    pub(crate) fn take_recovery(&mut self, address: IpAddr, now_ms: u64) -> u64 {
+        self.take(
+            self.key((network(address), "recovery")),
+            RECOVERIES_PER_NETWORK,
+            now_ms,
+        )
+    }
+
+    /// The same for one kind of mail about a user.
+    pub(crate) fn take_mail(&mut self, kind: &str, user: &str, now_ms: u64) -> u64 {
+        self.take(self.key((kind, user)), MAILS_PER_USER, now_ms)
+    }
+
+    fn take(&mut self, key: u64, rate: Rate, now_ms: u64) -> u64 {
+        let delay_ms = self.delay_ms(key, rate, now_ms);
+        if delay_ms == 0 {
+            self.count(key, rate, now_ms);
+        }
+        delay_ms
     }
 
     /// The time until which the counters must be kept.

@@ -101,7 +101,15 @@ impl Service {
             let why = message!("wrong-password", "the user name or the password is wrong");
             Err(AccountsError::Denied(why))
         };
-        self.with_hash_turn(check).await
+        let mut account = self.with_hash_turn(check).await?;
+        if hash.is_imported() {
+            let upgraded = self.with_hash_turn(|| PasswordHash::of(password)).await?;
+            account.record.password = Some(upgraded);
+            let saved = self.registry.save(&mut account, None).await;
+            saved.map_err(to_error)?;
+            runtime::info!("replaced the imported password hash of {user}");
+        }
+        Ok(account)
     }
 
     /// Runs `work`, which blocks the thread, with pauses for heartbeats and other calls.
@@ -245,7 +253,8 @@ impl Service {
         }
     }
 
-    /// The account that has an unexpired invitation with this token.
+    /// The account that has an unexpired invitation with this token. For the token of a link that
+    /// the user has requested, the account is returned without the operator's invitation.
     pub(crate) async fn invited_account(
         &self,
         user: &str,
@@ -259,15 +268,25 @@ impl Service {
                 now_ms < one.expires_ms && bool::from(one.hash.as_slice().ct_eq(&hash))
             })
         };
-        let account = self.registry.account(user).await?.filter(is_invited);
-        account.ok_or_else(|| {
-            self.count_failure(address, "invalid invitation");
-            AccountsError::Denied(message!(
-                "link-expired",
-                "this link has expired, or has already been used"
-            ))
-        })
+        if let Some(mut account) = self.registry.account(user).await? {
+            if is_invited(&account) {
+                return Ok(account);
+            }
+            if self.is_recovery_token(&account, token).await? {
+                account.invitation = None;
+                return Ok(account);
+            }
+        }
+        self.count_failure(address, "invalid invitation");
+        Err(link_expired())
     }
+}
+
+pub(crate) fn link_expired() -> AccountsError {
+    AccountsError::Denied(message!(
+        "link-expired",
+        "this link has expired, or has already been used"
+    ))
 }
 
 pub(crate) fn expired() -> AccountsError {

@@ -1,5 +1,6 @@
 //! The login records of users, as metadata stores them.
 
+use crate::device_passwords::DevicePassword;
 use crate::encoding::Bytes;
 use crate::password::PasswordHash;
 use crate::tickets::UsedTickets;
@@ -10,8 +11,7 @@ use protocol::message;
 use protocol::metadata::request::{GetLogin, GetSession, PutLogin};
 use protocol::metadata::scope::ACCOUNTS;
 use protocol::metadata::{
-    Hidden, Metadata, MetadataError, OpenIdSubject, Request, UserInvitation, UserKey,
-    is_user_name,
+    Hidden, Metadata, MetadataError, OpenIdSubject, Request, UserInvitation, UserKey, is_user_name,
 };
 use runtime::{Bus, Link};
 use serde::{Deserialize, Serialize};
@@ -36,11 +36,19 @@ pub(crate) struct Account {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Record {
+    /// False until the user sets up a login, or is imported.
+    #[serde(skip)]
+    pub(crate) is_stored: bool,
     pub(crate) password: Option<PasswordHash>,
     pub(crate) passkeys: Vec<Passkey>,
     /// The access key of the session from which STS derives credentials.
     pub(crate) parent_session: Option<String>,
     pub(crate) used_challenges: UsedTickets,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) device_passwords: Vec<DevicePassword>,
+    /// The address at the last recovery by an operator. A thief may have chosen it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) suspect_email: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -81,12 +89,13 @@ impl Registry {
             login => login.map_err(to_error)?,
         };
         // An unreadable record matches nothing, and a recovery link replaces it.
-        let record = serde_json::from_slice(&login.record.0).unwrap_or_else(|_| {
+        let mut record = serde_json::from_slice(&login.record.0).unwrap_or_else(|_| {
             if !login.record.0.is_empty() {
                 runtime::error!("the login record of {user} is unreadable; invite the user again");
             }
             Record::default()
         });
+        record.is_stored = !login.record.0.is_empty();
         Ok(Some(Account {
             user: user.into(),
             revision: login.revision,

@@ -15,6 +15,8 @@ use std::collections::BTreeSet;
 
 /// How long a ticket is valid.
 pub(crate) const TICKET_MS: u64 = 10 * 60_000;
+/// The same for a link in a mail, whose delivery can be delayed.
+const MAIL_TICKET_MS: u64 = 60 * 60_000;
 /// The maximum number of used tickets that an account remembers.
 const USED_MAX: usize = 8;
 /// The expiry and 16 random bytes.
@@ -69,7 +71,15 @@ impl Tickets {
 
     /// A new ticket that is valid only for `purpose`.
     pub(crate) fn issue(&self, purpose: &str, now_ms: u64) -> String {
-        let expiry = (now_ms + TICKET_MS).to_be_bytes();
+        self.sign(purpose, now_ms + TICKET_MS)
+    }
+
+    pub(crate) fn issue_for_mail(&self, purpose: &str, now_ms: u64) -> String {
+        self.sign(purpose, now_ms + MAIL_TICKET_MS)
+    }
+
+    fn sign(&self, purpose: &str, expiry_ms: u64) -> String {
+        let expiry = expiry_ms.to_be_bytes();
         let content = [&expiry[..], &runtime::random::<16>()].concat();
         let tag = hmac::sign(&self.key, &[&content, purpose.as_bytes()].concat());
         encode([&content, tag.as_ref()].concat())
@@ -77,11 +87,20 @@ impl Tickets {
 
     /// The expiry of a ticket that is authentic and has not expired.
     pub(crate) fn verify(&self, ticket: &str, purpose: &str, now_ms: u64) -> Option<u64> {
+        let expiry_ms = self.signed_expiry_ms(ticket, purpose)?;
+        (now_ms < expiry_ms && is_credible(expiry_ms, now_ms)).then_some(expiry_ms)
+    }
+
+    pub(crate) fn verify_from_mail(&self, ticket: &str, purpose: &str, now_ms: u64) -> bool {
+        let expiry_ms = self.signed_expiry_ms(ticket, purpose).unwrap_or(0);
+        now_ms < expiry_ms && is_credible(expiry_ms, now_ms + MAIL_TICKET_MS)
+    }
+
+    fn signed_expiry_ms(&self, ticket: &str, purpose: &str) -> Option<u64> {
         let bytes = decode(ticket)?;
         let (content, tag) = bytes.split_at_checked(CONTENT_BYTES)?;
         hmac::verify(&self.key, &[content, purpose.as_bytes()].concat(), tag).ok()?;
-        let expiry_ms = u64::from_be_bytes(*content.first_chunk()?);
-        (now_ms < expiry_ms && is_credible(expiry_ms, now_ms)).then_some(expiry_ms)
+        Some(u64::from_be_bytes(*content.first_chunk()?))
     }
 }
 
@@ -125,6 +144,15 @@ mod tests {
         ] {
             assert_eq!(tickets.verify(ticket, purpose, now_ms), None);
         }
+    }
+
+    #[test]
+    fn link_in_a_mail_is_valid_for_an_hour() {
+        let tickets = Tickets::new(b"key");
+        let ticket = tickets.issue_for_mail("recovery", NOW_MS);
+        let times = [0, NOW_MS, NOW_MS + 3_599_999, NOW_MS + 3_600_000];
+        let valid = times.map(|now_ms| tickets.verify_from_mail(&ticket, "recovery", now_ms));
+        assert_eq!(valid, [false, true, true, false]);
     }
 
     #[test]
