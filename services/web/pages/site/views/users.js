@@ -5,6 +5,7 @@ import {action, emblem, emptyState, identity, link, menu, navigate, number, page
 import {dataTable, matching} from "../ui/data-table.js";
 import {deleteGroupButton} from "./group.js";
 import {invitationResult, newNameField, quotaButton, quotaField, userActions, userTable} from "./users/list.js";
+import {profileButton, profileFields, profileOptions} from "./users/profile.js";
 import {roleChoices} from "./users/roles.js";
 
 const t = await translator("users");
@@ -15,16 +16,18 @@ export default async function ({groups}) {
   return [
     pageHeader(t("Users"), {description: t("People who log in to this console."), actions: groups ? newGroupButton() : inviteButton()}),
     tabs(t("Users and groups"), [[t("People"), viewUrl("users"), !groups], [t("Groups"), viewUrl("users", {groups: 1}), Boolean(groups)]]),
-    await (groups ? groupTable() : userTable({empty, actions: user => [quotaButton(user), userActions(user)]})),
+    await (groups ? groupTable() : userTable({empty, actions: user => [quotaButton(user), profileButton(user), userActions(user)]})),
   ];
 }
 
 /** @param {import("../ui/forms.js").Values} values */
-const invitation = ({name, quota, role}) => ["user", "invite", name, ...quota ? ["--quota", quota.replaceAll(" ", "")] : [], ...role === "none" ? [] : ["--role", role]];
+const invitation = ({name, quota, role, ...profile}) => [
+  "user", "invite", name, ...quota ? ["--quota", quota.replaceAll(" ", "")] : [], ...role === "none" ? [] : ["--role", role], ...profileOptions(profile),
+];
 
 const inviteButton = () => action(t("Invite a user"), {
   icon: "plus", kind: "primary", description: t("You get a link with which they set up their login."),
-  fields: () => [newNameField(t("The name with which they log in, in lower case.")), quotaField("5GiB"), roleChoices()],
+  fields: () => [newNameField(t("The name with which they log in, in lower case.")), profileFields(), quotaField("5GiB"), roleChoices()],
   args: values => ["trousseau", invitation(values)],
   async run(values) {
     // For an existing user, the command would make a link that takes over their account.

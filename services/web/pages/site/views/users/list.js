@@ -21,10 +21,10 @@ const FIRST_PAGE_USERS = 100, PAGE_USERS = 500;
 export const newNameField = help => field(t("Name"), "name", {pattern: "[a-z0-9][a-z0-9._@\\-]{0,39}", title: "a-z 0-9 . _ - @"}, help);
 
 /** @param {User} user */
-export function userBadges({state, role}) {
+export function userBadges({state, role, invited_until_ms}) {
   const states = {
     "active": badge(t("Active"), "good"), "invited": badge(t("Invited"), "info"), "suspended": badge(t("Suspended"), "bad"),
-    "never logged in": badge(t("Link expired"), "warn"),
+    "never logged in": invited_until_ms ? badge(t("Link expired"), "warn") : badge(t("No login yet")),
   };
   return row(states[state], role && badge(roleName(role), "warn", "shield"));
 }
@@ -47,7 +47,9 @@ export function userTable({group, empty, actions}) {
   }
   /** @param {User} user */
   const name = user => identity(avatar(user.name), link(user.name, "user", {name: user.name}),
-    (user.suspended || user.groups.length > 0) && [user.suspended && h("span", {class: "only-on-phone bad"}, `${t("Suspended")} `), user.groups.join(", ")]);
+    (user.suspended || user.display_name || user.groups.length > 0) && [
+      user.suspended && h("span", {class: "only-on-phone bad"}, `${t("Suspended")} `), [user.display_name, user.groups.join(", ")].filter(Boolean).join(" · "),
+    ]);
   return dataTable({
     label: t("Users"), search: t("Search users"), empty, load: search => page(search),
     columns: [
@@ -63,12 +65,14 @@ export function userTable({group, empty, actions}) {
   });
 }
 
-/** @param {{user: string, link: string | null, path: string, expires_ms: number, warning: string | null}} invitation */
+/** @param {{user: string, link: string | null, path: string, expires_ms: number, warning: string | null, email: string, mailed: boolean, mail_error: string | null}} invitation */
 export function invitationResult(invitation) {
-  const url = invitation.link ?? new URL(invitation.path, location.origin).href;
+  const url = invitation.link ?? new URL(invitation.path, location.origin).href, end = date(invitation.expires_ms).slice(0, 16);
   return [
     copyField(t("Invitation link"), url),
-    hint(t("Send it to {} in private. It works once, until {}.", invitation.user, date(invitation.expires_ms).slice(0, 16))),
+    hint(invitation.mailed ? t("It was sent to {}. It works once, until {}.", invitation.email, end)
+      : t("Send it to {} in private. It works once, until {}.", invitation.user, end)),
+    invitation.mail_error && notice("warn", t("Sending the email failed: {}", invitation.mail_error)),
     invitation.warning ? notice("warn", nodeMessage(invitation.warning)) : localWarning(url),
   ];
 }
