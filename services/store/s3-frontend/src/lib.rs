@@ -19,6 +19,7 @@ mod health;
 mod operations;
 mod parameters;
 mod request;
+mod share_link;
 mod site_archives;
 mod sts;
 

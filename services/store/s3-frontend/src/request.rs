@@ -8,6 +8,7 @@ use crate::console_origin;
 use crate::health::Probe;
 use crate::operations;
 use crate::parameters::Parameters;
+use crate::share_link;
 use crate::site_archives::Deployer;
 use crate::sts;
 use http::header::{CONNECTION, EXPECT, HeaderValue};
@@ -193,6 +194,9 @@ async fn respond(
     let (mut response, record) = match ParsedRequest::new(&worker, head, peer) {
         Ok(parsed) if sts::is_request(&parsed) => {
             Box::pin(sts::respond(s3, &parsed, &mut body, request_id)).await
+        }
+        Ok(parsed) if share_link::is_request(&parsed) => {
+            Box::pin(share_link::respond(&parsed, &mut body, request_id)).await
         }
         Ok(mut parsed) => {
             // Probes come every few seconds, so they are neither counted nor logged.

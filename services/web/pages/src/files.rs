@@ -15,6 +15,14 @@ const PAGE: &str = include_str!("../site/index.html");
 pub(crate) fn file(path: &str, headers: &HeaderMap, s3: &str) -> Response {
     match path {
         "/" => with_body(StatusCode::OK, "text/html", PAGE.replace("{S3}", s3)),
+        // The page of a share link. Its script sends the token to S3.
+        _ if path.starts_with("/s/") => {
+            let page = PAGE.replace("/app.js", "/visitor.js").replace("{S3}", s3);
+            let mut response = with_body(StatusCode::OK, "text/html", page);
+            response::set(&mut response, "referrer-policy", "strict-origin");
+            response::set(&mut response, "x-robots-tag", "noindex");
+            response
+        }
         _ => site::respond(path, headers),
     }
 }
