@@ -599,5 +599,23 @@ requests!(
         /// forwarded. Read.
         #[reply(())]
         RequireSpace,
+        /// Those versions of one page that a retention or a legal hold protects. Never forwarded.
+        /// Read.
+        #[reply(reply::Versions)]
+        ListLockedVersions {
+            /// The bucket.
+            bucket: BucketId,
+            /// The `next` of the previous page.
+            after: Option<AfterVersion>,
+        },
+        /// Deletes the first few hundred versions and uploads of a bucket. `Locked` if one is
+        /// protected. Never forwarded. Harmless to repeat.
+        #[reply(())]
+        EmptyBucket {
+            /// The bucket's name.
+            name: String,
+            /// `Refused` unless this user owns the bucket, and is suspended.
+            user: String,
+        },
     }
 );

@@ -124,14 +124,33 @@ fn check_not_reserved(caller: &Caller, name: &str) -> Result<(), CommandError> {
 async fn delete(console: &Console, caller: &Caller, bucket: &str, name: &str) -> Answer {
     check_not_reserved(caller, name)?;
     let (bucket, found) = find_snapshot(console, bucket, name).await?;
+    remove(console, &bucket, &found).await?;
+    let sentence = format!("Deleted snapshot {name} of bucket {}.", bucket.name);
+    done(sentence, json!({"deleted": name}))
+}
+
+async fn remove(console: &Console, bucket: &Bucket, found: &Snapshot) -> Result<(), CommandError> {
     let change = request::DropSnapshot {
         bucket: bucket.id,
         snapshot: found.number,
     };
     buckets::change(console, &bucket.name, change).await?;
-    deploys::delete(console, &bucket, &found).await?;
-    let sentence = format!("Deleted snapshot {name} of bucket {}.", bucket.name);
-    done(sentence, json!({"deleted": name}))
+    deploys::delete(console, bucket, found).await
+}
+
+/// Deletes all snapshots of a bucket, unless a backup would fail without one.
+pub(crate) async fn delete_all(console: &Console, bucket: &Bucket) -> Result<(), CommandError> {
+    let snapshots = all(console, bucket).await?;
+    if let Some(held) = snapshots.iter().find(|one| one.name.starts_with("backup-")) {
+        return Err(CommandError::Failed(format!(
+            "a backup is reading bucket {0}; repeat the command when it has ended. If none is running: `trousseau bucket snapshot delete {0} {1}`",
+            bucket.name, held.name
+        )));
+    }
+    for snapshot in &snapshots {
+        remove(console, bucket, snapshot).await?;
+    }
+    Ok(())
 }
 
 fn to_json(snapshot: &Snapshot) -> Value {
@@ -141,7 +160,7 @@ fn to_json(snapshot: &Snapshot) -> Value {
     })
 }
 
-async fn all(console: &Console, bucket: &Bucket) -> Result<Vec<Snapshot>, CommandError> {
+pub(crate) async fn all(console: &Console, bucket: &Bucket) -> Result<Vec<Snapshot>, CommandError> {
     console.read(request::Snapshots { bucket: bucket.id }).await
 }
 

@@ -16,7 +16,7 @@ use protocol::metadata::{
 
 /// Whether a version is protected from deletion at `at_ms`. `bypass` overrides a retention in
 /// governance mode.
-pub(super) fn is_protected(attributes: &Attributes, at_ms: u64, bypass: bool) -> bool {
+pub fn is_protected(attributes: &Attributes, at_ms: u64, bypass: bool) -> bool {
     let retained = attributes.retention.is_some_and(|retention| {
         let bypassed = bypass && retention.mode == RetentionMode::Governance;
         at_ms < retention.until_ms && !bypassed

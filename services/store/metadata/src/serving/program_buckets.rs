@@ -98,7 +98,7 @@ impl Service {
                 Err(error) => return Err(error),
             }
         }
-        self.delete_contents(programs.id).await?;
+        self.delete_contents(programs.id, BATCHES_MAX).await?;
         self.buckets.close(programs.id).await?;
         self.buckets
             .finish_deletion(programs.id, programs.name)
@@ -128,8 +128,13 @@ impl Service {
         Ok((!versions.is_empty() || !uploads.is_empty()).then_some((versions, uploads)))
     }
 
-    async fn delete_contents(&self, bucket: BucketId) -> Result<(), MetadataError> {
-        for _ in 0..BATCHES_MAX {
+    /// Deletes versions and unfinished uploads until the bucket is empty, or up to the limit.
+    pub(super) async fn delete_contents(
+        &self,
+        bucket: BucketId,
+        batches_max: u32,
+    ) -> Result<(), MetadataError> {
+        for _ in 0..batches_max {
             let Some((versions, uploads)) = self.first_contents(bucket).await? else {
                 break;
             };
