@@ -1,37 +1,47 @@
-// Links that let anyone download one file for a limited time.
+// Creates links that let anyone read a file or a folder.
 
-import {pathOf, presign} from "../../s3.js";
-import {command, hex, hmacKey, me} from "../../session.js";
-import {action, copyField, dropdown, translator} from "../../ui.js";
+import {loginOptions} from "../../logins.js";
+import {presign, s3} from "../../s3.js";
+import {command, me} from "../../session.js";
+import {action, copyField, dropdown, hint, translator} from "../../ui.js";
 import {localWarning, publicEndpoint} from "../keys/connect.js";
-import {baseName} from "./listing.js";
 
-const t = await translator("files");
+const t = await translator("links");
 
-const HOUR_S = 3600, LABEL_CHARACTERS_MAX = 20;
+const HOUR_S = 3600;
 
-/**
- * A link that a session signs would end at the logout, so it gets a key of its own, whose secret is then discarded.
- * @param {string} bucket @param {string} key @param {string} seconds
- */
-async function keyForLink(bucket, key, seconds) {
-  const name = [...baseName(key).replace(/\p{C}/gu, "")].slice(0, LABEL_CHARACTERS_MAX).join("");
-  const label = `${t("Link to {}", name)} (${hex(crypto.getRandomValues(new Uint8Array(2)).buffer)})`;
-  const created = await command("user", "key", "create", me().name, label, "--bucket", bucket, "--read", "--for", `${Number(seconds) / HOUR_S}h`);
-  return {accessKey: created.access_key, s3Key: await hmacKey(`AWS4${created.secret_key}`)};
+/** @import {ActionOptions} from "../../ui/dialogs.js" */
+
+/** @returns {[hours: number, label: string][]} */
+const shortTimes = () => [[1, t("One hour")], [24, t("One day")], [168, t("One week")]];
+
+/** @param {string} resource @returns {ActionOptions} */
+function shortLink(resource) {
+  const words = (/** @type {string} */ hours) => ["user", "link", "create", me().name, resource, ...hours ? ["--for", `${hours}h`] : []];
+  return {
+    description: resource.endsWith("/") ? t("Anyone with the link can read all files in this folder, including those that are added later.")
+      : t("Anyone with the link can read this file, including later changes."),
+    fields: () => dropdown(t("Expires after"), "hours", [...shortTimes(), [720, t("One month")], [8760, t("One year")], ["", t("No limit")]], 168),
+    args: ({hours}) => ["trousseau", words(hours)],
+    run: async ({hours}) => `${(await loginOptions()).public_url ?? location.origin}/s/${(await command(...words(hours))).token}`,
+    result: url => [copyField(t("Link"), url), hint(t("Copy it now: it is not shown again. You can revoke it under Links.")), localWarning(url)],
+  };
 }
 
-/** @param {string} bucket @param {string} key @param {"primary"} [kind] */
-export const shareButton = (bucket, key, kind) => action(t("Share link"), {
-  icon: "link", kind, after() {},
-  description: me().session ? t("Anyone with the link can read the file until the link expires. To revoke it earlier, delete its entry under Keys.")
-    : t("Anyone with the link can read the file until the link expires or your key is deleted."),
-  fields: () => dropdown(t("Expires after"), "seconds", [[168 * HOUR_S, t("One week")], [24 * HOUR_S, t("One day")], [HOUR_S, t("One hour")]]),
-  args: ({seconds}) => ["aws", "s3", "presign", `s3://${bucket}/${key}`, "--expires-in", seconds],
-  async run({seconds}) {
-    pathOf(`${bucket}/${key}`); // fails before a key is created
-    const signer = me().session ? await keyForLink(bucket, key, seconds) : undefined;
-    return presign(`${bucket}/${key}`, Number(seconds), {}, {origin: publicEndpoint(), signer});
+/** For a login with an access key, which has no account to keep links in. @param {string} resource @returns {ActionOptions} */
+const presignedLink = resource => ({
+  description: t("Anyone with the link can read the file until the link expires or your key is deleted."),
+  fields: () => dropdown(t("Expires after"), "hours", shortTimes(), 168),
+  args: ({hours}) => ["aws", "s3", "presign", `s3://${resource}`, "--expires-in", Number(hours) * HOUR_S],
+  async run({hours}) {
+    // Browsers read text without a charset as Windows-1252.
+    const type = (await s3("HEAD", resource)).header("content-type");
+    const query = /^text\/(?!html)[^;]+$/.test(type) ? {"response-content-type": `${type}; charset=utf-8`} : {};
+    return presign(resource, Number(hours) * HOUR_S, query, {origin: publicEndpoint()});
   },
   result: url => [copyField(t("Link"), url), localWarning(url)],
 });
+
+/** Only a user can share a folder. @param {string} bucket @param {string} key @param {"primary"} [kind] */
+export const shareButton = (bucket, key, kind) => (me().session || !key.endsWith("/"))
+  && action(t("Share link"), {icon: "link", kind, after() {}, ...(me().session ? shortLink : presignedLink)(`${bucket}/${key}`)});
