@@ -15,6 +15,9 @@ impl Conversation for Port {
     const VERSION: u8 = 1;
 }
 
+/// The built-in service that serves [`Port`] to the servers with `--ldap`.
+pub const LDAP_SERVICE: &str = "_ldap";
+
 /// The setting that names the node to which a replicated server's init proxies its clients. It is
 /// empty while no node runs the server, and is updated while the process runs.
 pub const RUNS_ON: &str = "runs_on";

@@ -40,6 +40,11 @@ pub enum CertificatesCall {
         /// The token in the CA's request.
         token: String,
     },
+    /// The private CAs that may sign a host's certificate, in PEM → [`CertificatesAnswer::Text`].
+    Authorities {
+        /// The host.
+        host: String,
+    },
 }
 
 /// A response from `certificates`.

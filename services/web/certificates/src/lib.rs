@@ -125,6 +125,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
             vault,
             hosts: hosts.clone(),
             orders: orders.clone(),
+            authorities,
         });
         supervisor.ready("")?;
         let ca = service.clone();

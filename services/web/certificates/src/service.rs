@@ -9,10 +9,12 @@ use protocol::addresses::is_public_address;
 use protocol::bus::Accept;
 use protocol::certificates::{Certificates, CertificatesAnswer, CertificatesCall, TOKEN_BYTES_MAX};
 use runtime::Serve;
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
 use s3_wire::hosts::is_public;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
-use stored_certificates::{StoredCertificate, entry_names};
+use stored_certificates::{LOCAL_AUTHORITY, StoredCertificate, entry_names, to_pem};
 
 /// Handles the calls that arrive at the door.
 pub(crate) struct Service {
@@ -21,6 +23,8 @@ pub(crate) struct Service {
     pub(crate) local: LocalAuthority,
     /// `None` if no CA is configured.
     pub(crate) orders: Option<Rc<OrderScheduler>>,
+    /// The operator's CA certificates, in PEM.
+    pub(crate) authorities: String,
 }
 
 impl Serve<Certificates> for Service {
@@ -42,6 +46,10 @@ impl Serve<Certificates> for Service {
             }
             CertificatesCall::AnswerChallenge { token } => self
                 .answer_challenge(&token)
+                .await
+                .map(CertificatesAnswer::Text),
+            CertificatesCall::Authorities { host } => self
+                .authorities_of(&host)
                 .await
                 .map(CertificatesAnswer::Text),
         };
@@ -78,6 +86,18 @@ impl Service {
             true => Ok(CertificatesAnswer::Provisional(local)),
             false => Ok(CertificatesAnswer::Certificate(local)),
         }
+    }
+
+    async fn authorities_of(&self, host: &str) -> Result<String, String> {
+        // The operator's text can have other sections, even a private key.
+        let configured = CertificateDer::pem_slice_iter(self.authorities.as_bytes());
+        let mut all = String::from_iter(configured.flatten().map(|one| to_pem(&one)));
+        if !is_public(host) {
+            self.local.root().await?;
+            let root = self.vault.get(LOCAL_AUTHORITY).await?;
+            all += &to_pem(&root.ok_or("the local CA is not in the vault")?.value);
+        }
+        Ok(all)
     }
 
     /// Every node can answer, because the key authorization depends only on the token and the

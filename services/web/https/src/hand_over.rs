@@ -22,6 +22,8 @@ pub(crate) enum Port {
     Console,
     /// Another node's listener for S3 and web sites. The socket is one end of a socket pair.
     Forwarded,
+    /// The issuer's port inside an installed server. This socket is one end of a pair, too.
+    Issuer,
 }
 
 /// Links to the services that take over connections, and the kTLS support of this host.
@@ -55,7 +57,8 @@ impl HandOver {
     }
 
     fn is_for_web(&self, host: &str, port: Port) -> bool {
-        port != Port::Console && matches!(self.known.service_of(host), HostService::Site(_))
+        matches!(port, Port::Store | Port::Forwarded)
+            && matches!(self.known.service_of(host), HostService::Site(_))
     }
 
     /// Gives the connection to the service for its host, which serves it from then on.
@@ -71,14 +74,14 @@ impl HandOver {
         };
         let is_for_web = self.is_for_web(&session.host, port);
         let service = match port {
-            Port::Console => &self.pages,
+            Port::Console | Port::Issuer => &self.pages,
             _ if self.known.is_console(&session.host) => &self.pages,
             _ if is_for_web => &self.web,
             _ => &self.s3,
         };
         let tls_version = Some(session.keys.seal.version);
         let is_in_kernel = match port {
-            Port::Forwarded => Ok(false),
+            Port::Forwarded | Port::Issuer => Ok(false),
             _ => self.enable_ktls(socket.as_fd(), &session.keys),
         };
         let keys = match is_in_kernel {

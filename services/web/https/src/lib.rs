@@ -10,23 +10,27 @@
 //! How to read it: [`handshake`] performs the handshake, [`tls_configs`] caches the TLS
 //! configuration of each host, [`hand_over`] passes the connection on, [`redirect`] serves port 80.
 //! [`routes`] knows the domains of other nodes, and [`passage`] forwards their clients.
-//! [`server_ports`] performs handshakes on behalf of installed servers.
+//! [`server_ports`] performs handshakes on behalf of installed servers, and [`issuer`] connects
+//! them to the OpenID Connect provider.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod hand_over;
 mod handshake;
+mod issuer;
 mod passage;
 mod redirect;
 mod routes;
 mod server_ports;
 
 use hand_over::{HandOver, Port};
+use issuer::IssuerClients;
 use manifests::ENCODED_SETTINGS;
 use passage::{ForwardedClients, Forwarder};
 use protocol::bans::{ABUSE, Reason};
 use protocol::certificates::Certificates;
 use protocol::handshakes::Handshakes;
+use protocol::issuer::Issuer;
 use protocol::passage::Passage;
 use redirect::Listeners;
 use routes::KnownRoutes;
@@ -82,9 +86,11 @@ pub struct Settings {
     pub is_public: bool,
     /// Whether `netfilter` runs, so that addresses can be banned.
     pub has_netfilter: bool,
-    /// For each installed server with a TLS port, the site whose certificates it may use. This is
-    /// the only setting that can change at runtime.
+    /// For each installed server with a TLS port, the site whose certificates it may use. It can
+    /// change at runtime.
     pub tls_sites: BTreeMap<String, String>,
+    /// The host of `console.url`, if this node has a console. It can change at runtime.
+    pub issuer_host: Option<String>,
 }
 
 /// Takes the descriptors, and serves clients until the supervisor ends the process.
@@ -125,12 +131,18 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), runtime::Error> {
             known,
             sites: settings.tls_sites.into(),
         });
+        let issuer = Rc::new(IssuerClients {
+            shared: shared.clone(),
+            host: settings.issuer_host.into(),
+        });
         let arrivals = Conversations::of::<Passage, _>(Rc::new(ForwardedClients(shared.clone())))
-            .and::<Handshakes, _>(server_ports.clone());
+            .and::<Handshakes, _>(server_ports.clone())
+            .and::<Issuer, _>(issuer.clone());
         let apply_settings = |mut given: Given| {
             let settings: Settings =
                 given.parsed_with(ENCODED_SETTINGS, |text| serde_json::from_str(text))?;
             server_ports.sites.replace(settings.tls_sites);
+            issuer.host.replace(settings.issuer_host);
             Ok(())
         };
         let accept_tls = |listener, port| {

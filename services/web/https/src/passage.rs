@@ -160,12 +160,8 @@ impl ForwardedClients {
         if clients.borrow().len() >= CLIENTS_MAX {
             return None;
         }
-        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        let (ours, theirs) =
-            socketpair(AddressFamily::UNIX, SocketType::STREAM, flags, None).ok()?;
-        // `TcpStream` is used only to read and write, which works on any stream socket.
-        let adopt = |socket: OwnedFd| TcpStream::from_std(socket.into()).ok();
-        let (ours, theirs, shared) = (Rc::new(adopt(ours)?), adopt(theirs)?, self.0.clone());
+        let (ours, theirs) = stream_pair().ok()?;
+        let (ours, shared) = (Rc::new(ours), self.0.clone());
         tokio::task::spawn_local(
             async move { shared.try_serve(theirs, client, Port::Forwarded).await },
         );
@@ -173,6 +169,14 @@ impl ForwardedClients {
         write(&ours, hello).await?;
         read(&ours).await
     }
+}
+
+/// A socket pair. `TcpStream` is used only to read and write, which works on any stream socket.
+pub(crate) fn stream_pair() -> std::io::Result<(TcpStream, TcpStream)> {
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let (one, other) = socketpair(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
+    let adopt = |socket: OwnedFd| TcpStream::from_std(socket.into());
+    Ok((adopt(one)?, adopt(other)?))
 }
 
 /// Reads the next chunk; `None` at EOF. An idle connection has no buffer.
