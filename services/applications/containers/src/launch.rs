@@ -1,7 +1,7 @@
 //! Sets up a container process and executes its program. This runs in a new single-threaded
 //! process, which is already in the container's PID namespace.
 
-use crate::{Account, Application, Installed, context, program, root};
+use crate::{Account, Application, Installed, context, program, root, trust};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
@@ -92,6 +92,8 @@ fn start(application: &Application, name: &str, errors: &mut Option<File>) -> io
     let installed = find(application, name)?;
     if application.program.is_none() {
         create_container(application, name, name)?;
+    } else if let Some(authorities) = trust::Authorities::read() {
+        authorities.add_to_program();
     }
     let command_line = installed.container.command.as_deref().unwrap_or_default();
     let mut command = prepare(application, installed, &installed.account, command_line)?;
@@ -199,6 +201,10 @@ fn prepare(
         .ok_or(io::Error::other("no command given"))?;
     let mut command = Command::new(program);
     command.args(arguments).env_clear();
+    command.envs(trust::environment(match application.program {
+        Some(_) => trust::PROGRAM_BUNDLE,
+        None => trust::CONTAINER_BUNDLE,
+    }));
     command
         .envs(&application.environment)
         .envs(&installed.container.environment);

@@ -35,6 +35,7 @@ mod root;
 mod run_state;
 mod special_files;
 mod supervisor;
+mod trust;
 mod update;
 mod volumes;
 mod writable_layer;
@@ -46,6 +47,7 @@ pub use program::{INITIAL, START_FILE, Start};
 pub use run_state::RunState;
 pub use special_files::{FileCapabilities, SPECIAL_FILES_MAX, SpecialFile, SpecialFiles};
 pub use supervisor::{State, Supervisor};
+pub use trust::{AUTHORITIES_FILE, PROGRAM_BUNDLE, SYSTEM_BUNDLE};
 pub use update::{VERSION_FILE, VERSIONS, current_version, version_directory};
 pub use volumes::{is_copied_once, volumes};
 pub use writable_layer::mount_overlay;
@@ -89,6 +91,9 @@ pub struct Application {
     /// If set, only these containers get `environment`.
     #[serde(default)]
     pub key_holders: Option<BTreeSet<String>>,
+    /// The variables of `--login` and `--ldap` that the installer has added to each container.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub login_variables: BTreeMap<String, String>,
     /// Set if the only container is the sandbox itself.
     #[serde(skip)]
     program: Option<program::Program>,

@@ -48,6 +48,7 @@ pub(crate) fn enter(
     }
     mounts.sort_by_key(|(mount, _)| Path::new(&mount.target));
     let devices = open_devices()?;
+    let authorities = crate::trust::Authorities::read();
     let root = crate::writable_layer::create(layer, &application.image_directory(installed))?;
     let old_root = format!("{root}{OLD_ROOT}");
     file_trees::remove(old_root.as_ref())?; // The image can have a symlink there.
@@ -65,6 +66,9 @@ pub(crate) fn enter(
         hosts,
         installed.container.hostname.as_deref().unwrap_or(name),
     )?;
+    if let Some(authorities) = authorities {
+        authorities.add_to_container();
+    }
     for (mount, source) in &mounts {
         attach(mount, source.as_ref())
             .map_err(context(format!("cannot mount {}", mount.target)))?;

@@ -2,7 +2,7 @@
 
 use crate::{Failure, ImageConfig, PATH};
 use activation::{RUNTIME_FILE, Runtime};
-use containers::{INITIAL, START_FILE, Start};
+use containers::{INITIAL, PROGRAM_BUNDLE, START_FILE, SYSTEM_BUNDLE, Start};
 use file_trees::remove;
 use protocol::functions::Language;
 use sandbox_profiles::{SERVER_DEVICES, SERVER_DIRECTORIES, SERVER_FOLDER};
@@ -114,6 +114,9 @@ fn complete(name: &str, start: &Start) -> io::Result<()> {
         remove(file.as_ref())?;
         fs::write(file, text)?;
     }
+    // The target exists only with `--login`. A tree that has a bundle keeps it.
+    let _ = Path::new(SYSTEM_BUNDLE).parent().map(fs::create_dir_all);
+    let _ = symlink(PROGRAM_BUNDLE, SYSTEM_BUNDLE);
     remove(INITIAL.as_ref()).and(remove(CONTROL_DIR.as_ref()))?;
     move_to_initial("run".as_ref())?;
     for kept in &start.kept {
