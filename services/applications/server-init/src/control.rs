@@ -40,6 +40,10 @@ pub enum Right {
     Internet,
     /// To this `HOST:PORT` outside of the cluster.
     Connect(String),
+    /// To the cluster's OpenID Connect provider.
+    Issuer,
+    /// To the cluster's LDAP directory.
+    Ldap,
 }
 
 /// The current rights, read from [`RIGHTS_FILE`] after each change.

@@ -10,6 +10,7 @@ mod name_server;
 mod udp;
 
 use crate::control::{LiveRights, Right};
+use crate::issuer::IssuerLink;
 use crate::{Error, POLL_INTERVAL, splice};
 use caller::{Caller, Route};
 use container_spec::Port;
@@ -37,6 +38,10 @@ use tokio::task::spawn_local;
 pub const S3_HOST: &str = "s3";
 /// The S3 port.
 pub const S3_PORT: u16 = 3900;
+/// The host name of the cluster's directory, for servers with `--ldap`.
+pub const LDAP_HOST: &str = "ldap";
+/// Its port.
+pub const LDAP_PORT: u16 = 389;
 /// The maximum number of open connections, each of which takes a port of the host.
 const CONNECTIONS_MAX: usize = 4_096;
 /// The maximum number of requests of one kind that wait at the bus, which refuses the 65th.
@@ -58,6 +63,9 @@ pub struct Outgoing {
     pub own_ports: BTreeSet<u16>,
     /// Whether a listener or a destination has an IPv6 address.
     pub has_ipv6: bool,
+    /// The host and the port of the cluster's OpenID Connect provider, with `--login`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub issuer: Option<(String, u16)>,
 }
 
 impl Outgoing {
@@ -70,7 +78,9 @@ impl Outgoing {
         let web = WEB_PORTS.into_iter().filter(|_| self.all.has_internet);
         let tcp = web
             .chain(self.server_ports.iter().copied())
-            .chain(self.all.has_s3.then_some(S3_PORT));
+            .chain(self.all.has_s3.then_some(S3_PORT))
+            .chain(self.all.has_ldap.then_some(LDAP_PORT))
+            .chain(self.issuer.as_ref().map(|(_, port)| *port));
         let hosts = self
             .all
             .hosts
@@ -95,6 +105,8 @@ struct Egress {
     connections: Semaphore,
     host_requests: Semaphore,
     server_requests: Semaphore,
+    issuer: IssuerLink,
+    issuer_connections: Semaphore,
     warning: LimitWarning,
 }
 
@@ -116,6 +128,7 @@ pub(crate) fn start(
         let caller = Rc::new(Caller {
             connections,
             names,
+            issuer: granted.issuer.clone(),
             rights: rights.clone(),
         });
         name_server
@@ -139,6 +152,8 @@ pub(crate) fn start(
         callers.push((None, add_caller(granted.all.clone(), names)?));
     }
     let egress = Rc::new(Egress {
+        issuer: IssuerLink::new(bus.clone()),
+        issuer_connections: Semaphore::new(protocol::issuer::CONNECTIONS_MAX),
         bus,
         callers,
         hosts,
@@ -205,6 +220,10 @@ impl Egress {
                 .connections
                 .try_acquire()
                 .or(Err("too many outgoing connections"))?;
+            let _issuer_permit = match route.right {
+                Right::Issuer => Some(self.issuer_connections.acquire().await?),
+                _ => None,
+            };
             Ok::<_, Error>(join(self.open(&route).await?).await?)
         };
         let result = self.rights.while_allowed(&route.right, work).await;
@@ -220,6 +239,12 @@ impl Egress {
                 return Ok(self.bus.dial(Outside::S3.as_str(), OWN_S3).await?);
             }
             Right::Use(name) => return self.connect_to_server(name).await,
+            Right::Ldap => {
+                return self
+                    .connect_to_server(server_connections::LDAP_SERVICE)
+                    .await;
+            }
+            Right::Issuer => return self.issuer.connect().await,
             Right::Connect(_) => Outside::Host.as_str(),
             _ => Outside::Internet.as_str(),
         };

@@ -10,6 +10,7 @@
 //! - [`network`] routes clients' TCP connections, and [`datagrams`] their UDP packets.
 //! - [`routes`] has the container and the port for each of them.
 //! - [`egress`] answers DNS queries, and opens the outgoing connections.
+//! - [`issuer`] connects to the cluster's OpenID Connect provider, and fetches its CAs.
 //! - [`clients`] chooses each client's source address.
 //! - [`splice`] moves the bytes, and [`tls`] encrypts them.
 //! - [`flush`] makes the data durable when a program calls sync(2).
@@ -28,6 +29,7 @@ mod egress;
 mod flush;
 mod gate;
 mod idle;
+mod issuer;
 mod network;
 mod proxy;
 mod remote_requests;
@@ -40,7 +42,7 @@ mod tunnel_socket;
 
 pub use clients::LoopbackClients;
 pub use control::{CONTROL_DIR, RIGHTS_FILE, Right, STOPPED_FILE, TRUSTED_FILE};
-pub use egress::{Outgoing, S3_HOST, S3_PORT};
+pub use egress::{LDAP_HOST, LDAP_PORT, Outgoing, S3_HOST, S3_PORT};
 pub use network::Connectivity;
 pub use remote_requests::RemoteRequests;
 pub use routes::{Listener, Routes, Target};
@@ -154,8 +156,14 @@ pub fn run(mut given: Given) -> Result<(), Error> {
             };
         }
         let containers = has_images.then_some(&application);
+        let (issuer, has_issuer) = (
+            issuer::IssuerLink::new(bus.clone()),
+            outgoing.issuer.is_some(),
+        );
+        let mut lacks_authorities = false;
         egress::start(bus, outgoing, network.rights.clone(), containers)?;
         let start = async {
+            lacks_authorities = has_issuer && !issuer.store_authorities().await?;
             containers::wait_while_paused().await;
             containers::Supervisor::new(application, &run_state, is_on_trial).await
         };
@@ -206,6 +214,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
             result = serve => result,
             stopped = flusher.supervise() => stopped.map_err(Error::from),
             why = updates, if has_images => Err(why.into()),
+            why = issuer.wait_for_late_authorities(), if lacks_authorities => Err(why),
             why = workload.run(&on_crash) => Err(why.into()),
         };
         // Stops the workload even after a failure, so that the database in another container stops

@@ -71,7 +71,7 @@ pub(crate) async fn join(accepted: TcpStream, opened: TcpStream) {
 }
 
 async fn copy_stream(from: &TcpStream, to: &TcpStream) -> io::Result<()> {
-    to.set_nodelay(true)?;
+    let _ = to.set_nodelay(true); // A built-in service has a Unix socket.
     rustix::net::sockopt::set_socket_keepalive(from, true)?;
     // Only a large transfer keeps its pipe while it waits, so an idle connection holds no pipe.
     let mut large: Option<Pipe> = None;

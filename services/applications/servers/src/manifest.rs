@@ -7,8 +7,9 @@ use manifests::{CONTAINER_PROFILE, ContainerRights, Outside};
 use protocol::Conversation;
 use protocol::applications::VOLUME_MB_MAX;
 use protocol::handshakes::Handshakes;
+use protocol::issuer::Issuer;
 use protocol::resolver::Lookups;
-use protocol::server_connections::Port;
+use protocol::server_connections::{LDAP_SERVICE, Port};
 use protocol::tunnel::Tunnel;
 use serde_json::{Value, json};
 use server_init::{Connectivity, Listener};
@@ -98,6 +99,24 @@ fn connectivity<'a>(
     Ok(Connectivity { routes, outgoing })
 }
 
+/// The calls that `--login` and `--ldap` grant.
+fn login_calls(server: &Server) -> impl Iterator<Item = Value> {
+    let all = [
+        ("--login", &server.login.groups, "https", Issuer::NAME),
+        (
+            "--ldap",
+            &server.login.ldap_groups,
+            LDAP_SERVICE,
+            Port::NAME,
+        ),
+    ];
+    let granted = all.into_iter().filter(|(_, groups, ..)| !groups.is_empty());
+    granted.map(|(option, groups, service, conversation)| {
+        let why = format!("Granted by `{option} {}`.", groups.join(","));
+        json!({"service": service, "conversation": conversation, "groups": groups, "why": why})
+    })
+}
+
 fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value, String> {
     let rank = rank(server, all)?;
     if server.runtime.is_some() {
@@ -144,6 +163,7 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
         .chain(server.tls_site().map(|_| ("https", Handshakes::NAME)))
         .chain(has_egress.then_some(("resolver", Lookups::NAME)))
         .map(|(service, name)| json!({"service": service, "conversation": name, "why": WHY}))
+        .chain(login_calls(server))
         .collect();
     if server.volume.is_some() {
         let name = &server.name;
@@ -181,6 +201,7 @@ fn manifest(server: &Server, all: &[Server], secrets: &Secrets) -> Result<Value,
         "folder": folder,
         "containers": server.has_separate_networks().then_some(rights),
         "volume": server.volume, "sites": server.site_paths(), "tls_site": server.tls_site(),
+        "site_login": server.login.is_required.then(|| json!({"groups": server.login.groups, "exempt": server.login.exempt})),
         "stops_when_idle": (server.init_idle_s() > 0).then_some(true),
         "limits": {
             "memory_mb": server.memory_mb, "processes": processes,

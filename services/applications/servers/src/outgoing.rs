@@ -5,7 +5,7 @@ use container_spec::Container;
 use containers::network::{Address, Namespace, Topology};
 use manifests::{Connections, ContainerRights, Destination, port_of_any_host, split_udp};
 use serde::{Deserialize, Serialize};
-use server_init::{Outgoing, Routes, S3_HOST, S3_PORT};
+use server_init::{LDAP_HOST, LDAP_PORT, Outgoing, Routes, S3_HOST, S3_PORT};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
@@ -14,6 +14,7 @@ pub(crate) const ALL: &str = "*";
 const INTERNET: &str = "--internet";
 /// All buckets are one right, because a server has one access key.
 const BUCKETS: &str = "--bucket";
+const HTTPS_PORT: u16 = 443;
 
 /// A choice of rights or networks that cannot be enforced.
 #[derive(Debug, thiserror::Error)]
@@ -37,6 +38,10 @@ pub enum Conflict {
         "{0} has the same port as {1}, which it uses; change the port of one of them, or give containers --separate-networks"
     )]
     SamePort(String, String),
+    #[error(
+        "--ldap: the host name `ldap` already belongs to this application, to one of its containers or to an application that it uses"
+    )]
+    LdapName,
 }
 
 /// The rights that only some containers have, each under the option that grants it.
@@ -175,6 +180,17 @@ impl Server {
         if self.loopback_clients && self.has_separate_networks() {
             return Err(Conflict::LoopbackClients);
         }
+        let own_names = self
+            .container_names()
+            .unwrap_or(std::slice::from_ref(&self.name));
+        if !self.login.ldap_groups.is_empty()
+            && own_names
+                .iter()
+                .chain(&self.uses)
+                .any(|name| name == LDAP_HOST)
+        {
+            return Err(Conflict::LdapName);
+        }
         let is_hidden = |host: &&String| {
             let address = split_udp(host).0.parse::<SocketAddr>();
             self.has_separate_networks() && address.is_ok_and(|at| Address::of(at.ip()).is_some())
@@ -214,6 +230,19 @@ impl Server {
         Some(containers.topology.clone().unwrap_or_else(one_network))
     }
 
+    /// The host and the port at which its init serves the issuer. `--connect` takes precedence,
+    /// because the node has no certificate for a console behind a proxy.
+    fn local_issuer(&self) -> Option<(String, u16)> {
+        self.login.groups.first()?;
+        let authority = self.login.issuer.as_ref()?.strip_prefix("https://")?;
+        let with_port = authority
+            .rsplit_once(':')
+            .and_then(|(host, port)| Some((host, port.parse().ok()?)));
+        let (host, port) = with_port.unwrap_or((authority, HTTPS_PORT));
+        let host = host.to_ascii_lowercase();
+        (!self.hosts.contains(&format!("{host}:{port}"))).then_some((host, port))
+    }
+
     /// The rights of the whole server, or of one namespace.
     fn connections_of(&self, namespace: Option<&Namespace>) -> Connections {
         let has = |right: &str| {
@@ -234,6 +263,8 @@ impl Server {
             hosts: held("--connect", &self.hosts),
             has_s3: !self.buckets.is_empty() && has(BUCKETS),
             has_internet: self.internet && has(INTERNET),
+            has_issuer: !self.login.groups.is_empty() && has("--login"),
+            has_ldap: !self.login.ldap_groups.is_empty() && has("--ldap"),
         }
     }
 
@@ -276,6 +307,13 @@ impl Server {
             taken = tcp;
             taken.extend(servers.iter().map(|(name, port)| (*port, *name)));
             taken.extend(self.buckets.first().map(|_| (S3_PORT, S3_HOST)));
+            taken.extend(
+                self.login
+                    .ldap_groups
+                    .first()
+                    .map(|_| (LDAP_PORT, LDAP_HOST)),
+            );
+            taken.extend(self.local_issuer().map(|(_, port)| (port, "console.url")));
         }
         let tcp_conflict = own_ports.iter().find_map(|port| taken.get(port).copied());
         if let Some(other) = tcp_conflict.or(udp_conflict) {
@@ -292,6 +330,7 @@ impl Server {
                 .collect(),
             server_ports: servers.values().copied().collect(),
             own_ports,
+            issuer: self.local_issuer(),
             has_ipv6: self.hosts.iter().any(|one| one.starts_with('['))
                 || self
                     .listen

@@ -16,7 +16,7 @@ pub struct CapsOptions {
     /// container, a scope (`metadata:keys`),
     /// `elsewhere:SERVICE` (on another node), or a resource: `directory:NAME`, `folder:PATH`,
     /// `listener:NAME`, `file:NAME`, `record:NAME`, `datagram:NAME`, `outside:internet`,
-    /// `outside:webhook`,
+    /// `outside:webhook`, `group:NAME` (its members, through `--login` or `--ldap`),
     /// `outside:any-udp` (UDP to any address), `interfaces`, `network` (any socket), `spawn` (any
     /// process).
     #[arg(long, num_args = 2, value_names = ["A", "B"], action = clap::ArgAction::Set)]

@@ -16,7 +16,7 @@ use std::net::{IpAddr, SocketAddr};
 /// The number of grants per line of `caps` output; fits in 100 columns.
 const DECLARED_PER_LINE: usize = 3;
 
-const GRANTS_LEGEND: &str = "Granted by the manifests, as NAME:KIND (`outside`: connections out of the cluster; `across`: calls between members; `strangers`: calls from unknown nodes):";
+const GRANTS_LEGEND: &str = "Granted by the manifests, as NAME:KIND (`outside`: connections out of the cluster; `across`: calls between members; `strangers`: calls from unknown nodes; `login`, `ldap`: a group of users):";
 
 const IDLE_LEGEND: &str = "Idle services start when a client connects. They may then reach:";
 
@@ -459,12 +459,22 @@ fn declared(manifest: &Manifest) -> Vec<String> {
         (_, true) => Some(format!("{}:strangers", serve.conversation)),
         _ => None,
     });
+    let groups = manifest.calls.iter().flat_map(|call| {
+        let kind = match call.service.as_str() {
+            protocol::server_connections::LDAP_SERVICE => "ldap",
+            _ => "login",
+        };
+        call.groups
+            .iter()
+            .map(move |group| format!("{group}:{kind}"))
+    });
     grants
         .map(|grant| format!("{}:{}", grant.name, grant.kind.as_str()))
         .chain(host_root.map(|name| format!("{name}:host-directory")))
         .chain(dials.map(|dial| format!("{}:outside", dial.kind.as_str())))
         .chain(calls.map(|call| format!("{}/{}:across", call.service, call.conversation)))
         .chain(served)
+        .chain(groups)
         .collect()
 }
 

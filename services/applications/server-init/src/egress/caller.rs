@@ -1,6 +1,6 @@
 //! Decides what the programs in one network namespace may look up and connect to. No I/O.
 
-use super::S3_HOST;
+use super::{LDAP_HOST, LDAP_PORT, S3_HOST};
 use crate::control::{LiveRights, Right};
 use containers::network::HostNames;
 use manifests::{Connections, UDP_SUFFIX, WEB_PORTS};
@@ -11,6 +11,8 @@ pub(super) struct Caller {
     pub(super) connections: Connections,
     /// The containers that they reach.
     pub(super) names: HostNames,
+    /// See [`super::Outgoing::issuer`].
+    pub(super) issuer: Option<(String, u16)>,
     pub(super) rights: LiveRights,
 }
 
@@ -33,8 +35,17 @@ impl Caller {
                 Right::Use(name) => granted.servers.contains(name),
                 Right::Connect(host) => granted.hosts.contains(host),
                 Right::Internet => granted.has_internet,
+                Right::Issuer => granted.has_issuer,
+                Right::Ldap => granted.has_ldap,
                 Right::Listen => false,
             }
+    }
+
+    /// The services for logins, each with its host and port.
+    fn login_services(&self) -> impl Iterator<Item = (Right, &str, u16)> {
+        let issuer = self.issuer.iter();
+        let issuer = issuer.map(|(host, port)| (Right::Issuer, host.as_str(), *port));
+        issuer.chain([(Right::Ldap, LDAP_HOST, LDAP_PORT)])
     }
 
     /// The route to an address, to which these `names` have been resolved.
@@ -43,6 +54,10 @@ impl Caller {
         let (literal, at) = (format!("{to}{suffix}"), |host: &str| {
             format!("{host}:{port}{suffix}")
         });
+        let logins = self.login_services().filter_map(|(right, host, own_port)| {
+            let is_host = names.iter().any(|name| name == host) || host.parse() == Ok(to.ip());
+            (is_host && port == own_port && !is_udp).then(|| (right, at(host)))
+        });
         let servers = names
             .iter()
             .filter(|_| !is_udp)
@@ -50,7 +65,9 @@ impl Caller {
         let hosts = [literal.clone()]
             .into_iter()
             .chain(names.iter().map(|name| at(name)));
-        let mut named = servers.chain(hosts.map(|host| (Right::Connect(host.clone()), host)));
+        let mut named = logins
+            .chain(servers)
+            .chain(hosts.map(|host| (Right::Connect(host.clone()), host)));
         if let Some((right, destination)) = named.find(|(right, _)| self.has(right)) {
             return Some(Route {
                 right,
@@ -68,9 +85,12 @@ impl Caller {
         })
     }
 
-    /// Whether `name` is S3 or another server that they may use.
+    /// Whether `name` is S3, a service for logins or another server that they may use.
     pub(super) fn uses(&self, name: &str) -> bool {
         self.has(&Right::Use(name.into()))
+            || self
+                .login_services()
+                .any(|(right, host, _)| host == name && self.has(&right))
     }
 
     /// Whether a right names this host, or `*`.

@@ -267,7 +267,7 @@ mod tests {
         fn no_query_resolves_a_name_that_is_not_granted(changed in prop::collection::vec((0_usize..20, any::<u8>()), 0..4)) {
             let mut question = *b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\x02db\0\0\x01\0\x01";
             let connections = Connections { servers: ["db".into()].into(), ..Connections::default() };
-            let caller = Caller { connections, names: Vec::new(), rights: LiveRights::unrestricted() };
+            let caller = Caller { connections, names: Vec::new(), issuer: None, rights: LiveRights::unrestricted() };
             for (at, byte) in changed {
                 question[at] = byte;
             }

@@ -29,6 +29,12 @@ pub struct Connections {
     /// See [`crate::Outside::Internet`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_internet: bool,
+    /// The cluster's OpenID Connect provider.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_issuer: bool,
+    /// The cluster's LDAP directory.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_ldap: bool,
 }
 
 impl Connections {

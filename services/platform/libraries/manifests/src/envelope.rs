@@ -14,6 +14,9 @@ pub const FIRST_SERVER_RANK: u8 = 200;
 pub(crate) fn excess(guest: &Manifest, built_in: BuiltIn<'_>) -> Option<&'static str> {
     match (&guest.tree, &guest.program) {
         (Some(tree), _) => server_excess(guest, tree),
+        (None, _) if guest.calls.iter().any(|call| !call.groups.is_empty()) => {
+            Some("groups in a call")
+        }
         // The node's owner writes this manifest, and `Manifest::parse` has applied its limits.
         (None, Some(_)) => None,
         // The policy refuses a second manifest of `importer`, unless it only adds dials.

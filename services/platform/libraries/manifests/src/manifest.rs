@@ -99,6 +99,9 @@ pub struct Manifest {
     /// the paths that the server gets. The empty path stands for the whole site.
     #[serde(default)]
     pub sites: BTreeMap<String, Vec<String>>,
+    /// With `sites`: the login that `web` requires of their visitors.
+    #[serde(default)]
+    pub site_login: Option<protocol::site_login::SiteLogin>,
     /// With `tree`: the site whose certificates `https` presents to the server's clients.
     #[serde(default)]
     pub tls_site: Option<String>,
@@ -309,6 +312,10 @@ pub struct Call {
     pub service: String,
     /// One of its conversations.
     pub conversation: String,
+    /// The groups of users that an installed server sees through this call, for `caps`. The callee
+    /// enforces the server's record in the vault.
+    #[serde(default)]
+    pub groups: Vec<String>,
     /// The callee may also be on another node. Required if a service calls itself or a placed
     /// service; the bus finds the nodes on which a placed service runs.
     #[serde(default)]

@@ -155,6 +155,7 @@ impl Policy {
         let call = |(site, server): (&str, &str)| Call {
             service: server.into(),
             conversation: Port::NAME.into(),
+            groups: Vec::new(),
             across: false,
             why: format!("It serves the web site {site}."),
         };

@@ -3,6 +3,9 @@
 use super::{BUS, ELSEWHERE, Policy, STRANGER};
 use crate::endpoint::UDP_LISTENER;
 use crate::{ContainerRights, Dial, Grant, Isolation, Kind, Manifest, Outside, Serve};
+use protocol::Conversation;
+use protocol::issuer::Issuer;
+use protocol::server_connections::LDAP_SERVICE;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
@@ -30,6 +33,7 @@ impl Policy {
     /// - `elsewhere:<service>`: a service on another node. All nodes have the same policy, so its
     ///   own steps have the same names as here.
     /// - `directory:<root>`, `listener:<name>`, `file:<name>`: granted descriptors.
+    /// - `group:<name>`: the names and addresses of its members, through logins or LDAP.
     /// - `host-directory:<setting>`: the directory of a `host_root`, or the extra `disks`.
     /// - `outside:<kind>`: the addresses of that kind that the operator has configured.
     /// - `outside:any-udp`: UDP datagrams to any address.
@@ -138,6 +142,11 @@ impl Policy {
             let mut add = |prefix: &str, nodes: &str| {
                 let how = format!("{from} calls {service}{nodes} for {conversation}: {why}");
                 steps.push((format!("{prefix}{service}:{conversation}"), how.clone()));
+                steps.extend(
+                    call.groups
+                        .iter()
+                        .map(|name| (format!("group:{name}"), how.clone())),
+                );
                 steps.extend((!contained).then(|| (format!("{prefix}{service}"), how)));
             };
             if *service != manifest.name {
@@ -169,6 +178,8 @@ impl Policy {
         own.calls.retain(|call| {
             granted.servers.contains(&call.service)
                 || (call.service == "resolver" && granted.leave_the_cluster())
+                || (call.conversation == Issuer::NAME && granted.has_issuer)
+                || (call.service == LDAP_SERVICE && granted.has_ldap)
         });
         own.dials.retain_mut(|dial| {
             dial.to.retain(|host| granted.hosts.contains(host));
