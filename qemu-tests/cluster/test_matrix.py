@@ -7,16 +7,14 @@ import json
 import os
 import socket
 import ssl
-import tarfile
 import time
 from contextlib import ExitStack, closing, suppress
-from pathlib import Path
 
 import pytest
 
 import images
 from cluster import Writers
-from guests import app_install, wheels
+from guests import app_install
 from home import REPOSITORY, Home, wait_until
 from homes import Homes
 from internet import Internet
@@ -31,26 +29,6 @@ CLIENT = "/_matrix/client/v3"
 RECOVERY_TIMEOUT = 300
 DELAY = 0.01
 """The network delay in each direction, in seconds."""
-
-
-def synapse_image():
-    """Like the official image, it has curl, but neither an S3 client nor compiled Python files."""
-    packages = wheels("synapse")
-
-    def fill(tar):
-        with tarfile.open(packages) as source:
-            for entry in source:
-                tar.addfile(entry, source.extractfile(entry) if entry.isreg() else None)
-        images.add(tar, "usr/local/bin/python", Path("/usr/bin/python3"))
-
-    return images.build(
-        "ghcr.io/element-hq/synapse:v1.163.2",
-        images.debian("python3-psycopg2", "curl"),
-        images.layer(packages.parent.name, fill),
-        command=[],
-        ports=["8008/tcp", "8009/tcp", "8448/tcp"],
-        Entrypoint=["/start.py"],
-    )
 
 
 def postgres_image():
@@ -71,7 +49,7 @@ def install_matrix(home, compose=COMPOSE, name=SERVER_NAME):
     home.run_json("bucket", "create", BUCKET)
     options = ["--site", "matrix", "--bucket", f"synapse={BUCKET}", "--env", f"SERVER_NAME={name}"]
     options += ["--internet-for", "synapse", "--connect", "synapse=*:8448"]
-    app_install(home, "matrix", compose, synapse_image(), postgres_image(), *options)
+    app_install(home, "matrix", compose, images.synapse(), postgres_image(), *options)
 
 
 class Unavailable(Exception):

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from conda import require_micromamba
-from guests import UNUSED, cached, locked, packages
+from guests import UNUSED, cached, locked, packages, wheels
 from home import REPOSITORY
 
 FILES = REPOSITORY / "qemu-tests/guests/images"
@@ -251,6 +251,46 @@ def gitea() -> Path:
         users={"git": (1000, "/data/git"), "sshd": (100, "/run/sshd")},
         environment=["GITEA_WORK_DIR=/data/gitea"],
         health=f"{accepts(3000)} && {accepts(22)}",
+    )
+
+
+def synapse() -> Path:
+    """Like the official image, it has curl, but neither an S3 client nor compiled Python files."""
+    archive = wheels("synapse")
+
+    def fill(tar: tarfile.TarFile) -> None:
+        with tarfile.open(archive) as source:
+            for entry in source:
+                tar.addfile(entry, source.extractfile(entry) if entry.isreg() else None)
+        add(tar, "usr/local/bin/python", Path("/usr/bin/python3"))
+
+    return build(
+        "ghcr.io/element-hq/synapse:v1.163.2",
+        debian("python3-psycopg2", "curl"),
+        layer(archive.parent.name, fill),
+        command=[],
+        ports=["8008/tcp", "8009/tcp", "8448/tcp"],
+        Entrypoint=["/start.py"],
+    )
+
+
+def apache_openidc() -> Path:
+    return build(
+        "apache-openidc:2",
+        debian("libapache2-mod-auth-openidc", "apache2-bin", "curl"),
+        command=["apache2", "-DFOREGROUND"],
+        ports=["80/tcp"],
+    )
+
+
+def dovecot_ldap() -> Path:
+    return build(
+        "dovecot-ldap:2.3",
+        debian("dovecot-imapd", "dovecot-ldap"),
+        command=["dovecot", "-F"],
+        ports=["143/tcp"],
+        volumes={"/var/mail": "vmail"},
+        users={"dovecot": (101, "/nonexistent"), "dovenull": (102, "/nonexistent"), "vmail": (5000, "/var/mail")},
     )
 
 
