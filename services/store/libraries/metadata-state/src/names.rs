@@ -32,18 +32,31 @@ const OPERATOR_LABELS: [&str; 11] = [
 /// who created one first could damage a volume, or block the functions of another user.
 const INTERNAL_PREFIXES: [&str; 2] = ["trousseau-app-", BUCKET_PREFIX];
 
-/// Checks the name of a bucket that a user creates.
+/// The digits of a user's permanent ID in the names of their personal buckets. The console's
+/// `views/bucket/names.js` has the same number.
+const PERSONAL_ID_DIGITS: usize = 12;
+
+/// Whether a name is `LABEL--DIGITS`, with the first digits of this user ID. Users can put `--` into
+/// no other name, so each of them has these names alone.
+fn is_personal(name: &str, user_id: &str) -> bool {
+    name.split_once("--")
+        .is_some_and(|(_, digits)| Some(digits) == user_id.get(..PERSONAL_ID_DIGITS))
+}
+
+/// Checks the name of a bucket that `user` creates.
 pub fn check_user_bucket_name<R: Rows>(
     rows: &R,
+    user: &str,
     name: &str,
 ) -> Result<Result<(), MetadataError>, Error> {
+    let user = crate::users::find_user(rows, user)?;
     let why = if name.contains('.') {
         "The name of a user's bucket must not contain a dot, because it would be served as a \
          domain. Choose a name without dots, and then add your domain to the site."
             .into()
-    } else if name.contains("--") {
+    } else if name.contains("--") && !user.is_some_and(|user| is_personal(name, &user.id())) {
         "The name of a user's bucket must not contain two adjacent hyphens, because they mark the \
-         previews of sites."
+         previews of sites and the personal buckets of other users."
             .into()
     } else if let Some(prefix) = INTERNAL_PREFIXES.iter().find(|one| name.starts_with(*one)) {
         format!("Names that begin with {prefix} are reserved. Choose another name.")

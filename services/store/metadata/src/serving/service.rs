@@ -383,6 +383,10 @@ impl Service {
                 let outcome = self.buckets.put_versioning(name, versioning).await;
                 self.propagate_change(outcome).await?
             }
+            Operation::ListLockedVersions { bucket, after } => {
+                self.list_locked_versions(bucket, after).await?
+            }
+            Operation::EmptyBucket { name, user } => self.empty_bucket(name, user).await?,
             Operation::DeleteBucket { name } => {
                 let outcome = self.delete_bucket(&name).await;
                 self.propagate_change(outcome).await?
