@@ -1,7 +1,7 @@
 //! `key list`: the access keys with their rights and their last use.
 
 use crate::access_keys::{KeyRights, all_keys, short_rights};
-use crate::{key_uses, roles};
+use crate::{key_uses, roles, search};
 use console::Console;
 use console::report::{Answer, Report};
 use serde_json::json;
@@ -22,8 +22,8 @@ pub(crate) struct Options {
 impl Options {
     /// The requested page.
     fn select(&self, mut keys: Vec<KeyRights>) -> Vec<KeyRights> {
-        if let Some(text) = self.search.as_deref().map(str::to_lowercase) {
-            let matches = |field: &String| field.to_lowercase().contains(&text);
+        if let Some(text) = self.search.as_deref().map(search::fold) {
+            let matches = |field: &String| search::fold(field).contains(&text);
             keys.retain(|(key, rights)| {
                 let mut buckets = rights.iter().map(|(bucket, _)| bucket);
                 matches(&key.name) || matches(&key.access_key) || buckets.any(matches)

@@ -68,7 +68,7 @@ async fn page(
     options: Options,
 ) -> Result<(Vec<Bucket>, Option<String>), CommandError> {
     let limit = options.limit.unwrap_or(LIMIT_DEFAULT);
-    let search = options.search.unwrap_or_default().to_ascii_lowercase();
+    let search = crate::search::fold(&options.search.unwrap_or_default());
     let access_key = caller.confined_user()?.map(super::user_id);
     let (mut found, mut after) = (Vec::new(), options.after);
     loop {
@@ -134,6 +134,7 @@ async fn row(
         kinds.has(SettingKind::SitePassword),
     );
     insert(&mut row, "functions", kinds.has(SettingKind::Functions));
+    crate::site_owners::describe_login(console, &mut row, bucket, kinds).await?;
     crate::site_owners::describe(&mut row, reserved, bucket, kinds);
     Ok(row)
 }

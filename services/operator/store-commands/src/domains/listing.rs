@@ -215,7 +215,7 @@ pub(super) fn target_advice(targets: &[Target]) -> &'static str {
 }
 
 pub(super) async fn list(console: &Console, caller: &Caller, options: Options) -> Answer {
-    let search = options.search.unwrap_or_default().to_ascii_lowercase();
+    let search = crate::search::fold(&options.search.unwrap_or_default());
     let site = match &options.site {
         Some(site) => Some(managed_site(console, caller, site).await?),
         None => None,

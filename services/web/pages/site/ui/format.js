@@ -1,4 +1,4 @@
-// Numbers, sizes and times in the user's language.
+// Numbers, sizes and times in the user's language, and texts for searches and shells.
 
 import {h} from "./dom.js";
 import {language, t} from "./translation.js";
@@ -71,6 +71,12 @@ export function relativeTime(time) {
   const text = unit ? new Intl.RelativeTimeFormat(language()).format(Math.round(seconds / unit[1]), unit[0]) : t("just now");
   return h("time", {datetime: then.toISOString(), title: date(then)}, text);
 }
+
+/** Letters that Unicode does not decompose. @type {Record<string, string>} */
+const PLAIN_LETTERS = {æ: "ae", œ: "oe", ß: "ss", ø: "o", ł: "l", đ: "d", ı: "i", ς: "σ"};
+
+/** A text without accents and case, for searches (store-commands/src/search.rs). @param {string} text */
+export const fold = text => text.normalize("NFKD").toLowerCase().replace(/[\u0300-\u036f]|[æœßøłđıς]/g, char => PLAIN_LETTERS[char] ?? "");
 
 /** Quotes the words of a command for a POSIX shell. @param {string[]} words */
 export const shellCommand = words =>

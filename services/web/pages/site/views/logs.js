@@ -2,7 +2,7 @@
 
 import {command, me} from "../session.js";
 import {
-  badge, card, commandLine, date, emptyState, h, icon, link, navigate, number, pageHeader, remember, shellCommand, size, stylesheet, table, tabs,
+  badge, card, commandLine, date, emptyState, fold, h, icon, link, navigate, number, pageHeader, remember, shellCommand, size, stylesheet, table, tabs,
   translator, viewUrl,
 } from "../ui.js";
 import {watch} from "../ui/watch.js";
@@ -71,8 +71,8 @@ export default async function ({log, id = "", service, q = ""}) {
   /** @type {unknown[]} */
   let loaded = [];
   const list = await watch(2, async () => loaded = paused.checked ? loaded : await command(...words), entries => {
-    const text = search.value.trim().toLowerCase();
-    const found = loaded.filter(entry => (typeof entry === "string" ? entry : Object.values(Object(entry)).join(" ")).toLowerCase().includes(text));
+    const text = search.value.trim();
+    const found = loaded.filter(entry => fold(typeof entry === "string" ? entry : Object.values(Object(entry)).join(" ")).includes(fold(text)));
     if (entries.length && !found.length) return emptyState("search", t("Nothing matches “{}”", text));
     return h("div", {class: "log-table"}, show(found.slice(-SHOWN_MAX)),
       found.length > SHOWN_MAX && h("p", {class: "hint inset"}, t("These are the newest {} of {} entries. Search to find the others.", SHOWN_MAX, found.length)));
