@@ -183,10 +183,11 @@ class ConsoleUser:
 
     def do(self, action, row=None, read=(), **fields):
         """Clicks a button, fills in its dialog and confirms. Returns the result fields named in
-        `read`. Stores the command that the dialog displayed in `self.command`."""
+        `read`. Stores the command that the dialog displayed in `self.command`; members get none."""
         self.click(action, row)
         self.fill(**fields)
-        self.command = self.dialog.locator("form .command code").inner_text()
+        expect(self.dialog.locator("[type=submit]")).to_be_visible()
+        self.command = "".join(self.dialog.locator("form .command code").all_inner_texts())
         self.dialog.locator("[type=submit]").click()
         values = [self.dialog.get_by_label(label).input_value() for label in read]
         if read:
@@ -248,6 +249,13 @@ class ConsoleUser:
         check_view(self.page, name)
 
 
+CLIPPED = """[...document.querySelectorAll(".identity-name, .badge, .tabs a, .data-table td .button")].filter(one => {
+  const box = one.getBoundingClientRect(), frame = one.closest("td, .card, dialog, body").getBoundingClientRect();
+  return box.width && (one.scrollWidth > one.clientWidth + 1 || box.right > frame.right + 1 || box.left < frame.left - 1);
+}).map(one => one.textContent)"""
+"""The names, badges and buttons that do not fit their place."""
+
+
 def check_view(page, name):
     """Checks that the view fits phone and desktop screens, and passes the accessibility checks
     in both colour schemes."""
@@ -260,5 +268,6 @@ def check_view(page, name):
             is_whole = not page.locator("dialog, .queue, .data-selection:visible, .data-table tr:nth-child(20)").count()
             page.screenshot(path=Path(PICTURES) / f"{name}-{width}-{scheme}.png", full_page=is_whole)
         assert page.evaluate("document.documentElement.scrollWidth") <= width
+        assert page.evaluate(CLIPPED) == []
         violations = page.evaluate("axe.run({iframes: false, preload: false})")["violations"]
         assert [(rule["id"], rule["nodes"][0]["html"]) for rule in violations] == []

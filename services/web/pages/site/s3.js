@@ -1,6 +1,6 @@
 // Requests to S3, signed with Signature Version 4.
 
-import {hex, hmac, hmacKey, me, session, sha256} from "./session.js";
+import {checkSession, hex, hmac, hmacKey, me, session, sha256} from "./session.js";
 import {t} from "./ui/translation.js";
 
 /** @typedef {Record<string, string | number | undefined>} Query Undefined values are left out. */
@@ -93,6 +93,8 @@ export async function s3(method, resource, query = {}, body = undefined, extra =
   if (request.status === 0) throw unreachable();
   // Parsing an empty body would create an error page, whose styles violate the Content-Security-Policy.
   const xml = request.responseText ? request.responseXML?.documentElement : undefined;
+  // The response to HEAD has no code.
+  if (request.status === 403 && ["InvalidAccessKeyId", ""].includes(text(xml, "Code"))) await checkSession();
   if (request.status >= 300 || xml?.localName === "Error") {
     throw new S3Error(text(xml, "Message") || request.statusText || `HTTP ${request.status}`, request.status, text(xml, "Code"));
   }

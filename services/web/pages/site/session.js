@@ -28,9 +28,13 @@ import {deleteLogin, loadLogin, storeLogin} from "./stored-session.js";
  * A row of `user list`.
  * @typedef {object} User
  * @property {string} name
+ * @property {string} id The permanent ID.
  * @property {"active" | "invited" | "suspended" | "never logged in"} state
  * @property {boolean} suspended
  * @property {Me["role"]} role
+ * @property {string | null} display_name
+ * @property {string | null} email
+ * @property {number | null} invited_until_ms
  * @property {number | null} quota_bytes
  * @property {number | null} used_bytes Null if a shard does not respond.
  * @property {string[]} buckets
@@ -48,7 +52,7 @@ const LOGGED_OUT = {accessKey: "", commandKey: null, s3Key: null, expiresMs: nul
 
 /** @type {import("./stored-session.js").Login & {me: Me | null}} */
 export const session = {...LOGGED_OUT};
-let challenge = "";
+let challenge = "", isReturningToLogin = false;
 /** @type {Promise<void> | undefined} */
 let restoring;
 /** @typedef {{kind?: "ended" | "unconfirmed", message?: string, coded?: unknown}} LogoutReason */
@@ -72,9 +76,11 @@ const logouts = new BroadcastChannel("logout");
 logouts.onmessage = ({data}) => { if (data === session.accessKey) location.reload(); };
 // The back button must not show a page from before the logout.
 addEventListener("pageshow", ({persisted}) => { if (persisted && !session.me) location.reload(); });
+// An upload cannot continue without its session, so it must not ask the user to stay.
+addEventListener("beforeunload", event => { if (isReturningToLogin) event.stopImmediatePropagation(); });
 // The node decides whether the session has expired, because the browser's clock may be wrong.
 setInterval(() => {
-  if (session.me && Date.now() > (session.expiresMs ?? Infinity)) command("whoami").catch(() => {});
+  if (session.me && Date.now() > (session.expiresMs ?? Infinity)) checkSession();
 }, EXPIRY_CHECK_MS);
 
 /** @param {string | BufferSource} data */
@@ -161,11 +167,20 @@ export const takeLogoutReason = () => tabStorage.take("logout");
 
 /** Reloads, so that nothing of the user stays in memory. The next login returns to the same view. @returns {Promise<never>} */
 async function returnToLogin() {
-  await deleteLogin(session.accessKey);
-  tabStorage.put("logout", {kind: "ended"});
-  location.reload();
+  if (!isReturningToLogin) {
+    isReturningToLogin = true;
+    await deleteLogin(session.accessKey);
+    tabStorage.put("logout", {kind: "ended"});
+    location.reload();
+  }
   return new Promise(() => {});
 }
+
+/** @type {Promise<unknown> | undefined} */
+let checking;
+
+/** Shows the login page if the session has ended, and then never returns. Concurrent calls share one command. */
+export const checkSession = () => checking ??= command("whoami").catch(() => {}).finally(() => { checking = undefined; });
 
 /** Runs `trousseau ARGS… --json`. @param {string[]} args @returns {Promise<any>} */
 export const command = (...args) => commandWithFile(undefined, ...args);
@@ -188,6 +203,9 @@ export async function commandWithFile(input, ...args) {
 
 /** The user, in a view that needs a login. */
 export const me = () => /** @type {Me} */ (session.me);
+
+/** Whether a user without a role is logged in. */
+export const isMember = () => Boolean(session.me?.session && !session.me.role);
 
 export const isAdmin = () => me().role === "admin";
 

@@ -7,8 +7,8 @@ export default {
   "Actions for {}": "Actions pour {}",
   "Address": "Adresse",
   "All files": "Tous les fichiers",
-  "An archive can have at most {} files and {}. Use the command instead.":
-    "Une archive est limitée à {} fichiers et à {}. Utilisez plutôt la commande.",
+  "An archive can have at most {} files and {}. Select fewer files, or use an S3 client.":
+    "Une archive est limitée à {} fichiers et à {}. Sélectionnez moins de fichiers, ou utilisez un client S3.",
   "Can read": "Lecture",
   "Choose a folder, or type the path of a new one.": "Choisissez un dossier, ou saisissez le chemin d’un nouveau dossier.",
   "Choose files": "Choisir des fichiers",

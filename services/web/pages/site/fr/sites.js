@@ -71,8 +71,8 @@ export default {
   "Take the site offline": "Mettre le site hors ligne",
   "The bucket is private, so visitors get an error.": "Le bucket est privé : les visiteurs reçoivent une erreur.",
   "The certificate is valid until {}.": "Le certificat est valide jusqu’au {}.",
-  "The console can publish at most {}. For a larger site, use the command.":
-    "La console peut publier au plus {}. Pour un site plus grand, utilisez la commande.",
+  "The console can publish at most {}. For a larger site, use `trousseau site deploy`.":
+    "La console peut publier au plus {}. Pour un site plus grand, utilisez `trousseau site deploy`.",
   "The files stay public over S3 until you make the bucket private, under Sharing.":
     "Les fichiers restent publics par S3 tant que vous ne rendez pas le bucket privé, dans Partage.",
   "The last 10 are kept. They share unchanged files.": "Les 10 derniers sont conservés. Ils partagent les fichiers inchangés.",

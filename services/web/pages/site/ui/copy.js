@@ -1,5 +1,6 @@
 // Values and commands that the user takes elsewhere.
 
+import {isMember} from "../session.js";
 import {button} from "./buttons.js";
 import {fill, h, uniqueId} from "./dom.js";
 import {icon} from "./icons.js";
@@ -30,6 +31,6 @@ export const copyable = value => h("span", {class: "copyable"}, h("code", {}, va
 /** Lines of a configuration file or a script. @param {string} text */
 export const codeBlock = text => h("div", {class: "code-block"}, h("pre", {}, text), copyButton(text));
 
-/** The command that does the same as a form or a page. @param {string} text */
-export const commandLine = text =>
-  h("div", {class: "command", title: t("The same on the command line")}, icon("terminal"), h("code", {}, text), copyButton(text));
+/** The command that does the same as a form or a page. Members do not see it. @param {string} text */
+export const commandLine = text => !isMember()
+  && h("div", {class: "command", title: t("The same on the command line")}, icon("terminal"), h("code", {}, text), copyButton(text));

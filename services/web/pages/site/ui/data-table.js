@@ -1,9 +1,9 @@
 // A table for long lists, with search, sorting, selection and continuous scrolling. Only the rows near
-// the viewport are in the document, so all rows have the same height, and a cell has at most two lines.
+// the viewport are in the document. A row counts as `ROW_PX` high until it has been measured there.
 
 import {button} from "./buttons.js";
 import {classes, fill, h, styled} from "./dom.js";
-import {number} from "./format.js";
+import {fold, number} from "./format.js";
 import {icon} from "./icons.js";
 import {emptyState} from "./layout.js";
 import {errorMessage} from "./messages.js";
@@ -53,7 +53,7 @@ const collator = new Intl.Collator(undefined, {numeric: true});
  * @template Row @param {Row[]} rows @param {(row: Row) => string} text What the search looks at.
  * @returns {(search: string) => Page<Row>}
  */
-export const matching = (rows, text) => search => ({rows: rows.filter(row => text(row).toLowerCase().includes(search.toLowerCase()))});
+export const matching = (rows, text) => search => ({rows: rows.filter(row => fold(text(row)).includes(fold(search)))});
 
 /**
  * Resolves when the first page is loaded. The search and the order are kept in the URL, so a view has
@@ -71,6 +71,7 @@ class DataTable {
   /** @type {Row[]} */ rows = [];
   /** @type {Set<Row>} */ selected = new Set();
   /** @type {Map<Row, HTMLTableRowElement>} */ rendered = new Map();
+  /** @type {Map<Row, number>} The rows whose text wraps. */ heights = new Map();
   /** @type {Page<Row>["next"]} */ next;
   /** @type {Child} Why loading has stopped. */ stopped;
   /** @type {Row | undefined} Where a selection with the shift key starts. */ anchor;
@@ -133,7 +134,7 @@ class DataTable {
     };
     const label = column.sort ? h("button", {type: "button", onclick}, column.label, icon("down"))
       : h("span", {class: column.kind === "actions" && "visually-hidden"}, column.label);
-    return styled(h("th", {class: classOf(column)}, label), {width: column.width ?? (column.kind === "actions" ? "3.5rem" : "auto")});
+    return styled(h("th", {class: classOf(column)}, label), {width: column.width ?? (column.kind === "actions" ? "3rem" : "auto")});
   }
 
   get sortKey() { return this.options.columns[this.order.column]?.sort; }
@@ -151,7 +152,7 @@ class DataTable {
     /** @type {Page<Row> & {error?: unknown}} */
     const page = await load().catch(error => ({rows: [], next: load, error}));
     if (generation !== this.generation) return;
-    if (isFirst) this.selected.clear();
+    if (isFirst) for (const known of [this.selected, this.heights]) known.clear();
     this.rows = isFirst ? [...page.rows] : this.rows.concat(page.rows);
     this.next = page.next;
     this.stopped = page.error ? errorMessage(page.error) : page.next && page.paused;
@@ -189,11 +190,36 @@ class DataTable {
     return h("small", {}, length >= ROWS_MAX ? t("These are the first {} entries. Search to find the others.", count) : t("{} so far…", count));
   }
 
+  /** @param {Row} row */
+  heightOf(row) { return this.heights.get(row) ?? ROW_PX; }
+
+  /** The height of a range of rows. @param {number} start @param {number} [end] */
+  extent(start, end) { return this.rows.slice(start, end).reduce((sum, row) => sum + this.heightOf(row), 0); }
+
+  /** The index of the row at this distance from the first one. @param {number} px */
+  indexAt(px) {
+    let index = 0;
+    while (index < this.rows.length - 1 && (px -= this.heightOf(this.rows[index])) >= 0) index++;
+    return index;
+  }
+
+  /** Records the heights of the rendered rows, and keeps the row `visible` in its place. @param {number} first @param {number} visible */
+  measure(first, visible) {
+    const before = this.extent(first, visible);
+    for (const [row, element] of this.rendered) {
+      const {height} = element.getBoundingClientRect();
+      if (height >= ROW_PX + 1) this.heights.set(row, height);
+      else this.heights.delete(row);
+    }
+    const growth = this.extent(first, visible) - before;
+    if (Math.abs(growth) >= 1) scrollBy(0, growth);
+  }
+
   /** Puts the rows near the viewport into the document, and loads more if the end is near. */
   render() {
     const top = this.element.isConnected ? this.viewport.getBoundingClientRect().top : 0, {length} = this.rows;
-    const first = Math.max(0, Math.min(length - 1, Math.floor(-top / ROW_PX)) - OVERSCAN_ROWS);
-    const end = Math.max(0, Math.ceil((innerHeight - top) / ROW_PX)) + OVERSCAN_ROWS;
+    const visible = this.indexAt(-top), first = Math.max(0, visible - OVERSCAN_ROWS);
+    const end = this.indexAt(innerHeight - top) + 1 + OVERSCAN_ROWS;
     const wanted = new Map(this.rows.slice(first, end).map(row => [row, this.rendered.get(row) ?? this.row(row)]));
     for (const [row, element] of this.rendered) if (!wanted.has(row)) element.remove();
     // Rows that stay are not moved, so they keep the focus.
@@ -202,7 +228,8 @@ class DataTable {
       if (this.body.children[index] !== element) this.body.insertBefore(element, this.body.children[index] ?? null);
     }
     this.rendered = wanted;
-    styled(this.viewport, {"padding-top": `${first * ROW_PX}px`, "padding-bottom": `${Math.max(0, length - end) * ROW_PX}px`});
+    styled(this.viewport, {"padding-top": `${this.extent(0, first)}px`, "padding-bottom": `${this.extent(end)}px`});
+    if (this.element.isConnected) this.measure(first, visible);
     const needsMore = this.sortKey ? length < SORTED_ROWS_MAX : end >= length && length < ROWS_MAX;
     if (needsMore && this.next && !this.stopped && !this.isLoading && this.element.isConnected) this.fetch(this.next);
   }

@@ -1,4 +1,4 @@
-// Forms and their fields. A form shows the command that it runs.
+// Forms and their fields. A form shows the command that it runs, except to members.
 
 import {command} from "../session.js";
 import {commandLine} from "./copy.js";

@@ -86,7 +86,7 @@ export async function downloadArchive(bucket, prefix, entries, {signal, report})
     objects.push(...batch);
     total = batch.reduce((sum, object) => sum + object.bytes, total);
     if (objects.length > ZIP_FILES_MAX || total > ZIP_BYTES_MAX) {
-      throw new Error(t("An archive can have at most {} files and {}. Use the command instead.", number(ZIP_FILES_MAX), sizeLimit(ZIP_BYTES_MAX)));
+      throw new Error(t("An archive can have at most {} files and {}. Select fewer files, or use an S3 client.", number(ZIP_FILES_MAX), sizeLimit(ZIP_BYTES_MAX)));
     }
   }
   /** @type {Parameters<typeof zip>[0]} */

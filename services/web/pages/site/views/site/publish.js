@@ -32,7 +32,7 @@ function sourceOf(chosen) {
     + (hidden ? ` ${plural(hidden, t("{} hidden file is left out."), t("{} hidden files are left out."))}` : "");
   async function read() {
     if (bytes > ARCHIVE_BYTES_MAX || files.length > FILES_MAX) {
-      throw new Error(t("The console can publish at most {}. For a larger site, use the command.", sizeLimit(ARCHIVE_BYTES_MAX)));
+      throw new Error(t("The console can publish at most {}. For a larger site, use `trousseau site deploy`.", sizeLimit(ARCHIVE_BYTES_MAX)));
     }
     return isArchive ? firstFile : zip(files);
   }
