@@ -28,11 +28,15 @@ def post(home, action, body=None, **headers):
     return json.loads(text)
 
 
-def post_signed(home, session, action, request=None, **headers):
-    """Like `post`, for an action on the account of a session."""
+def signed(session, action, request=None):
+    """The body of an action on the account of a session."""
     text, key = json.dumps(request or {}), f"trousseau-console:{session['secret_key']}"
     signature = hmac.digest(key.encode(), f"{action} {text}".encode(), "sha256").hex()
-    return post(home, action, {"access_key": session["access_key"], "signature": signature, "request": text}, **headers)
+    return {"access_key": session["access_key"], "signature": signature, "request": text}
+
+
+def post_signed(home, session, action, request=None, **headers):
+    return post(home, action, signed(session, action, request), **headers)
 
 
 def invite(home, name, *options):
@@ -46,6 +50,11 @@ def new_user(home, name, *options, password=PASSWORD):
     return post(
         home, "invitation", invite(home, name, *options) | {"add": {"method": "password", "password": password}}
     )
+
+
+def personal_bucket(home, user, label):
+    """The name of the bucket that a member sees as `label` in the console."""
+    return f"{label}--{home.run_json('user', 'show', user)['id'][:12]}"
 
 
 def log_in(home, name, password=PASSWORD, **headers):

@@ -129,7 +129,14 @@ def test_operator_inspects_usage_logs_and_capabilities(home, log_in, report):
     operator.go("Buckets")
     expect(operator.main.get_by_role("row").nth(1)).to_contain_text(re.compile("videos.*20.MiB"))
     operator.check_view("buckets")
-    operator.go("videos", "films", "Settings")
+    operator.go("videos")
+    operator.do("Rename", row="films", **{"New name": "clips"})
+    assert operator.command == "aws s3 mv s3://videos/films/ s3://videos/clips/ --recursive"
+    operator.go("clips", "Sharing")
+    home.run_json("group", "create", "band")
+    operator.do("Share", **{"Share with": "A group", "Name": "band", "Read and write": True})
+    assert operator.command == "trousseau bucket share videos --group band --read --write"
+    operator.go("Settings")
     operator.do("Set quota", Size="1GB")
     assert home.run_json("bucket", "info", "videos")["max_bytes"] == 10**9
     operator.do("Set lifecycle", **{"until files": "30"})

@@ -28,5 +28,5 @@ def test_every_string_has_a_french_translation():
 def test_every_right_of_an_application_has_a_text():
     source = (REPOSITORY / "services/applications/servers/src/permissions.rs").read_text()
     codes = [re.sub(r"\B([A-Z])", r"-\1", name).lower() for name in re.findall(r"Self::(\w+) \{", source)]
-    shown = re.findall(r'"([a-z-]+)": \[.*=>\s+t\(', (SITE / "views/applications/model.js").read_text())
+    shown = re.findall(r'"([a-z-]+)": \[.*=>\s+(?:\(\w+ \? )?t\(', (SITE / "views/applications/model.js").read_text())
     assert shown == codes and "internet" in codes

@@ -23,6 +23,7 @@ from home import Home, wait_until
 from logins import PASSWORD, new_user
 from outside import DOMAIN
 from samples import MIB, bytes_of, keys_of, refused
+from share_links import open_link, visitor
 
 CLIPBOARD = ["clipboard-read", "clipboard-write"]
 PICTURE = b'<svg xmlns="http://www.w3.org/2000/svg" width="7" height="7"/>'
@@ -72,13 +73,15 @@ def submit(user):
 
 def test_files_are_uploaded_found_moved_downloaded_and_deleted(home, open_tab, tmp_path):
     session = new_user(home, "ana", "--quota", "5MiB")
-    ana, s3 = open_tab(session), home.client(session)
+    s3 = home.client(session)
+    s3.create_bucket(Bucket="papers")
+    ana = open_tab(session)
     queue = ana.page.get_by_role("complementary", name="Uploads")
 
     def stored():
         return keys_of(s3.list_objects_v2(Bucket="papers"))
 
-    ana.do("New bucket", Name="papers")
+    ana.go("papers")
     ana.click("Upload")
     ana.choose("Upload a folder", write_folder(tmp_path / "trip", {"Plan é.txt": "plan", "days/1 <&>.txt": "one"}))
     ana.lists("trip")
@@ -104,7 +107,7 @@ def test_files_are_uploaded_found_moved_downloaded_and_deleted(home, open_tab, t
     ana.fails("Rename", "already exists", row="notes.txt", **{"New name": "plan.svg"})
     ana.fails("Move", "into itself", row="trip", Destination="trip/days")
     ana.do("Rename", row="trip", **{"New name": "Rome"})
-    assert ana.command == "aws s3 mv s3://papers/trip/ s3://papers/Rome/ --recursive"
+    assert ana.command == "", "members see no command lines"
 
     # A bucket with versions has no atomic rename.
     s3.put_bucket_versioning(Bucket="papers", VersioningConfiguration={"Status": "Enabled"})
@@ -183,6 +186,8 @@ def test_file_actions_keep_data_and_report_what_they_did_not_do(home, open_tab):
     s3.put_bucket_policy(**bucket, Policy=json.dumps({"Statement": [denial]}))
     gil.go("Buckets")
     gil.fails("New bucket", "already exists", Name="vault")
+    gil.go("Sites")
+    gil.fails("New site", "already exists", Name="vault")
 
     gil.page.evaluate("location.hash = 'view=sharing&bucket=a;b'")
     gil.sees("rclone lsf 'trousseau:a;b'")
@@ -197,7 +202,7 @@ def test_owner_shares_by_group_key_link_and_policy(home, open_tab, tmp_path):
     ben = open_tab(session)
     ben.go("songs", "Sharing")
     ben.do("Share", **{"Share with": "A group", "Name": "band", "Read and write": True})
-    assert ben.command == "trousseau bucket share songs --group band --read --write"
+    assert ben.command == ""
     friend.put_object(Bucket="songs", Key="gift")
     ben.check_view("sharing")
     ben.do("Remove", row="band")
@@ -219,7 +224,7 @@ def test_owner_shares_by_group_key_link_and_policy(home, open_tab, tmp_path):
 
     ben.go("Files")
     (link,) = ben.do("Share link", row="gift", read=["Link"])
-    assert link.startswith(home.url)
+    assert link.startswith(f"{home.ready['console']}/s/")
     ben.go("Keys")
     ben.click("New key")
     ben.fill(Name="laptop", Bucket="songs")
@@ -241,7 +246,7 @@ def test_owner_shares_by_group_key_link_and_policy(home, open_tab, tmp_path):
     ben.page.keyboard.press("Escape")
 
     home.run_json("user", "session", "end", "ben", "--all")
-    assert urllib.request.urlopen(link).status == 200, "a link outlives the session that has made it"
+    assert visitor(home, link).head_object(Bucket=open_link(home, link)["bucket"], Key="gift"), "it outlives a session"
     (key,) = [key for key in home.run_json("user", "key", "list", "ben") if key["name"].startswith("Link to gift")]
     assert (key["bucket"], key["write"], key["expires_ms"] - key["created_ms"]) == ("songs", False, 7 * 86_400_000)
 

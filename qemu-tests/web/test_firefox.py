@@ -9,7 +9,7 @@ import pytest
 from firefox import launch_firefox
 from home import Home, wait_until
 from internet import Network
-from logins import PASSWORD
+from logins import PASSWORD, personal_bucket
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can create a network namespace")
 
@@ -47,6 +47,7 @@ def test_member_publishes_a_site_and_opens_several_hosts(tmp_path):
 
         firefox.call("Refresh")
         firefox.click("choir", "Site", "Turn into a site", "Turn into a site")
+        home.run_json("bucket", "alias", "add", personal_bucket(home, "ana", "choir"), "choir")
         wait_until(lambda: home.visit("choir.sites.lan")[0] == 200, 60, "the site")
         for url in "choir.sites.lan", "nas.lan/choir/index.html", "127.0.0.1/choir/index.html":
             firefox.open(f"https://{url}")

@@ -2,8 +2,9 @@
 
 import {routes} from "./routes.js";
 import {logOut, session} from "./session.js";
-import {avatar, button, h, icon, identity, logo, refresh, viewUrl} from "./ui.js";
+import {avatar, button, currentParameters, h, icon, identity, logo, refresh, viewUrl} from "./ui.js";
 import {language, setLanguage, t} from "./ui/translation.js";
+import {myFiles} from "./views/bucket/names.js";
 
 /** @import {Route} from "./routes.js" */
 
@@ -30,9 +31,10 @@ function tools() {
 /** @param {Route} current */
 function navigation(current) {
   const entries = routes().filter(route => route.label);
+  const highlighted = currentParameters().bucket === myFiles() ? "my-files" : current.parent ?? current.view;
   return h("nav", {"aria-label": t("Pages")}, entries.map((route, index) => [
     route.group !== entries[index - 1]?.group && h("small", {}, route.group),
-    h("a", {href: viewUrl(route.view), "aria-current": route.view === (current.parent ?? current.view) && "page"},
+    h("a", {href: viewUrl(route.view), "aria-current": route.view === highlighted && "page"},
       route.icon && icon(route.icon), route.label),
   ]));
 }

@@ -17,6 +17,11 @@ export default {
   "New bucket": "Nouveau bucket",
   "No buckets yet": "Aucun bucket pour l’instant",
   "Password": "Mot de passe",
+  "Lower-case letters, digits and single hyphens. It cannot be changed later.":
+    "Des minuscules, des chiffres et des traits d’union isolés. Il ne pourra pas être modifié.",
+  "Personal buckets need release 0.4 on all nodes. Ask your operator to finish the upgrade.":
+    "Les buckets personnels nécessitent la version 0.4 sur tous les nœuds. Demandez à votre opérateur de terminer la mise à niveau.",
+  "Members only": "Réservé aux membres",
   "Upgrade needed": "Mise à niveau requise",
   "Private": "Privé",
   "Public": "Public",
@@ -28,6 +33,7 @@ export default {
   "Site": "Site",
   "Snapshots": "Instantanés",
   "Stored": "Stocké",
+  "including deleted files and older versions": "fichiers supprimés et anciennes versions compris",
   "owned by {}": "appartient à {}",
   "{} file": "{} fichier",
   "{} files": "{} fichiers",

@@ -1,34 +1,75 @@
-// The first page of a user: their storage, the first steps, and the buckets that changed last.
+// The first page of a user: their applications, files, shares and sites.
 
-import {me} from "../session.js";
-import {card, emblem, h, hint, identity, linkButton, meter, notice, pageHeader, relativeTime, size, sizeLimit, sizePart, stylesheet, table, translator, viewUrl} from "../ui.js";
-import {accessBadge, fileCount} from "./bucket/header.js";
-import {bucketLink, listBuckets, newBucketButton} from "./bucket/list.js";
+import {command, me} from "../session.js";
+import {
+  avatar, emblem, errorMessage, h, hint, icon, identity, linkButton, meter, notice, pageHeader, size, sizeLimit, sizePart, stylesheet, translator, viewUrl,
+} from "../ui.js";
+import {accessBadge, fileCount, firstView} from "./bucket/header.js";
+import {newBucketButton, siteAddress, usableBuckets} from "./bucket/list.js";
+import {bucketLabel, myFiles, owns} from "./bucket/names.js";
 
 const t = await translator("home");
 await stylesheet("buckets");
 
-const RECENT_BUCKETS = 6;
+/** @import {Bucket} from "./bucket/list.js" */
+/** @import {Child} from "../ui/dom.js" */
+
+/** A section shows the buckets that changed last. */
+const SECTION_BUCKETS_MAX = 8;
 
 export default async function () {
-  const {rows: buckets} = await listBuckets(), {name, user} = me();
-  const recent = buckets.toSorted((a, b) => (b.changed_ms ?? 0) - (a.changed_ms ?? 0)).slice(0, RECENT_BUCKETS);
-  /** @param {import("../ui/icons.js").IconName} name @param {string} title @param {string} text @param {import("../ui/dom.js").Child} start */
-  const task = (name, title, text, start) => h("section", {class: "card task"}, emblem(name), h("div", {}, h("h2", {}, title), hint(text)), start);
-  const all = linkButton(t("All buckets"), viewUrl("buckets"), {kind: "quiet", small: true});
-  return [
-    pageHeader(buckets.length ? t("Hello, {}", name) : t("Welcome, {}", name), {description: t("Your files and websites, on machines that your community runs.")}),
-    user && storage(user),
-    h("div", {class: "tasks"},
-      task("bucket", t("Store files"), t("Keep files in a private bucket, and share them by link or with other members."), newBucketButton()),
-      task("globe", t("Publish a website"), t("Drop a folder, and it is online. Then add your own domain."), linkButton(t("Publish a site"), viewUrl("sites"), {icon: "upload"})),
-      task("key", t("Connect an application"), t("Back up or sync your devices with rclone, restic or any S3 client."), linkButton(t("Get a key"), viewUrl("keys"), {icon: "key"}))),
-    recent.length > 0 && h("div", {class: "recent"}, card({title: t("Recently changed"), flush: true, actions: all},
-      table([t("Name"), t("Access"), t("Size"), t("Last change")], recent.map(bucket => [
-        identity(emblem(bucket.site ? "globe" : "bucket"), bucketLink(bucket.name), fileCount(bucket.objects ?? 0)),
-        accessBadge({...bucket, public: Boolean(bucket.public)}), size(bucket.bytes ?? 0), bucket.changed_ms && relativeTime(bucket.changed_ms),
-      ])))),
+  const {name, user} = me();
+  const [{rows, next}, profile, applications] = await Promise.all([
+    usableBuckets(), command("user", "show", name), command("user", "app", "list", name).then(applicationSection, errorMessage),
+  ]);
+  const personal = rows.find(bucket => bucket.name === myFiles() && owns(bucket.name));
+  const others = rows.filter(bucket => bucket !== personal).sort((a, b) => (b.changed_ms ?? 0) - (a.changed_ms ?? 0));
+  const own = others.filter(bucket => owns(bucket.name)), displayName = profile.display_name || name;
+  /** @param {Bucket[]} buckets @param {string} view The complete list. */
+  const tiles = (buckets, view) => [
+    ...buckets.slice(0, SECTION_BUCKETS_MAX).map(bucketTile),
+    ...next || buckets.length > SECTION_BUCKETS_MAX ? [tile(emblem("more", "neutral"), t("Show all"), viewUrl(view))] : [],
   ];
+  return [
+    pageHeader(rows.length ? t("Hello, {}", displayName) : t("Welcome, {}", displayName),
+      {description: t("Your applications, files and websites, on machines that your community runs.")}),
+    applications,
+    section(t("Files"), [
+      personal ? bucketTile(personal) : tile(emblem("folder"), t("My files"), viewUrl("my-files"), t("Private until you share them")),
+      ...tiles(own.filter(bucket => !bucket.site), "buckets"),
+    ], {action: newBucketButton()}),
+    section(t("Shared with me"), tiles(others.filter(bucket => !owns(bucket.name)), "buckets"),
+      {empty: t("Files that others share with you or your groups appear here.")}),
+    section(t("My sites"), tiles(own.filter(bucket => bucket.site), "sites"), {
+      empty: t("Drop a folder, and it is online. Then add your own domain."), action: linkButton(t("Publish a site"), viewUrl("sites"), {icon: "upload"}),
+    }),
+    user && storage(user),
+  ];
+}
+
+/** @param {string} title @param {Child[]} tiles @param {{empty?: string, action?: Child}} [options] */
+const section = (title, tiles, {empty, action} = {}) => h("section", {class: "home-section", "aria-label": title},
+  h("div", {class: "row"}, h("h2", {}, title), action), tiles.length ? h("ul", {class: "tiles"}, tiles) : hint(empty));
+
+/** A card that is one link. @param {Child} picture @param {string} name @param {string | null | false} href @param {Child} [details] @param {Child} [mark] */
+function tile(picture, name, href, details, mark) {
+  const title = href ? h("a", {href, ...!href.startsWith("#") && {target: "_blank", rel: "noreferrer"}}, name) : name;
+  return h("li", {class: "card"}, identity(picture, title, details), mark);
+}
+
+/** @param {{name: string, url: string | null}[]} applications */
+const applicationSection = applications => applications.length > 0 && section(t("My applications"),
+  applications.map(({name, url}) => tile(avatar(name), name, url, url ? new URL(url).host : t("No web address"), url && icon("external"))));
+
+/** @param {Bucket} bucket */
+function bucketTile(bucket) {
+  const {name, user, site} = bucket, label = bucketLabel(name, user), view = site && owns(name) && name !== myFiles() ? "site" : firstView(name);
+  const details = [
+    site && siteAddress(bucket)?.host || `${fileCount(bucket.objects ?? 0)} · ${size(bucket.bytes ?? 0)}`,
+    user && !owns(name) && label === name && ` · ${user}`,
+  ];
+  return tile(emblem(site ? "globe" : owns(name) ? "folder" : "users"), label, view && viewUrl(view, {bucket: name}), details,
+    bucket.public && accessBadge({...bucket, public: true}));
 }
 
 /** @param {import("../session.js").User} user */
@@ -40,6 +81,6 @@ function storage({used_bytes: used, quota_bytes: quota}) {
       h("p", {}, h("strong", {}, sizePart(used, quota)), " ", quota === null ? t("used, with no limit") : t("of {} used", sizeLimit(quota))),
       quota !== null && meter(t("Your storage"), used, quota)),
     quota !== null && used >= .95 * quota
-      && notice("warn", t("Your storage is almost full. Delete files, older versions or snapshots, or ask your operator for a larger quota.")),
+      && notice("warn", t("Your storage is almost full. Delete files or snapshots, empty the trash, or ask your operator for a larger quota.")),
   ];
 }

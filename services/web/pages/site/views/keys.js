@@ -3,6 +3,7 @@
 import {command, isAdmin, me, session} from "../session.js";
 import {action, badge, checkbox, choices, emblem, emptyState, field, h, identity, menu, pageHeader, relativeTime, row, tabs, translator, viewUrl} from "../ui.js";
 import {dataTable, matching} from "../ui/data-table.js";
+import {bucketLabel} from "./bucket/names.js";
 import {connectionCard, newKeyResult, rightChoices} from "./keys/connect.js";
 import {deleteKeyButton, deleteUserKeyButton, expiry, lastUse, newUserKeyButton, scope, userKeys} from "./keys/user-keys.js";
 import {roleChoices, roleName} from "./users/roles.js";
@@ -22,7 +23,7 @@ const t = await translator("keys");
  * @property {(import("../session.js").Rights & {bucket: string})[]} rights
  */
 
-const PAGE_KEYS = 500;
+const SHOWN_RIGHTS_MAX = 5, PAGE_KEYS = 500;
 
 /** @param {import("../ui/navigation.js").ViewParameters} parameters */
 export default async function ({all}) {
@@ -43,7 +44,7 @@ const empty = () => emptyState("key", t("No keys yet"), t("Create a key to conne
 async function ownKeys() {
   return dataTable({
     label: t("Keys"), search: t("Search keys"), empty: empty(), sortBy: 0,
-    load: matching(await userKeys(me().name), key => `${key.name} ${key.access_key} ${key.bucket ?? ""}`),
+    load: matching(await userKeys(me().name), key => `${key.name} ${key.access_key} ${key.bucket ?? ""} ${bucketLabel(key.bucket ?? "")}`),
     columns: [
       {label: t("Name"), cell: nameCell, sort: key => key.name},
       {label: t("Permissions"), hideOn: "phone", cell: scope},
@@ -80,8 +81,9 @@ function permissions({root, role, create_buckets, rights}) {
   if (root) return badge(t("Root: all rights"), "warn", "shield");
   const describe = (/** @type {Key["rights"][0]} */ {bucket, read, write, owner}) =>
     `${bucket} (${owner ? t("Manage") : read && write ? t("Read and write") : write ? t("Write only") : t("Read")})`;
-  const buckets = rights.map(describe).join(", ");
-  return row(role && badge(roleName(role), "warn", "shield"), create_buckets && badge(t("Creates buckets")), h("span", {class: "clipped", title: buckets}, buckets));
+  const buckets = rights.slice(0, SHOWN_RIGHTS_MAX).map(describe).join(", "), others = rights.slice(SHOWN_RIGHTS_MAX).map(describe);
+  return row(role && badge(roleName(role), "warn", "shield"), create_buckets && badge(t("Creates buckets")), h("span", {}, buckets),
+    others.length > 0 && h("small", {title: others.join(", ")}, `+${others.length}`));
 }
 
 const newKeyButton = () => action(t("New key"), {

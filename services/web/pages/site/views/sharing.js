@@ -3,6 +3,7 @@
 import {command, isAdmin, mayManage} from "../session.js";
 import {action, avatar, badge, card, choices, dropdown, emblem, errorMessage, field, hint, identity, row, table, translator} from "../ui.js";
 import {bucketHeader, bucketInfo, mayAdminister} from "./bucket/header.js";
+import {bucketLabel} from "./bucket/names.js";
 import {connectionCard, newKeyResult, rightChoices, rightsBadge} from "./keys/connect.js";
 
 const t = await translator("sharing");
@@ -23,7 +24,7 @@ async function peopleCard(bucket) {
   /** @type {Share[]} */
   const shares = await command("bucket", "shares", bucket);
   const add = action(t("Share"), {
-    icon: "share", kind: "primary", title: t("Share “{}”", bucket),
+    icon: "share", kind: "primary", title: t("Share “{}”", bucketLabel(bucket)),
     fields: () => [
       dropdown(t("Share with"), "kind", [["--user", t("A user")], ["--group", t("A group")]]), field(t("Name"), "name"),
       choices(t("Permissions"), "rights", rightChoices()),
@@ -77,7 +78,7 @@ async function keysCard(bucket) {
 }
 
 /** @param {import("./bucket/header.js").BucketInfo} info */
-function publicCard({name, public: isPublic, website, site_password}) {
+function publicCard({name, public: isPublic, website, site_password, site_login}) {
   const change = isPublic
     ? action(t("Make private"), {description: website && t("Visitors can no longer open the site."), args: () => ["trousseau", "bucket", "public", name, "off"]})
     : action(t("Make public"), {
@@ -87,5 +88,6 @@ function publicCard({name, public: isPublic, website, site_password}) {
   return card({
     title: t("Public access"), icon: isPublic ? "eye" : "lock", actions: change,
     description: isPublic ? t("The bucket's policy lets anyone on the internet access files.") : t("The bucket's policy allows no public access."),
-  }, isPublic && site_password && hint(t("While the site has a password, visitors need it.")));
+  }, isPublic && site_password && hint(t("While the site has a password, visitors need it.")),
+  isPublic && site_login && hint(t("While the site has a login, only its groups can visit it.")));
 }

@@ -4,7 +4,8 @@ import {may, mayManage, me} from "../session.js";
 import {button, emblem, emptyState, externalLink, h, identity, link, pageHeader, relativeTime, size, translator} from "../ui.js";
 import {dataTable} from "../ui/data-table.js";
 import {accessBadge} from "./bucket/header.js";
-import {listBuckets} from "./bucket/list.js";
+import {filtered, listBuckets, siteAddress} from "./bucket/list.js";
+import {bucketLabel} from "./bucket/names.js";
 import {openNewSiteDialog, publishZone} from "./site/publish.js";
 
 const t = await translator("sites");
@@ -12,7 +13,7 @@ const t = await translator("sites");
 /** @import {Bucket, Page} from "./bucket/list.js" */
 
 /** @param {Page} page @returns {Page} */
-const onlySites = ({rows, next}) => ({rows: rows.filter(bucket => bucket.site), next: next && (async () => onlySites(await next()))});
+const onlySites = page => filtered(page, bucket => bucket.site);
 
 export default async function () {
   const first = onlySites(await listBuckets()), isEmpty = !first.rows.length && !first.next, canCreate = me().create_buckets;
@@ -29,7 +30,7 @@ export default async function () {
       columns: [
         {label: t("Name"), cell: nameCell, sort: site => site.name},
         {label: t("Address"), hideOn: "phone", cell: address},
-        {label: t("Access"), width: "8rem", cell: site => accessBadge({...site, public: Boolean(site.public)})},
+        {label: t("Access"), width: "9rem", cell: site => accessBadge({...site, public: Boolean(site.public)})},
         {
           label: t("Last change"), width: "9rem", hideOn: "tablet", sort: site => site.changed_ms ?? 0,
           cell: ({changed_ms}) => h("span", {class: "hint"}, changed_ms ? relativeTime(changed_ms) : "–"),
@@ -41,13 +42,12 @@ export default async function () {
 }
 
 /** @param {Bucket} site */
-const nameCell = ({name, bytes, user}) => identity(emblem("globe"), may(name, "read") || may(name, "write") || mayManage(name) ? link(name, "site", {bucket: name}) : name,
+const nameCell = ({name, bytes, user}) => identity(emblem("globe"),
+  may(name, "read") || may(name, "write") || mayManage(name) ? link(bucketLabel(name, user), "site", {bucket: name}) : name,
   [size(bytes ?? 0), user && user !== me().name && ` · ${user}`]);
 
-/** The first of its own domains, if it has one. @param {Bucket} site */
-function address({site_url, domains = []}) {
-  if (!site_url) return "";
-  const url = new URL(site_url);
-  if (domains.length && url.pathname === "/") url.hostname = domains[0];
-  return [externalLink(url.href, url.host), domains.length > 1 && h("small", {}, ` +${domains.length - 1}`)];
+/** @param {Bucket} site */
+function address(site) {
+  const url = siteAddress(site), {domains = []} = site;
+  return url && [externalLink(url.href, url.host), domains.length > 1 && h("small", {}, ` +${domains.length - 1}`)];
 }

@@ -2,6 +2,7 @@
 
 import {command, me, may, mayManage, isAdmin} from "../../session.js";
 import {badge, link, pageHeader, plural, size, sizeLimit, sizePart, tabs, translator, viewUrl} from "../../ui.js";
+import {bucketLabel} from "./names.js";
 
 const t = await translator("buckets");
 
@@ -20,6 +21,7 @@ const t = await translator("buckets");
  * @property {boolean} functions
  * @property {object | null} website
  * @property {string | null} site_url
+ * @property {{groups: string[], exempt: string[]}} [site_login]
  * @property {boolean} [site_password]
  * @property {boolean} [site_password_needs_upgrade] A node of release 0.3 may serve the site without it.
  * @property {string} [application] The application whose site has the bucket's name.
@@ -34,9 +36,10 @@ export const mayAdminister = bucket => isAdmin() || (me().session && may(bucket,
 /** The first view of a bucket that the user may open. @param {string} bucket */
 export const firstView = bucket => may(bucket, "read") || may(bucket, "write") ? "files" : mayManage(bucket) && "sharing";
 
-/** @param {{public: boolean, site_password?: boolean, site_password_needs_upgrade?: boolean}} bucket */
+/** @param {{public: boolean, site_login?: object, site_password?: boolean, site_password_needs_upgrade?: boolean}} bucket */
 export function accessBadge(bucket) {
   if (bucket.site_password_needs_upgrade) return badge(t("Upgrade needed"), "warn", "eye");
+  if (bucket.site_login) return badge(t("Members only"), "info", "users");
   if (bucket.site_password) return badge(t("Password"), "info", "key");
   return bucket.public ? badge(t("Public"), "warn", "eye") : badge(t("Private"), "neutral", "lock");
 }
@@ -53,10 +56,11 @@ export function bucketHeader(bucket, info, current, actions) {
   ];
   const usage = info && (info.max_bytes === null ? size(info.bytes) : t("{} of {}", sizePart(info.bytes, info.max_bytes), sizeLimit(info.max_bytes)));
   return [
-    pageHeader(bucket, {
+    pageHeader(bucketLabel(bucket, info?.user), {
       parents: [current === "site" ? link(t("Sites"), "sites") : link(t("Buckets"), "buckets")], actions,
       badges: info && [accessBadge(info), info.website && badge(t("Site"), "info", "globe")],
-      description: info && [fileCount(info.objects), usage, info.user && info.user !== me().name && t("owned by {}", info.user)].filter(Boolean).join(" · "),
+      description: info && [fileCount(info.objects), usage, info.versioned && info.objects > 0 && t("including deleted files and older versions"),
+        info.user && info.user !== me().name && t("owned by {}", info.user)].filter(Boolean).join(" · "),
     }),
     tabs(t("Bucket"), views.map(([view, label, isAllowed]) => isAllowed && [label, viewUrl(view, {bucket}), view === current])),
   ];

@@ -2,6 +2,7 @@
 
 import {all, ignore, s3, text} from "../../s3.js";
 import {action, card, facts, field, plural, translator} from "../../ui.js";
+import {trashDays} from "../files/trash-settings.js";
 
 const t = await translator("bucket-settings");
 
@@ -35,7 +36,7 @@ export async function lifecycleCard(bucket) {
     ["Expiration", "Days", t("Days until files are deleted"), t("Files")],
     ["NoncurrentVersionExpiration", "NoncurrentDays", t("Days until old versions are deleted"), t("Old versions")],
   ];
-  const {managed, others} = await rulesOf(bucket);
+  const [{managed, others}, trash] = await Promise.all([rulesOf(bucket), trashDays(bucket)]);
   /** @param {import("../../ui/forms.js").Values} days */
   async function run(days) {
     const set = limits.map(([outer, name]) => days[name] && `<${outer}><${name}>${Number(days[name])}</${name}></${outer}>`).join("");
@@ -54,7 +55,7 @@ export async function lifecycleCard(bucket) {
   const describe = (/** @type {string} */ days) => days ? plural(Number(days), t("Deleted after {} day"), t("Deleted after {} days")) : t("Kept");
   return card({title: t("Lifecycle"), icon: "clock", description: t("Deletes files automatically when they reach an age."), actions: edit},
     (managed || others.length > 0) && facts([
-      ...limits.map(([, name, , label]) => /** @type {[string, string]} */ ([label, describe(text(managed, name))])),
+      ...limits.map(([, name, , label]) => /** @type {[string, string]} */ ([label, describe(trash && name === "NoncurrentDays" ? String(trash) : text(managed, name))])),
       others.length > 0 && [t("Other rules"), others.length],
     ]));
 }

@@ -52,16 +52,18 @@ function configurations({access_key, secret_key}, bucket) {
   return [h("div", {class: "segments", role: "group", "aria-label": t("Client")}, buttons), content];
 }
 
-const addressFields = () => h("div", {class: "field-pair"}, copyField(t("Endpoint"), publicEndpoint()), copyField(t("Region"), me().region));
+/** @param {string} bucket */
+const addressFields = bucket => h("div", {class: "field-pair"},
+  copyField(t("Endpoint"), publicEndpoint()), copyField(t("Region"), me().region), bucket && copyField(t("Bucket"), bucket));
 
 /** What a dialog shows after it has created a key. @param {NewKey} key @param {string} [bucket] */
 export const newKeyResult = (key, bucket = "") => [
   notice("warn", t("The secret key will not be shown again.")),
   h("div", {class: "field-pair"}, copyField(t("Access key"), key.access_key), copyField(t("Secret key"), key.secret_key)),
-  addressFields(), configurations(key, bucket),
+  addressFields(bucket), configurations(key, bucket),
 ];
 
 /** @param {string} [bucket] */
 export const connectionCard = (bucket = "") => card(
   {title: t("Connect an application"), icon: "link", description: t("Any S3 client works, with path-style addresses. A new key comes with its configuration filled in.")},
-  addressFields(), localWarning(publicEndpoint()), configurations({access_key: "ACCESS_KEY", secret_key: "SECRET_KEY"}, bucket));
+  addressFields(bucket), localWarning(publicEndpoint()), configurations({access_key: "ACCESS_KEY", secret_key: "SECRET_KEY"}, bucket));

@@ -2,6 +2,7 @@
 
 import {command, me} from "../../session.js";
 import {action, choices, dropdown, emblem, field, h, hint, identity, relativeTime, row, translator} from "../../ui.js";
+import {bucketLabel} from "../bucket/names.js";
 import {newKeyResult, rightChoices, rightsBadge} from "./connect.js";
 
 const t = await translator("keys");
@@ -32,7 +33,7 @@ export const deleteKeyButton = (name, args) => action(t("Delete"), {
 export const deleteUserKeyButton = key => deleteKeyButton(key.name, ["user", "key", "delete", key.user, key.access_key]);
 
 /** @param {UserKey} key */
-export const scope = key => row(rightsBadge(key), key.bucket ?? t("All buckets"));
+export const scope = key => row(rightsBadge(key), key.bucket ? bucketLabel(key.bucket) : t("All buckets"));
 
 /** @param {UserKey} key */
 export const expiry = key => h("span", {class: "hint"}, key.expires_ms ? relativeTime(key.expires_ms) : t("Never"));
@@ -43,7 +44,7 @@ export const newUserKeyButton = () => action(t("New key"), {
   fields: () => [
     field(t("Name"), "name", {placeholder: t("Laptop")}),
     h("div", {class: "field-pair"},
-      dropdown(t("Bucket"), "bucket", [["", t("All my buckets")], ...me().rights.map(([name]) => /** @type {[string, string]} */ ([name, name]))]),
+      dropdown(t("Bucket"), "bucket", [["", t("All my buckets")], ...me().rights.map(([name]) => /** @type {[string, string]} */ ([name, bucketLabel(name)]))]),
       dropdown(t("Expires"), "time", [["", t("Never")], ["30d", t("In 30 days")], ["365d", t("In a year")]])),
     choices(t("Permissions"), "rights", [...rightChoices().slice(0, 2), ["", t("Everything that I may do"), t("Also change settings, and create and delete buckets.")]], "--read --write"),
     hint(t("A key can create buckets only if it has all your buckets and all your permissions.")),
