@@ -121,6 +121,8 @@ impl Installer<'_> {
         if new.login.secret.is_none() && old.is_none_or(|old| old.secret.is_none()) {
             return Ok(());
         }
+        // A node syncs at its start only if the vault has an entry about applications.
+        self.records().exchange_trust()?;
         self.change.mark_login(&new.name)?;
         let entry = match new.login.secret {
             Some(_) => Entry::claim(self.records(), new)?,
