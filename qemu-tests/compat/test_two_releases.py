@@ -223,6 +223,9 @@ def check_that_an_application_moves_between_releases(cluster, directory):
     install(cluster[0], "notes", shell_image(directory / "notes.tar"), "--disk", 128)
     refusal = install(cluster[0], "placed", directory / "notes.tar", "--in-zone", "z0", fails=True)
     assert "--in-zone, which needs release 0.4 on all nodes, but n1 runs" in refusal and "--anywhere" in refusal
+    login = "--local", "--site=private", "--login=staff", "--require-login"
+    refusal = install(cluster[0], "private", directory / "notes.tar", *login, fails=True)
+    assert "--ldap, which needs release 0.4 on all nodes, but n1 runs" in refusal
     command = [cluster[0].program, "--data", cluster[1].data, "app", "install", directory / "notes.tar"]
     result = subprocess.run([*command, "--name", "own", "--local", "--yes"], capture_output=True, text=True)
     assert result.returncode == 1 and "or use --shared-network" in result.stderr, result.stderr

@@ -250,9 +250,12 @@ def test_local_application_is_updated_restored_and_removed(home, log_in, wiki):
     operator.review(wiki(1), **{"Listen at": address})
     operator.sees(f"listen on {address}")
     operator.main.get_by_label("connect to the internet").check()
+    home.run_json("user", "group", "create", "editors")
+    operator.main.get_by_label("Groups that it sees with LDAP").fill("editors")
     expect(operator.main.get_by_role("button", name="Install", exact=True)).to_have_count(0)
     operator.click("Review its rights")
     operator.sees("connect to any web server on the internet")
+    operator.sees("check their device passwords: editors")
     operator.check_view("install")
     operator.install()
 
