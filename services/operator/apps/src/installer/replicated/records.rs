@@ -292,7 +292,7 @@ impl Records<'_> {
     }
 
     /// Publishes this node's list of trusted nodes, and returns all members that it trusts.
-    pub(super) fn exchange_trust(self) -> Result<BTreeSet<NodeKey>> {
+    pub(crate) fn exchange_trust(self) -> Result<BTreeSet<NodeKey>> {
         let (mut identity, lists) = (self.identity()?, self.list(TRUST_PREFIX)?);
         let (node, entry) = (
             identity.node(),
