@@ -251,7 +251,8 @@ class ConsoleUser:
 
 CLIPPED = """[...document.querySelectorAll(".identity-name, .badge, .tabs a, .data-table td .button")].filter(one => {
   const box = one.getBoundingClientRect(), frame = one.closest("td, .card, dialog, body").getBoundingClientRect();
-  return box.width && (one.scrollWidth > one.clientWidth + 1 || box.right > frame.right + 1 || box.left < frame.left - 1);
+  return box.width
+    && (one.scrollWidth > one.clientWidth + 1 || box.right > frame.right + 1 || box.left < frame.left - 1);
 }).map(one => one.textContent)"""
 """The names, badges and buttons that do not fit their place."""
 
