@@ -10,7 +10,7 @@ const t = await translator("account");
 /** @typedef {{password: boolean, passkeys: Passkey[], provider: boolean}} Methods */
 
 /** Runs `next` when the user has logged in again. @param {string} user @param {Methods} methods @param {string | null} provider @param {() => unknown} next */
-function whenConfirmed(user, methods, provider, next) {
+export function whenConfirmed(user, methods, provider, next) {
   if (isConfirmed()) return next();
   const finish = async () => {
     dialog.close();
