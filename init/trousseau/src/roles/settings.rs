@@ -195,6 +195,7 @@ pub(super) fn web(&Facts { node, policy, .. }: &Facts<'_>) -> web::Settings {
             .get(server)
             .and_then(|one| one.sites.get(site).cloned())
             .unwrap_or_default(),
+        login: policy.get(server).and_then(|one| one.site_login.clone()),
         stops_when_idle: policy.get(server).is_some_and(|one| one.stops_when_idle),
         is_stopped: policy
             .get(server)
@@ -207,8 +208,19 @@ pub(super) fn web(&Facts { node, policy, .. }: &Facts<'_>) -> web::Settings {
         hosts: lowercase(&web_domains(node)),
         s3_hosts: lowercase(&s3_hosts(node)),
         trusted_proxies: node.trusted_proxies.iter().map(|one| one.0).collect(),
+        login_ports: login_ports(node).unwrap_or_default(),
         servers: servers.collect(),
     }
+}
+
+/// See [`web::Settings::login_ports`]. A router or a proxy may forward port 443 to the listener.
+fn login_ports(node: &NodeConfig) -> Option<Vec<u16>> {
+    let issuer = node.console.url.as_ref()?;
+    let at_proxy = node.web.url.as_ref().and_then(|url| url.port());
+    let own = node.https.listen.map(|address| address.port());
+    let ports = [Some(443), own, at_proxy].into_iter().flatten();
+    let has_tls = issuer.as_str().starts_with("https:");
+    has_tls.then(|| ports.collect())
 }
 
 pub(super) fn functions(facts: &Facts<'_>) -> functions::Settings {
@@ -251,6 +263,8 @@ pub(super) fn certificates(&Facts { node, policy, .. }: &Facts<'_>) -> certifica
 
 pub(super) fn pages(&Facts { node, identity, .. }: &Facts<'_>) -> pages::Settings {
     pages::Settings {
+        is_issuer: node.console.url.is_some(),
+        sends_mail: mail_url(node).is_some(),
         node: identity.name.clone(),
         public_url: node.public_console().map(|url| url.as_str().into()),
         s3: s3_address(node),
@@ -267,7 +281,9 @@ pub(super) fn pages(&Facts { node, identity, .. }: &Facts<'_>) -> pages::Setting
 
 pub(super) fn https(facts: &Facts<'_>) -> https::Settings {
     let (node, tls_sites) = (facts.node, facts.policy.tls_sites());
+    let issuer = node.console.url.as_ref().filter(|_| node.has_console());
     https::Settings {
+        issuer_host: issuer.and_then(|url| Some(url.host_and_port()?.0.to_ascii_lowercase())),
         console_host: node.public_console_host().map(String::from),
         s3_hosts: lowercase(&s3_hosts(node)),
         web_domains: lowercase(&web_domains(node)),
@@ -306,6 +322,24 @@ pub(super) fn notifier(&Facts { node, .. }: &Facts<'_>) -> notifier::Settings {
     }
 }
 
+pub(super) fn mailer(facts: &Facts<'_>) -> Option<notifier::ReceiverSettings> {
+    let (name, _) = mail_relay(facts.node)?;
+    let mut receivers = notifier(facts).receivers.into_iter();
+    receivers.find(|one| one.name == name)
+}
+
+/// The relay for mail to users: the first one in `alerts`.
+fn mail_relay(node: &NodeConfig) -> Option<(&str, &Url)> {
+    let named = |wanted: &String| node.webhooks.iter().find(|(name, _)| name == wanted);
+    let mut receivers = node.alerts.iter().filter_map(named);
+    receivers.find(|(_, url)| matches!(url.scheme, Scheme::Smtp | Scheme::Smtps))
+}
+
+/// The console's address in mail to users; `None` if the node sends none.
+fn mail_url(node: &NodeConfig) -> Option<String> {
+    mail_relay(node).and(url(&node.console.url))
+}
+
 pub(super) fn backup_writer(facts: &Facts<'_>) -> backup_writer::Settings {
     let backup = facts.node.backup.clone().unwrap_or_default();
     let expose = |secret: &Option<node_config::Secret>| Some(secret.as_ref()?.expose().to_owned());
@@ -336,8 +370,15 @@ pub(super) fn accounts(facts: &Facts<'_>) -> accounts::Settings {
         quota_bytes: oidc.quota.map(|quota| quota.0),
     };
     accounts::Settings {
+        mail_url: mail_url(facts.node),
         provider: facts.node.oidc.as_ref().map(provider),
         has_netfilter: is_appliance(facts),
+    }
+}
+
+pub(super) fn identity(facts: &Facts<'_>) -> identity::Settings {
+    identity::Settings {
+        issuer: url(&facts.node.console.url).unwrap_or_default(),
     }
 }
 
@@ -441,6 +482,7 @@ pub(super) fn console(facts: &Facts<'_>) -> store_commands::Settings {
         console_address: store_commands::ConsoleAddress {
             listen: node.console.address(),
             has_tls: node.console_with_tls().is_some(),
+            sends_mail: mail_url(node).is_some(),
             host: lowercase(&node.https.domains)
                 .first()
                 .map(|domain| format!("s3.{domain}")),
@@ -554,6 +596,9 @@ pub(super) fn destinations(facts: &Facts<'_>) -> Destinations {
     let (node, mut all) = (facts.node, Destinations::default());
     for (name, url) in node.webhooks.iter() {
         all.add(Outside::Webhook, name, url.destination.clone());
+    }
+    if let Some((name, url)) = mail_relay(node) {
+        all.add(Outside::MailRelay, name, url.destination.clone());
     }
     for (name, address) in resolver(facts).servers {
         all.add(Outside::Nameserver, &name, Destination::Address(address));

@@ -88,6 +88,20 @@ fn each_secret_goes_to_one_service() {
 }
 
 #[test]
+fn login_services_run_only_where_they_are_used() {
+    for (text, expected) in [
+        ("", [false; 3]),
+        ("[console]\nurl = 'https://c.org'", [true, true, false]),
+    ] {
+        on_node(text, &[], |facts| {
+            let services = settings::orchestrator(facts).services;
+            let runs = ["accounts", "_identity", "_ldap"].map(|name| services.contains_key(name));
+            assert_eq!(runs, expected, "{text}");
+        });
+    }
+}
+
+#[test]
 fn replacement_of_a_built_in_service_gets_no_settings() {
     let own = r#"
 name = "names"

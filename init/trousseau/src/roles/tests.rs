@@ -24,7 +24,7 @@ fn each_role_has_the_name_in_its_manifest() {
 #[test]
 fn built_in_manifests_are_consistent() {
     let policy = built_in();
-    assert_eq!(policy.services().len(), 22);
+    assert_eq!(policy.services().len(), 24);
     assert!(policy.allows("s3-frontend", "metadata", "objects"));
     assert!(!policy.allows("metadata", "s3-frontend", "objects"));
     assert!(!policy.allows("s3-frontend", "metadata", "blocks"));
@@ -112,6 +112,8 @@ fn each_client_gets_only_its_own_store_scopes() {
         ("backup-writer", &["backup"], &["object-blocks"]),
         ("importer", &["import"], &["object-blocks"]),
         ("accounts", &["accounts"], &[]),
+        ("_identity", &["identity"], &[]),
+        ("_ldap", &["directory"], &[]),
         ("_self-service", &["self-service", "public-objects"], &[]),
     ] {
         assert_eq!(
@@ -161,6 +163,11 @@ fn each_client_gets_only_its_own_store_scopes() {
         ("s3-frontend", "metadata:accounts", false),
         ("accounts", "metadata:objects", false),
         ("accounts", "metadata:keys", false),
+        ("_identity", "metadata:accounts", false),
+        ("_identity", "accounts:logins", false),
+        ("_ldap", "metadata:accounts", false),
+        ("_ldap", "metadata:identity", false),
+        ("_ldap", "accounts:logins", false),
         ("https", "metadata:vault", false),
         ("https", "metadata:objects", false),
         ("https", "outside:authority", false),
@@ -187,6 +194,7 @@ fn only_one_service_may_dial_each_kind_of_destination() {
     let policy = built_in();
     let kinds = [
         ("webhook", "notifier"),
+        ("mail-relay", "_mailer"),
         ("nameserver", "resolver"),
         ("authority", "certificates"),
         ("router", "portmap"),

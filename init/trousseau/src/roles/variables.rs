@@ -8,6 +8,7 @@ use super::settings::{self, lowercase};
 use config::Facts;
 use manifests::Outside;
 use node_config::{AcmeDirectory, Authorities, Backup};
+use protocol::server_connections::LDAP_SERVICE;
 use std::fmt::Display;
 
 /// The value of the setting with this name; empty if it is not set, `None` if the name is unknown.
@@ -73,7 +74,10 @@ pub(super) fn value(name: &str, facts: &Facts<'_>) -> Option<String> {
         }
         "backup-directory" => join_spaced(backup.and_then(Backup::directory)),
 
-        "logins" => flag(node.has_console() || node.oidc.is_some()),
+        "logins" => flag(checks_logins(facts)),
+        "issuer" => settings::identity(facts).issuer,
+        "ldap-clients" => flag(has_ldap_clients(facts)),
+        "mail-relay" => destinations(Outside::MailRelay),
         "identity-provider" => destinations(Outside::IdentityProvider),
 
         "old-stores" => join_spaced(
@@ -90,6 +94,20 @@ pub(super) fn value(name: &str, facts: &Facts<'_>) -> Option<String> {
         "alerts" => join_spaced(&node.alerts),
         _ => return None,
     })
+}
+
+/// Whether a client of `accounts` runs on this node.
+fn checks_logins(facts: &Facts<'_>) -> bool {
+    let node = facts.node;
+    node.has_console()
+        || node.console.url.is_some()
+        || node.oidc.is_some()
+        || has_ldap_clients(facts)
+}
+
+fn has_ldap_clients(facts: &Facts<'_>) -> bool {
+    let ldap = facts.policy.get(LDAP_SERVICE);
+    ldap.is_some_and(|ldap| ldap.serves.iter().any(|serve| !serve.to.is_empty()))
 }
 
 /// Joins a list or an optional value into a space-separated string.

@@ -53,7 +53,9 @@ impl Manifest {
         let callees = self.calls.iter().map(|call| &call.service);
         let services = [&self.name].into_iter().chain(callees).map(|name| {
             let rest = name.strip_prefix(RESERVED_PREFIX);
-            rest.filter(|_| self.is_built_in()).unwrap_or(name)
+            // An application can call a built-in service, if that service's manifest allows it.
+            let may_be_reserved = self.is_built_in() || (self.tree.is_some() && *name != self.name);
+            rest.filter(|_| may_be_reserved).unwrap_or(name)
         });
         let others = [&self.profile]
             .into_iter()
@@ -155,6 +157,7 @@ impl Manifest {
         let is_server = self.tree.is_some()
             || self.folder.is_some()
             || !self.sites.is_empty()
+            || self.site_login.is_some()
             || self.tls_site.is_some()
             || self.stops_when_idle
             || self.volume.is_some()
