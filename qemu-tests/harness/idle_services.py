@@ -5,7 +5,10 @@ import socket
 from home import START_TIMEOUT
 
 SYSTEM_SERVICES = {"_config", "_disks", "_updater", "_apps"}
-STOP_WHEN_IDLE = {"accounts", "backup", "backup-writer", "pages", "_monitor", "_self-service", *SYSTEM_SERVICES}
+STOP_WHEN_IDLE = {
+    "accounts", "backup", "backup-writer", "pages", "_identity", "_ldap", "_mailer", "_monitor",
+    "_self-service", *SYSTEM_SERVICES,
+}
 
 
 def permanent_pids(services):

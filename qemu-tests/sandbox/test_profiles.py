@@ -33,6 +33,7 @@ from home import REPOSITORY, TARGET, TRIPLE, Home, wait_until
 from identity_provider import IdentityProvider
 from idle_services import connect_to_backup
 from installer_jobs import exercise_installer_jobs
+from ldap_directory import exercise_login_services
 from machine import Image, Machine, node_toml, public, ssh_key
 from multiplexed import Http2, Http3
 from outside import DOMAIN, Outside
@@ -138,7 +139,7 @@ def test_every_rule_is_needed_and_every_call_has_a_rule(load_s, pause, learner, 
         reports += exercise_installer_jobs(learner, tmp_path / "installer")
         reports += exercise_volume(learner, tmp_path) + exercise_scheduled_backups(learner, tmp_path)
         reports += exercise_setup(learner, tmp_path / "setup") + exercise_logins(learner, tmp_path)
-        reports += exercise_self_service(learner, PRIORITY)
+        reports += exercise_self_service(learner, PRIORITY) + exercise_login_services(learner, PRIORITY, tmp_path)
         reports += exercise_system_services(learner, tmp_path / "system")
         reports += exercise_drives(learner, tmp_path / "drives")
         others = ["function", "script", "guest", "server", "container", "app-spawner"]  # For third-party programs.

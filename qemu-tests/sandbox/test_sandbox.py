@@ -15,6 +15,7 @@ from drives import HEALTH_JOBS
 from guests import install
 from home import REPOSITORY, USERS, Home, is_alive, wait_until
 from idle_services import SYSTEM_SERVICES, connect_to_backup
+from ldap_directory import login_services
 from ports import free_port
 from public_homes import RFC_2136, public_homes
 from replicated import shell_image
@@ -37,7 +38,9 @@ HELPERS = {"volume", "volume-mount"}
 """These run only for a replicated application, so they have their own test."""
 TRANSIENT = {"backup-writer"}
 """It runs only during a scheduled backup, so it has its own test."""
-RUNNING = set(MANIFESTS) - PUBLIC - HELPERS - TRANSIENT
+LOGIN_SERVICES = {"_identity", "_ldap"}
+"""These need `console.url` and an application, so they have their own test."""
+RUNNING = set(MANIFESTS) - PUBLIC - HELPERS - TRANSIENT - LOGIN_SERVICES
 SERVICES = sorted(name for name in RUNNING if MANIFESTS[name]["rank"] >= 4)
 FILTERED = sorted(RUNNING - {"init"})
 OWN_NAMESPACES = ["user", "mnt", "pid", "ipc", "uts", "cgroup"]
@@ -189,6 +192,16 @@ def test_services_of_a_public_node_are_also_confined():
             for name in PUBLIC:
                 check(home, name)
         assert len({status_of(home, name)["Uid"] for name in {*PUBLIC, "s3-frontend"}}) == 4
+
+
+def test_login_services_are_confined(tmp_path):
+    with login_services(tmp_path) as home:
+        caps = {process["name"]: process for process in home.run_json("caps")}
+        for name in LOGIN_SERVICES:
+            for check in CONFINEMENT_CHECKS:
+                check(home, name)
+            assert (caps[name]["unexplained"], caps[name]["alarm"]) == ([], False)
+        assert len({status_of(home, name)["Uid"] for name in {*LOGIN_SERVICES, "metadata"}}) == 3
 
 
 def test_helpers_of_a_volume_are_confined(tmp_path):

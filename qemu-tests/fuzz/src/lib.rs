@@ -32,7 +32,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 20] = [
+pub const TARGETS: [Target; 22] = [
     Target {
         name: "protocol",
         run: messages::run,
@@ -107,6 +107,16 @@ pub const TARGETS: [Target; 20] = [
         name: "accounts",
         run: accounts::fuzz::log_in,
         seeds: accounts::fuzz::seeds,
+    },
+    Target {
+        name: "identity",
+        run: identity::fuzz::request,
+        seeds: identity::fuzz::seeds,
+    },
+    Target {
+        name: "ldap",
+        run: ldap::fuzz::answer,
+        seeds: ldap::fuzz::seeds,
     },
     Target {
         name: "http3",
