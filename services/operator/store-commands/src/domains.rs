@@ -7,7 +7,6 @@
 mod claims;
 mod listing;
 mod name;
-mod rate_limit;
 mod verification;
 
 pub(crate) use claims::delete_claims_of;

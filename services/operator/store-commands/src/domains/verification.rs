@@ -3,7 +3,6 @@
 use super::claims::{Claim, PROOF_PREFIX};
 use super::listing::{self, CertificateState, Row};
 use super::name::{proof_parent, proof_record};
-use super::rate_limit::RateLimit;
 use super::{attach, check_available, check_room, detach, fail, holder_of, managed_site};
 use crate::{buckets, certificates, publish};
 use console::report::{Answer, CommandError, done, duration_up};
@@ -14,6 +13,7 @@ use protocol::message::Message;
 use protocol::metadata::Bucket;
 use protocol::resolver::{DomainProofs, FindProofs};
 use protocol::wire::Conversation;
+use runtime::RateLimit;
 use serde_json::json;
 use std::cell::RefCell;
 use std::thread::LocalKey;

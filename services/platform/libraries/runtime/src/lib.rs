@@ -22,6 +22,7 @@ pub mod log;
 mod operator;
 mod poll_server;
 mod random;
+mod rate_limit;
 mod records;
 mod serve;
 mod stream;
@@ -39,6 +40,7 @@ pub use given::{Error, Given, Supervisor};
 pub use operator::ask_console;
 pub use poll_server::PollServer;
 pub use random::{random, random_u64};
+pub use rate_limit::RateLimit;
 pub use serve::{
     CALLS_MAX, Conversations, Serve, answer_door, event_loop, run, serve, serve_accepted,
     serve_all, supervise, supervise_with_handler, supervise_with_updates,
