@@ -83,7 +83,7 @@ async fn show(console: &Console, receivers: Vec<String>) -> Answer {
     lines.extend((!log.is_empty()).then(String::new));
     lines.extend(log.iter().cloned());
     let findings = Value::from_iter(assessment.findings.iter().map(finding_json));
-    let fields = json!({"receivers": receivers, "findings": findings, "log": log});
+    let fields = json!({"receivers": receivers, "findings": findings, "log": log, "incomplete": is_incomplete});
     Ok(Report::Page(vec![Report::Lines(lines)], fields))
 }
 

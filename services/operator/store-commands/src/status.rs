@@ -73,7 +73,8 @@ pub(crate) enum Membership {
     /// The node is standalone, or the membership service does not respond.
     Alone {
         disk: disk::Disk,
-        /// Empty if metadata does not respond.
+        /// If metadata does not respond, the following fields are empty.
+        is_metadata_silent: bool,
         backlog: Backlog,
         damage: Damage,
         is_in_volume_reserve: bool,
@@ -97,10 +98,12 @@ impl Membership {
             let safety = read_safety(console)
                 .await
                 .map(|one| (one.backlog, one.damage, !one.in_volume_reserve.is_empty()));
+            let is_metadata_silent = safety.is_err();
             let (backlog, damage, is_in_volume_reserve) = safety.unwrap_or_default();
             let disk = disk::read(console).await;
             return Self::Alone {
                 disk,
+                is_metadata_silent,
                 backlog,
                 damage,
                 is_in_volume_reserve,
@@ -151,6 +154,7 @@ impl Membership {
                 backlog,
                 damage,
                 is_in_volume_reserve,
+                ..
             } => {
                 // Without the block-store there is no assessment; the node's own status says why.
                 let Ok((usage, _)) = disk else {
@@ -270,7 +274,14 @@ async fn read_and_assess(
     assessment.findings.extend(notes);
     assessment.findings.extend(hidden_sites);
     let mut collected = Collected {
-        is_incomplete: matches!(membership, Membership::Unknown(_)),
+        is_incomplete: matches!(
+            membership,
+            Membership::Unknown(_)
+                | Membership::Alone {
+                    is_metadata_silent: true,
+                    ..
+                }
+        ),
         node,
         membership,
         replicas,
