@@ -566,7 +566,7 @@ fn install_filters(profile: &Profile, missing: MissingSet) -> StepResult {
     send_confined(profile, missing, listener.at(Step::Filter)?)
 }
 
-/// Learning mode: every call is trapped; a profile without a listener stays unfiltered.
+/// Learning mode: calls are trapped; a profile without a listener stays unfiltered.
 #[cfg(feature = "learn")]
 fn install_filters(profile: &Profile, missing: MissingSet) -> StepResult {
     let install =

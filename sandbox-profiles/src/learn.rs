@@ -1,4 +1,4 @@
-//! Reports every system call of a program, to find missing and unused rules of its profile. It is
+//! Reports the system calls of a program, to find missing and unused rules of its profile. It is
 //! compiled only with the feature `learn`, which is not allowed in release builds.
 //!
 //! Standard error gets one line for each used rule and each call without a rule, once per process

@@ -32,6 +32,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(50);
 const HEARTBEAT_BYTES_MAX: usize = 96;
 /// A read lease on fewer buckets is renewed in full, which is about as short as a digest.
 const LEASED_BUCKETS_MIN: usize = 8;
+/// The slots before this one are for calls that concern no single shard.
+const FIRST_SHARD_SLOT: Slot = 6;
 /// The maximum size of a call and its answer in a slot, in bytes.
 const EXCHANGE_BYTES_MAX: usize = 32 * 1_024;
 
@@ -57,13 +59,13 @@ fn slot_of(call: &PeersCall) -> Option<Slot> {
             shard,
             message: RaftMessage::Lead { append, .. },
         } if append.len() <= HEARTBEAT_BYTES_MAX => {
-            Some(6 + Slot::from(*shard)).filter(|slot| *slot < u64::BITS)
+            Some(FIRST_SHARD_SLOT + Slot::from(*shard)).filter(|slot| *slot < u64::BITS)
         }
         // With over 29 shards, some of these share a slot with a heartbeat, and are sent in full.
         PeersCall::RequestReadLease { shard, buckets } if buckets.len() >= LEASED_BUCKETS_MIN => {
             63_u32
                 .checked_sub((*shard).into())
-                .filter(|slot| *slot >= 6)
+                .filter(|slot| *slot >= FIRST_SHARD_SLOT)
         }
         _ => None,
     }
