@@ -38,7 +38,8 @@ impl Conversation for Accounts {
     const NAME: &'static str = "accounts";
     const NUMBER: u8 = 60;
     const VERSION: u8 = 1;
-    const SCOPES: &'static [&'static str] = &[LOGINS, WEB_IDENTITY, SESSION_CHECKS, DEVICE_PASSWORDS];
+    const SCOPES: &'static [&'static str] =
+        &[LOGINS, WEB_IDENTITY, SESSION_CHECKS, DEVICE_PASSWORDS];
     fn is_in_scope(scope: &str, call: &AccountsCall) -> bool {
         match call {
             AccountsCall::Login(_) => scope == LOGINS,
@@ -174,6 +175,11 @@ pub enum AccountsError {
 }
 
 impl AccountsError {
+    /// For an attempt that comes `delay_ms` too early.
+    pub fn throttled(delay_ms: u64) -> Self {
+        Self::Throttled(u32::try_from(delay_ms.div_ceil(1_000)).unwrap_or(u32::MAX))
+    }
+
     /// The text, with its code if it has one.
     pub fn message(&self) -> Message {
         match self {

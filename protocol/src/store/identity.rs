@@ -21,10 +21,12 @@ pub const SITE_LOGINS: &str = "site-logins";
 pub const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 /// The paths of all other endpoints begin with this.
 pub const ENDPOINT_PREFIX: &str = "/oidc/";
+/// The path at which the console gets a code for its user.
+pub const APPROVAL_PATH: &str = "/login/approve";
 /// The path of a site to which the browser returns with the parameter `code`.
 pub const SITE_CALLBACK_PATH: &str = "/.trousseau/login";
 /// The maximum size of a query or a body in bytes.
-pub const REQUEST_BYTES_MAX: usize = 16 * 1024;
+pub const REQUEST_BYTES_MAX: usize = crate::accounts::BODY_BYTES_MAX;
 /// The client address of a connection from inside an application. It reaches only the endpoints.
 pub const APPLICATION_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(240, 0, 0, 4));
 
@@ -85,9 +87,9 @@ pub enum IdentityCall {
 pub struct EndpointRequest {
     /// False for GET.
     pub is_post: bool,
-    /// [`DISCOVERY_PATH`], or a path below [`ENDPOINT_PREFIX`].
+    /// [`DISCOVERY_PATH`], [`APPROVAL_PATH`], or a path below [`ENDPOINT_PREFIX`].
     pub path: String,
-    /// The query of a GET or the body of a POST, at most [`REQUEST_BYTES_MAX`].
+    /// The query of a GET or the body of a POST. More than [`REQUEST_BYTES_MAX`] is refused.
     pub parameters: Hidden<Vec<u8>>,
     /// The header `Authorization`; empty if there is none.
     pub authorization: Hidden<String>,
