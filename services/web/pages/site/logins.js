@@ -2,7 +2,7 @@
 // Connect provider.
 
 import {ALGORITHMS, base64url as encode, registrationOf} from "./attestation.js";
-import {hex, hmac, logIn, session, tabStorage} from "./session.js";
+import {checkSession, hex, hmac, logIn, session, tabStorage} from "./session.js";
 import {currentParameters, translator} from "./ui.js";
 
 const t = await translator("login");
@@ -24,7 +24,10 @@ export const isDenied = error => error instanceof Error && "isDenied" in error &
 /** A request about the user's own account. @param {string} action @param {unknown} [body] */
 export async function postSigned(action, body = {}) {
   const request = JSON.stringify(body), signature = hex(await hmac(session.commandKey, `${action} ${request}`));
-  return post(action, {access_key: session.accessKey, signature, request});
+  return post(action, {access_key: session.accessKey, signature, request}).catch(async error => {
+    if (isDenied(error)) await checkSession();
+    throw error;
+  });
 }
 
 /** Logs in with the session that `action` returns. @param {string} action @param {unknown} body */
@@ -45,7 +48,7 @@ export function isConfirmed() {
 }
 
 /** A request that needs a confirmation. @param {string} action @param {object} body */
-async function postConfirmed(action, body) {
+export async function postConfirmed(action, body) {
   try {
     return await postSigned(action, {confirmation: tabStorage.get("confirmation")?.confirmation ?? "", ...body});
   } catch (error) {
@@ -67,7 +70,7 @@ export async function startTransfer(user, origin) {
 
 /**
  * The name of the OpenID Connect provider, and the address of the console that all nodes share.
- * @returns {Promise<{provider: string | null, public_url: string | null}>}
+ * @returns {Promise<{provider: string | null, public_url: string | null, sends_mail: boolean}>}
  */
 export const loginOptions = async () => (await fetch("/login/options")).json();
 

@@ -119,6 +119,7 @@ mod tests {
     fn host_in_a_domain_gets_the_host_name_of_s3() {
         let settings = serde_json::json!({
             "s3": "[::]:3900", "https": "[::]:443", "domains": ["a.org"], "s3_host": "s3.a.org",
+            "is_issuer": true, "sends_mail": false,
             "trusted_proxies": [], "node": "attic", "public_url": "https://console.a.org",
         });
         let settings: Settings = serde_json::from_value(settings).unwrap();

@@ -5,12 +5,14 @@
 //! or objects. The browser sends its S3 requests directly to the frontend.
 //!
 //! Modules: [`files`] and [`site`] serve the folder `site`, whose entry point is `site/app.js`;
-//! [`commands`] handles `/command` and `/metrics`, and [`login`] the logins of users.
+//! [`commands`] handles `/command` and `/metrics`, [`login`] the logins of users, and [`identity`]
+//! those to applications.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod commands;
 mod files;
+mod identity;
 mod login;
 mod site;
 
@@ -49,6 +51,8 @@ pub struct Settings {
     pub node: String,
     /// The console's origin on the https listener, which all nodes share.
     pub public_url: Option<String>,
+    /// Whether the node has `console.url`, also if a proxy serves it.
+    pub is_issuer: bool,
     /// The address of the S3 listener, to which the browser sends its S3 requests.
     pub s3: SocketAddr,
     /// The address of the https listener, used instead if the console was loaded over HTTPS.
@@ -63,6 +67,8 @@ pub struct Settings {
     pub trusted_proxies: Vec<ipnet::IpNet>,
     /// The name of the OpenID Connect provider, if there is one.
     pub provider: Option<String>,
+    /// Whether users can get links by email.
+    pub sends_mail: bool,
 }
 
 /// Takes the descriptors, and serves until the service is idle or the supervisor stops it.
@@ -116,6 +122,13 @@ impl Handler for Pages {
             origins: files::own_origin(sender.scheme(), &head.headers).map(|own| [own, s3.clone()]),
         };
         let result = match (&head.method, head.uri.path()) {
+            (_, path) if settings.is_issuer && identity::is_endpoint(path) => {
+                Ok(Box::pin(identity::respond(&client, &head, body)).await)
+            }
+            _ if peer.address == protocol::identity::APPLICATION_ADDRESS => {
+                let why = "an application reaches only the endpoints of OpenID Connect\n";
+                Ok(with_body(StatusCode::FORBIDDEN, TEXT, why))
+            }
             (&Method::POST, "/command") => client.command(&head.headers, body).await,
             (&Method::POST, path) if path.starts_with(login::PREFIX) => {
                 Ok(login::post(&client, &head, body).await)

@@ -4,11 +4,12 @@ import {hasPasskeys, loginOptions, passkeyProof, startSession, visitProvider} fr
 import {logIn, takeLogoutReason} from "../session.js";
 import {checkbox, errorMessage, field, fill, form, h, notice, pageHeader, refresh, stack, translator} from "../ui.js";
 import {otherWays, separator} from "./account/choices.js";
+import {recoveryButton} from "./account/recovery.js";
 
 const t = await translator("login");
 
-/** @param {string | null} provider */
-function asUser(provider) {
+/** @param {Awaited<ReturnType<typeof loginOptions>>} options */
+function asUser({provider, sends_mail}) {
   const others = otherWays(
     hasPasskeys() && [t("Log in with a passkey"), "key", async () => startSession("session", await passkeyProof()).then(refresh)],
     provider && [t("Continue with {}", provider), "shield", () => visitProvider("login")],
@@ -23,7 +24,7 @@ function asUser(provider) {
       finish: refresh,
     }),
     others && [separator(), others],
-    h("small", {}, t("No account yet, or a forgotten password? Ask an operator for a link.")),
+    sends_mail ? recoveryButton() : h("small", {}, t("No account yet, or a forgotten password? Ask an operator for a link.")),
   ];
 }
 
@@ -47,11 +48,17 @@ function reasonNotice() {
   return message && errorMessage(Object.assign(new Error(message), {coded}));
 }
 
+/** The login on the way to an application, which needs a user. @param {string} application */
+export async function loginPage(application) {
+  const options = await loginOptions();
+  return h("div", {class: "login"}, pageHeader(t("Log in to {}", application)), reasonNotice(), stack(asUser(options)));
+}
+
 export default async function () {
   if (!isSecureContext) return [pageHeader(t("Log in")), notice("warn", t("Logging in requires HTTPS or localhost. Start the node with --https."))];
-  const {provider} = await loginOptions(), content = stack();
+  const options = await loginOptions(), content = stack();
   /** @type {[string, () => import("../ui/dom.js").Child][]} */
-  const ways = [[t("Account"), () => asUser(provider)], [t("Access key"), withKey]];
+  const ways = [[t("Account"), () => asUser(options)], [t("Access key"), withKey]];
   const buttons = ways.map(([label], index) => h("button", {type: "button", onclick: () => select(index)}, label));
   /** @param {number} selected */
   function select(selected) {

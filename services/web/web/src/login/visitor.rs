@@ -146,7 +146,7 @@ pub(crate) fn tick() {
 pub(super) fn admit(request: &WebRequest<'_>) -> Result<(), AccountsError> {
     let address = protocol::addresses::subscriber(request.client.address).to_string();
     let admitted = CALLS.with_borrow_mut(|calls| calls.admit(&address, runtime::since_boot_ms()));
-    admitted.map_err(|delay_ms| AccountsError::Throttled(delay_ms.div_ceil(1_000) as u32))
+    admitted.map_err(AccountsError::throttled)
 }
 
 /// `None` if `identity` refuses.
