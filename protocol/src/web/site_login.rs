@@ -1,6 +1,6 @@
 //! The login that a web site requires, and its form in the bucket setting `SitePassword`.
 //!
-//! Release 0.3 reads that form as a damaged password, and admits nobody.
+//! Release 0.3 reads that form as a damaged password, and serves no files.
 
 use crate::metadata::{Group, is_user_name};
 use serde::{Deserialize, Serialize};

@@ -27,6 +27,8 @@ mod system;
 #[cfg(test)]
 mod tests;
 mod up;
+mod user_export;
+mod user_import;
 
 use crate::control;
 use crate::output::{Error, Output, print, show_output};
@@ -37,7 +39,7 @@ use protocol::roles::Role;
 use shared_options::SharedOptions;
 use std::path::Path;
 use std::process::ExitCode;
-use store_commands::KeyImportOptions;
+use store_commands::{KeyImportOptions, UserExportOptions};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -233,6 +235,16 @@ fn dispatch(
             ["key", "import"] => match KeyImportOptions::from_arg_matches(arguments) {
                 Ok(options) => key_import::run(&options, shared, cli_args),
                 Err(_) => send_to_node(),
+            },
+            ["user", "export"] => match UserExportOptions::from_arg_matches(arguments) {
+                Ok(options) if !options.no_files => {
+                    Ok(show_output(user_export::run(options, data)?, json))
+                }
+                _ => send_to_node(),
+            },
+            ["user", "import"] => match arguments.get_one::<std::path::PathBuf>("ldif") {
+                Some(path) => user_import::run(path, shared, cli_args),
+                None => send_to_node(),
             },
             ["publish"] => {
                 publish::confirm(arguments, shared)?;

@@ -112,6 +112,7 @@ impl Operation {
             Self::GetUsage { .. } | Self::GetBucketStates { .. } => &[BUCKETS, BACKUP],
             Self::GetTotals { .. } => &[BUCKETS],
             Self::GetTriggerStates { .. } => &[FUNCTIONS],
+            Self::ListLockedVersions { .. } | Self::EmptyBucket { .. } => &[KEYS],
             Self::ListNonSitePolicies { .. } => &[KEYS],
             Self::Snapshots { .. } => &[BUCKETS, BACKUP, VOLUME],
             Self::RevertBucket { .. } | Self::GetUploadUsage { .. } => &[BUCKETS],

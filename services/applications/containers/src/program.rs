@@ -78,6 +78,7 @@ impl Application {
             containers: [(name.into(), installed)].into(),
             environment: BTreeMap::from_iter(start.notify.then_some(notify)),
             key_holders: None,
+            login_variables: BTreeMap::new(),
             program: Some(Program {
                 listener: address.filter(|_| start.activate),
                 kept: start.kept,

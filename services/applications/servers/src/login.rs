@@ -251,7 +251,7 @@ impl Server {
     }
 
     /// # Errors
-    /// A listener leads to a port that `--require-login` protects.
+    /// A listener forwards to a port that `--require-login` protects.
     pub fn check_login_bypass(&self) -> Result<(), Error> {
         let mut listeners = self.listen.iter();
         match listeners.find(|one| self.login.is_required && self.has_site_at(one)) {

@@ -23,7 +23,8 @@ impl Server {
         }
     }
 
-    /// This version with the rights and limits of an `earlier` one. A volume cannot shrink.
+    /// This version with the rights and limits of an `earlier` one. A volume cannot shrink, and a
+    /// protected site does not become public.
     pub fn with_settings_of(&self, earlier: &Self) -> Self {
         Self {
             version: self.version,
@@ -31,6 +32,10 @@ impl Server {
             volume: self.volume,
             disk_mb: self.volume.map_or(earlier.disk_mb, |_| self.disk_mb),
             run_state: self.run_state.clone(),
+            login: match self.login.is_required && !earlier.login.is_required {
+                true => self.login.clone(),
+                false => earlier.login.clone(),
+            },
             ..earlier.clone()
         }
     }

@@ -437,7 +437,7 @@ fn to_json(bucket: &Bucket, usage: &BucketUsage) -> Value {
     })
 }
 
-async fn info(console: &Console, name: &str) -> Answer {
+pub(crate) async fn info(console: &Console, name: &str) -> Answer {
     let (bucket, kinds) = find(console, name).await?;
     let usage = usage(console, &bucket).await?;
     let mut fields = to_json(&bucket, &usage);
@@ -464,6 +464,7 @@ async fn info(console: &Console, name: &str) -> Answer {
     let reserved = crate::reserved_names::read(console)
         .await
         .unwrap_or_default();
+    crate::site_owners::describe_login(console, &mut fields, &bucket, kinds).await?;
     crate::site_owners::describe(&mut fields, &reserved, &bucket, kinds);
     insert(&mut fields, "logged", !kinds.has(SettingKind::Unlogged));
     Ok(Report::Facts(fields))

@@ -208,6 +208,9 @@ pub(crate) enum Command {
     /// For `install` and `apps`: where this node serves a web site.
     #[command(hide = true, add = inspect(""))]
     SiteUrl { site: String },
+    /// For `install`: the issuer of `--login`.
+    #[command(hide = true, add = inspect(""))]
+    ConsoleUrl,
     /// For `install`: whether an application may have a site.
     #[command(hide = true, add = inspect(""))]
     CheckSite(crate::site_owners::CheckOptions),
@@ -244,6 +247,9 @@ impl Command {
             Self::SiteUrl { site } => Ok(Report::Facts(
                 serde_json::json!({"url": publish::site_url(&site)}),
             )),
+            Self::ConsoleUrl => Ok(Report::Facts(
+                serde_json::json!({"url": users::invitation::console_url()}),
+            )),
             Self::CheckSite(options) => crate::site_owners::check(console, options).await,
             Self::SiteApplication { site } => {
                 let application = crate::reserved_names::application_at(console, &site).await;
@@ -271,7 +277,7 @@ impl Command {
             },
             Self::Key(command) => command.run(console, input).await,
             Self::FirstKey => access_keys::first_key(console).await,
-            Self::User(command) => command.run(console, caller).await,
+            Self::User(command) => command.run(console, caller, input).await,
             Self::Group(command) => command.run(console, caller).await,
             Self::Bucket(command) => command.run(console, caller, input).await,
             Self::Explain {

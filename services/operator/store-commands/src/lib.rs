@@ -56,6 +56,7 @@ mod roles;
 mod router;
 mod safety;
 mod scheduled_backups;
+mod search;
 pub mod server_backups;
 mod servers;
 mod signed;
@@ -83,6 +84,7 @@ use std::rc::Rc;
 pub use buckets::public::public_policy;
 pub use publish::PublicAddress;
 pub use signed::confined;
+pub use users::export::UserExportOptions;
 pub use users::invitation::ConsoleAddress;
 pub use web_console::WebConsoleSettings;
 

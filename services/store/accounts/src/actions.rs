@@ -104,7 +104,7 @@ impl Service {
     }
 
     /// Replaces all login methods, because a recovery may follow their theft. It also ends all
-    /// sessions, which metadata does by itself for a stored invitation.
+    /// sessions, which metadata does automatically for a stored invitation.
     async fn accept(
         &self,
         Invitation { user, token, add }: Invitation,

@@ -257,8 +257,7 @@ impl Service {
             return Ok(());
         }
         self.abuse.count(address, Reason::FailedLogins);
-        let seconds = u32::try_from(delay_ms.div_ceil(1_000)).unwrap_or(u32::MAX);
-        Err(AccountsError::Throttled(seconds))
+        Err(AccountsError::throttled(delay_ms))
     }
 
     /// Logs a failed login, and counts it for the rate limits and for bans.

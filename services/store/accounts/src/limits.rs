@@ -35,7 +35,7 @@ const RECOVERIES_PER_NETWORK: Rate = Rate {
     burst: 10,
     interval_ms: 60_000,
 };
-/// A link outlasts the interval, so a user has a valid one even if strangers use up the limit.
+/// A link outlasts the interval, so a user has a valid one even if anonymous clients use up the limit.
 const MAILS_PER_USER: Rate = Rate {
     burst: 3,
     interval_ms: 20 * 60_000,

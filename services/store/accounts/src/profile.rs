@@ -37,7 +37,7 @@ struct EmailProof {
 }
 
 impl Service {
-    /// Also a link needs the user's session. Otherwise a stranger who opens it would give the user
+    /// Also a link needs the user's session. Otherwise another person who opens it would give the user
     /// their address.
     pub(crate) async fn change_profile(
         &self,

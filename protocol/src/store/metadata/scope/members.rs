@@ -1,6 +1,6 @@
 //! The vault entries about members and their applications, and the scopes that may use each.
 
-use super::{ACCOUNTS, BACKUP, DIRECTORY, IDENTITY, KEYS};
+use super::{ACCOUNTS, BACKUP, DIRECTORY, IDENTITY, KEYS, OBJECTS};
 
 /// All entries that the crate `members` describes.
 pub const PREFIX: &str = "members/";
@@ -12,6 +12,8 @@ pub const EMAIL_PREFIX: &str = "members/email/";
 pub const NAME_PREFIX: &str = "members/name/";
 /// Followed by an application's name: who may log in to it.
 pub const APPLICATION_PREFIX: &str = "members/application/";
+/// Followed by the start of a user's ID and the hash of a token: what a share link covers.
+pub const LINK_PREFIX: &str = "members/link/";
 
 /// The state of the service `identity`. Like sessions, it is not backed up.
 pub const IDENTITY_PREFIX: &str = "identity/";
@@ -28,13 +30,15 @@ pub(super) fn covers(name: &str) -> bool {
 pub(super) fn readers(name: &str) -> &'static [&'static str] {
     match name.starts_with(IDENTITY_PREFIX) {
         true => &[IDENTITY],
+        false if name.starts_with(LINK_PREFIX) => &[OBJECTS, KEYS, BACKUP],
         false => listers(name),
     }
 }
 
 /// A listing has no secrets.
 pub(super) fn listers(prefix: &str) -> &'static [&'static str] {
-    match prefix.starts_with(IDENTITY_PREFIX) {
+    let has_links = prefix.starts_with(LINK_PREFIX) || LINK_PREFIX.starts_with(prefix);
+    match has_links || prefix.starts_with(IDENTITY_PREFIX) {
         true => &[KEYS, BACKUP],
         false => &[KEYS, BACKUP, ACCOUNTS, IDENTITY, DIRECTORY],
     }

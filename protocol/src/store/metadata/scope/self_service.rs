@@ -7,9 +7,13 @@ use crate::bucket_settings::SettingKind::{
 };
 use crate::metadata::RESERVED_NAMES_PREFIX;
 
-/// The vault entries that it may read, write and delete: claims of domains, and the deploys of a
-/// site's snapshots.
-const OWNED: [&str; 2] = ["domain/", "backup/site-snapshot/"];
+/// The vault entries that it may read, write and delete: claims of domains, the deploys of a
+/// site's snapshots, and share links.
+const OWNED: [&str; 3] = [
+    "domain/",
+    "backup/site-snapshot/",
+    super::members::LINK_PREFIX,
+];
 /// Those that it may read and write, to order a certificate.
 const WRITTEN: [&str; 2] = ["certificate/", "wanted/"];
 /// Those that it may only read.

@@ -65,7 +65,7 @@ pub(crate) async fn shares(
     console.read(request::ListShares { bucket }).await
 }
 
-pub(super) async fn list(console: &Console, name: &str) -> Answer {
+pub(crate) async fn list(console: &Console, name: &str) -> Answer {
     let (bucket, _) = find(console, name).await?;
     let shares = shares(console, &bucket.name).await?.into_iter();
     let rows = shares.map(|(grantee, rights)| {

@@ -124,6 +124,7 @@ async fn set_members(console: &Console, members: &Members, is_member: bool) -> A
 }
 
 async fn delete(console: &Console, name: &str) -> Answer {
+    super::applications::check_unused(console, name).await?;
     let groups = console.read(request::ListGroups).await?;
     let group = groups.iter().find(|group| group.name == name);
     let members = group.map_or(0, |group| group.members);

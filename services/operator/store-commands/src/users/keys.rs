@@ -143,7 +143,7 @@ fn to_json(key: &UserKey) -> Value {
     })
 }
 
-async fn list(console: &Console, user: &str) -> Answer {
+pub(super) async fn list(console: &Console, user: &str) -> Answer {
     let (_, keys) = sessions_and_keys(console, user).await?;
     let ids = Vec::from_iter(keys.iter().map(|key| key.access_key.clone()));
     let last_uses = key_uses::last_uses(console, &ids).await?;

@@ -13,7 +13,7 @@ create add new make
 delete remove rm destroy";
 
 /// The commands that a node lacks, because they use the operator's files or keys.
-const LOCAL: &str = "site list,site deploy,site rollback,site prune,site password,function deploy,\
+const LOCAL: &str = "site list,site deploy,site rollback,site prune,site password,site login,function deploy,\
     function delete,service create,backup create,backup delete,backup check,backup restore";
 
 /// The table's explanation, if `args` are one of its guesses.

@@ -179,6 +179,8 @@ pub(crate) async fn vault(node: &Node, prefix: &str) -> Result<Vec<VaultEntry>> 
             protocol::metadata::scope::members::IDENTITY_PREFIX,
             protocol::import::VAULT_PREFIX,
             protocol::volumes::REPORTS_PREFIX,
+            // The installer derives them from the definitions. A copy would revive withdrawn rights.
+            protocol::metadata::scope::members::APPLICATION_PREFIX,
             // Only the nodes of this cluster can verify and decrypt its settings.
             protocol::cluster_settings::ENTRY,
             protocol::cluster_settings::PROGRESS_PREFIX,

@@ -4,6 +4,9 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod application;
+pub mod foreign_hash;
+pub mod import;
+pub mod link;
 mod member;
 pub mod profile;
 pub mod vault;

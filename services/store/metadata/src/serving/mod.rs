@@ -9,6 +9,7 @@
 //! - `buckets.rs`: how buckets are created and deleted, and repaired after a crash
 //! - `full_disks.rs`: which writes are refused for lack of space
 //! - `bucket_states.rs`: the usage of many buckets at once
+//! - `erasure.rs`: how the buckets of a suspended user are emptied
 //! - `events.rs`: the events for the notifier
 //! - `key_uses.rs`: when each access key was last used
 //! - `keyring.rs`: the master keys for encrypted objects
@@ -26,6 +27,7 @@
 
 mod bucket_states;
 pub(crate) mod buckets;
+mod erasure;
 pub(crate) mod events;
 mod full_disks;
 pub(crate) mod key_uses;

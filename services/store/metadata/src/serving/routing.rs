@@ -81,6 +81,7 @@ impl Service {
             }
             _ => scope,
         };
+        self.check_login_support(&call.operation)?;
         if needs_release_0_2(&call.operation) {
             self.check_releases(&call.operation).await?;
         }

@@ -33,5 +33,6 @@ export default {
     "Son accès prend fin aussitôt, sauf si un groupe ou la politique l’accorde aussi.",
   "They see this bucket when they log in.": "Ils voient ce bucket quand ils se connectent.",
   "Visitors can no longer open the site.": "Les visiteurs ne pourront plus ouvrir le site.",
+  "While the site has a login, only its groups can visit it.": "Tant que le site exige une connexion, seuls ses groupes peuvent le visiter.",
   "While the site has a password, visitors need it.": "Tant que le site a un mot de passe, les visiteurs en ont besoin.",
 };

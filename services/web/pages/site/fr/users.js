@@ -11,8 +11,12 @@ export default {
   "Also sees the status and the logs of the cluster.": "Voit aussi l’état et les journaux du cluster.",
   "Browser": "Navigateur",
   "Can change everything, and get access to all data.": "Peut tout modifier et accéder à toutes les données.",
+  "Check it: anyone who reads this mailbox can get the account.": "Vérifiez-la : quiconque lit cette boîte peut obtenir le compte.",
   "Delete group": "Supprimer le groupe",
   "Delete {}": "Supprimer {}",
+  "Display name": "Nom affiché",
+  "Edit the profile": "Modifier le profil",
+  "Email address": "Adresse e-mail",
   "End all sessions": "Fermer toutes les sessions",
   "For all buckets and sites of the user together, such as 500MiB or 20GiB.":
     "Pour l’ensemble de ses buckets et de ses sites, par exemple 500MiB ou 20GiB.",
@@ -25,6 +29,7 @@ export default {
   "Invite the members of your association. Each gets a login, a quota, and their own buckets and sites.":
     "Invitez les membres de votre association. Chacun reçoit un compte, un quota, et ses propres buckets et sites.",
   "Invited": "Invité",
+  "It was sent to {}. It works once, until {}.": "Il a été envoyé à {}. Il sert une fois, jusqu’au {}.",
   "Its members lose the access that they have through this group. Their accounts stay.":
     "Ses membres perdent les accès que ce groupe leur donne. Leurs comptes sont conservés.",
   "Last login": "Dernière connexion",
@@ -39,6 +44,7 @@ export default {
   "New recovery link": "Nouveau lien de récupération",
   "No groups yet": "Aucun groupe pour l’instant",
   "No limit": "Illimité",
+  "No login yet": "Jamais connecté",
   "No members yet": "Aucun membre pour l’instant",
   "No role": "Aucun rôle",
   "No users yet": "Aucun utilisateur pour l’instant",
@@ -57,6 +63,7 @@ export default {
   "Search groups": "Rechercher un groupe",
   "Search users": "Rechercher un utilisateur",
   "Send it to {} in private. It works once, until {}.": "Envoyez-le à {} en privé. Il fonctionne une seule fois, jusqu’au {}.",
+  "Sending the email failed: {}": "L’envoi de l’e-mail a échoué : {}",
   "Separate several names with spaces or commas.": "Séparez les noms par des espaces ou des virgules.",
   "Sessions": "Sessions",
   "Set quota": "Régler le quota",
@@ -79,7 +86,7 @@ export default {
     "Pour donner un accès à ce groupe, ouvrez l’onglet Partage d’un bucket.",
   "Users and groups": "Utilisateurs et groupes",
   "Uses only their own and shared buckets.": "N’utilise que ses propres buckets et ceux qui lui sont partagés.",
-  "Whoever has the link can set a new login for {}. It replaces earlier links.":
+  "Anyone who has the link can set a new login for {}. It replaces earlier links.":
     "Quiconque a le lien peut définir un nouveau moyen de connexion pour {}. Il remplace les liens précédents.",
   "You get a link with which they set up their login.": "Vous obtenez un lien qui lui permet de créer son accès.",
 };

@@ -3,7 +3,10 @@
 import {loginOptions, postSigned} from "../logins.js";
 import {command, me} from "../session.js";
 import {action, badge, card, emblem, emptyState, hint, identity, meter, pageHeader, relativeTime, row, sizeLimit, sizePart, stat, stats, table, translator} from "../ui.js";
+import {devicesCard} from "./account/devices.js";
+import {exportCard} from "./account/export.js";
 import {methodsCard, transferNotice} from "./account/methods.js";
+import {profileCard} from "./account/profile.js";
 import {deleteUserKeyButton, keyName, lastUse, newUserKeyButton, scope, userKeys} from "./keys/user-keys.js";
 
 const t = await translator("account");
@@ -24,7 +27,7 @@ function usage({quota_bytes: quota, used_bytes: used, buckets, groups}) {
 function sessionsCard(user, sessions, provider) {
   /** @type {Record<string, string>} */
   const methods = {password: t("Password"), passkey: t("Passkey"), provider: provider ?? "OpenID Connect", "web-identity": "AssumeRoleWithWebIdentity"};
-  const consequence = t("Share links and temporary credentials that were created in a session end with it.");
+  const consequence = t("Presigned URLs and temporary credentials that were created in a session end with it.");
   const endOthers = sessions.length > 1 && action(t("End the others"), {
     title: t("End all other sessions"), description: consequence, args: () => ["trousseau", "user", "session", "end", user, "--others"],
   });
@@ -46,12 +49,13 @@ const keysCard = keys => card(
 
 export default async function () {
   const {name} = me();
-  const [user, sessions, keys, methods, {provider, public_url}] = await Promise.all([
+  const [user, sessions, keys, methods, {provider, public_url, sends_mail}] = await Promise.all([
     command("user", "info", name), command("user", "session", "list", name), userKeys(name), postSigned("methods"), loginOptions(),
   ]);
   return [
     pageHeader(t("Account"), {description: t("You are logged in as {}.", name), badges: user.role && row(badge(user.role, "info", "shield"))}),
     transferNotice(name, methods, provider, public_url),
-    usage(user), methodsCard(name, methods, provider), sessionsCard(name, sessions, provider), keysCard(keys),
+    usage(user), profileCard(user, methods, provider, sends_mail),
+    methodsCard(name, methods, provider), devicesCard(name, methods, provider), sessionsCard(name, sessions, provider), keysCard(keys), exportCard(name),
   ];
 }

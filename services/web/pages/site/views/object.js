@@ -3,29 +3,32 @@
 import {S3Error, all, decodedText, presign, s3, text} from "../s3.js";
 import {command, may, mayManage} from "../session.js";
 import {
-  action, badge, button, card, copyable, date, deferred, emptyState, facts, h, hint, link, linkButton, menu, navigate, nodeMessage, pageHeader, row,
+  action, badge, button, card, copyable, date, deferred, emptyState, facts, h, hint, link, menu, navigate, nodeMessage, pageHeader, row,
   size, stack, stylesheet, table, translator,
 } from "../ui.js";
+import {bucketInfo} from "./bucket/header.js";
+import {bucketLabel} from "./bucket/names.js";
 import {deleteButton, downloadButton, renameButton} from "./files/actions.js";
 import {baseName, parentOf} from "./files/listing.js";
 import {copyObject, downloadFile} from "./files/operations.js";
 import {shareButton} from "./files/share.js";
-import {kindOf} from "./files/thumbnail.js";
+import {preview} from "./object/preview.js";
 
 const t = await translator("files");
 await stylesheet("files");
 
-const HOUR_S = 3600, TEXT_BYTES_MAX = 1 << 20, VERSIONS_MAX = 100;
+const HOUR_S = 3600, VERSIONS_MAX = 100;
 
 /** @param {import("../ui/navigation.js").ViewParameters} parameters */
 export default async function ({bucket, key}) {
-  const resource = `${bucket}/${key}`, prefix = parentOf(key);
+  const resource = `${bucket}/${key}`, prefix = parentOf(key), info = bucketInfo(bucket);
   const head = await s3("HEAD", resource).catch(error => {
     if (error instanceof S3Error && error.status === 404) return null;
     throw error;
   });
   const folders = [...prefix.matchAll(/[^/]*\//g)].map(match => prefix.slice(0, match.index + match[0].length));
-  const parents = [link(t("Buckets"), "buckets"), link(bucket, "files", {bucket}), ...folders.map(folder => link(baseName(folder), "files", {bucket, prefix: folder}))];
+  const root = link(bucketLabel(bucket, (await info)?.user), "files", {bucket});
+  const parents = [link(t("Buckets"), "buckets"), root, ...folders.map(folder => link(baseName(folder), "files", {bucket, prefix: folder}))];
   const history = card({title: t("Versions"), flush: true}, deferred(versions(bucket, key)));
   if (!head) {
     return [pageHeader(baseName(key), {parents}), card({}, emptyState("trash", t("This file does not exist"), t("It may have been moved or deleted."))), history];
@@ -42,29 +45,13 @@ export default async function ({bucket, key}) {
   return [
     pageHeader(baseName(key), {parents, actions}),
     h("div", {class: "object"},
-      h("div", {class: "preview"}, await preview(resource, type, entry.bytes)),
+      h("div", {class: "preview"}, await preview(key, type, entry.bytes, query => presign(resource, HOUR_S, query))),
       stack(card({title: t("Details")}, facts([
         [t("Size"), size(entry.bytes)], [t("Type"), type], [t("Modified"), date(entry.modifiedMs)], [t("Address"), copyable(`s3://${resource}`)],
       ])), history)),
     mayManage(bucket) && card({title: t("Who can read this?"), description: t("A share link has the permissions of the key that created it."), flush: true},
       deferred(readers(resource))),
   ];
-}
-
-/** The content is loaded from the S3 origin, and cannot run scripts. @param {string} resource @param {string} type @param {number} bytes */
-async function preview(resource, type, bytes) {
-  const byName = kindOf(resource), [kind] = /octet-stream|^$/.test(type) ? [byName] : type.split("/");
-  const src = await presign(resource, HOUR_S), title = t("Preview");
-  const inline = (/** @type {string} */ as) => presign(resource, HOUR_S, {"response-content-type": as, "response-content-disposition": "inline"});
-  const none = emptyState(byName, t("No preview for this file"), t("Download it to open it."));
-  const onerror = (/** @type {{target: Element}} */ {target}) => target.replaceWith(none);
-  if (kind === "image") return h("img", {src, alt: title, onerror});
-  if (kind === "video" || kind === "audio") return h(kind, {src, controls: true, preload: "metadata", onerror});
-  if (type === "application/pdf" || /\.pdf$/i.test(resource)) {
-    return emptyState("text", t("PDF document"), null, linkButton(t("Open in a new tab"), await inline("application/pdf"), {icon: "external"}));
-  }
-  const isText = /^text\/|[/+](json|xml|javascript)\b/.test(type) || byName === "code" || /\.(txt|md|csv|log)$/i.test(resource);
-  return isText && bytes <= TEXT_BYTES_MAX ? h("iframe", {sandbox: "", title, src: await inline("text/plain; charset=utf-8")}) : none;
 }
 
 /** @param {string} resource */

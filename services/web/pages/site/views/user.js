@@ -4,7 +4,10 @@ import {command} from "../session.js";
 import {action, card, emblem, grid, hint, identity, link, menu, meter, number, pageHeader, relativeTime, sizeLimit, sizePart, stat, stats, table, translator} from "../ui.js";
 import {bucketLink} from "./bucket/list.js";
 import {deleteUserKeyButton, keyName, lastUse, scope, userKeys} from "./keys/user-keys.js";
+import {linksCard} from "./links/list.js";
+import {eraseButton} from "./users/erase.js";
 import {quotaButton, userActions, userBadges} from "./users/list.js";
+import {profileButton} from "./users/profile.js";
 
 const t = await translator("users");
 
@@ -22,7 +25,8 @@ export default async function ({name}) {
   const list = entries => entries.length ? entries : hint(t("None"));
   return [
     pageHeader(name, {
-      parents: [link(t("Users"), "users")], badges: userBadges(user), actions: [quotaButton(user), menu(t("More actions"), () => userActions(user, true))],
+      description: [user.display_name, user.email].filter(Boolean).join(" · "),
+      parents: [link(t("Users"), "users")], badges: userBadges(user), actions: [quotaButton(user), menu(t("More actions"), () => [profileButton(user), userActions(user, true), eraseButton(name)])],
     }),
     stats(
       stat(t("Storage"), used === null ? "–" : sizePart(used, quota), quota !== null && used !== null && meter(t("Quota of {}", name), used, quota)),
@@ -33,6 +37,7 @@ export default async function ({name}) {
       card({title: t("Groups")}, list(user.groups.map(group => identity(emblem("users"), link(group, "group", {name: group})))))),
     card({title: t("Keys"), flush: true}, table([t("Name"), t("Permissions"), t("Last use"), t("Actions")],
       keys.map(key => [keyName(key), scope(key), lastUse(key), deleteUserKeyButton(key)]), hint(t("None")))),
+    await linksCard(name),
     card({title: t("Sessions"), flush: true, actions: endAll}, table([t("Browser"), t("Address"), t("Login")],
       sessions.map(entry => [entry.browser, entry.address, [relativeTime(entry.created_ms), ` · ${entry.method}`]]), hint(t("None")))),
   ];

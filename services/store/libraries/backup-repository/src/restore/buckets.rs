@@ -60,10 +60,22 @@ impl Restore<'_> {
             .get(Authorize { access_key, bucket })
             .await?
             .documents;
-        Ok(
-            is_public(current.bucket_policy.as_deref().map(str::as_bytes))
-                && !current.kinds.has(SettingKind::SitePassword),
-        )
+        if !is_public(current.bucket_policy.as_deref().map(str::as_bytes)) {
+            return Ok(false);
+        }
+        if !current.kinds.has(SettingKind::SitePassword) {
+            return Ok(true);
+        }
+        let (bucket, kind) = (known.id, SettingKind::SitePassword);
+        let protection = self.node.get(GetBucketSetting { bucket, kind }).await?;
+        let exempt = |setting: Option<&[u8]>| {
+            let login = setting.and_then(protocol::site_login::SiteLogin::from_setting);
+            login.unwrap_or_default().exempt
+        };
+        let saved = exempt(copy.setting(kind));
+        Ok(exempt(protection.as_deref())
+            .iter()
+            .any(|path| !saved.contains(path)))
     }
 
     /// Whether `apply` has created this bucket, which therefore gets its missing settings.

@@ -9,7 +9,7 @@ const t = await translator("users");
 /** @param {User} [user] */
 export const profileFields = user => [
   field(t("Display name"), "display_name", {required: false, maxlength: 100, value: user?.display_name}),
-  field(t("Email address"), "email", {required: false, type: "email", value: user?.email}, t("Check it: whoever reads this mailbox can get the account.")),
+  field(t("Email address"), "email", {required: false, type: "email", value: user?.email}, t("Check it: anyone who reads this mailbox can get the account.")),
 ];
 
 /** The options of `user invite`, or of `user set` for an existing user. @param {import("../../ui/forms.js").Values} values @param {User} [user] */
