@@ -90,6 +90,32 @@ def test_home_page_has_own_files_shares_and_sites(home, open_tab):
     ana.lists("My files")
 
 
+@pytest.mark.parametrize(
+    ("name", "rule_id", "before", "after"),
+    [
+        ("bare", None, None, "Enabled"),
+        ("half", "trousseau-trash", None, "Enabled"),
+        ("off", "trousseau-trash", "Suspended", "Suspended"),
+        ("custom", "own", None, None),
+    ],
+)
+def test_my_files_gets_its_missing_trash_unless_the_owner_chose(home, open_tab, name, rule_id, before, after):
+    session = new_user(home, name)
+    s3, bucket = home.client(session), personal_bucket(home, name, "my-files")
+    result(home, session, "bucket", "create", bucket)
+    if rule_id:
+        rule = {"ID": rule_id, "Filter": {}, "Status": "Enabled", "NoncurrentVersionExpiration": {"NoncurrentDays": 5}}
+        s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [rule]})
+    if before:
+        s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": before})
+    owner = open_tab(session)
+    owner.go("My files")
+    owner.sees("This bucket is empty")
+    assert s3.get_bucket_versioning(Bucket=bucket).get("Status") == after
+    (rule,) = s3.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
+    assert rule["NoncurrentVersionExpiration"]["NoncurrentDays"] == (5 if rule_id else 30)
+
+
 def test_text_keeps_its_accents_and_long_names_wrap(home, open_tab):
     session = new_user(home, "cleo")
     s3 = home.client(session)

@@ -225,6 +225,9 @@ def test_folder_is_shared_visited_revoked_exported_and_erased(home):
             guest.go("Download")
         assert (started.value.suggested_filename, started.value.path().read_bytes()) == (minutes, files[minutes])
 
+        gil.go("Keys")
+        gil.sees("laptop")
+        expect(gil.main).not_to_contain_text("Link to")
         gil.go("Links")
         gil.check_view("links")
         gil.do("Revoke", row="Été 2027")

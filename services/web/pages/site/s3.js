@@ -4,7 +4,7 @@ import {checkSession, hex, hmac, hmacKey, me, session, sha256} from "./session.j
 import {t} from "./ui/translation.js";
 
 /** @typedef {Record<string, string | number | undefined>} Query Undefined values are left out. */
-/** @typedef {{accessKey: string, s3Key: CryptoKey | null}} Signer */
+/** @typedef {{accessKey: string, s3Key: CryptoKey | null, token?: string}} Signer */
 
 export const endpoint = document.documentElement.dataset.s3 ?? "";
 const ALGORITHM = "AWS4-HMAC-SHA256";
@@ -73,6 +73,7 @@ export async function s3(method, resource, query = {}, body = undefined, extra =
   const time = timestamp(Date.now()), hash = await sha256(body ?? "");
   /** @type {Record<string, string>} */
   const headers = {...extra, host: new URL(endpoint).host, "x-amz-date": time, "x-amz-content-sha256": hex(hash)};
+  if (session.token) headers["x-amz-security-token"] = session.token;
   if (body !== undefined && !(method === "POST" && query.uploadId)) headers["x-amz-checksum-sha256"] = base64(hash);
   const digest = await signature(session, time, method, resource, query, headers, hex(hash));
   headers.authorization = `${ALGORITHM} Credential=${session.accessKey}/${scopeOf(time)},`
@@ -110,7 +111,7 @@ export async function presign(resource, seconds, extra = {}, {origin = endpoint,
   const time = timestamp(fromMs);
   const query = {
     ...extra, "X-Amz-Algorithm": ALGORITHM, "X-Amz-Credential": `${signer.accessKey}/${scopeOf(time)}`,
-    "X-Amz-Date": time, "X-Amz-Expires": seconds, "X-Amz-SignedHeaders": "host",
+    "X-Amz-Date": time, "X-Amz-Expires": seconds, "X-Amz-SignedHeaders": "host", "X-Amz-Security-Token": signer.token,
   };
   const digest = await signature(signer, time, "GET", resource, query, {host: new URL(origin).host}, "UNSIGNED-PAYLOAD");
   return `${origin}${pathOf(resource)}?${queryOf(query)}&X-Amz-Signature=${digest}`;

@@ -50,7 +50,7 @@ const ON_ANY_NODE = new Set(["whoami", "user", "group", "key", "bucket", "snapsh
 const MISDIRECTED = 421;
 const LOGGED_OUT = {accessKey: "", commandKey: null, s3Key: null, expiresMs: null, me: null};
 
-/** @type {import("./stored-session.js").Login & {me: Me | null}} */
+/** @type {import("./stored-session.js").Login & {me: Me | null, token?: string}} The visitor of a link has a session token, and cannot run commands. */
 export const session = {...LOGGED_OUT};
 let challenge = "", isReturningToLogin = false;
 /** @type {Promise<void> | undefined} */
@@ -180,7 +180,7 @@ async function returnToLogin() {
 let checking;
 
 /** Shows the login page if the session has ended, and then never returns. Concurrent calls share one command. */
-export const checkSession = () => checking ??= command("whoami").catch(() => {}).finally(() => { checking = undefined; });
+export const checkSession = () => session.token ? undefined : checking ??= command("whoami").catch(() => {}).finally(() => { checking = undefined; });
 
 /** Runs `trousseau ARGS… --json`. @param {string[]} args @returns {Promise<any>} */
 export const command = (...args) => commandWithFile(undefined, ...args);

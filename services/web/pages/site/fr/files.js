@@ -7,8 +7,6 @@ export default {
   "Actions for {}": "Actions pour {}",
   "Address": "Adresse",
   "All files": "Tous les fichiers",
-  "An archive can have at most {} files and {}. Select fewer files, or use an S3 client.":
-    "Une archive est limitée à {} fichiers et à {}. Sélectionnez moins de fichiers, ou utilisez un client S3.",
   "Can read": "Lecture",
   "Choose a folder, or type the path of a new one.": "Choisissez un dossier, ou saisissez le chemin d’un nouveau dossier.",
   "Choose files": "Choisir des fichiers",
@@ -30,6 +28,8 @@ export default {
   "Drop to upload to {}": "Déposez pour envoyer dans {}",
   "Enter a name.": "Saisissez un nom.",
   "Everyone": "Tout le monde",
+  "Files that are unreadable or too large for an archive: {}. They are listed in missing.txt; download them one by one.":
+    "Fichiers illisibles ou trop volumineux pour une archive : {}. Ils sont listés dans missing.txt ; téléchargez-les un par un.",
   "Files": "Fichiers",
   "Folders": "Dossiers",
   "Folders are deleted with everything in them.": "Les dossiers sont supprimés avec tout leur contenu.",
@@ -98,7 +98,8 @@ export default {
   "You can restore files from the trash for {} days.": "Vous pouvez restaurer les fichiers depuis la corbeille pendant {} jours.",
   "You can upload files to it.": "Vous pouvez y envoyer des fichiers.",
   "You cannot see the files in this bucket": "Vous ne pouvez pas voir les fichiers de ce bucket",
-  "Your browser collects the files into one zip archive.": "Votre navigateur rassemble les fichiers dans une archive zip.",
+  "Your browser collects the files into a zip archive, or into several if they are large.":
+    "Votre navigateur rassemble les fichiers dans une archive zip, ou dans plusieurs s’ils sont volumineux.",
   "{} file already exists": "{} fichier existe déjà",
   "{} file was not uploaded": "{} fichier n’a pas été envoyé",
   "{} files already exist": "{} fichiers existent déjà",

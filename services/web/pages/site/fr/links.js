@@ -22,8 +22,6 @@ export default {
   "Expires after": "Durée de validité",
   "Export my data": "Exporter mes données",
   "Files": "Fichiers",
-  "Files that are unreadable or too large for an archive: {}. They are listed in missing.txt; download them one by one.":
-    "Fichiers illisibles ou trop volumineux pour une archive : {}. Ils sont listés dans missing.txt ; téléchargez-les un par un.",
   "It has expired, was revoked, or is incomplete": "Il a expiré, a été révoqué ou est incomplet",
   "It has locked files, so it stays, and the user stays suspended.":
     "Il contient des fichiers verrouillés : il est conservé, et l’utilisateur reste suspendu.",
@@ -64,4 +62,5 @@ export default {
   "{} file": "{} fichier",
   "{} files": "{} fichiers",
   "“Share link” in the menu of a file or a folder creates one.": "« Lien de partage », dans le menu d’un fichier ou d’un dossier, en crée un.",
+  "Until all nodes are upgraded, a link also ends with your session.": "Tant que tous les nœuds ne sont pas à niveau, un lien prend aussi fin avec votre session.",
 };

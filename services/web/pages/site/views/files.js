@@ -8,7 +8,7 @@ import {
 } from "../ui.js";
 import {dataTable} from "../ui/data-table.js";
 import {bucketHeader, bucketInfo} from "./bucket/header.js";
-import {bucketLabel} from "./bucket/names.js";
+import {bucketLabel, myFiles, owns} from "./bucket/names.js";
 import {deleteButton, downloadButton, moveButton, newFolderButton, renameButton, undeleteButton} from "./files/actions.js";
 import {chooseFiles, dropZone} from "./files/choose.js";
 import {baseName, listFolder, parentOf, searchFolder} from "./files/listing.js";
@@ -16,7 +16,7 @@ import {enqueue} from "./files/queue.js";
 import {shareButton} from "./files/share.js";
 import {thumbnail} from "./files/thumbnail.js";
 import {foldersOf} from "./files/trash-model.js";
-import {trashDays} from "./files/trash-settings.js";
+import {repairTrash, trashDays} from "./files/trash-settings.js";
 import {trashView} from "./files/trash.js";
 import {unfinishedNotices, uploadsView} from "./files/unfinished.js";
 
@@ -30,6 +30,7 @@ export default async function ({bucket, prefix = "", deleted, after, uploads}) {
   if (uploads) return [bucketHeader(bucket, await bucketInfo(bucket), "files"), await uploadsView(bucket)];
   const place = {bucket, prefix, deleted: Boolean(deleted)}, canUpload = !deleted && may(bucket, "write");
   const receive = (/** @type {import("./files/choose.js").Chosen[]} */ files) => enqueue(bucket, prefix, files);
+  if (!prefix && bucket === myFiles() && owns(bucket)) await repairTrash(bucket).catch(() => {}); // the next visit tries again
   const trash = trashDays(bucket).catch(() => 0); // the files can be listed without it
   const content = async () => deleted && await trash ? trashView(bucket, {prefix, after}, await trash) : fileTable(place);
   const [info, hasTrash, notices, list] = await Promise.all([

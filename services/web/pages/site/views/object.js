@@ -10,7 +10,8 @@ import {bucketInfo} from "./bucket/header.js";
 import {bucketLabel} from "./bucket/names.js";
 import {deleteButton, downloadButton, renameButton} from "./files/actions.js";
 import {baseName, parentOf} from "./files/listing.js";
-import {copyObject, downloadFile} from "./files/operations.js";
+import {downloadFile} from "./files/download.js";
+import {copyObject} from "./files/operations.js";
 import {shareButton} from "./files/share.js";
 import {preview} from "./object/preview.js";
 

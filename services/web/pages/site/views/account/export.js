@@ -3,7 +3,8 @@
 import {command} from "../../session.js";
 import {card, translator} from "../../ui.js";
 import {longAction} from "../files/actions.js";
-import {Reader, saveArchives} from "../links/archives.js";
+import {saveArchives, sourcesOf} from "../files/download.js";
+import {objectsBelow} from "../files/listing.js";
 
 const t = await translator("links");
 
@@ -11,11 +12,11 @@ const t = await translator("links");
 async function download(user, progress) {
   const records = await command("user", "export", user, "--no-files"), sources = [];
   for (const {name} of records.buckets) {
-    const reader = new Reader(name);
-    for (const entry of await reader.listAll("", progress.signal)) sources.push({...entry, reader, path: `files/${name}/${entry.key}`});
+    const objects = objectsBelow({bucket: name, prefix: "", withDeploys: true}, progress.signal);
+    sources.push(await sourcesOf(name, objects, key => `files/${name}/${key}`));
   }
   const account = {path: "account.json", blob: new Blob([JSON.stringify(records, null, 2)]), modifiedMs: Date.now()};
-  await saveArchives(user, sources, [account], progress);
+  await saveArchives(user, sources.flat(), [account], progress);
 }
 
 /** @param {string} user */

@@ -2,9 +2,11 @@
 
 import {all, decodedText, s3, text} from "../../s3.js";
 import {action, button, deferred, field, fill, h, icon, openAction, plural, refresh, translator} from "../../ui.js";
-import {baseName, checkWritable, listFolder, parentOf} from "./listing.js";
+import {bucketLabel} from "../bucket/names.js";
+import {downloadFile, saveArchives, sourcesOf} from "./download.js";
+import {baseName, checkWritable, listFolder, objectsOf, parentOf} from "./listing.js";
 import {moveEntries} from "./move.js";
-import {deleteEntries, downloadArchive, downloadFile} from "./operations.js";
+import {deleteEntries} from "./operations.js";
 import {trashDays} from "./trash-settings.js";
 
 const t = await translator("files");
@@ -58,9 +60,13 @@ export function downloadButton(bucket, prefix, entries) {
   if (entries.length === 1 && !entries[0].isFolder) return button(t("Download"), () => downloadFile(bucket, entries[0].key), {icon: "download"});
   const {source, options} = selection(bucket, prefix, entries);
   return longAction(t("Download"), {
-    icon: "download", title: t("Download {}", describe(entries)), description: t("Your browser collects the files into one zip archive."),
+    icon: "download", title: t("Download {}", describe(entries)),
+    description: t("Your browser collects the files into a zip archive, or into several if they are large."),
     args: () => ["aws", "s3", "cp", source, ".", options], after() {},
-  }, (_, progress) => downloadArchive(bucket, prefix, entries, progress));
+  }, async (_, progress) => {
+    const sources = await sourcesOf(bucket, objectsOf(bucket, entries, progress.signal), key => key.slice(prefix.length));
+    await saveArchives(baseName(entries.length === 1 ? entries[0].key : prefix || bucketLabel(bucket)), sources, [], progress);
+  });
 }
 
 /** @param {string} bucket @param {string} prefix @param {Entry[]} entries @param {ActionOptions["after"]} [after] */

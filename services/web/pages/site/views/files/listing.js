@@ -16,7 +16,7 @@ const t = await translator("files");
  * @property {string} [versionId] For a deleted file, its delete marker.
  */
 /** @typedef {import("../../ui/data-table.js").Page<Entry>} Page */
-/** @typedef {{bucket: string, prefix: string, deleted?: boolean}} Place */
+/** @typedef {{bucket: string, prefix: string, deleted?: boolean, withDeploys?: boolean}} Place */
 
 /** The deploys of a site. Changing them by hand would break it, so they are not listed. */
 export const SITE_PREFIX = ".trousseau-site/";
@@ -38,7 +38,7 @@ export const parentOf = key => key.slice(0, key.replace(/\/$/, "").lastIndexOf("
  * One request. `count` is the number of names that it has read, including those that are left out.
  * @param {Place} place @param {import("../../s3.js").Query} query @param {AbortSignal} [signal]
  */
-async function listOnce({bucket, prefix, deleted}, query, signal) {
+async function listOnce({bucket, prefix, deleted, withDeploys}, query, signal) {
   const kind = deleted ? {versions: ""} : {"list-type": 2};
   const {xml} = await s3("GET", bucket, {...kind, prefix, "encoding-type": "url", "max-keys": PAGE_KEYS, ...query}, undefined, {}, {signal});
   const folders = all(xml, "CommonPrefixes").map(entry => ({key: decodedText(entry, "Prefix"), isFolder: true, bytes: -1, modifiedMs: 0}));
@@ -52,7 +52,7 @@ async function listOnce({bucket, prefix, deleted}, query, signal) {
     ? {"key-marker": decodedText(xml, "NextKeyMarker"), "version-id-marker": text(xml, "NextVersionIdMarker") || undefined}
     : {"continuation-token": text(xml, "NextContinuationToken")};
   return {
-    entries: entries.filter(entry => !entry.key.startsWith(SITE_PREFIX)), count: all(xml, "Key").length + folders.length,
+    entries: entries.filter(entry => withDeploys || !entry.key.startsWith(SITE_PREFIX)), count: all(xml, "Key").length + folders.length,
     marker: text(xml, "IsTruncated") === "true" ? marker : undefined,
   };
 }
@@ -99,14 +99,17 @@ export async function* objectsOf(bucket, entries, signal) {
   // The results of a search can contain a folder together with its files.
   const files = entries.filter(entry => !entry.isFolder && !folders.some(folder => entry.key.startsWith(folder.key)));
   for (let index = 0; index < files.length; index += PAGE_KEYS) yield files.slice(index, index + PAGE_KEYS);
-  for (const {key: prefix} of folders) {
-    /** @type {import("../../s3.js").Query | undefined} */
-    let query = {};
-    while (query) {
-      const page = await listOnce({bucket, prefix}, query, signal);
-      if (page.entries.length) yield page.entries;
-      query = page.marker;
-    }
+  for (const {key: prefix} of folders) yield* objectsBelow({bucket, prefix}, signal);
+}
+
+/** All objects with a prefix, in batches of at most 1,000. @param {Place} place @param {AbortSignal} signal */
+export async function* objectsBelow(place, signal) {
+  /** @type {import("../../s3.js").Query | undefined} */
+  let query = {};
+  while (query) {
+    const page = await listOnce(place, query, signal);
+    if (page.entries.length) yield page.entries;
+    query = page.marker;
   }
 }
 

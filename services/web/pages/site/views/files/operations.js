@@ -1,12 +1,9 @@
-// Deletes, copies and downloads many objects. Each operation reports its progress, and stops when its signal aborts.
+// Deletes and copies many objects. Each operation reports its progress, and stops when its signal aborts.
 
-import {all, decodedText, escapeXml, ignore, pathOf, presign, s3, text} from "../../s3.js";
-import {checkSession} from "../../session.js";
-import {h, number, size, sizeLimit, translator} from "../../ui.js";
-import {bucketLabel} from "../bucket/names.js";
-import {baseName, forEachLimited, objectsOf} from "./listing.js";
+import {all, decodedText, escapeXml, ignore, pathOf, s3, text} from "../../s3.js";
+import {number, translator} from "../../ui.js";
+import {forEachLimited, objectsOf} from "./listing.js";
 import {trashDays} from "./trash-settings.js";
-import {ZIP_BYTES_MAX, ZIP_FILES_MAX, zip} from "./zip.js";
 
 const t = await translator("files");
 
@@ -66,41 +63,4 @@ export async function copyObject(from, to, {versionId, headers}) {
   const encryption = Object.fromEntries(ENCRYPTION_HEADERS.filter(header).map(name => [name, header(name)]));
   const source = pathOf(from) + (versionId ? `?versionId=${versionId}` : "");
   return s3("PUT", to, {}, undefined, {...headers, ...encryption, "x-amz-copy-source": source});
-}
-
-/** @param {string} href @param {string} name */
-const save = (href, name) => h("a", {href, download: name, ...!href.startsWith("blob:") && {target: "_blank"}}).click();
-
-/** @param {string} bucket @param {string} key @param {string} [versionId] */
-export async function downloadFile(bucket, key, versionId) {
-  await checkSession(); // the browser would show the refusal in place of the console
-  save(await presign(`${bucket}/${key}`, 3600, {versionId, "response-content-disposition": "attachment"}), baseName(key));
-}
-
-/** Saves the entries as a zip archive. @param {string} bucket @param {string} prefix @param {Entry[]} entries @param {Progress} progress */
-export async function downloadArchive(bucket, prefix, entries, {signal, report}) {
-  /** @type {Entry[]} */
-  const objects = [];
-  let total = 0, received = 0;
-  for await (const batch of objectsOf(bucket, entries, signal)) {
-    objects.push(...batch);
-    total = batch.reduce((sum, object) => sum + object.bytes, total);
-    if (objects.length > ZIP_FILES_MAX || total > ZIP_BYTES_MAX) {
-      throw new Error(t("An archive can have at most {} files and {}. Select fewer files, or use an S3 client.", number(ZIP_FILES_MAX), sizeLimit(ZIP_BYTES_MAX)));
-    }
-  }
-  /** @type {Parameters<typeof zip>[0]} */
-  const files = [];
-  await forEachLimited(objects, PARALLEL_REQUESTS, async ({key, modifiedMs}) => {
-    const response = await fetch(await presign(`${bucket}/${key}`, 3600), {signal, cache: "no-store"});
-    if (response.status === 403) await checkSession();
-    if (!response.ok) throw new Error(`${key}: HTTP ${response.status}`);
-    const blob = await response.blob();
-    files.push({path: key.slice(prefix.length), blob, modifiedMs});
-    report(t("{} of {}", size(received += blob.size), size(total)));
-  });
-  const url = URL.createObjectURL(await zip(files));
-  signal.throwIfAborted();
-  save(url, `${baseName(entries.length === 1 ? entries[0].key : prefix || bucketLabel(bucket))}.zip`);
-  setTimeout(() => URL.revokeObjectURL(url), 60_000);
 }

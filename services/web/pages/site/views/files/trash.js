@@ -6,7 +6,7 @@ import {dataTable, matching} from "../../ui/data-table.js";
 import {fileCount} from "../bucket/header.js";
 import {describe, longAction} from "./actions.js";
 import {SITE_PREFIX, baseName, parentOf} from "./listing.js";
-import {downloadFile} from "./operations.js";
+import {downloadFile} from "./download.js";
 import {thumbnail} from "./thumbnail.js";
 import {deletionOf, deletionsOf, itemsOf, keyOf, totalBytes} from "./trash-model.js";
 import {deletePermanently, emptyTrash, restore} from "./trash-operations.js";

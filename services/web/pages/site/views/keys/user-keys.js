@@ -14,8 +14,15 @@ const t = await translator("keys");
  * }} UserKey
  */
 
-/** @param {string} user @returns {Promise<UserKey[]>} */
-export const userKeys = user => command("user", "key", "list", user);
+/** Leaves out the keys of share links, which have their own list. @param {string} user */
+export async function userKeys(user) {
+  /** @type {[UserKey[], import("../links/list.js").Link[]]} */
+  const [keys, links] = await Promise.all([
+    command("user", "key", "list", user),
+    command("user", "link", "list", user).catch(() => []), // release 0.3 lacks this command
+  ]);
+  return keys.filter(key => !links.some(link => link.id === key.access_key));
+}
 
 /** @param {{name: string, access_key: string}} key */
 export const keyName = key => identity(emblem("key", "neutral"), key.name, key.access_key);
