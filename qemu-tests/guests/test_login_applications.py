@@ -16,14 +16,15 @@ from home import wait_until
 from login_pages import log_out, open_account, open_invitation, submit
 from logins import PASSWORD, LoginRefused, log_in, post_signed
 from ports import free_port
+from replicated import owner
 from single_sign_on import LoginCluster
 
 LOGIN = ["--login", "staff", "--wait", 280]
 
 
 class Apache:
-    def __init__(self, cluster):
-        app_install(cluster[0], "apache", images.apache_openidc(), "--site", "apache", *LOGIN)
+    def __init__(self, cluster, node=0):
+        app_install(cluster[node], "apache", images.apache_openidc(), "--site", "apache", *LOGIN)
         self.login_url = cluster.url("apache")
 
     def account(self, page):
@@ -85,8 +86,13 @@ class Dovecot:
 
 
 @pytest.fixture
-def cluster(tmp_path):
-    with LoginCluster.start(tmp_path) as cluster:
+def nodes():
+    return 1
+
+
+@pytest.fixture
+def cluster(tmp_path, nodes):
+    with LoginCluster.start(tmp_path, nodes) as cluster:
         cluster[0].run_json("user", "group", "create", "staff")
         yield cluster
 
@@ -168,3 +174,17 @@ def test_one_login_opens_applications_for_members_only(cluster, invite, kinds):
     assert mail.count_messages(new_name, password) is None
     home.run_json("user", "group", "remove", "staff", "ana")
     wait_until(lambda: mail.count_messages(new_name, new_password) is None, 10, "Dovecot refuses an outsider")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("nodes", [3])
+def test_login_continues_after_the_loss_of_the_applications_home(cluster, invite):
+    site, ana = Apache(cluster, node=1), invite("ana", "ana@home.test")
+    cluster[0].run_json("user", "group", "add", "staff", "ana")
+    log_out(ana)
+    assert owner(cluster, "apache") == 1
+    page = begin_login(ana, site)
+    ana.sees("Log in to apache")
+    cluster[1].kill_tree()
+    submit(page, "Log in", User_name="ana", Password=PASSWORD)
+    assert site.account(page) == "ana"

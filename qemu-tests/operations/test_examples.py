@@ -26,7 +26,8 @@ from terminal import Terminal
 
 SHELL_LANGUAGES = {"sh", "console"}
 OTHER_LANGUAGES = {
-    "c", "caddyfile", "hcl", "ini", "js", "nft", "nginx", "php", "python", "ruby", "sql", "text", "toml", "yaml",
+    "apache", "c", "caddyfile", "hcl", "ini", "js", "nft", "nginx", "php", "python", "ruby", "sql", "text", "toml",
+    "yaml",
 }
 REFUSED = 1
 """The exit status of a valid command that fails; a usage error exits with 2."""
@@ -309,12 +310,22 @@ PAGES = {
         before={"user invite ana": "trousseau up"},
         skip={"www.example.net": "needs a name server and a CA; test_domains.py emulates them"},
     ),
+    "docs/operations/single-sign-on.md": Page(
+        before={
+            "config set": "trousseau up --https 127.0.0.1:8443",
+            "group add": "trousseau user invite ana && trousseau user invite ben",
+        },
+        replace={"compose.yaml": "site.tar --name wiki"},
+        skip={"gitea admin": "runs in Gitea's container; see test_login_applications.py"},
+        files=provide_site,
+    ),
     "docs/operations/directory.md": Page(before={"export home": "trousseau up"}),
     "docs/operations/sites.md": Page(
         before={
             "site deploy": "trousseau up\nmkdir public && echo one >public/index.html",
             "--endpoint": "echo two >public/index.html && trousseau key create author\n"
             f"trousseau key allow KEY --bucket blog --read --write && {EXPORT_KEY}",
+            "site login": "trousseau user group create board",
         },
         # The `fail` in the session's .curlrc conflicts with --fail-with-body.
         replace={"https://s3.example.org": "http://127.0.0.1:3900", "curl": "curl --disable"},

@@ -16,6 +16,7 @@ from guests import install
 from home import REPOSITORY, USERS, Home, is_alive, wait_until
 from idle_services import SYSTEM_SERVICES, connect_to_backup
 from ldap_directory import login_services
+from outside import MailRelay, Outside
 from ports import free_port
 from public_homes import RFC_2136, public_homes
 from replicated import shell_image
@@ -23,11 +24,12 @@ from ssh import Keys, SshHome
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can inspect confined processes")
 
+MAILER = REPOSITORY / "services/store/notifier/mailer.toml"
 MANIFESTS = {
     manifest["name"]: manifest
     for manifest in (
         tomllib.loads(path.read_text())
-        for path in [*REPOSITORY.glob("services/*/*/manifest.toml"), REPOSITORY / "init/manifest.toml"]
+        for path in [*REPOSITORY.glob("services/*/*/manifest.toml"), REPOSITORY / "init/manifest.toml", MAILER]
     )
     if manifest["name"] not in ("network", "clock", "netfilter", "setup")  # These run only on an appliance.
     if "job" not in manifest  # Each runs only for one task: see test_jobs.py.
@@ -36,8 +38,8 @@ PUBLIC = {"portmap", "names", "reach"}
 """These would use the network of the host on which the tests run, so they have their own test."""
 HELPERS = {"volume", "volume-mount"}
 """These run only for a replicated application, so they have their own test."""
-TRANSIENT = {"backup-writer"}
-"""It runs only during a scheduled backup, so it has its own test."""
+TRANSIENT = {"backup-writer", "_mailer"}
+"""These run only for a scheduled backup or an email, so they have their own tests."""
 LOGIN_SERVICES = {"_identity", "_ldap"}
 """These need `console.url` and an application, so they have their own test."""
 RUNNING = set(MANIFESTS) - PUBLIC - HELPERS - TRANSIENT - LOGIN_SERVICES
@@ -202,6 +204,18 @@ def test_login_services_are_confined(tmp_path):
                 check(home, name)
             assert (caps[name]["unexplained"], caps[name]["alarm"]) == ([], False)
         assert len({status_of(home, name)["Uid"] for name in {*LOGIN_SERVICES, "metadata"}}) == 3
+
+
+def test_mailer_is_confined(tmp_path):
+    (config := tmp_path / "node.toml").write_text('[console]\nurl = "https://console.example.test"\n')
+    with Outside() as outside, MailRelay(outside) as relay:
+        options = ["--config", str(config), "--alert", "mail", *outside.options]
+        with Home.start(webhooks=[f"mail={relay.url}/operator@example.test"], options=options) as home:
+            for check in CONFINEMENT_CHECKS:
+                assert home.run_json("user", "invite", "ana", "--email", "ana@example.test")["mailed"]
+                check(home, "_mailer")
+            (caps,) = [process for process in home.run_json("caps") if process["name"] == "_mailer"]
+            assert (caps["unexplained"], caps["alarm"]) == ([], False)
 
 
 def test_helpers_of_a_volume_are_confined(tmp_path):

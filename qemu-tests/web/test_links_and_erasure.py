@@ -210,6 +210,14 @@ def test_folder_is_shared_visited_revoked_exported_and_erased(home):
         gil.page.keyboard.press("Enter")
         (link,) = gil.do("Share link", row="Été 2027", read=["Link"], Expires="No limit")
         assert len(link) <= 60 and open_link(home, link)["expires_ms"] is None
+        # The response of a cluster with a node of release 0.3.
+        refusal = {"failed": "", "coded": {"code": "needs-upgrade"}}
+        gil.page.route(
+            "**/command", lambda to: to.fulfill(json=refusal) if '"create"' in to.request.post_data else to.fallback()
+        )
+        (presigned,) = gil.do("Share link", row="private", read=["Link"])
+        assert foreign.request.get(presigned).body() == home.get("private", "gil")
+        gil.page.unroute("**/command")
 
         guest.page.goto(link)
         guest.lists("web", minutes := next(iter(files)))

@@ -275,7 +275,7 @@ def test_node_without_an_issuer_admits_nobody(cluster):
     with Home.start() as home:
         home.run_json("user", "group", "create", "board")
         home.run_json("site", "deploy", cluster.files, "--site", "minutes")
-        home.run_json("site", "login", "minutes", "--group", "board")
+        assert "nobody can log in until" in home.trousseau("site", "login", "minutes", "--group", "board").stdout
         port = urlsplit(home.run_json("bucket", "info", "minutes")["site_url"]).port
         request = urllib.request.Request(f"http://127.0.0.1:{port}", headers={"Host": "minutes.localhost"})
         with pytest.raises(urllib.error.HTTPError, match="503") as refusal:

@@ -24,7 +24,7 @@ fn each_role_has_the_name_in_its_manifest() {
 #[test]
 fn built_in_manifests_are_consistent() {
     let policy = built_in();
-    assert_eq!(policy.services().len(), 24);
+    assert_eq!(policy.services().len(), 25);
     assert!(policy.allows("s3-frontend", "metadata", "objects"));
     assert!(!policy.allows("metadata", "s3-frontend", "objects"));
     assert!(!policy.allows("s3-frontend", "metadata", "blocks"));

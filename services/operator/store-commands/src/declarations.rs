@@ -133,7 +133,10 @@ async fn accounts(console: &Console) -> Result<Value, CommandError> {
     let (mut by_id, mut profiles) = (users::profile::all(console).await?, BTreeMap::new());
     by_id.retain(|_, profile| *profile != members::Profile::default());
     users::listing::each(console, |user| {
-        profiles.extend(by_id.remove(&user.id()).map(|one| (user.name.clone(), one)));
+        profiles.extend(by_id.remove(&user.id()).map(|one| {
+            let declared = json!({"display_name": one.display_name, "email": one.email});
+            (user.name.clone(), declared)
+        }));
         names.push(user.name.clone());
         for group in &user.groups {
             members

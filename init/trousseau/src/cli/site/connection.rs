@@ -73,6 +73,15 @@ impl Target {
         Some(found.get("application")?.as_str()?.into())
     }
 
+    /// Whether the node is known to have no `console.url` with https.
+    pub(super) fn lacks_issuer(&self, data: &Path) -> bool {
+        self.endpoint.is_none()
+            && query(data, &["console-url"]).is_ok_and(|found| {
+                let url = found.get("url").and_then(|url| url.as_str());
+                !url.is_some_and(|url| url.starts_with("https://"))
+            })
+    }
+
     /// Creates a private bucket if there is none, and returns whether it did.
     pub(super) fn create(&self, data: &Path) -> Result<bool> {
         if self.endpoint.is_some() {

@@ -72,6 +72,9 @@ pub(super) fn run(data: &Path, options: LoginOptions) -> Result<Output, String> 
         site.set_login(Some(&login))
     })?;
     let mut text = describe(&login);
+    if target.lacks_issuer(data) {
+        text += "Warning: nobody can log in until you run `trousseau config set --cluster console.url=https://console.DOMAIN`.\n";
+    }
     if is_application {
         text += "The login does not cover ports that were opened with --listen.\n";
     }

@@ -454,6 +454,7 @@ export default {
   "test-alert": "Ceci est une alerte de test.",
   "then-step": " ; puis {step}",
   "time-left": ", encore environ {left}",
+  "needs-upgrade": "les nœuds antérieurs à la version 0.4 ne le permettent pas : mettez d’abord {node} à niveau",
   "too-many-addresses": "vous avez changé d’adresse trop souvent ; demandez à un opérateur",
   "too-many-attempts": "trop de tentatives ; réessayez dans {seconds} s",
   "too-many-commands": "cette clé a envoyé trop de commandes : attendez deux minutes",

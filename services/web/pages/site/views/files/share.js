@@ -23,9 +23,27 @@ function shortLink(resource) {
       : t("Anyone with the link can read this file, including later changes."),
     fields: () => dropdown(t("Expires after"), "hours", [...shortTimes(), [720, t("One month")], [8760, t("One year")], ["", t("No limit")]], 168),
     args: ({hours}) => ["trousseau", words(hours)],
-    run: async ({hours}) => `${(await loginOptions()).public_url ?? location.origin}/s/${(await command(...words(hours))).token}`,
-    result: url => [copyField(t("Link"), url), hint(t("Copy it now: it is not shown again. You can revoke it under Links.")), localWarning(url)],
+    async run({hours}) {
+      try {
+        return `${(await loginOptions()).public_url ?? location.origin}/s/${(await command(...words(hours))).token}`;
+      } catch (error) {
+        const canPresign = !resource.endsWith("/") && shortTimes().some(([time]) => time === Number(hours));
+        if (Object(error).coded?.code !== "needs-upgrade" || !canPresign) throw error;
+        return presignedUrl(resource, hours);
+      }
+    },
+    result: url => [copyField(t("Link"), url), localWarning(url), hint(new URL(url).search
+      ? t("Until all nodes are upgraded, a link also ends with your session.")
+      : t("Copy it now: it is not shown again. You can revoke it under Links."))],
   };
+}
+
+/** @param {string} resource @param {string} hours */
+async function presignedUrl(resource, hours) {
+  // Browsers read text without a charset as Windows-1252.
+  const type = (await s3("HEAD", resource)).header("content-type");
+  const query = /^text\/(?!html)[^;]+$/.test(type) ? {"response-content-type": `${type}; charset=utf-8`} : {};
+  return presign(resource, Number(hours) * HOUR_S, query, {origin: publicEndpoint()});
 }
 
 /** For a login with an access key, which has no account to keep links in. @param {string} resource @returns {ActionOptions} */
@@ -33,12 +51,7 @@ const presignedLink = resource => ({
   description: t("Anyone with the link can read the file until the link expires or your key is deleted."),
   fields: () => dropdown(t("Expires after"), "hours", shortTimes(), 168),
   args: ({hours}) => ["aws", "s3", "presign", `s3://${resource}`, "--expires-in", Number(hours) * HOUR_S],
-  async run({hours}) {
-    // Browsers read text without a charset as Windows-1252.
-    const type = (await s3("HEAD", resource)).header("content-type");
-    const query = /^text\/(?!html)[^;]+$/.test(type) ? {"response-content-type": `${type}; charset=utf-8`} : {};
-    return presign(resource, Number(hours) * HOUR_S, query, {origin: publicEndpoint()});
-  },
+  run: ({hours}) => presignedUrl(resource, hours),
   result: url => [copyField(t("Link"), url), localWarning(url)],
 });
 

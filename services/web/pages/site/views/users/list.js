@@ -94,7 +94,7 @@ export function userActions({name, role, suspended, last_login_ms}, isOnOwnPage)
     action(t("Set role"), {icon: "shield", title: t("Role of {}", name), fields: () => roleChoices(role), args: values => ["trousseau", "user", "role", name, values.role]}),
     action(t("Add to a group"), {icon: "users", fields: () => field(t("Group"), "group"), args: ({group}) => ["trousseau", "user", "group", "add", group, name]}),
     !suspended && action(last_login_ms ? t("New recovery link") : t("New invitation link"), {
-      icon: "link", description: t("Whoever has the link can set a new login for {}. It replaces earlier links.", name),
+      icon: "link", description: t("Anyone who has the link can set a new login for {}. It replaces earlier links.", name),
       args: () => ["trousseau", "user", "invite", name], result: invitationResult,
     }),
     suspended && action(t("Resume"), {
