@@ -2,7 +2,7 @@
 
 with LoginCluster.start(directory) as cluster:
     ana = cluster.member("ana", "staff")
-    cluster[0].run_json("app", "install", ..., "--site", "wiki", "--login", "staff", "--require-login")
+    cluster[0].run_json("app", "install", ..., "--site=wiki", "--login=staff", "--require-login")
     page = ScriptedBrowser(cluster, ana).open(cluster.url("wiki") + "/page")
 
 The nodes have the same https port, each at its own loopback address.
@@ -52,7 +52,7 @@ class LoginCluster(Cluster):
         return f"https://{site}.{DOMAIN}:{self.ports[0]}"
 
     def member(self, name, *groups, options=()):
-        """Creates a user, and the groups that this method has not created yet. Returns a session."""
+        """Creates a user, and each group at its first use. Returns a session."""
         session = new_user(self[0], name, *options)
         for group in groups:
             if group not in self.groups:
