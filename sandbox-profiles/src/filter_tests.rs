@@ -307,6 +307,8 @@ fn no_service_may_make_supervisor_calls() {
                 // Used between its own threads before Ready, in https for clients of other nodes,
                 // and in http3 for its connections to web.
                 "s3-frontend" | "web" | "pages" | "https" | "http3" => "socketpair",
+                // For the connections of applications.
+                "ldap" => "socketpair",
                 _ => "",
             };
             assert!(

@@ -19,6 +19,7 @@ const RIGHTS: &[(&str, &str)] = &[
     ("bus", "socketpair"),
     ("https", "socketpair"),
     ("http3", "socketpair"),
+    ("ldap", "socketpair"),
     ("functions", "socketpair"),
     ("functions", "socket-unix"),
     ("functions", "bind-abstract"),
