@@ -1,13 +1,18 @@
-//! Packs the program's relative relocations (`DT_RELR`) where the C library supports that.
+//! Makes the program smaller, as far as the C library and the linker allow.
 //!
-//! Unpacked, their table takes 1.5 MB, which every process reads at its start.
+//! It packs the relative relocations (`DT_RELR`), whose 1.5 MB every process would read at its
+//! start. It also folds identical functions and constants, as Rust does by default with MSVC: an
+//! appliance keeps the program in memory, and each process has a copy of the relocated constants.
 
 use std::env;
+use std::path::PathBuf;
 use std::process::Command;
 
 /// A static program relocates itself with glibc's code. Earlier versions ignore `DT_RELR`, and the
 /// program would crash.
 const GLIBC_MIN: (u32, u32) = (2, 36);
+/// LLD has this option, and GNU ld does not.
+const FOLD_DUPLICATES: &str = "-Wl,--icf=all,--ignore-data-address-equality";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
@@ -15,6 +20,26 @@ fn main() {
     if is_native && host_glibc().is_some_and(|version| version >= GLIBC_MIN) {
         println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
     }
+    let is_release = env::var("PROFILE").is_ok_and(|profile| profile == "release");
+    if is_native && is_release && linker_accepts(FOLD_DUPLICATES) == Some(true) {
+        println!("cargo::rustc-link-arg-bins={FOLD_DUPLICATES}");
+    }
+}
+
+/// Links an empty program with the settings of this build, and with `option`.
+fn linker_accepts(option: &str) -> Option<bool> {
+    let directory = PathBuf::from(env::var_os("OUT_DIR")?);
+    let source = directory.join("empty.rs");
+    std::fs::write(&source, "fn main() {}").ok()?;
+    let flags = env::var("CARGO_ENCODED_RUSTFLAGS").ok()?;
+    let output = Command::new(env::var_os("RUSTC")?)
+        .args(flags.split_terminator('\x1f'))
+        .args(env::var("RUSTC_LINKER").map(|path| format!("-Clinker={path}")))
+        .arg(format!("-Clink-arg={option}"))
+        .arg("--out-dir")
+        .args([directory, source])
+        .output();
+    Some(output.ok()?.status.success())
 }
 
 /// The major and minor version of the build machine's glibc.
