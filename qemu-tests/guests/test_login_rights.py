@@ -30,6 +30,7 @@ def cluster(tmp_path_factory):
     with LoginCluster.start(tmp_path_factory.mktemp("cluster")) as cluster:
         add_users(cluster[0])
         yield cluster
+        assert "filter violation" not in cluster[0].log()
 
 
 def add_users(node):

@@ -100,7 +100,6 @@ impl AppsJobs {
         // trial. A sync waits for the catalogue's lock, and reloads the committed versions.
         if has_command_ended
             && (Catalog(&settings.data).has_proposal()
-                || !Catalog(&settings.data).marked_logins().is_empty()
                 || StoredServices::of(&settings.data).has_trial())
             && !self.0.contains_key(&Kind::Sync)
             && let Err(error) = self.start(Request::Sync, settings, init)
