@@ -256,7 +256,12 @@ def exercise_public_homes(learner):
     """Port forwarding, DNS records, external reachability tests, and a forwarded visitor. Returns
     the logs."""
     with public_homes(learner / "trousseau") as homes:
-        home, _ = home_behind_carrier_nat(homes, listen="[::]")
+        home, url = home_behind_carrier_nat(homes, listen="[::]")
+        wait_until(
+            lambda: homes.fetch(url) and re.search("profile=https .* syscall=socketpair", home.log()),
+            120,
+            "the other home forwards a visitor",
+        )
         home.router.port_control = False
         home.router.restart()
         homes.internet.set_records("long", *(f"10.0.0.{last}" for last in range(60)))

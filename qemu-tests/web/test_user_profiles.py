@@ -181,6 +181,7 @@ def test_address_of_a_thief_does_not_undo_a_recovery(home, relay):
 
 def test_recovery_is_limited_and_reveals_no_account(home, relay):
     member(home, "boss", "--role", "inspect")
+    home.kill("accounts")  # It has counted the requests of earlier tests.
     member(home, "hal")
     member(home, "last")
     invite(home, "new")
