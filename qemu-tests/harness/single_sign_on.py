@@ -28,6 +28,8 @@ def address(node):
 
 
 class LoginCluster(Cluster):
+    address = staticmethod(address)
+
     @classmethod
     @contextmanager
     def start(cls, directory, nodes=1, config="", **options):
@@ -65,7 +67,7 @@ class LoginCluster(Cluster):
         """One response, with the further attributes `body` and `url`."""
         parts = urlsplit(url)
         with closing(http.client.HTTPConnection(parts.netloc)) as client:
-            client.sock = connect(self.ports[node], parts.hostname, self.outside.client_tls(), address(node))
+            client.sock = connect(self.ports[node], parts.hostname, self.outside.client_tls(), self.address(node))
             target = (parts.path or "/") + (parts.query and f"?{parts.query}")
             client.request(method or ("GET" if body is None else "POST"), target, body, dict(headers))
             response = client.getresponse()
