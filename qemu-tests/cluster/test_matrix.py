@@ -1,10 +1,11 @@
-"""The Matrix homeserver of docs/operations/matrix.md survives the loss of its site without losing
+"""The Matrix homeserver of docs/recipes/matrix.md survives the loss of its site without losing
 an acknowledged message or upload."""
 
 import http.client
 import itertools
 import json
 import os
+import shutil
 import socket
 import ssl
 import time
@@ -12,44 +13,28 @@ from contextlib import ExitStack, closing, suppress
 
 import pytest
 
-import images
 from cluster import Writers
 from guests import app_install
-from home import REPOSITORY, Home, wait_until
+from home import Home, wait_until
 from homes import Homes
 from internet import Internet
 from outside import DOMAIN
+from recipes import RECIPES
+from recipes.matrix import CLIENT, images
 from replicated import owner
 from router import Router
 
-COMPOSE = REPOSITORY / "docs/examples/matrix.yaml"
 SERVER_NAME, SITE, BUCKET = "home.test", "matrix.web.localhost", "matrix-media"
 USER, PASSWORD = "cook", "correct-horse-battery"
-CLIENT = "/_matrix/client/v3"
 RECOVERY_TIMEOUT = 300
 DELAY = 0.01
 """The network delay in each direction, in seconds."""
 
 
-def postgres_image():
-    data = "/var/lib/postgresql/data"
-    return images.build(
-        "postgres:15-bookworm",
-        images.debian("postgresql-15"),
-        command=["postgres"],
-        ports=["5432/tcp"],
-        volumes={data: "postgres"},
-        users={"postgres": (999, "/var/lib/postgresql")},
-        Env=[f"PATH=/usr/lib/postgresql/15/bin:{images.PATH}", f"PGDATA={data}"],
-        StopSignal="SIGINT",
-    )
-
-
-def install_matrix(home, compose=COMPOSE, name=SERVER_NAME):
-    home.run_json("bucket", "create", BUCKET)
-    options = ["--site", "matrix", "--bucket", f"synapse={BUCKET}", "--env", f"SERVER_NAME={name}"]
-    options += ["--internet-for", "synapse", "--connect", "synapse=*:8448"]
-    app_install(home, "matrix", compose, images.synapse(), postgres_image(), *options)
+def install_matrix(home, recipe="matrix", name=SERVER_NAME):
+    home.run_json("config", "set", "--cluster", "console.url=https://console.web.localhost")
+    home.run_json("user", "group", "create", "members")
+    app_install(home, "matrix", "--recipe", recipe, *images(), "--env", f"SERVER_NAME={name}")
 
 
 class Unavailable(Exception):
@@ -214,11 +199,12 @@ def test_two_homeservers_federate(tmp_path):
         # The nodes' own certificate authorities are valid only for local names.
         for client in clients:
             client.tls.check_hostname, client.tls.verify_mode = False, ssl.CERT_NONE
-        setting = "federation_verify_certificates: false\n      trusted_key_servers:"
-        (compose := tmp_path / "matrix.yaml").write_text(COMPOSE.read_text().replace("trusted_key_servers:", setting))
+        recipe = shutil.copytree(RECIPES / "matrix", tmp_path / "matrix")
+        with (recipe / "settings.yaml").open("a") as settings:
+            settings.write("federation_verify_certificates: false\n")
         stack.enter_context(internet.entered())
         for client in clients:
-            install_matrix(client.homes[0], compose, client.site)
+            install_matrix(client.homes[0], recipe, client.site)
             log_in(client, client.homes[0])
             assert client.request_json(0, "GET", "/.well-known/matrix/server") == {"m.server": f"{client.site}:443"}
         one, other = clients

@@ -1,9 +1,4 @@
-# A Matrix homeserver: Synapse with PostgreSQL, and media in a bucket. See docs/operations/matrix.md.
-#
-#   trousseau bucket create matrix-media
-#   trousseau app install matrix.yaml --site matrix --bucket synapse=matrix-media --env SERVER_NAME=example.org
-#
-# Trousseau generates the secrets in this file at the first installation, and keeps them.
+# The example that the manual had before the recipe `matrix`. Its installations must stay updatable.
 name: matrix
 
 services:
