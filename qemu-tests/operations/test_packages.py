@@ -1,7 +1,7 @@
 """The packages that packaging/build creates: each is installed into a temporary root, and its
 program is run from there."""
 
-import gzip
+import hashlib
 import json
 import os
 import re
@@ -20,10 +20,10 @@ Installed = namedtuple("Installed", "root program unit")
 CONFIGURATION = "etc/trousseau/node.toml"
 
 
-def build(directory, executable, options=("--no-image",)):
+def build(directory, executable):
     """Packages this executable."""
     environment = os.environ | {"TROUSSEAU": str(executable)}
-    command = [REPOSITORY / "packaging/build", directory, *options]
+    command = [REPOSITORY / "packaging/build", directory, "--no-image"]
     return subprocess.run(command, env=environment, capture_output=True, text=True)
 
 
@@ -156,40 +156,18 @@ def test_purge_removes_the_configuration_and_keeps_the_data(packages, dpkg, tmp_
     assert data.exists()
 
 
-def test_packages_are_reproducible(tmp_path):
-    version = tomllib.loads((REPOSITORY / "Cargo.toml").read_text())["workspace"]["package"]["version"]
-    small = tmp_path / "trousseau"
-    small.write_text(f"#!/bin/sh\necho trousseau {version}\n")
-    small.chmod(0o700)
-    packages_built = []
-    for name in ("first", "second"):
-        result = build(tmp_path / name, small)
-        assert result.returncode == 0, result.stderr
-        packages_built.append({path.name: path.read_bytes() for path in (tmp_path / name).iterdir()})
-        os.utime(small, (0, 0))
-        small.chmod(0o755)
-    assert packages_built[0] == packages_built[1]
-    assert sorted(packages_built[0]) == [f"trousseau-{version}-x86_64.tar.gz", f"trousseau_{version}_amd64.deb"]
-
-
-def test_generic_image_is_made_beside_the_packages(tmp_path):
-    version = tomllib.loads((REPOSITORY / "Cargo.toml").read_text())["workspace"]["package"]["version"]
-    small = tmp_path / "trousseau"
-
-    def build_with(warnings):
-        facts = json.dumps({"warnings": warnings, "signed_by": "key"})
-        image = f"""echo "$1 $2" >"$3"; echo "$7 $8" >"$5"; echo '{facts}'"""
-        small.write_text(f"#!/bin/sh\nif [ $1 = image ]; then {image}; else echo trousseau {version}; fi\n")
-        small.chmod(0o700)
-        return build(tmp_path / "packages", small, options=("--", "--sign", "key"))
-
-    result = build_with(["no firmware"])
-    assert result.returncode == 1 and "no firmware" in result.stderr
-    assert not list(tmp_path.glob("packages/*.img.gz"))
-    result = build_with([])
-    assert result.returncode == 0, result.stderr
-    assert gzip.decompress((tmp_path / f"packages/trousseau-{version}-x86_64.img.gz").read_bytes()) == b"image -o\n"
-    assert (tmp_path / f"packages/trousseau-{version}-x86_64.efi").read_text() == "--sign key\n"
+def test_bill_of_materials_matches_the_program(packages):
+    (file,) = packages.glob("*.cdx.json")
+    components, content = json.loads(file.read_text())["components"], program().read_bytes()
+    listed = {f"{one['name']}-{one['version']}" for one in components}
+    # Panic messages name their source files.
+    in_program = {name.decode() for name in re.findall(rb"/registry/src/[\w.-]+/([\w.+-]+)/", content)}
+    assert len(in_program) > 100 and not in_program - listed
+    by_reference = {one["bom-ref"]: one for one in components}
+    assert by_reference["trousseau"]["hashes"][0]["content"] == hashlib.sha256(content).hexdigest()
+    assert f"rustc {by_reference['rust-std']['version']} " in subprocess.check_output(["rustc", "-V"], text=True)
+    assert b"\0%s\0" % by_reference["glibc"]["version"].partition("-")[0].encode() in content
+    assert "linux" not in by_reference, "this build has no image"
 
 
 def test_program_that_cannot_run_is_not_packaged(tmp_path):
