@@ -6,7 +6,6 @@ import json
 import os
 import re
 import secrets
-import shutil
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -96,7 +95,7 @@ def result(home, key, *args, **input):
 @contextmanager
 def launch_chromium(*args: str) -> Iterator[Browser]:
     with sync_playwright() as playwright:
-        yield playwright.chromium.launch(executable_path=shutil.which("chromium"), args=args)
+        yield playwright.chromium.launch(executable_path=Path(__file__).with_name("lean-chromium"), args=args)
 
 
 @contextmanager

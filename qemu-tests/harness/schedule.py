@@ -1,8 +1,10 @@
 """A pytest plugin that assigns the test files to parallel workers, and prints how long each file
 took."""
 
+import gc
 import os
 import re
+import sys
 from collections import Counter
 from itertools import chain
 from pathlib import Path
@@ -12,10 +14,10 @@ from xdist.scheduler import LoadFileScheduling
 
 QEMU_GROUPS = [
     ["test_machine.py", "test_disk_encryption.py", "test_ktls.py", "test_secure_boot.py", "test_tpm.py"],
-    ["test_profiles.py", "test_machine_limits.py", "test_withdrawal.py", "test_aarch64.py",
+    ["test_profiles.py", "test_machine_limits.py", "test_drives.py", "test_withdrawal.py", "test_aarch64.py",
      "test_appliance_processes.py", "test_debian.py"],
     ["test_machine_guests.py", "test_machine_hardware.py", "test_setup.py", "test_power_cut.py",
-     "test_three_machines.py", "test_drives.py", "test_appliance.py"],
+     "test_three_machines.py", "test_appliance.py"],
 ]
 """The files that run QEMU; their tests get the marker `qemu`. One worker runs each group, and no
 other test runs meanwhile: an emulated computer that is starved of CPU time misses timeouts, and its
@@ -36,15 +38,34 @@ SLOW_FILES = [
     "test_over_ssh.py", "test_idle.py", "test_scripts.py", "test_slow_links.py", "test_disks.py",
     "test_console_cluster.py", "test_idle_node.py", "test_self_service.py", "test_handover.py",
     "test_contexts.py", "test_login_rights.py", "test_site_login.py", "test_ldap.py", "test_openid_provider.py",
-    "test_public_console.py", "test_scheduled_backups.py",
+    "test_public_console.py", "test_calls_media.py", "test_scheduled_backups.py", "test_image.py",
+    "test_console_overview.py", "test_listing.py", "test_debug_ssh.py", "test_bad_input.py", "test_apps.py",
+    "test_console_trash.py", "test_links_and_erasure.py", "test_firefox.py", "test_console_logins.py",
+    "test_command_line_clients.py",
+    "test_router.py", "test_http_versions.py", "test_matrix_recipe.py", "test_git_recipe.py",
 ]
 """Slow files start next, so that no worker is left running one alone at the end."""
 
 CPU_TIME = "cpu_time"
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Each worker imports all test files. Their rewritten assertions are cached even with
+    PYTHONDONTWRITEBYTECODE, which container images often set. The imported objects live until the
+    end, so the garbage collector need not visit them."""
+    setting, sys.dont_write_bytecode = sys.dont_write_bytecode, False
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        sys.dont_write_bytecode = setting
+        gc.freeze()
+        gc.enable()
+
+
 def pytest_ignore_collect(collection_path, config):
-    """Skips unneeded files, because each worker needs ten seconds to import all of them."""
+    """Skips unneeded files, because each worker needs seconds to import all of them."""
     if re.fullmatch(r"qemu( and not long)?", config.option.markexpr) and collection_path.match("test_*.py"):
         return collection_path.name not in chain(*QEMU_GROUPS) or None
     return None

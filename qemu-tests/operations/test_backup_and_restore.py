@@ -10,9 +10,10 @@ import pytest
 from botocore.exceptions import ClientError
 
 from cluster import Cluster, Writers
-from home import USERS, Home, wait_until
+from home import Home, wait_until
 from outside import Outside
 from samples import bytes_of
+from variants import UNPRIVILEGED_THEN_ROOT
 
 PART = 5 << 20
 VERSIONS = 16
@@ -73,7 +74,7 @@ def contents(s3):
     return seen
 
 
-@pytest.mark.parametrize("user", USERS)
+@pytest.mark.parametrize("user", UNPRIVILEGED_THEN_ROOT)
 def test_restored_node_looks_the_same_to_clients(user, tmp_path):
     tmp_path.chmod(0o777)
     with Home.start(user=user) as home, Home.start(user=user) as other:

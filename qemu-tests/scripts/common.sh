@@ -10,7 +10,7 @@ if [[ -n ${CI:-} && -z ${CARGO_TARGET_DIR:-} && -z $(git status --porcelain) ]];
     git init --quiet "$cache/checkout"
     git -C "$cache/checkout" fetch --quiet --update-shallow "$PWD" HEAD
     git -C "$cache/checkout" checkout --quiet --force FETCH_HEAD
-    git -C "$cache/checkout" clean --quiet -fdx
+    git -C "$cache/checkout" clean --quiet -fdx --exclude='/qemu-tests/**/__pycache__'
     CARGO_TARGET_DIR=$cache/target exec "$cache/checkout/${script#"$PWD"/}" "$@"
 fi
 target=${CARGO_TARGET_DIR:-$PWD/target}
@@ -60,7 +60,7 @@ quick_checks() {
     step "formatting" cargo fmt --all --check
     step "the simulation's planted bugs still apply" git apply --check -C1 qemu-tests/simulation/planted-bugs.patch
     step "lints of Python" "$venv/bin/ruff" check --quiet --no-cache
-    step "types of Python" "$venv/bin/mypy" --strict --cache-dir "$target/qemu-tests/mypy" "$launchers" benches/{beside_docker,beside_patroni,generated_site,real_clients}.py packaging/manual
+    step "types of Python" "$venv/bin/mypy" --strict --cache-dir "$target/qemu-tests/mypy" "$launchers" benches/{beside_docker,beside_patroni,generated_site,real_clients}.py services/operator/apps/recipes/mail/*.py services/operator/apps/recipes/matrix/*.py packaging/manual packaging/*.py
     step "lints, unit and property tests" env PROPTEST_RNG_SEED=1 qemu-tests/unit-tests.py
 }
 

@@ -10,6 +10,7 @@ import pytest
 
 from console import SITE, command, console_options, fetch, scrape, send, sign
 from home import REPOSITORY, Home
+from variants import long
 
 REFERENCE = (REPOSITORY / "docs/reference/command-line.md").read_text()  # generated from the definitions
 HIDDEN = ["findings", "signed", "help", "server upload"]
@@ -54,13 +55,17 @@ def test_incomplete_commands_and_help_do_not_crash_the_service(home):
             assert command(home, key, group, *rest).keys() == {"denied", "coded"}
 
 
-def test_invalid_and_unprivileged_keys_can_run_no_command(home):
-    wrong = [{"secret_key": "wrong"}, {"access_key": "unknown"}, home.run_json("key", "create", "outsider")]
+@pytest.mark.parametrize("every_combination", [False, long(True)])
+def test_invalid_and_unprivileged_keys_can_run_no_command(home, every_combination):
+    """The short variant tries all arguments only with the key that passes authentication."""
+    outsider = home.run_json("key", "create", f"outsider-{every_combination:d}")
+    arguments = [[], ["home"], ["home/secret"], ["home", "on"]]
     assert len(COMMANDS) > 50
-    for key in (home.ready | fields for fields in wrong):
+    for fields in {"secret_key": "wrong"}, {"access_key": "unknown"}, outsider:
+        key = home.ready | fields
         assert scrape(home, key)[0] == 401
         for args in COMMANDS:
-            for rest in ([], ["home"], ["home/secret"], ["home", "on"]):
+            for rest in arguments if every_combination or fields is outsider else arguments[:1]:
                 assert command(home, key, *args, *rest).keys() == {"denied", "coded"}, args
 
 
