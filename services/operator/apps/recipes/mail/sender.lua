@@ -1,0 +1,21 @@
+-- Postfix checks that a member owns the envelope's sender. This extends it to the From header,
+-- which recipients see and DKIM vouches for.
+local function without_tag(address)
+  return (address:lower():gsub('%+[^@]*@', '@'))
+end
+
+rspamd_config:register_symbol({
+  name = 'MEMBER_FROM',
+  type = 'prefilter',
+  callback = function(task)
+    local user = task:get_user()
+    if not user then return end
+    local sender = ((task:get_from({'smtp', 'orig'}) or {})[1] or {}).addr or ''
+    -- A read receipt has no sender.
+    if sender == '' then sender = user .. '@' .. os.getenv('DOMAIN') end
+    local authors = task:get_from({'mime', 'orig'}) or {}
+    if task:get_header_count('From') ~= 1 or #authors ~= 1 or without_tag(authors[1].addr) ~= without_tag(sender) then
+      task:set_pre_result('reject', 'The From header must be the address of the sender')
+    end
+  end,
+})
