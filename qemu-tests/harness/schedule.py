@@ -35,6 +35,7 @@ SLOW_FILES = [
     "test_nat.py", "test_like_docker.py", "test_application_placement.py", "test_operation.py",
     "test_placement.py", "test_recovery.py", "test_faults.py", "test_full_disk.py", "test_data_safety.py",
     "test_cluster.py", "test_alerts.py", "test_monitoring.py", "test_remote_services.py", "test_home_servers.py",
+    "test_mail_recipe.py",
     "test_over_ssh.py", "test_idle.py", "test_scripts.py", "test_slow_links.py", "test_disks.py",
     "test_console_cluster.py", "test_idle_node.py", "test_self_service.py", "test_handover.py",
     "test_contexts.py", "test_login_rights.py", "test_site_login.py", "test_ldap.py", "test_openid_provider.py",

@@ -1,5 +1,4 @@
-# Mail for one domain: Postfix receives and submits, and Dovecot stores each message encrypted with
-# its user's key. docs/operations/mail.md has the command that installs this file.
+# The example of earlier releases. test_mail_recipe.py moves an installation of it to the recipe.
 #
 # The image supplies only Debian 12's Postfix 3.7 and Dovecot 2.3. Its own scripts and settings are
 # not used. `$$` is a `$` that Compose does not replace.
