@@ -34,7 +34,7 @@ DELAY = 0.01
 def install_matrix(home, recipe="matrix", name=SERVER_NAME):
     home.run_json("config", "set", "--cluster", "console.url=https://console.web.localhost")
     home.run_json("user", "group", "create", "members")
-    app_install(home, "matrix", "--recipe", recipe, *images(), "--env", f"SERVER_NAME={name}")
+    app_install(home, "matrix", "--recipe", recipe, *images(), f"--env=SERVER_NAME={name}")
 
 
 class Unavailable(Exception):

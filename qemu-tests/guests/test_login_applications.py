@@ -1,4 +1,4 @@
-"""One account opens real applications, with the recipes of docs/operations/single-sign-on.md."""
+"""One account opens real applications, as docs/operations/single-sign-on.md describes."""
 
 import imaplib
 import json
@@ -16,6 +16,7 @@ from home import wait_until
 from login_pages import log_out, open_account, open_invitation, submit
 from logins import PASSWORD, LoginRefused, log_in, post_signed
 from ports import free_port
+from recipes import install
 from replicated import owner
 from single_sign_on import LoginCluster
 
@@ -33,14 +34,9 @@ class Apache:
 
 class Gitea:
     def __init__(self, cluster):
-        self.url, path = cluster.url("git"), "/user/oauth2/trousseau"
-        self.login_url = self.url + path
-        options = ["--port", 3000, "--site", "git", "--login-redirect", f"{path}/callback"]
-        app_install(cluster[0], "git", images.gitea(), *options, "--env", f"ROOT_URL={self.url}/", *LOGIN)
-        script = """gitea admin auth add-oauth --name trousseau --provider openidConnect --scopes profile,email \
-            --key "$OIDC_CLIENT_ID" --secret "$OIDC_CLIENT_SECRET" --auto-discover-url "$OIDC_DISCOVERY_URL" """
-        added = cluster[0].trousseau("app", "exec", "git", "--user", "git", "--", "sh", "-c", script, within=120)
-        assert added.returncode == 0, added.stdout + added.stderr
+        self.url = cluster.url("git")
+        self.login_url = f"{self.url}/user/oauth2/trousseau"
+        install(cluster, "git", "--env=GROUP=staff", f"--listen=127.0.0.1:{free_port()}:2222")
 
     def account(self, page):
         page.wait_for_url(f"{self.url}/")
@@ -51,15 +47,14 @@ class Synapse:
     def __init__(self, cluster):
         self.cluster, self.url = cluster, cluster.url("matrix")
         self.login_url = f"{self.url}/_matrix/client/v3/login/sso/redirect?redirectUrl={self.url}/health"
-        options = ["--port", 8008, "--site", "matrix", "--login-redirect", "/_synapse/client/oidc/callback"]
-        files = [images.FILES / "synapse-login.yaml", images.synapse()]
-        app_install(cluster[0], "matrix", *files, *options, "--env", f"URL={self.url}", *LOGIN)
+        install(cluster, "matrix", "--env=GROUP=staff")
 
     def account(self, page):
+        page.get_by_role("link", name="Continue").click()
         page.wait_for_url(lambda url: "loginToken=" in url)
         login = {"type": "m.login.token", "token": dict(parse_qsl(urlsplit(page.url).query))["loginToken"]}
         response = self.cluster.request(f"{self.url}/_matrix/client/v3/login", json.dumps(login))
-        return json.loads(response.body)["user_id"].removeprefix("@").removesuffix(":home.test")
+        return json.loads(response.body)["user_id"].removeprefix("@").partition(":")[0]
 
 
 class Dovecot:

@@ -13,7 +13,7 @@ from images import add, build, conda, copied, debian, fingerprint, layer
 from recipes import RecipeClient
 from single_sign_on import ScriptedBrowser
 
-ANSWERS = {"GROUP": "members"}
+ANSWERS = {}
 WRITES_PER_PUSH = 10
 """A push starts Gitea's program three times, as hooks, so the other words become comments."""
 

@@ -8,7 +8,7 @@ from outside import DOMAIN
 from recipes import RecipeClient, postgresql
 from single_sign_on import ScriptedBrowser
 
-ANSWERS = {"GROUP": "members", "SERVER_NAME": DOMAIN}
+ANSWERS = {"SERVER_NAME": DOMAIN}
 CLIENT = "/_matrix/client/v3"
 
 
