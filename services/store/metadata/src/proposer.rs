@@ -3,14 +3,14 @@
 
 use crate::clock::{Clock, StoreClock};
 use crate::error::{refused, unavailable};
-use crate::releases::Releases;
+use crate::releases::{REPORT_POLL_INTERVAL, REPORT_TIMEOUT, Releases};
 use metadata_raft::Error;
 use metadata_raft::{Consensus, Group, Shard, Store, raft_id_of};
 use metadata_raft::{PeerLinkError, PeerLinks};
 use metadata_state::{AnyChange, Command, Outcome};
 use protocol::cluster::Roster;
-use protocol::metadata::{BucketId, Call, MetadataError, Reply, Request, scope};
-use protocol::peers::{PeersAnswer, PeersCall};
+use protocol::metadata::{BucketId, Call, MetadataError, Operation, Reply, Request, scope};
+use protocol::peers::{LEASE_MS, PeersAnswer, PeersCall};
 use protocol::release;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -33,6 +33,9 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long to wait for a former leader's response after another node has become the leader. The
 /// response may already be in flight.
 const FORMER_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same for a change of the registry. A former leader acknowledges it only after the registry
+/// leases have expired and each shard has committed an entry.
+const FORMER_REGISTRY_LEADER_TIMEOUT: Duration = Duration::from_millis(2 * LEASE_MS);
 
 /// Why this node did not carry out a request.
 #[derive(Debug)]
@@ -166,6 +169,41 @@ impl Proposer {
     pub(crate) fn all_support(&self, release: u32) -> bool {
         let is_membership_known = self.roster().borrow().is_some() || self.is_alone();
         is_membership_known && self.peers_supporting(release).len() == self.others().len()
+    }
+
+    /// Whether gossip is likely to report a missing release soon, as just after a node has joined.
+    pub(crate) fn expects_releases(&self) -> bool {
+        let roster_version = self.roster().borrow().as_ref().map_or(0, |one| one.version);
+        !self.all_support(release::FIRST)
+            && Instant::now() < self.releases.record_unreported(roster_version)
+    }
+
+    /// Like [`Self::all_support`], but first waits up to [`REPORT_TIMEOUT`] for expected releases.
+    pub(crate) async fn wait_for_support(&self, release: u32) -> bool {
+        let until = Instant::now() + REPORT_TIMEOUT;
+        while !self.all_support(release) {
+            if self.has_member_before(release)
+                || !self.expects_releases()
+                || Instant::now() >= until
+            {
+                return false;
+            }
+            tokio::time::sleep(REPORT_POLL_INTERVAL).await;
+        }
+        true
+    }
+
+    /// The error for a call that needs `release`, after [`Self::wait_for_support`] has failed. It is
+    /// `too_old` only if a member is known to run an earlier release.
+    pub(crate) fn release_error(&self, release: u32, too_old: MetadataError) -> MetadataError {
+        if self.has_member_before(release) {
+            return too_old;
+        }
+        let mut others = self.other_members().into_iter();
+        match others.find(|one| !self.peer_supports(one.0, release)) {
+            Some((_, name)) => unavailable(format!("node {name} has not reported its release yet")),
+            None => unavailable("a node has not reported its release yet"),
+        }
     }
 
     /// Whether a member is known to run a release before `release`.
@@ -402,7 +440,7 @@ impl Proposer {
                 };
                 let answer = tokio::select! {
                     answer = self.call_if_supported(&leader, call, timeout) => answer,
-                    other = wait_for_new_leader(group, &leader) => {
+                    other = wait_for_new_leader(group, &leader, call) => {
                         let why = format!("node {leader} did not respond, and {other} is now the leader");
                         Err(PeerLinkError::Lost(why.into()))
                     }
@@ -491,7 +529,7 @@ impl Proposer {
 /// Returns the name of the new leader, once a node other than `asked` has led the shard for a
 /// while, as far as this node knows. A disconnected leader sends no response, and without this
 /// function a caller would wait for it long after its replacement.
-async fn wait_for_new_leader(group: &Group, asked: &str) -> String {
+async fn wait_for_new_leader(group: &Group, asked: &str, call: &PeersCall) -> String {
     let before = group.leader();
     loop {
         // Most responses arrive before this check. Also, this node learns of a new leader a moment
@@ -501,11 +539,29 @@ async fn wait_for_new_leader(group: &Group, asked: &str) -> String {
         let another = now.filter(|now| now != asked && before.as_ref() != Some(now));
         // The wait has a limit even if no other node leads, because the leader may have changed
         // between the check and this wait.
-        let changed =
-            tokio::time::timeout(FORMER_LEADER_TIMEOUT, group.wait_for_leader_change()).await;
+        let limit = match another.is_some() && changes_registry(call) {
+            true => FORMER_REGISTRY_LEADER_TIMEOUT,
+            false => FORMER_LEADER_TIMEOUT,
+        };
+        let changed = tokio::time::timeout(limit, group.wait_for_leader_change()).await;
         if let (Some(another), Err(_)) = (another, changed) {
             return another;
         }
+    }
+}
+
+/// Whether the response waits for the holders of registry leases.
+fn changes_registry(call: &PeersCall) -> bool {
+    let PeersCall::Ask { call, .. } = call else {
+        return false;
+    };
+    match &call.operation {
+        Operation::Change(change) => change.bucket().is_none(),
+        Operation::ChangeUsers(_)
+        | Operation::CreateBucket { .. }
+        | Operation::PutVersioning { .. }
+        | Operation::DeleteBucket { .. } => true,
+        _ => false,
     }
 }
 

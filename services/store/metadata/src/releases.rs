@@ -3,14 +3,24 @@
 
 use crate::state_file::StateFile;
 use metadata_raft::PeerLinks;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long gossip may take to report a running member after a change of the roster. It covers three
+/// announcements, because the first is often lost.
+pub(crate) const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval of the checks for such a report.
+pub(crate) const REPORT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The last known release of the other members, by Raft ID.
 pub(crate) struct Releases {
     file: StateFile,
     stored: RefCell<BTreeMap<u64, u32>>,
+    /// The last version of the roster with an unreported member, and when this node first saw it.
+    unreported: Cell<Option<(u64, Instant)>>,
 }
 
 impl Releases {
@@ -18,7 +28,22 @@ impl Releases {
         let file = StateFile::new(data_dir, "releases");
         // Without the file, a member is assumed to run an old release until gossip reports it.
         let stored = RefCell::new(file.read().ok().flatten().unwrap_or_default());
-        Self { file, stored }
+        Self {
+            file,
+            stored,
+            unreported: Cell::new(None),
+        }
+    }
+
+    /// Records that this version of the roster has a member of unknown release. Returns the time
+    /// after which that member counts as offline.
+    pub(crate) fn record_unreported(&self, roster_version: u64) -> Instant {
+        let since = match self.unreported.get() {
+            Some((version, since)) if version == roster_version => since,
+            _ => Instant::now(),
+        };
+        self.unreported.set(Some((roster_version, since)));
+        since + REPORT_TIMEOUT
     }
 
     /// The release of a member: from gossip, falling back to the stored value.

@@ -8,6 +8,7 @@
 
 use crate::error::{refused, unavailable};
 use crate::proposer::Proposer;
+use crate::releases::REPORT_POLL_INTERVAL;
 use metadata_raft::Error;
 use metadata_state::{AnyChange, ClusterChange, Outcome};
 use protocol::cluster::{ClusterId, NODES_MAX, NodeEntry, NodeKey, NodeStatus, Roster, address_of};
@@ -318,7 +319,11 @@ impl Cluster {
                 self.proposer.peer_links().learn_releases(&members);
                 self.proposer.save_releases().await;
             }
-            self.proposer.tick(POLL_INTERVAL).await;
+            let interval = match self.proposer.expects_releases() {
+                true => REPORT_POLL_INTERVAL,
+                false => POLL_INTERVAL,
+            };
+            self.proposer.tick(interval).await;
         }
     }
 

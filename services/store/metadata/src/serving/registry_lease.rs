@@ -29,12 +29,16 @@
 //! - A new leader does not know the leases that its predecessor granted. All of them were requested
 //!   before it became leader. So at its first change it waits until they have expired, and then
 //!   takes step 4.
+//! - A leader that is replaced after step 1 does not know the leases that its successor grants.
+//!   Those for an older revision were requested before the commit. So it also waits until they have
+//!   expired, and then takes step 4.
 //! - Clocks may run at rates that differ by [`MARGIN_PERCENT`] percent.
 //! - A standalone node needs no lease.
 
 use crate::error::unavailable;
 use crate::proposer::{Failure, Leader, Proposer, search_deadline, unexpected};
 use metadata_raft::{Consensus, Group, Shard};
+use protocol::metadata::scope::members::{APPLICATION_PREFIX, IDENTITY_PREFIX};
 use protocol::metadata::{Change, MetadataError, Operation, ROLE_PREFIX, scope};
 use protocol::peers::{LEASE_MS, PeersAnswer, PeersCall, RENEWAL_INTERVAL_MS};
 use std::cell::{Cell, RefCell};
@@ -169,7 +173,21 @@ impl RegistryLease {
 
     /// Waits up to [`WAIT_TIMEOUT`] for the lease, and for a revision that the caller has seen on
     /// another node. The caller must check both again afterwards.
+    ///
+    /// A call with revision 0 relies on no cached permission, and needs no lease. It does not wait,
+    /// because a gateway or a node without a majority would wait in vain.
     pub(crate) async fn wait_for_revision(&self, revision: u64) {
+        if revision != 0 {
+            self.wait_for_copy(revision).await;
+        }
+    }
+
+    /// Waits up to [`WAIT_TIMEOUT`] for the lease, before work on this node's copy.
+    pub(crate) async fn wait_until_held(&self) {
+        self.wait_for_copy(0).await;
+    }
+
+    async fn wait_for_copy(&self, revision: u64) {
         let registry = self.proposer.registry();
         let ready = async {
             loop {
@@ -331,26 +349,34 @@ impl RegistryLease {
         }
         let registry = self.proposer.registry();
         let revision = registry.revision();
-        // The change was made by the leader. If this node has lost the leadership, it does not know
-        // the leases that the next leader grants.
-        match self.proposer.read(registry).await {
-            Err(Failure::NotLeader(_)) => {
-                let why = "the leader has changed; the request may or may not have taken effect";
-                return Err(unavailable(why));
-            }
-            confirmed => confirmed?,
+        // A lease that is requested from now on includes the change, whichever leader grants it.
+        let old_leases_until = Instant::now() + LEASE_WITH_MARGIN;
+        let outlast_old_leases = async || {
+            tokio::time::sleep_until(old_leases_until).await;
+            self.settle().await
         };
-        self.observe(registry.term());
+        if registry.read().await.is_err() {
+            // Only the leader knows the holders.
+            return outlast_old_leases().await;
+        }
+        let term = registry.term();
+        self.observe(term);
         let unknown_until = self.leases.borrow().unknown_until;
         if let Some(until) = unknown_until {
             tokio::time::sleep_until(until).await;
         }
         let unconfirmed = self.collect_confirmations(revision).await;
+        if self.leases.borrow().term != term {
+            // This node was elected again meanwhile, and has forgotten the holders.
+            return outlast_old_leases().await;
+        }
         let may_have_pending_writes = self.leases.borrow().may_have_pending_writes;
         if may_have_pending_writes || !unconfirmed.is_empty() {
             self.settle().await?;
             let mut leases = self.leases.borrow_mut();
-            leases.may_have_pending_writes = false;
+            if leases.term == term {
+                leases.may_have_pending_writes = false;
+            }
             let now = Instant::now();
             leases
                 .holders
@@ -416,8 +442,9 @@ impl RegistryLease {
         });
         let settled = futures_util::future::try_join_all(settled).await;
         settled.map(drop).map_err(|error| {
-unavailable(format!("the change is committed, but an unreachable node may still use the previous state: {error}"))
-})
+            let why = "an unreachable node may still use the previous state";
+            unavailable(format!("the change is committed, but {why}: {error}"))
+        })
     }
 
     /// On the leader of shard 0, before a node loses its copy: stops granting it leases. Returns
@@ -437,14 +464,19 @@ unavailable(format!("the change is committed, but an unreachable node may still 
     }
 }
 
-/// Whether this read of the vault decides what a key may do, or whether a volume opens. The list of
-/// applications decides nothing: each node polls it.
+/// Whether this read of the vault decides what a key may do, who may log in to an application,
+/// whether a token is valid, or whether a volume opens. The lists of applications decide nothing.
 fn decides_access(read: &Operation) -> bool {
     match read {
         Operation::VaultEntry { name } => {
-            scope::grants_rights(name) || name.starts_with(scope::members::GRANTS_PREFIX)
+            scope::grants_rights(name)
+                || name.starts_with(IDENTITY_PREFIX)
+                || name.starts_with(APPLICATION_PREFIX)
         }
-        Operation::ListVault { prefix, .. } => prefix.starts_with(ROLE_PREFIX),
+        Operation::ListVault { prefix, .. } => {
+            // A revocation of tokens deletes only the entries that it has listed.
+            prefix.starts_with(ROLE_PREFIX) || prefix.starts_with(IDENTITY_PREFIX)
+        }
         _ => false,
     }
 }

@@ -35,6 +35,9 @@ impl Service {
     /// Carries out a call in a cluster where other nodes lead shards, too.
     pub(crate) async fn route(&self, scope: &str, mut call: Call) -> Result<Answer, MetadataError> {
         metadata_state::check(&call.operation)?;
+        if let Operation::TakeDuty { .. } | Operation::Duties = call.operation {
+            self.proposer.wait_for_support(release::V0_2).await;
+        }
         // Nodes of the first release deliver the events of the shards that they lead. While the
         // cluster has such a node, all nodes do the same, and duties are not used.
         match &call.operation {
@@ -52,12 +55,14 @@ impl Service {
             }
             _ => {}
         }
-        if is_read_of_release_0_4(&call.operation) && !self.proposer.all_support(release::V0_4) {
+        if is_read_of_release_0_4(&call.operation)
+            && !self.proposer.wait_for_support(release::V0_4).await
+        {
             let outcome = Box::pin(self.answer_before_release_0_4(&call.operation)).await;
             return Ok(self.answer_with(outcome));
         }
         if let Some(substitute) = substitute_for_release_0_3(&call.operation)
-            && !self.proposer.all_support(release::V0_4)
+            && !self.proposer.wait_for_support(release::V0_4).await
         {
             call.operation = substitute;
         }
@@ -81,22 +86,23 @@ impl Service {
             }
             _ => scope,
         };
-        self.check_login_support(&call.operation)?;
+        self.check_login_support(&call.operation).await?;
         if needs_release_0_2(&call.operation) {
             self.check_releases(&call.operation).await?;
         }
         if needs_release_0_3(&call.operation)
             && !self.proposer.all_support(release::V0_3)
             && let Some(outcome) = self.answer_before_release_0_3(&call.operation)
+            && !self.proposer.wait_for_support(release::V0_3).await
         {
-            return outcome.map(|reply| self.answer_with(Ok(reply)));
+            let reply =
+                outcome.map_err(|error| self.proposer.release_error(release::V0_3, error))?;
+            return Ok(self.answer_with(Ok(reply)));
         }
-        if let Operation::Change(Change::SetBucketSetting { kind, .. }) = &call.operation
-            && kind.needs_release_0_4()
-            && !self.proposer.all_support(release::V0_4)
+        if let Some(too_old) = refusal_before_release_0_4(&call.operation)
+            && !self.proposer.wait_for_support(release::V0_4).await
         {
-            let why = "nodes before release 0.4 do not support this setting: upgrade them first";
-            return Err(unavailable(why));
+            return Err(self.proposer.release_error(release::V0_4, too_old));
         }
         if let Operation::Change(Change::PutVaultEntry(VaultEntry { name, .. })) = &call.operation
             && (name.starts_with(members::PROFILE_PREFIX)
@@ -106,29 +112,11 @@ impl Service {
             let why = "nodes before release 0.4 do not support profiles: upgrade them first";
             return Err(MetadataError::Refused(why.into()));
         }
-        if let Operation::Change(Change::AddAlias { alias, .. }) = &call.operation
-            && s3_wire::names::validate_bucket_name(alias).is_err()
-            && !self.proposer.all_support(release::V0_4)
-        {
-            return Err(MetadataError::Refused(format!(
-                "nodes before release 0.4 cannot serve {alias}, because it is not a valid bucket name: upgrade them first"
-            )));
-        }
-        if redirects_to_host_with_path(&call.operation) && !self.proposer.all_support(release::V0_4)
-        {
-            let why =
-                "nodes before release 0.4 cannot serve a HostName with a path: upgrade them first";
-            return Err(MetadataError::WrongBucketState(why.into()));
-        }
         if self.needs_local_fallback(&call.operation) {
             return Ok(self.list_upload_entries(scope, call).await);
         }
         let Some(group) = self.group(&call.operation) else {
-            // These do not read the registry here, and a gateway would wait for a lease in vain.
-            let is_clocks = matches!(call.operation, Operation::Clocks);
-            if !is_clocks && !is_read_of_release_0_4(&call.operation) {
-                self.registry_lease.wait_for_revision(call.revision).await;
-            }
+            self.registry_lease.wait_for_revision(call.revision).await;
             let result = self.execute(scope, call, BlockGuard::LocalFence).await;
             return Ok(self.answer_with(Ok(result?)));
         };
@@ -165,9 +153,11 @@ impl Service {
             )),
             Operation::GetTriggerStates { .. } => Ok(Reply::TriggerStates(None)),
             Operation::GetTotals { .. } => Ok(Reply::Totals(None)),
-            _ => Err(unavailable(
-                "nodes before release 0.4 do not support this request: upgrade them first",
-            )),
+            _ => {
+                let why =
+                    "nodes before release 0.4 do not support this request: upgrade them first";
+                Err(self.proposer.release_error(release::V0_4, unavailable(why)))
+            }
         }
     }
 
@@ -219,15 +209,13 @@ impl Service {
             operation,
             Operation::ListVault { .. } | Operation::VaultEntry { .. }
         );
-        if reads_vault && self.proposer.all_support(release::V0_2) {
+        let is_supported = self.proposer.wait_for_support(release::V0_2).await;
+        if reads_vault && is_supported {
             return Ok(());
         }
         if reads_vault || self.proposer.release() == release::FIRST {
-            let why = match self.proposer.has_member_before(release::V0_2) {
-                true => "nodes of release 0.1 do not support this request: upgrade them first",
-                false => "a node has not reported its release yet",
-            };
-            return Err(unavailable(why));
+            let why = "nodes of release 0.1 do not support this request: upgrade them first";
+            return Err(self.proposer.release_error(release::V0_2, unavailable(why)));
         }
         let remember = Change::PutKmsKey(KmsKey::default_key());
         let call = Call::from(Operation::from(remember));
@@ -508,6 +496,28 @@ fn is_read_of_release_0_4(operation: &Operation) -> bool {
             | Operation::ReadJournal { .. }
             | Operation::SnapshotKeys { .. }
     )
+}
+
+/// The error for a change that needs release 0.4, in case a member runs an earlier one.
+fn refusal_before_release_0_4(operation: &Operation) -> Option<MetadataError> {
+    Some(match operation {
+        Operation::Change(Change::SetBucketSetting { kind, .. }) if kind.needs_release_0_4() => {
+            unavailable("nodes before release 0.4 do not support this setting: upgrade them first")
+        }
+        Operation::Change(Change::AddAlias { alias, .. })
+            if s3_wire::names::validate_bucket_name(alias).is_err() =>
+        {
+            MetadataError::Refused(format!(
+                "nodes before release 0.4 cannot serve {alias}, because it is not a valid bucket name: upgrade them first"
+            ))
+        }
+        _ if redirects_to_host_with_path(operation) => {
+            let why =
+                "nodes before release 0.4 cannot serve a HostName with a path: upgrade them first";
+            MetadataError::WrongBucketState(why.into())
+        }
+        _ => return None,
+    })
 }
 
 fn redirects_to_host_with_path(operation: &Operation) -> bool {

@@ -302,6 +302,7 @@ impl Service {
                 before
             }
             Operation::ListPolicies { after } => {
+                self.registry_lease.wait_until_held().await;
                 let rows = self.proposer.registry().rows();
                 let page =
                     rows.spawn_read(move |rows| metadata_state::policies(rows, after.as_ref()));
@@ -313,7 +314,10 @@ impl Service {
             Operation::GetBucketStates { .. }
             | Operation::GetTriggerStates { .. }
             | Operation::GetTotals { .. } => self.read_buckets(operation).await?,
-            Operation::RunLifecycle => self.lifecycle.pass(true).await?,
+            Operation::RunLifecycle => {
+                self.registry_lease.wait_until_held().await;
+                self.lifecycle.pass(true).await?
+            }
             Operation::NextEvents { webhook } => {
                 events::next_from_cluster(&self.proposer, &self.hung_nodes, &webhook).await?
             }
@@ -552,7 +556,10 @@ impl Service {
 
     /// Waits until no node uses the registry as it was before the change.
     async fn propagate_change(&self, outcome: Outcome) -> Outcome {
-        self.registry_lease.propagate_change().await?;
+        // This error promises nothing. Others do: "no such key" may answer a repeated deletion.
+        if !matches!(outcome, Err(MetadataError::Unavailable(_))) {
+            self.registry_lease.propagate_change().await?;
+        }
         outcome
     }
 }

@@ -15,17 +15,21 @@ pub(super) fn may_read_login(scope: &str, operation: &Operation) -> bool {
 
 impl Service {
     /// Refuses a login, also from a restore, while a node would serve functions without it.
-    pub(super) fn check_login_support(&self, operation: &Operation) -> Result<(), MetadataError> {
+    pub(super) async fn check_login_support(
+        &self,
+        operation: &Operation,
+    ) -> Result<(), MetadataError> {
         if let Operation::Change(Change::SetBucketSetting {
             kind: SettingKind::SitePassword,
             document: Some(document),
             ..
         }) = operation
             && SiteLogin::from_setting(document).is_some()
-            && !self.proposer.all_support(release::V0_4)
+            && !self.proposer.wait_for_support(release::V0_4).await
         {
             let why = "A login for a site needs release 0.4. Upgrade all nodes first.";
-            return Err(MetadataError::WrongBucketState(why.into()));
+            let too_old = MetadataError::WrongBucketState(why.into());
+            return Err(self.proposer.release_error(release::V0_4, too_old));
         }
         Ok(())
     }

@@ -38,7 +38,7 @@ impl Service {
         let may_be_open =
             |one: &&Reservation<'_>| matches!(one.holder, Holder::Unknown | Holder::Replicated(_));
         if let Some(site) = reservations.iter().find(may_be_open)
-            && !self.proposer.all_support(release::V0_4)
+            && !self.proposer.wait_for_support(release::V0_4).await
         {
             return Err(MetadataError::WrongBucketState(format!(
                 "The name {}, and nodes before release 0.4 serve applications without a password. Upgrade all nodes first.",

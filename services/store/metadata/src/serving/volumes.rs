@@ -28,7 +28,7 @@ impl VolumeSession {
     }
 
     pub(crate) async fn answer(&self, service: &Service, operation: Operation) -> Outcome {
-        if !service.proposer.all_support(release::V0_3) {
+        if !service.proposer.wait_for_support(release::V0_3).await {
             return Err(unavailable("volumes need release 0.3 on all nodes"));
         }
         if operation == Operation::OpenVolume {

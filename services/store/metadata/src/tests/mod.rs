@@ -26,6 +26,7 @@ mod many_buckets;
 mod quotas;
 mod read_leases;
 mod recovery;
+mod releases;
 mod rights;
 mod self_service;
 mod sweeps;

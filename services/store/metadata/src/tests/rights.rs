@@ -1,6 +1,7 @@
 //! Once a revocation is confirmed, it applies on every node.
 
 use super::*;
+use protocol::metadata::scope::members::{APPLICATION_PREFIX, IDENTITY_KEYS};
 use protocol::metadata::{AccessKey, ROLE_PREFIX, VaultEntry, VaultSecret};
 
 pub(super) fn new_key(id: &str) -> Operation {
@@ -167,6 +168,74 @@ fn write_with_deleted_key_has_no_effect_after_the_deletion() {
     }
 }
 
+/// Creates a cluster with the key `k`. Returns its nodes, the leader first.
+async fn cluster_with_key(world: &World) -> [String; 3] {
+    world.create_cluster(3).await;
+    world.use_wan_delays();
+    world.call("n1", new_key("k")).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    let (leader, mut names) = (world.leader(0).unwrap(), world.names());
+    names.sort_by_key(|name| *name != leader);
+    names.try_into().unwrap()
+}
+
+/// Deletes the key `k`, and transfers the leadership between the proposal and its commit.
+async fn drop_key_during_transfer(world: &World, caller: &str, successor: &str) {
+    let registry = world.node(successor).parts.store.registry().clone();
+    let term = registry.term();
+    let transfer = async {
+        // Longer than one message takes, and shorter than a round trip.
+        tokio::time::sleep(Duration::from_millis(70)).await;
+        world.transfer(0, successor);
+    };
+    let (result, ()) = tokio::join!(world.call(caller, drop_key("k")), transfer);
+    result.unwrap();
+    assert!(registry.term() > term);
+}
+
+#[test]
+fn change_succeeds_during_a_transfer_of_the_leadership() {
+    for caller in 0..3 {
+        World::run(11, 1, |world| async move {
+            let nodes = cluster_with_key(&world).await;
+            drop_key_during_transfer(&world, &nodes[caller], &nodes[1]).await;
+            for name in &nodes {
+                let asked = world.call(name, authorize("k")).await;
+                assert_eq!(asked, Err(MetadataError::NoSuchAccessKey), "{name}");
+            }
+        });
+    }
+}
+
+#[test]
+fn former_leader_outlasts_the_lease_of_an_unreachable_node() {
+    World::run(12, 1, |world| async move {
+        let [leader, successor, isolated] = cluster_with_key(&world).await;
+        let is_held = || world.node(&isolated).parts.service.registry_lease.is_held();
+        world.isolate(&isolated);
+        assert!(is_held());
+        drop_key_during_transfer(&world, &leader, &successor).await;
+        assert!(!is_held());
+    });
+}
+
+#[test]
+fn only_a_call_with_a_revision_needs_the_lease() {
+    World::run(13, 1, |world| async move {
+        let [_, _, isolated] = cluster_with_key(&world).await;
+        world.isolate(&isolated);
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let revision = world.node(&isolated).parts.service.revision();
+        for operation in [Operation::Clocks, Operation::Shards] {
+            let began = Instant::now();
+            world.call(&isolated, operation.clone()).await.unwrap();
+            assert!(began.elapsed() < Duration::from_millis(100));
+            let answer = world.ask(&isolated, revision, operation).await.unwrap();
+            assert!(matches!(answer.result, Err(MetadataError::Unavailable(_))));
+        }
+    });
+}
+
 /// Each node writes entries to the vault. The node `distance` places after it reads them at once,
 /// with the operation that `read` makes of the name.
 fn assert_vault_changes_are_visible(
@@ -210,6 +279,22 @@ fn node_reads_its_own_change_of_the_vault() {
 fn every_node_reads_the_current_definition_of_an_application() {
     assert_vault_changes_are_visible(protocol::volumes::RECORD_PREFIX, 1, |name| {
         Operation::VaultEntry { name }
+    });
+}
+
+#[test]
+fn every_node_reads_the_current_login_rights_and_token_keys() {
+    for prefix in [APPLICATION_PREFIX, IDENTITY_KEYS] {
+        assert_vault_changes_are_visible(prefix, 1, |name| Operation::VaultEntry { name });
+    }
+}
+
+#[test]
+fn every_node_lists_the_current_token_keys() {
+    assert_vault_changes_are_visible(IDENTITY_KEYS, 1, |prefix| Operation::ListVault {
+        prefix,
+        after: None,
+        due_ms: None,
     });
 }
 
