@@ -9,9 +9,6 @@ use std::time::{Duration, Instant};
 /// A service must be ready within this time.
 pub const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Enough for a new leader to take over, or for a new node to learn the releases of the others.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 const AT_NEXT_START: &str =
     "The change takes effect when the node next starts, or with `trousseau service reload`";
@@ -63,17 +60,6 @@ pub fn query_with(
     let (status, text) = control::call(data, args, true, input)?;
     let fields = serde_json::from_str(&text).ok().filter(|_| status == 0);
     fields.ok_or_else(|| refusal(&text).into())
-}
-
-/// Retries a step for a few seconds. It must be harmless to repeat.
-pub fn retry<T, E>(step: impl Fn() -> Result<T, E>) -> Result<T, E> {
-    let deadline = Instant::now() + RETRY_TIMEOUT;
-    loop {
-        match step() {
-            Err(_) if Instant::now() < deadline => std::thread::sleep(RETRY_INTERVAL),
-            result => return result,
-        }
-    }
 }
 
 /// The reason in the output of a command that has failed.

@@ -2,7 +2,7 @@
 
 use crate::local_s3::LocalS3;
 use crate::output::notice;
-use crate::running_node::{enable_web, field, query, retry};
+use crate::running_node::{enable_web, field, query};
 use clap::Args;
 use http::{HeaderMap, Method};
 use protocol::site_login::SiteLogin;
@@ -162,8 +162,7 @@ impl Connection<'_> {
         }
         notice(&format!("Creating bucket {name} as a public web site.\n"));
         if let Some((data, _)) = &self.local {
-            let publish = || query(data, &["bucket", "website", name, "--public"]);
-            return retry(publish).map(|_| Ok(()));
+            return query(data, &["bucket", "website", name, "--public"]).map(|_| Ok(()));
         }
         let policy = store_commands::public_policy(name).unwrap_or_default();
         self.deploys

@@ -15,6 +15,7 @@ pub(crate) mod services;
 pub(crate) mod snapshot_files;
 mod snapshots;
 pub(crate) mod sync;
+mod unstarted;
 
 pub(super) use data_transfer::{Import, confirm_import};
 
@@ -27,7 +28,7 @@ use files::StoredParts;
 use node_client::control::{call_with_progress, connect_for_backup};
 use node_client::local_s3::LocalS3;
 use node_client::output::Output;
-use node_client::running_node::{ServiceList, field, query, refusal, retry};
+use node_client::running_node::{ServiceList, field, query, refusal};
 use protocol::applications::{ApplicationStatus, VolumeSpec};
 use protocol::volumes::{FILES_PREFIX, bucket_of};
 use records::{Record, Records};
@@ -427,7 +428,7 @@ fn check_replicable(data: &Path, installed: &[Server], server: &Server) -> Resul
         _ if server.runtime.is_some() => Err(Error::IsRuntime),
         (Some(other), _) => Err(Error::UsesLocal(other.clone())),
         (_, Some(_)) => Err(Error::HasFolder),
-        _ => retry(|| Placement::fetch(data)),
+        _ => Placement::fetch(data),
     }
 }
 
