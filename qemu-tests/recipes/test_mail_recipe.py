@@ -331,7 +331,7 @@ def test_earlier_example_moves_with_its_mail(tmp_path):
         Client(cluster, {25: port}).receive(b"before", to=f"ana@{DOMAIN}")
         wait_until(lambda: not run_in(cluster[0], "mail", "postqueue", "-j"), 60, "delivery")
 
-        install_on_loopback(cluster, *relay)
+        install_on_loopback(cluster, "--name=mail", *relay)
         ana = newcomer(cluster, "ana")
         ana.write("after")
         assert admin(cluster, "list") == "ana imported\n" and "previous mail password" in ana.page()
