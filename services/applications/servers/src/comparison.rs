@@ -153,6 +153,7 @@ fn without_sources(server: &Server) -> Server {
     let mut server = server.clone();
     server.sources.clear();
     server.archives_digest = None;
+    server.recipe = None;
     server.start.environment.clear();
     if let Some(all) = &mut server.containers {
         all.generated.clear();

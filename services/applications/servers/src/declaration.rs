@@ -10,11 +10,15 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// Marks an installation of `apply`, in which an omitted option returns to its default.
+/// Marks an installation of `apply` or of a recipe, in which an omitted option returns to its
+/// default.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Declared {
     /// Whether the listeners are stated, even if there are none.
     pub has_listen: bool,
+    /// The stated options. Even an empty one replaces that of a recipe.
+    #[serde(default)]
+    pub keys: BTreeSet<String>,
     /// All [`Server::source_names`]. The installed copy replaces those that the command omits.
     pub source_names: Vec<String>,
     /// See [`Server::archives_digest`].

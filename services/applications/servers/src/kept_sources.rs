@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `compose.yaml` | the Compose file |
 //! | `project/` | the files beside it that were read or are mounted |
+//! | `recipe.json` | all files of its recipe |
 //! | `images/N`, `images/N.json` | an unpacked image, and its name and configuration |
 //!
 //! Archives are not kept, because their content is there already.
@@ -14,12 +15,13 @@ use containers::{APPLICATION_FILE, Application, IMAGES, PROJECT, START_FILE, Sta
 use file_trees::Owners;
 use serde::{Deserialize, Serialize};
 use server_init::CONTROL_DIR;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 use unpacker::{Image, Unpacked};
 
 const COMPOSE_FILE: &str = "compose.yaml";
+const RECIPE_FILE: &str = "recipe.json";
 
 /// The sources in the root filesystem at this path.
 #[derive(Clone)]
@@ -41,6 +43,19 @@ impl KeptSources {
     /// Adds the Compose file.
     pub fn set_compose_file(&self, file: &Path) -> io::Result<()> {
         fs::write(self.0.join(COMPOSE_FILE), fs::read(file)?)
+    }
+
+    /// Adds the files of its recipe.
+    pub fn set_recipe_files(&self, files: &BTreeMap<String, String>) -> io::Result<()> {
+        fs::write(self.0.join(RECIPE_FILE), serde_json::to_vec(files)?)
+    }
+
+    /// The files of its recipe, by name.
+    pub fn recipe_files(&self) -> io::Result<BTreeMap<String, String>> {
+        let file = self
+            .find("", RECIPE_FILE.as_ref())
+            .ok_or(io::ErrorKind::NotFound)?;
+        Ok(serde_json::from_slice(&fs::read(file)?)?)
     }
 
     /// Whether the images are described. Release 0.3 has only unpacked them.

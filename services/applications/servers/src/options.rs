@@ -9,6 +9,7 @@ use clap::Args;
 use command_syntax::{VARIABLE, mebibytes, number, variable};
 use protocol::functions::Language;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use unpacker::{below_root, signal};
@@ -37,7 +38,7 @@ pub struct Options {
     pub sites: Vec<Site>,
     /// Let it connect to that application by name, for example db:5432.
     #[arg(long = "use", value_name = "[CONTAINERS=]APPLICATION")]
-    uses: Vec<String>,
+    pub uses: Vec<String>,
     /// The values of `--bucket`, which `install` and `restore` each declare.
     #[arg(skip)]
     pub buckets: Vec<String>,
@@ -124,11 +125,11 @@ pub struct Options {
     map_path: Vec<(String, String)>,
     /// Set an environment variable, or a variable of a Compose file.
     #[arg(long, value_name = VARIABLE, value_parser = variable)]
-    env: Vec<(String, String)>,
+    pub env: Vec<(String, String)>,
     /// Remove a variable that --env has set.
     #[arg(long, value_name = "NAME")]
     #[serde(default)]
-    unset_env: Vec<String>,
+    pub unset_env: Vec<String>,
     /// The user of an image's program. The default is the image's.
     #[arg(long, value_name = "USER[:GROUP]")]
     user: Option<String>,
@@ -202,6 +203,8 @@ pub struct Installation {
     pub storage: StorageOptions,
     /// The values of `--bucket` in this command.
     pub named_buckets: Vec<String>,
+    /// The buckets that the installation creates.
+    pub new_buckets: BTreeSet<String>,
     /// Whether the server has no data yet.
     pub(crate) is_first: bool,
     /// The options that this command set explicitly.
@@ -345,6 +348,13 @@ impl Options {
                 has_no_image: saved.has_no_image,
                 start: saved.start,
                 sources: saved.sources,
+                recipe: saved.recipe.map(|mut recipe| {
+                    // The options stay, and so does the record of who has chosen them.
+                    if let Some(own) = next.recipe.clone() {
+                        (recipe.overridden, recipe.baseline) = (own.overridden, own.baseline);
+                    }
+                    recipe
+                }),
                 archives_digest: saved.archives_digest,
                 architecture: saved.architecture,
                 containers: saved.containers,
@@ -461,6 +471,7 @@ impl Options {
                 .iter()
                 .map(|one| outgoing::split(one).1.into())
                 .collect(),
+            new_buckets: BTreeSet::new(),
             storage: self.storage,
             chosen: ExplicitOptions {
                 memory: self.memory.is_some(),

@@ -92,6 +92,9 @@ pub struct Server {
     /// A hash of the archives among them, if `apply` has installed these.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archives_digest: Option<String>,
+    /// The recipe that has supplied its Compose file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recipe: Option<Box<crate::InstalledRecipe>>,
     /// The architecture of the node on which it was installed, and so of its programs.
     #[serde(default)]
     pub architecture: Architecture,
@@ -415,6 +418,7 @@ impl Server {
             version: self.version,
             partial_update: self.partial_update,
             has_copied_data: self.has_copied_data,
+            recipe: self.recipe,
             user: self.user,
             state: State::Stopped,
             runtime: self.runtime,

@@ -26,6 +26,9 @@ pub(super) fn read(
     let containers = server.containers.clone().unwrap_or_default();
     let mut variables = server.start.environment.clone();
     server.add_login_variables(&mut variables);
+    let mut supplied = Vec::from_iter(server.login_environment().into_keys());
+    // An answer can have its only effect in the options of the recipe.
+    supplied.extend(server.public_answers().into_keys());
     let input = compose_reader::Input {
         text: text.map_err(at(file))?,
         settings: compose::Settings {
@@ -38,7 +41,7 @@ pub(super) fn read(
             mapped_paths: containers.mapped_paths,
             has_shared_network: server.shared_network,
             variables,
-            supplied: server.login_environment().into_keys().collect(),
+            supplied,
         },
         generated: containers.generated,
         site_url,
