@@ -3,19 +3,24 @@
 use command_syntax::number;
 use protocol::functions::Language;
 use serde::{Deserialize, Serialize};
+use std::mem::take;
 
 /// The options of `install`.
 #[derive(clap::Args, Serialize, Deserialize)]
 pub struct InstallOptions {
     /// A Compose file or an image in a registry, and files with images, packages or archives. The
     /// files of one application are unpacked in this order.
-    #[arg(required = true, value_name = "SOURCE")]
+    #[arg(required_unless_present = "recipe", value_name = "SOURCE")]
     pub sources: Vec<String>,
+    /// Install this recipe; see `app recipe list`. --env answers its questions, and other options
+    /// replace its defaults. Each SOURCE is then an archive of its images.
+    #[arg(long, value_name = "NAME|./DIRECTORY", conflicts_with = "runtime")]
+    pub recipe: Option<String>,
     /// Whether the uploaded file precedes `sources`.
     #[arg(skip)]
     pub takes_upload: bool,
     /// The application's name. An installed application is updated, and omitted options keep their
-    /// values. The default comes from the Compose file, --site or the image's name.
+    /// values. The default comes from the recipe, the Compose file, --site or the image's name.
     #[arg(long)]
     pub name: Option<String>,
     /// Let it read and write this bucket, with a dedicated key in its environment.
@@ -41,6 +46,16 @@ pub struct InstallOptions {
     /// Where its data is stored.
     #[command(flatten)]
     pub storage: servers::StorageOptions,
+}
+
+impl InstallOptions {
+    /// Takes out the options that define the application.
+    pub fn take_options(&mut self) -> servers::Options {
+        let mut options = take(&mut self.server);
+        (options.buckets, options.storage) = (take(&mut self.buckets), take(&mut self.storage));
+        options.runtime = self.runtime;
+        options
+    }
 }
 
 /// The options of `update`.

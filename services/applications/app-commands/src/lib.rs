@@ -11,6 +11,8 @@ mod events;
 mod exec;
 mod install;
 mod operation;
+pub mod option_table;
+pub mod recipe;
 mod volume;
 
 pub use backups::{AppRestoreOptions, BackupOptions, RestoreOptions};
@@ -58,6 +60,13 @@ pub enum Command {
     /// whether all were flushed.
     #[command(skip)]
     Flush(Vec<String>),
+    /// Returns the [`recipe::Recipe`] for this value of `--recipe`.
+    #[command(skip)]
+    ReadRecipe(String),
+    /// Like [`Self::Describe`] for all. It adds those of these applications that `backup restore`
+    /// has brought back, and that have not started yet.
+    #[command(skip)]
+    DescribeWithRestored(Vec<String>),
 }
 
 /// An application, for `export` and `plan`. It has secrets.
@@ -69,17 +78,22 @@ pub struct Description {
     pub files: servers::ProjectFiles,
     /// In a full description: the key of its replicated volume.
     pub volume_key: Option<[u8; 32]>,
+    /// In a full description: its copy of its recipe.
+    pub recipe: Option<recipe::Recipe>,
+    /// Whether it is from a backup, and waits for `app rollback --at latest`.
+    #[serde(default)]
+    pub is_unstarted: bool,
 }
 
 /// The commands for installed applications.
 #[derive(Subcommand, Serialize, Deserialize)]
 pub enum ApplicationCommand {
-    /// Run or update an unmodified application from a Compose file, an image, Debian packages or
-    /// tar archives.
+    /// Run or update an unmodified application from a recipe, a Compose file, an image, Debian
+    /// packages or tar archives.
     ///
     /// Over ssh, name an image before the options, or send one file on standard input.
     /// See docs/operations/applications.md and docs/reference/applications.md.
-    #[command(add = admin("app install compose.yaml --site cloud\napp install wiki.tar --name wiki --site wiki --use db"))]
+    #[command(add = admin("app install --recipe git\napp install compose.yaml --site cloud\napp install wiki.tar --name wiki --site wiki --use db"))]
     Install(Box<InstallOptions>),
     /// Install an application again from its sources, and roll back if the new version fails.
     #[command(add = admin("app update wiki"))]
@@ -175,21 +189,29 @@ impl Command {
     pub fn remote_definitions(root: clap::Command) -> clap::Command {
         Self::augment_subcommands(root).mut_subcommand("install", |install| {
             install.mut_args(|one| match one.get_id() == "sources" {
-                true => one.required(false),
+                true => one.required_unless_present(clap::builder::Resettable::Reset),
                 false => one,
             })
         })
     }
 
     /// Parses the words after `server`. `install` without a source installs the uploaded file.
+    /// With `--recipe`, only the source `-` does.
     pub fn parse_remote(mut words: Vec<String>) -> Self {
         let mut options = words.iter().take_while(|word| *word != "--");
         if options.any(|word| word.starts_with("--passphrase-file")) {
             return Self::Invalid("--passphrase-file does not apply to applications".into());
         }
-        let takes_upload = matches!(&words[..], [first, second, ..] if first == "install" && second.starts_with('-'));
-        if takes_upload {
-            words.insert(1, "UPLOAD".into()); // The parser requires a source.
+        let mut options = words.iter().take_while(|word| *word != "--");
+        let has_recipe = options.any(|word| word.split('=').next() == Some("--recipe"));
+        let takes_upload = match &words[..] {
+            [first, second, ..] if first == "install" => {
+                second == "-" || second.starts_with('-') && !has_recipe
+            }
+            _ => false,
+        };
+        if takes_upload && words.get(1).is_some_and(|word| word != "-") {
+            words.insert(1, "-".into()); // The parser requires a source.
         }
         let definitions = Self::augment_subcommands(clap::Command::new("trousseau"));
         let mut command = match command_syntax::parse(&definitions, &words, Role::Admin) {

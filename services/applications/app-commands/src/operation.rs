@@ -1,5 +1,6 @@
 //! The commands that operate an installed application.
 
+use crate::recipe::RecipeCommand;
 use crate::{AppRestoreOptions, RunOptions};
 use command_syntax::{admin, number};
 use serde::{Deserialize, Serialize};
@@ -47,6 +48,11 @@ pub enum AppCommand {
     /// revokes a right.
     #[command(add = admin("app set cloud --memory 2048 --env SMTP_HOST=mail.example.org"))]
     Set(SetOptions),
+    /// List, customise and add the recipes for `app install --recipe`.
+    ///
+    /// See docs/operations/recipes.md.
+    #[command(subcommand)]
+    Recipe(RecipeCommand),
 }
 
 /// The options of `app stop`, `app start` and `app restart`.
