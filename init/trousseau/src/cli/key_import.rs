@@ -2,7 +2,7 @@
 
 use super::shared_options::SharedOptions;
 use crate::control::with_data;
-use crate::output::{Error, notice, print, show_output};
+use crate::output::{Error, print, show_output};
 use crate::running_node::{query, query_with};
 use crate::text_file;
 use console::report::printable;
@@ -10,12 +10,11 @@ use key_exports::{Batch, Bucket, EXPORT_BYTES_MAX, Key, Outcome, Plan};
 use protocol::inspect::INPUT_BYTES_MAX;
 use protocol::metadata::Rights;
 use protocol::text::count;
-use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 use std::process::ExitCode;
 use store_commands::KeyImportOptions;
@@ -142,19 +141,11 @@ fn import_one(options: &KeyImportOptions, sender: Sender<'_>) -> Result<ExitCode
 
 /// Reads a secret from standard input. On a terminal, it prompts and reads one line without echo.
 pub(super) fn read_secret(prompt: &str) -> io::Result<String> {
-    let (stdin, mut secret) = (io::stdin(), String::new());
-    let Ok(before) = tcgetattr(&stdin) else {
-        let bytes = text_file::read_transcoded(stdin, SECRET_BYTES_MAX)?;
-        return String::from_utf8(bytes).map_err(io::Error::other);
-    };
-    let mut no_echo = before.clone();
-    no_echo.local_modes.remove(LocalModes::ECHO);
-    no_echo.local_modes.insert(LocalModes::ECHONL);
-    tcsetattr(&stdin, OptionalActions::Now, &no_echo)?;
-    notice(prompt);
-    let result = stdin.read_line(&mut secret);
-    tcsetattr(&stdin, OptionalActions::Now, &before)?;
-    result.map(|_| secret)
+    if io::stdin().is_terminal() {
+        return apps::read_hidden_line(prompt);
+    }
+    let bytes = text_file::read_transcoded(io::stdin(), SECRET_BYTES_MAX)?;
+    String::from_utf8(bytes).map_err(io::Error::other)
 }
 
 pub(super) fn read_export(path: &Path, bytes_max: u64) -> Result<Vec<u8>, String> {

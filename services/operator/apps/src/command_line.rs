@@ -6,6 +6,7 @@ use crate::installer::is_compose_file;
 use crate::session::{Call, Order, Reply, receive, send, socket_path};
 use crate::tunnel::client;
 use crate::{Context, Error, RegistryAccess, Result, execute, extra_services, interrupt, progress};
+use app_commands::recipe::{self, RecipeCommand};
 use app_commands::{
     AppCommand, ApplicationCommand, ClusterServiceCommand, Command, ServiceCommand, VolumeCommand,
 };
@@ -20,7 +21,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::net::{SocketFlags, accept_with, bind, listen};
 use rustix::process::geteuid;
 use serde_json::json;
-use servers::Catalog;
+use servers::{Catalog, RecipeOrigin};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -78,11 +79,17 @@ fn is_read_only(command: &Command) -> bool {
     match command {
         Command::Application(ApplicationCommand::Install(options)) => options.dry_run,
         Command::Application(ApplicationCommand::App(command)) => {
-            matches!(**command, AppCommand::Show { .. })
+            use RecipeCommand::{Export, List, Show};
+            matches!(
+                **command,
+                AppCommand::Show { .. } | AppCommand::Recipe(List | Show { .. } | Export { .. })
+            )
         }
         other => matches!(
             other,
-            Command::Application(ApplicationCommand::Apps) | Command::Flush(_)
+            Command::Application(ApplicationCommand::Apps)
+                | Command::Flush(_)
+                | Command::ReadRecipe(_)
         ),
     }
 }
@@ -218,6 +225,10 @@ pub(crate) fn show(call: Call) -> Step {
         Call::BlockSignals => interrupt::forbid(),
         Call::Confirm(question) if progress::ask_yes_no(&question) => {}
         Call::Confirm(_) => return Step::Reply(Reply::Declined),
+        Call::Ask { prompt, is_secret } => {
+            let answer = progress::ask(&prompt, is_secret);
+            return Step::Reply(answer.map_or(Reply::Declined, Reply::Answer));
+        }
         Call::Host(request) => return Step::Host(request),
         Call::Finish(result) => {
             let parse = |json: String| serde_json::from_str(&json).unwrap_or_default();
@@ -262,6 +273,36 @@ pub(crate) fn is_named(data: &Path, command: &Command, request: &Request) -> boo
             };
             manifests.contains(path) || manifests.iter().any(has_program)
         }
+        (Application(App(command)), NewDirectory(path)) => {
+            matches!(&**command, AppCommand::Recipe(RecipeCommand::Export { directory, .. }) if directory == path)
+        }
+        (_, Directory(path)) => is_recipe_directory(data, command, path),
+        _ => false,
+    }
+}
+
+/// Whether the command reads recipes from this directory.
+fn is_recipe_directory(data: &Path, command: &Command, path: &Path) -> bool {
+    use ApplicationCommand::{App, Install, Update};
+    let is_it = |argument: &String| recipe::is_path(argument) && path == Path::new(argument);
+    match command {
+        Command::ReadRecipe(argument) => is_it(argument),
+        Command::Application(Install(options)) => options.recipe.iter().any(is_it),
+        Command::Application(Update(options)) if context::is_selected() => {
+            client::sent_sources(data, &options.name).iter().any(is_it)
+        }
+        Command::Application(Update(options)) => {
+            let mut installed = Catalog(data).readable().0.into_iter();
+            let recipe = installed
+                .find(|one| one.name == options.name)
+                .and_then(|one| one.recipe);
+            matches!(recipe.map(|one| one.origin), Some(RecipeOrigin::Directory(own)) if is_it(&own))
+        }
+        Command::Application(App(command)) => match &**command {
+            AppCommand::Recipe(RecipeCommand::Add { directory }) => directory == path,
+            AppCommand::Recipe(RecipeCommand::Show { name }) => is_it(name),
+            _ => false,
+        },
         _ => false,
     }
 }

@@ -4,6 +4,7 @@ pub(crate) mod exec;
 mod install;
 pub(crate) mod list;
 pub(crate) mod logs;
+pub(crate) mod recipes;
 pub(crate) mod services;
 
 use crate::flush::flush_all;
@@ -44,8 +45,13 @@ pub(crate) fn execute(context: Context<'_>, command: Command) -> Result<Output> 
             (server.buckets, server.storage) = (options.buckets, options.storage);
             Installer::open(context)?.restore(&options.name, &options.at, server)
         }
-        Command::Describe(name) => Installer::describe(context, name.as_deref()),
+        Command::Describe(name) => Installer::describe(context, name.as_deref(), &[]),
+        Command::DescribeWithRestored(names) => Installer::describe(context, None, &names),
         Command::Flush(names) => Ok((String::new(), flush_all(context.data, &names)?.into())),
+        Command::ReadRecipe(argument) => {
+            let recipe = crate::recipes::find(context, &argument)?;
+            Ok((String::new(), serde_json::to_value(recipe)?))
+        }
         Command::Invalid(why) => Err(Error::Usage(why)),
     }
 }
@@ -83,6 +89,7 @@ fn app(context: Context<'_>, command: AppCommand) -> Result<Output> {
         // The events have the lines twice: as text, and as JSON.
         AppCommand::Logs(options) => logs::read_log(context.data, &options, EVENTS_BYTES_MAX / 3),
         AppCommand::Set(options) => set(context, options),
+        AppCommand::Recipe(command) => recipes::execute(context, command),
     }
 }
 

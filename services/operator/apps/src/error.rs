@@ -396,6 +396,8 @@ pub enum Error {
 
     // Errors of other crates and modules.
     #[error(transparent)]
+    Recipe(#[from] crate::recipes::RecipeError),
+    #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
     File(#[from] PathError),
@@ -422,6 +424,7 @@ impl Error {
         match self {
             Self::Usage(_)
             | Self::NameRequired
+            | Self::Recipe(_)
             | Self::OtherSource(_)
             | Self::ServicesNotAllowed
             | Self::VolumeCopyNeedsShell

@@ -4,6 +4,7 @@ mod backup;
 mod buckets;
 mod declared;
 mod from_backup;
+mod from_recipe;
 mod image_sources;
 mod kept_sources;
 mod kept_version;
@@ -18,6 +19,7 @@ mod sources;
 mod trial;
 mod watch;
 
+pub(crate) use buckets::describe_new_buckets;
 pub(crate) use kept_sources::Refresh;
 pub(crate) use plan::{Plan, ids_of_node};
 pub(crate) use sources::Sources;
@@ -138,9 +140,7 @@ impl<'a> Installer<'a> {
                     })?;
                 }
             }
-            if let Some(file) = &sources.compose {
-                KeptSources(tree).set_compose_file(&file.path.local)?;
-            }
+            sources.keep(&KeptSources(tree))?;
             drop(downloads);
             self.check_policy(server)
         })?;
@@ -210,17 +210,18 @@ impl<'a> Installer<'a> {
         outcome.into_output()
     }
 
-    /// Shows the rights, asks the operator, enables web sites if the server needs them, and
-    /// completes its login.
+    /// Shows the rights, asks the operator, enables web sites if the server needs them, creates its
+    /// new buckets, and completes its login.
     fn confirm(&self, options: &mut Installation) -> Result<()> {
         let server = &options.server;
         self.check_buckets(options)?;
         self.check_rights(server)?;
         login::check(self.context, server, &self.servers)?;
         notice(&format!(
-            "{} will be allowed to:\n{}",
+            "{} will be allowed to:\n{}{}",
             server.name,
-            server.rights()
+            server.rights(),
+            describe_new_buckets(&options.new_buckets)
         ));
         if !options.is_confirmed && !ask_yes_no("Install it?") {
             return Err(Error::Declined);
@@ -230,6 +231,9 @@ impl<'a> Installer<'a> {
                 return Err(Error::WebDisabled);
             }
             running_node::enable_web(self.data, notice)?;
+        }
+        for bucket in &options.new_buckets {
+            query(self.data, &["bucket", "create", bucket])?;
         }
         self.complete_login(&mut options.server)
     }

@@ -17,6 +17,7 @@ mod interrupt;
 mod job;
 pub mod old_stores;
 mod progress;
+pub mod recipes;
 mod remote;
 mod running_application;
 pub mod service;
@@ -32,7 +33,7 @@ pub use error::{Error, Result};
 pub use fetcher::Access as RegistryAccess;
 pub use installer::{is_compose_file, is_image_name};
 pub use job::{Task, run};
-pub use progress::ask_yes_no;
+pub use progress::{ask_yes_no, read_hidden_line};
 pub use running_application::installed;
 
 use commands::execute;

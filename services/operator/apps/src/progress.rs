@@ -10,10 +10,11 @@ use node_client::output::{self, Output};
 use node_client::progress::ProgressLine;
 use protocol::apps::EVENTS_BYTES_MAX;
 use protocol::text::os_error;
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
@@ -123,10 +124,36 @@ pub fn ask_yes_no(question: &str) -> bool {
     if let Some(Sink::Owner(owner)) = SINK.get() {
         return owner.report(&Call::Confirm(question.into()));
     }
-    notice(&format!("{question} [y/N] "));
-    let mut answer = String::new();
-    let _ = std::io::stdin().read_line(&mut answer);
+    let answer = read_line(&format!("{question} [y/N] ")).unwrap_or_default();
     matches!(&*answer.trim().to_ascii_lowercase(), "y" | "yes")
+}
+
+/// Reads one line from the terminal. `None` if there is none, as over ssh.
+pub(crate) fn ask(prompt: &str, is_secret: bool) -> Option<String> {
+    match SINK.get() {
+        Some(Sink::Owner(owner)) => owner.ask(prompt.into(), is_secret),
+        Some(Sink::Events(_)) => None,
+        None if !io::stdin().is_terminal() => None,
+        None if is_secret => read_hidden_line(prompt).ok(),
+        None => read_line(prompt).ok().map(|line| line.trim().into()),
+    }
+}
+
+/// Prompts on the terminal, and reads one line without echo.
+pub fn read_hidden_line(prompt: &str) -> io::Result<String> {
+    let before = tcgetattr(io::stdin())?;
+    let mut no_echo = before.clone();
+    no_echo.local_modes.remove(LocalModes::ECHO);
+    no_echo.local_modes.insert(LocalModes::ECHONL);
+    tcsetattr(io::stdin(), OptionalActions::Now, &no_echo)?;
+    let line = read_line(prompt);
+    tcsetattr(io::stdin(), OptionalActions::Now, &before)?;
+    line
+}
+
+fn read_line(prompt: &str) -> io::Result<String> {
+    notice(prompt);
+    io::stdin().lines().next().unwrap_or(Ok(String::new()))
 }
 
 /// Reports the job's result.

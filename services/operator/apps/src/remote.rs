@@ -69,7 +69,9 @@ fn restrict(data: &Path, command: &mut Command, may_run_services: bool) -> Resul
         | Command::Backup(_)
         | Command::Restore(_)
         | Command::Describe(_)
+        | Command::DescribeWithRestored(_)
         | Command::Flush(_)
+        | Command::ReadRecipe(_)
         | Command::Invalid(_) => Ok(()),
     }
 }
@@ -106,6 +108,8 @@ fn restrict_application(data: &Path, command: &mut ApplicationCommand) -> Result
                 limit_command();
                 Ok(())
             }
+            // `recipes::locate` refuses all directories for this caller.
+            AppCommand::Recipe(_) => Ok(()),
             AppCommand::Restore(_)
             | AppCommand::Show { .. }
             | AppCommand::Logs(_)

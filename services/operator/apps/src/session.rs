@@ -48,12 +48,20 @@ pub(crate) enum Call {
     Host(Request),
     /// The last call: the text and the JSON of the result.
     Finish(Result<(String, String), Error>),
+    /// A question of a recipe, for the terminal.
+    Ask {
+        prompt: String,
+        is_secret: bool,
+    },
 }
 
 impl Call {
     /// Whether its reply is worth a round trip through a tunnel.
     pub(crate) fn needs_client(&self) -> bool {
-        matches!(self, Self::Confirm(_) | Self::BlockSignals | Self::Host(_))
+        matches!(
+            self,
+            Self::Confirm(_) | Self::BlockSignals | Self::Host(_) | Self::Ask { .. }
+        )
     }
 }
 
@@ -67,6 +75,7 @@ pub(crate) enum Reply {
         path: OsString,
         entry: Option<OsString>,
     },
+    Answer(String),
 }
 
 pub(crate) fn socket_path(data: &Path, number: u64) -> PathBuf {
@@ -134,6 +143,14 @@ impl Session {
     /// Returns whether the command line has agreed.
     pub(crate) fn report(&self, call: &Call) -> bool {
         matches!(self.call(call), Ok((Reply::Done, _)))
+    }
+
+    /// `None` if the command line has no terminal.
+    pub(crate) fn ask(&self, prompt: String, is_secret: bool) -> Option<String> {
+        match self.call(&Call::Ask { prompt, is_secret }) {
+            Ok((Reply::Answer(text), _)) => Some(text),
+            _ => None,
+        }
     }
 
     /// Replaces the paths of descriptors in a message with those that the operator knows.

@@ -244,6 +244,7 @@ async fn start(console: &Console, name: &str, arguments: Arguments, input: Optio
 fn is_quick(args: &[String]) -> bool {
     prints_output(args)
         || args == ["service", "status"]
+        || matches!(args, [noun, verb, ..] if noun == "app" && (verb == "recipe" || verb == "show"))
         || args.iter().any(|word| word == "--dry-run")
 }
 

@@ -19,9 +19,12 @@ pub(crate) const INPUTS_MAX: usize = 8;
 pub(crate) fn is_for_job(line: &CommandLine) -> bool {
     let words = Vec::from_iter(line.words.iter().map(String::as_str));
     let mut options = words.iter().take_while(|word| **word != "--");
+    let has_recipe = options
+        .clone()
+        .any(|word| word.split('=').next() == Some("--recipe"));
     match words[..] {
         _ if options.any(|word| ["--help", "-h"].contains(word)) => false,
-        ["app", "install", first, ..] => first.starts_with('-'),
+        ["app", "install", first, ..] => first == "-" || first.starts_with('-') && !has_recipe,
         ["service", "run" | "install", _, ..] => true,
         _ => false,
     }

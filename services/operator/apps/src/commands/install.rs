@@ -1,33 +1,45 @@
 //! `trousseau install`, `update` and `withdraw`.
 
-use crate::installer::{Installer, Plan, Refresh, Sources};
-use crate::{Context, Result};
+use super::recipes::with_notes;
+use crate::installer::{Installer, Plan, Refresh, Sources, describe_new_buckets};
+use crate::{Context, Result, recipes};
+use app_commands::recipe::Lists;
 use app_commands::{InstallOptions, UpdateOptions, WithdrawOptions};
 use node_client::output::Output;
 use serde_json::json;
 use servers::Catalog;
 
 pub(super) fn install(context: Context<'_>, mut options: InstallOptions) -> Result<Output> {
-    (options.server.buckets, options.server.runtime) = (options.buckets, options.runtime);
-    options.server.storage = options.storage;
+    options.server = options.take_options();
     options.name = options
         .name
         .or(options.runtime.map(|one| one.as_str().into()));
+    let recipe = options
+        .recipe
+        .as_ref()
+        .map(|one| recipes::find(context, one))
+        .transpose()?;
     let mut sources = Sources::parse(context.host, &options.sources)?;
+    if let Some(recipe) = recipe {
+        sources.set_recipe(recipe, Lists::Replace)?;
+    }
     if options.dry_run {
         let installed = Catalog(context.data).all()?;
         let plan = Plan::new(context, sources, options.name, options.server, &installed)?;
+        let new_buckets = plan.installation.new_buckets.clone();
         let server = plan.preview(context, &installed)?;
         let (name, rights, list) = (&server.name, server.rights(), server.right_list());
-        let text = console::report::printable(&format!("{name} would be allowed to:\n{rights}"));
+        let buckets = describe_new_buckets(&new_buckets);
+        let text =
+            console::report::printable(&format!("{name} would be allowed to:\n{rights}{buckets}"));
         return Ok((
             text,
-            json!({"name": name, "rights": list, "permissions": server.permissions()}),
+            json!({"name": name, "rights": list, "permissions": server.permissions(), "new_buckets": new_buckets}),
         ));
     }
     let installer = Installer::open(context)?;
     if let (Some(declared), Some(name)) = (&options.server.declared, &options.name) {
-        if options.sources.is_empty() {
+        if options.sources.is_empty() && options.recipe.is_none() {
             return installer.reinstall(name, options.server, Refresh::Nothing);
         }
         installer.complete_sources(name, declared, &mut sources);
@@ -43,7 +55,12 @@ pub(super) fn install(context: Context<'_>, mut options: InstallOptions) -> Resu
         &installer.servers,
     )?;
     plan.installation.server.run_state.is_stopped = options.no_start;
-    installer.install(plan, &options.registry_storage)
+    let recipe = plan.installation.server.recipe.clone();
+    let output = installer.install(plan, &options.registry_storage)?;
+    Ok(match recipe {
+        Some(recipe) => with_notes(output, &recipe.notes),
+        None => output,
+    })
 }
 
 pub(super) fn update(context: Context<'_>, options: UpdateOptions) -> Result<Output> {

@@ -41,10 +41,31 @@ pub(crate) fn list(data: &Path) -> Result<Output> {
 }
 
 pub(crate) fn show(data: &Path, name: &str) -> Result<Output> {
-    let row = rows(data, Some(name))?
+    let mut row = rows(data, Some(name))?
         .pop()
         .ok_or(Error::NotInstalled(name.into()))?;
+    let server = Catalog(data)
+        .all()?
+        .into_iter()
+        .find(|one| one.name == name)
+        .unwrap_or_default();
+    let answers = server.public_answers();
+    if server.recipe.is_some() {
+        let kept = crate::recipes::kept(data, &server).ok().flatten();
+        let questions = kept.and_then(|one| Some(one.definition().ok()?.questions));
+        insert(&mut row, "questions", json!(questions.unwrap_or_default()));
+        insert(&mut row, "answers", json!(answers));
+        insert(
+            &mut row,
+            "overridden",
+            json!(&server.overridden_options() - &["local".into(), "replicated".into()].into()),
+        );
+    }
     let mut cells = with_load_cells(&row);
+    let answers = answers
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"));
+    insert(&mut cells, "answers", Vec::from_iter(answers));
     let containers = row
         .get("containers")
         .and_then(Value::as_object)
@@ -60,8 +81,15 @@ pub(crate) fn show(data: &Path, name: &str) -> Result<Output> {
         insert(&mut cells, "issuer", format!("{issuer} ({advice})"));
     }
     let details = ["replicated", "containers", "sources", "rights"];
-    let fields = [COLUMNS, &details, &["issuer", "redirect_uris"]].concat();
-    Ok((Report::some_facts(&cells, &fields).render(false), row))
+    let mut fields = [COLUMNS, &details, &["issuer", "redirect_uris"]].concat();
+    if server.recipe.is_some() {
+        fields.extend(["recipe", "answers", "overridden"]);
+    }
+    let output = (Report::some_facts(&cells, &fields).render(false), row);
+    Ok(match server.recipe {
+        Some(recipe) => super::recipes::with_notes(output, &recipe.notes),
+        None => output,
+    })
 }
 
 /// Describes all applications, or `only` one.
@@ -126,7 +154,7 @@ fn rows(data: &Path, only: Option<&str>) -> Result<Vec<Value>> {
             "rights": server.right_list(), "permissions": server.permissions(),
             "containers": states,
             "volume": placement.as_ref().and_then(|all| all.volumes.get(&server.name)),
-            "caches": server.caches(),
+            "caches": server.caches(), "recipe": server.recipe.as_ref().map(|one| &one.name),
             "issuer": server.login.issuer,
             "redirect_uris": server.login.issuer.as_ref().map(|_| server.login.redirect_uris()),
         })

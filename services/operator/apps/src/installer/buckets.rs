@@ -3,22 +3,35 @@
 
 use super::Installer;
 use crate::progress::notice;
+use crate::recipes::RecipeError;
 use crate::{Error, Result};
 use node_client::running_node::{allow, field, query};
 use serde_json::Value;
 use servers::{Installation, Server};
+use std::collections::BTreeSet;
 
 impl Installer<'_> {
     /// Checks that the server's buckets exist. Each version gets its rights by name, so this also
     /// keeps it out of a user's new bucket that has the name of a deleted one.
     pub(super) fn check_buckets(&self, installation: &Installation) -> Result<()> {
         let name = &installation.server.name;
-        for bucket in &installation.server.buckets {
+        for bucket in installation
+            .server
+            .buckets
+            .difference(&installation.new_buckets)
+        {
             let info = query(self.data, &["bucket", "info", bucket])
                 .map_err(|why| Error::Bucket(bucket.clone(), why))?;
             let user = field(&info, "user");
             if user.is_empty() {
                 continue;
+            }
+            // Any user can create a bucket with the name that a recipe will choose.
+            if installation.server.recipe.is_some()
+                && !installation.named_buckets.contains(bucket)
+                && !installation.server.overridden_options().contains("bucket")
+            {
+                return Err(RecipeError::BucketOfUser(bucket.clone(), user.into()).into());
             }
             if !installation.named_buckets.contains(bucket)
                 && let Some(previous) = self.previous(name)
@@ -103,6 +116,12 @@ impl Installer<'_> {
                 .collect()
         }))
     }
+}
+
+/// The lines that follow the rights.
+pub(crate) fn describe_new_buckets(names: &BTreeSet<String>) -> String {
+    let line = |name| format!("The installation creates the bucket {name}.\n");
+    names.iter().map(line).collect()
 }
 
 fn items(list: Option<&Value>) -> impl Iterator<Item = &Value> {

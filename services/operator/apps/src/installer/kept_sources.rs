@@ -27,15 +27,20 @@ impl Installer<'_> {
         refresh: Refresh<'_>,
     ) -> Result<Output> {
         let server = self.find(name)?;
-        let (sources, registry_storage) = match refresh {
-            Refresh::Nothing
+        let sources = match (crate::recipes::kept(self.data, &server)?, refresh) {
+            (Some(recipe), _) => self.recipe_sources(&server, recipe, refresh)?,
+            (None, Refresh::Nothing)
                 if server.container_names().is_some()
                     && !KeptSources(self.change.tree(&server)).has_images() =>
             {
                 return self.reinstall_tree(&server, options);
             }
-            Refresh::Nothing => (self.frozen_sources(&server)?, &[][..]),
-            Refresh::Sources(storage) => (self.newest_sources(&server)?, storage),
+            (None, Refresh::Nothing) => self.frozen_sources(&server)?,
+            (None, Refresh::Sources(_)) => self.newest_sources(&server)?,
+        };
+        let registry_storage = match refresh {
+            Refresh::Nothing => &[],
+            Refresh::Sources(storage) => storage,
         };
         let mut plan = Plan::new(
             self.context,
@@ -45,6 +50,7 @@ impl Installer<'_> {
             &self.servers,
         )?;
         plan.installation.is_confirmed |= !plan.differs_from_0_3
+            && plan.installation.new_buckets.is_empty()
             && plan.installation.server.permissions() == server.permissions();
         plan.stays_in_place = true;
         self.install(plan, registry_storage)
@@ -143,7 +149,7 @@ impl Installer<'_> {
         Ok(sources)
     }
 
-    fn is_available(&self, source: &str) -> bool {
+    pub(super) fn is_available(&self, source: &str) -> bool {
         let is_allowed = !(self.context.is_remote && self.context.host.is_own())
             || remote::check_sources(self.data, &[source.into()]).is_ok();
         // Uploads share one path, so the file there may now be a different program.

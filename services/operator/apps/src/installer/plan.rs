@@ -22,12 +22,13 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Builds the plan. The node does not have to be running.
-    pub(crate) fn new(
+    /// The part of [`Plan::new`] that follows the resolution of a recipe.
+    pub(super) fn with_options(
         context: Context<'_>,
         sources: Sources,
         name: Option<String>,
         options: Options,
+        recipe: Option<servers::InstalledRecipe>,
         installed: &[Server],
     ) -> Result<Self> {
         let name = match name {
@@ -42,6 +43,7 @@ impl Plan {
             installation.server.archives_digest = None;
         }
         installation.server.sources = sources.recorded.clone();
+        installation.server.recipe = recipe.map(Box::new);
         installation.server.architecture = servers::Architecture::HOST;
         let (has_image, is_compose) = (sources.has_image(), sources.compose.is_some());
         let warning = installation.choose_sandbox(

@@ -1,5 +1,6 @@
 //! The arguments of `install`: a Compose file, an image in a registry, and archives.
 
+use super::from_recipe::RecipeSource;
 use crate::host::{Host, HostPath, Request};
 use crate::{Error, Result};
 use fetcher::Reference;
@@ -16,6 +17,8 @@ const FILE_EXTENSIONS: [&str; 8] = [
 #[derive(Default)]
 pub(crate) struct Sources {
     pub(super) compose: Option<ComposeFile>,
+    /// The recipe that has supplied `compose`.
+    pub(super) recipe: Option<RecipeSource>,
     /// An image in a registry, which is unpacked before `files`.
     pub(super) reference: Option<Reference>,
     pub(super) files: Vec<PathBuf>,
@@ -93,6 +96,23 @@ impl Sources {
     pub(crate) fn has_image(&self) -> bool {
         let mut files = self.contents.iter();
         self.reference.is_some() || files.any(|file| file.image_names.is_some())
+    }
+
+    pub(super) fn are_image_archives(&self) -> bool {
+        self.compose.is_none()
+            && self.reference.is_none()
+            && self.contents.iter().all(|file| file.image_names.is_some())
+    }
+
+    /// Copies the Compose file and the recipe into a new root filesystem.
+    pub(super) fn keep(&self, tree: &KeptSources) -> io::Result<()> {
+        if let Some(file) = &self.compose {
+            tree.set_compose_file(&file.path.local)?;
+        }
+        if let Some(source) = &self.recipe {
+            tree.set_recipe_files(&source.recipe.files)?;
+        }
+        Ok(())
     }
 
     /// The server's name if `--name` is absent. `site` is the value of `--site`.

@@ -3,7 +3,7 @@
 use crate::command_line::{Step, is_named, show};
 use crate::host::{Host, OwnFiles, Request};
 use crate::session::{Call, Reply};
-use app_commands::{ApplicationCommand, Command};
+use app_commands::{ApplicationCommand, Command, InstallOptions, recipe};
 use console::report::format_bytes;
 use file_trees::Owners;
 use node_client::context;
@@ -32,11 +32,14 @@ fn read_sources(data: &Path) -> BTreeMap<String, Vec<String>> {
         .unwrap_or_default()
 }
 
-fn record_sources(data: &Path, name: &str, sources: &[String]) -> io::Result<()> {
-    let paths = sources
+fn record_sources(data: &Path, name: &str, options: &InstallOptions) -> io::Result<()> {
+    let directory = options.recipe.iter().filter(|one| recipe::is_path(one));
+    let paths = options
+        .sources
         .iter()
         .flat_map(std::path::absolute)
-        .filter(|path| path.is_file());
+        .filter(|path| path.is_file())
+        .chain(directory.flat_map(fs::canonicalize));
     let mut all = read_sources(data);
     all.insert(
         name.into(),
@@ -73,10 +76,10 @@ pub(crate) fn submit(
                 if let (Command::Application(ApplicationCommand::Install(options)), Ok((_, facts))) =
                     (command, &result)
                     && !options.dry_run
-                    && !options.sources.is_empty()
+                    && (!options.sources.is_empty() || options.recipe.is_some())
                 {
                     // A context can be read-only. `app update` then uses the installed copy.
-                    let _ = record_sources(host.data, field(facts, "name"), &options.sources);
+                    let _ = record_sources(host.data, field(facts, "name"), options);
                 }
                 return files.receive_export().map(|()| result);
             }
