@@ -2,9 +2,11 @@
 
 mod options;
 mod project;
+mod recipes;
 
 pub(crate) use options::volume_secret;
 pub(crate) use project::{is_below, write_file};
+pub(crate) use recipes::load_recipes;
 
 use crate::Result;
 use crate::directory::Directory;
@@ -152,13 +154,13 @@ impl<'a> Planner<'a> {
         let mut command = entry.install_options()?;
         let project = Project::open(entry)?;
         command.server.declared = Some(Declared {
-            has_listen: entry.app.options.contains_key("listen"),
             source_names: project.source_names(),
             archives_digest: project
                 .archives_digest
                 .clone()
                 .or(old.and_then(|one| one.archives_digest.clone())),
             volume_key: entry.volume_key()?,
+            ..command.server.declared.take().unwrap_or_default()
         });
         let new = self.next_definition(entry, &command, &project)?;
         let files = project.files(&new)?;
@@ -185,7 +187,8 @@ impl<'a> Planner<'a> {
             }
             self.waiting.insert(new.name.clone());
         } else if !details.is_empty() {
-            self.plan.depends_on(json!([old, command, files]));
+            self.plan
+                .depends_on(json!([old, command, files, new.recipe]));
             self.plan.record(Action::on(old), &subject, details);
             self.plan.notes.extend(new.login_warnings(&self.servers));
             command.no_start = old.is_some_and(|one| one.run_state.is_stopped);
@@ -222,15 +225,18 @@ impl<'a> Planner<'a> {
         if let Some(name) = entry.used().find(|name| !is_known(name)) {
             return Err(entry.mistake("use", format!("there is no [app.{name}]")));
         }
-        let copy: InstallOptions = serde_json::from_value(json!(command))?;
-        let mut options = copy.server;
-        (options.buckets, options.runtime, options.storage) =
-            (copy.buckets, copy.runtime, copy.storage);
+        let mut options = serde_json::from_value::<InstallOptions>(json!(command))?.take_options();
+        let mut record = None;
+        if let Some(recipe) = entry.recipe() {
+            let resolved = entry.resolve(recipe, options)?;
+            (options, record) = (resolved.options, Some(resolved.record.into()));
+        }
         let mistake = |why: String| entry.mistake_in_option(&why);
         let mut new = options
             .install(entry.name, &self.servers)
             .map_err(mistake)?;
         new.server.sources = project.source_names();
+        new.server.recipe = record;
         let has_image = entry.current.is_none() && project.has_image(entry)?;
         new.choose_sandbox(has_image, project.has_compose_file(), true)
             .map_err(mistake)?;
@@ -304,6 +310,14 @@ fn needs_sources(old: Option<&Server>, new: &Server) -> bool {
 fn source_changes(old: Option<&Server>, new: &Server) -> Vec<String> {
     let names = |one: &Server| json!({"sources": one.source_names()});
     let mut lines = differences(old.map(names).as_ref(), &names(new));
+    match (old.and_then(|one| one.recipe.as_ref()), &new.recipe) {
+        (Some(old), Some(new)) if old.name == new.name => {
+            lines.extend((old.digest != new.digest).then(|| "its recipe has changed".into()));
+        }
+        (_, Some(new)) => lines.push(format!("recipe: {:?}", new.name)),
+        (Some(_), None) => lines.push("recipe: removed".into()),
+        (None, None) => {}
+    }
     if old.is_some_and(|old| {
         old.archives_digest.is_some() && old.archives_digest != new.archives_digest
     }) {

@@ -1,10 +1,12 @@
 //! Reads a directory, and finds the line of each mistake.
 
-use crate::format::{Cluster, FILE, SecretName};
+use crate::format::{Cluster, FILE, Named, SecretName};
 use crate::secrets::Secrets;
 use crate::{Error, Input, Result, at};
+use app_commands::recipe::Recipe;
 use node_client::text_file;
 use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
@@ -16,6 +18,10 @@ pub(crate) struct Directory {
     pub(crate) cluster: Cluster,
     pub(crate) secrets: Secrets,
     pub(crate) prunes: bool,
+    /// By the name of the application.
+    pub(crate) recipes: Named<Recipe>,
+    /// They count as declared. Without a table of their own, they keep their settings.
+    pub(crate) recipe_buckets: BTreeSet<String>,
     text: String,
 }
 
@@ -34,6 +40,8 @@ impl Directory {
             cluster: parse_toml(&path.join(FILE), &text)?,
             secrets: Secrets::default(),
             prunes: false,
+            recipes: Named::new(),
+            recipe_buckets: BTreeSet::new(),
             text,
         })
     }

@@ -1,15 +1,16 @@
 //! `trousseau export`.
 
 use crate::applications::{is_below, volume_secret, write_file};
-use crate::format::{APPS, App, Cluster, DEFAULT_SOURCE, FILE, Variable};
+use crate::format::{APPS, App, Cluster, DEFAULT_SOURCE, FILE, Named, Variable};
 use crate::observed::{Observed, describe, has_sources};
 use crate::secrets::Secrets;
 use crate::{Node, Result, at, settings};
-use app_commands::Description;
+use app_commands::recipe::Recipe;
+use app_commands::{Description, option_table};
 use node_client::output::Output;
 use protocol::text::count;
 use serde_json::json;
-use servers::ProjectEntry;
+use servers::{ProjectEntry, RecipeOrigin};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 use toml_edit::{DocumentMut, Item, Table};
@@ -28,20 +29,18 @@ pub(crate) fn run(
     secrets_file: Option<&Path>,
 ) -> Result<(Output, bool)> {
     check_destination(directory, secrets_file)?;
-    let observed = Observed::read(node, secrets_file.is_some(), false)?;
+    let observed = Observed::read(node, Vec::new(), secrets_file.is_some(), false)?;
     let mut export = Export {
         notes: observed.gaps(),
         ..Export::default()
     };
     let mut cluster = observed.cluster.clone();
-    settings::name_secrets(&mut cluster.settings, &[], &mut export.secrets);
-    for (name, key) in &mut cluster.key {
-        let value = observed.key_secrets.get(name).cloned().map(Into::into);
-        key.secret_key = Some(export.secrets.add(&["key", name], value));
-        key.role.take_if(|_| key.root);
-    }
+    export.name_secrets(&mut cluster, &observed);
     for one in observed.installed().filter(|one| has_sources(one)) {
-        for full in describe(node, Some(&one.server.name))? {
+        for full in describe(
+            node,
+            app_commands::Command::Describe(Some(one.server.name.clone())),
+        )? {
             cluster
                 .app
                 .insert(full.server.name.clone(), export.application(full));
@@ -122,30 +121,42 @@ fn check_destination(directory: &Path, secrets_file: Option<&Path>) -> Result<()
 }
 
 impl Export {
+    fn name_secrets(&mut self, cluster: &mut Cluster, observed: &Observed) {
+        settings::name_secrets(&mut cluster.settings, &[], &mut self.secrets);
+        for (name, key) in &mut cluster.key {
+            let value = observed.key_secrets.get(name).cloned().map(Into::into);
+            key.secret_key = Some(self.secrets.add(&["key", name], value));
+            key.role.take_if(|_| key.root);
+        }
+        for (name, bucket) in &mut cluster.bucket {
+            if let Some(password) = &mut bucket.password {
+                let hash = observed.password_hashes.get(name).cloned().map(Into::into);
+                *password = self.secrets.add(&["site", name], hash);
+            }
+        }
+    }
+
     fn application(
         &mut self,
         Description {
             server,
             files,
             volume_key,
+            recipe,
+            ..
         }: Description,
     ) -> App {
         let (name, sources) = (server.name.as_str(), server.source_names());
         let directory = Path::new(APPS).join(name);
         let mut app = App {
-            options: server.install_options(),
+            options: option_table::chosen(&server),
+            env: self.variables(&server),
             ..App::default()
         };
         let is_archive =
             |one: &&String| !apps::is_image_name(one) && !apps::is_compose_file(one.as_ref());
         let mut missing = Vec::from_iter(sources.iter().filter(is_archive).cloned());
-        for (variable, value) in server.variables() {
-            let secret = self
-                .secrets
-                .add(&[name, variable], Some(value.clone().into()));
-            app.env.insert(variable.clone(), Variable::Secret(secret));
-        }
-        for (path, entry) in files.0 {
+        for (path, entry) in files.0.into_iter().filter(|_| recipe.is_none()) {
             let file = path.display().to_string();
             match entry {
                 ProjectEntry::File {
@@ -167,13 +178,51 @@ impl Export {
                 directory.display()
             ));
         }
+        app.recipe = recipe.map(|recipe| self.recipe(recipe, &directory));
         self.files.push((directory, ProjectEntry::Directory));
         app.volume_key = volume_key.map(|key| {
             self.secrets
                 .add(&[name, "volume"], Some(volume_secret(server.user, key)))
         });
         app.sources = Some(sources).filter(|all| all != &[DEFAULT_SOURCE]);
+        if let (Some(_), Some(sources)) = (&app.recipe, &mut app.sources) {
+            sources.retain(|one| one != DEFAULT_SOURCE);
+        }
         app
+    }
+
+    /// Only a recipe can tell that a variable is no secret.
+    fn variables(&mut self, server: &servers::Server) -> Named<Variable> {
+        let public = server.public_answers();
+        let entry = |(name, value): (String, String)| {
+            let variable =
+                match public.contains_key(&name) || server.recipe.is_some() && value.is_empty() {
+                    true => Variable::Plain(value),
+                    false => Variable::Secret(
+                        self.secrets.add(&[&server.name, &name], Some(value.into())),
+                    ),
+                };
+            (name, variable)
+        };
+        server.chosen_variables().into_iter().map(entry).collect()
+    }
+
+    /// Returns the value of `recipe`. A new cluster has only the built-in ones, so others are copied.
+    fn recipe(&mut self, recipe: Recipe, application: &Path) -> String {
+        if recipe.origin == RecipeOrigin::BuiltIn {
+            return recipe.name;
+        }
+        let directory = application.join(recipe.name);
+        for (name, text) in recipe.files {
+            let file = ProjectEntry::File {
+                mode: apps::recipes::file_mode(&text),
+                digest: String::new(),
+                is_secret: false,
+                content: Some(hex::encode(text)),
+            };
+            self.files.push((directory.join(name), file));
+        }
+        format!("./{}", directory.display())
     }
 
     /// The node chooses the paths, so none may lead out of the directory.

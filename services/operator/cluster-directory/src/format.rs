@@ -1,5 +1,6 @@
 //! The tables of cluster.toml. The node reports buckets, keys and groups in the same types.
 
+pub(crate) use app_commands::option_table::{items, word};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +33,7 @@ pub(crate) struct SecretName {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct App {
+    pub(crate) recipe: Option<String>,
     pub(crate) sources: Option<Vec<String>>,
     /// The options of `app install`.
     #[serde(flatten)]
@@ -61,6 +63,15 @@ pub(crate) struct Bucket {
     pub(crate) public: bool,
     pub(crate) policy: Option<Document>,
     pub(crate) website: Option<Website>,
+    /// The groups that may visit its site. An empty list admits nobody.
+    pub(crate) login: Option<BTreeSet<String>>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) login_exempt: BTreeSet<String>,
+    /// The password of its site, or the hash of it.
+    pub(crate) password: Option<SecretName>,
+    /// Removes a login or a password, which an omitted key never does.
+    #[serde(skip_serializing)]
+    pub(crate) unprotected: bool,
     /// Its aliases.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) domains: BTreeSet<String>,
@@ -147,6 +158,10 @@ impl PartialEq for Document {
 }
 
 impl Bucket {
+    pub(crate) fn is_protected(&self) -> bool {
+        self.login.is_some() || self.password.is_some()
+    }
+
     /// The policy that `public` or `policy` declares.
     pub(crate) fn document(&self, name: &str) -> Option<Document> {
         match self.public {
@@ -185,16 +200,4 @@ impl From<Size> for String {
             false => bytes.to_string(),
         }
     }
-}
-
-/// A value as an argument of a command.
-pub(crate) fn word(value: &serde_json::Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), Into::into)
-}
-
-/// The items of a list, or a single value.
-pub(crate) fn items(value: &serde_json::Value) -> &[serde_json::Value] {
-    value
-        .as_array()
-        .map_or(std::slice::from_ref(value), Vec::as_slice)
 }

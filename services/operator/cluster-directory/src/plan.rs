@@ -5,7 +5,7 @@ use crate::format::Named;
 use crate::observed::Observed;
 use crate::rights::{self, RightChange, World};
 use crate::secrets::Secrets;
-use crate::{Input, Node, Result, applications, settings, store};
+use crate::{Input, Node, Result, applications, rebuild, settings, store};
 use node_client::output::Output;
 use protocol::text::count;
 use serde::Serialize;
@@ -58,6 +58,7 @@ pub(crate) enum Step {
     Settings(String),
     /// The words and the input of a command.
     Command(Vec<String>, Option<String>),
+    StartRestored(Box<app_commands::RestoreOptions>),
     /// With the temporary directory that it reads.
     Application(app_commands::ApplicationCommand, Option<tempfile::TempDir>),
 }
@@ -65,8 +66,10 @@ pub(crate) enum Step {
 impl Plan {
     /// Changes nothing. Fails for a mistake or a broken rule.
     pub(crate) fn new(node: Node<'_>, input: &Input, secrets: Secrets) -> Result<Self> {
-        let directory = &Directory::read(input, secrets)?;
-        let observed = &Observed::read(node, input.secrets.is_some(), input.prune)?;
+        let directory = &mut Directory::read(input, secrets)?;
+        let declared = directory.cluster.app.keys().cloned().collect();
+        let observed = &Observed::read(node, declared, input.secrets.is_some(), input.prune)?;
+        applications::load_recipes(node, directory, observed)?;
         let mut plan = Self {
             notes: observed.gaps(),
             ..Self::default()
@@ -74,9 +77,11 @@ impl Plan {
         let settings = settings::plan(node, directory, observed, &mut plan)?;
         let mut cluster = store::plan(directory, observed, &mut plan)?;
         cluster.settings = settings;
+        rebuild::start_restored(directory, observed, &mut plan)?;
         let servers = applications::plan(directory, observed, &cluster, &mut plan)?;
 
-        let installed = observed.installed().map(|one| one.server.clone()).collect();
+        let started = observed.installed().filter(|one| !one.is_unstarted);
+        let installed = started.map(|one| one.server.clone()).collect();
         let before = World::new(node.built_in, &observed.cluster, installed)?;
         let after = World::new(node.built_in, &cluster, servers)
             .map_err(|why| directory.mistake(&["app"], why))?;
@@ -87,10 +92,7 @@ impl Plan {
         plan.notes
             .extend(unused.map(|name| format!("nothing uses the secret {name}")));
         if observed.is_empty() && plan.differs() {
-            let names = directory.cluster.app.keys().cloned().collect();
-            plan.steps
-                .insert(0, ("cluster".into(), Step::Prepare(names)));
-            plan.notes.push("the cluster is empty; in the next 7 days, the first `backup restore` from another cluster also restores the users and the applications' data".into());
+            rebuild::prepare(directory, &mut plan);
         }
         plan.depends_on(json!([plan, observed.cluster]));
         plan.id = plan

@@ -2,6 +2,7 @@
 
 mod buckets;
 mod keys;
+mod protection;
 mod users;
 
 use crate::Result;
@@ -75,9 +76,12 @@ impl Planner<'_> {
             let mut applications = observed.installed();
             let is_used = applications.any(|one| one.server.login.all_groups().contains(name));
             let obstacle = obstacle.or(is_used.then_some("an application admits it"));
+            let mut logins = bucket.values().filter_map(|one| one.login.as_ref());
+            let has_site = logins.any(|groups| groups.contains(name));
+            let obstacle = obstacle.or(has_site.then_some("a site admits it"));
             declared.group.contains_key(name) || keeps("group", name, obstacle)
         });
-        bucket.retain(|name, _| {
+        bucket.retain(|name, current| {
             let is_used = || {
                 observed
                     .installed()
@@ -87,7 +91,10 @@ impl Planner<'_> {
                 .buckets_with_data
                 .get(name)
                 .map(|_| "it may have data, so only `bucket delete` removes it");
+            // An empty bucket can hold the password of an application's site.
+            let obstacle = obstacle.or(current.is_protected().then_some("it protects a site"));
             declared.bucket.contains_key(name)
+                || self.directory.recipe_buckets.contains(name)
                 || keeps(
                     "bucket",
                     name,

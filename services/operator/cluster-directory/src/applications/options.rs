@@ -4,33 +4,12 @@ use super::Entry;
 use crate::format::{Variable, items, word};
 use crate::{Error, Result};
 use app_commands::InstallOptions;
-use clap::{Args, FromArgMatches};
-use serde_json::Value;
-use servers::Server;
-
-/// The options that describe one run of the command, or undo another option.
-const NOT_DECLARABLE: [&str; 11] = [
-    "name",
-    "dry_run",
-    "no_start",
-    "yes",
-    "restart_all",
-    "current_defaults",
-    "no_cache",
-    "no_require_login",
-    "unset_env",
-    "anywhere",
-    "separate_networks",
-];
-const COMMAND: &str = "command";
+use app_commands::option_table::{self, Mistake};
+use servers::{Declared, Server};
 
 /// The value of the secret `volume_key`.
 pub(crate) fn volume_secret(user: u16, key: [u8; 32]) -> Vec<u8> {
     format!("{user}:{}", hex::encode(key)).into()
-}
-
-fn definitions() -> clap::Command {
-    InstallOptions::augment_args(clap::Command::new("install"))
 }
 
 impl Entry<'_> {
@@ -45,7 +24,12 @@ impl Entry<'_> {
 
     /// The applications that it uses.
     pub(super) fn used(self) -> impl Iterator<Item = String> {
+        let of_recipe = self.recipe().and_then(|recipe| {
+            let given = self.install_options().ok()?.take_options();
+            Some(self.resolve(recipe, given).ok()?.options.uses)
+        });
         self.values("use")
+            .chain(of_recipe.into_iter().flatten())
             .filter_map(|one| one.rsplit('=').next().map(Into::into))
     }
 
@@ -64,59 +48,27 @@ impl Entry<'_> {
         )
     }
 
-    /// The command, with a placeholder for its sources.
+    /// The command, without its sources.
     pub(super) fn install_options(self) -> Result<InstallOptions> {
-        let mut words =
-            Vec::from(["install", "SOURCE", "--yes", "--current-defaults"].map(String::from));
-        words.push(format!("--name={}", self.name));
-        for (key, value) in self.app.options.iter().filter(|(key, _)| *key != COMMAND) {
-            words.extend(self.option(key, value)?);
-        }
+        let mut command =
+            option_table::parse(&self.app.options).map_err(|mistake| match mistake {
+                Mistake::Key(key, why) => self.mistake(&key, why),
+                Mistake::Value(why) => self.mistake_in_option(&why),
+            })?;
+        (command.name, command.recipe) = (Some(self.name.into()), self.recipe_argument());
         for (name, value) in &self.app.env {
-            words.push(format!("--env={name}={}", self.variable(name, value)?));
+            command
+                .server
+                .env
+                .push((name.clone(), self.variable(name, value)?));
         }
-        words.push("--".into());
-        words.extend(self.values(COMMAND));
-        let parsed = definitions().try_get_matches_from(words);
-        parsed
-            .and_then(|matches| InstallOptions::from_arg_matches(&matches))
-            .map_err(|error| {
-                let text = error.to_string();
-                self.mistake_in_option(
-                    text.lines()
-                        .next()
-                        .unwrap_or_default()
-                        .trim_start_matches("error: "),
-                )
-            })
-    }
-
-    fn option(self, key: &str, value: &Value) -> Result<Vec<String>> {
-        let (long, definitions) = (key.replace('_', "-"), definitions());
-        let found = definitions
-            .get_arguments()
-            .find(|one| one.get_long() == Some(&long));
-        let Some(option) = found.filter(|_| !NOT_DECLARABLE.contains(&key) && !key.contains('-'))
-        else {
-            return Err(self.mistake(
-                key,
-                format!("unknown key `{key}`; use the options of `app install`, with _ for -"),
-            ));
-        };
-        match (option.get_action().takes_values(), value) {
-            (false, Value::Bool(is_set)) => Ok(Vec::from_iter(is_set.then(|| format!("--{long}")))),
-            (false, _) => Err(self.mistake(key, "expected true or false")),
-            _ if items(value)
-                .iter()
-                .all(|one| one.is_string() || one.is_number()) =>
-            {
-                Ok(self
-                    .values(key)
-                    .map(|one| format!("--{long}={one}"))
-                    .collect())
-            }
-            _ => Err(self.mistake(key, "expected text, a number, or a list of these")),
-        }
+        command.server.yes = true;
+        command.server.declared = Some(Declared {
+            has_listen: self.app.options.contains_key("listen"),
+            keys: self.app.options.keys().cloned().collect(),
+            ..Declared::default()
+        });
+        Ok(command)
     }
 
     fn variable(self, name: &str, value: &Variable) -> Result<String> {
@@ -142,16 +94,20 @@ impl Entry<'_> {
             .current
             .map(|one| one.server.variables().clone())
             .unwrap_or_default();
-        let changed = self
-            .app
-            .env
+        let changed = new
+            .variables()
             .iter()
-            .filter(|(name, _)| old.get(*name) != new.variables().get(*name));
-        let changed = changed.map(|(name, value)| match value {
-            Variable::Plain(text) => format!("env.{name}: {text:?}"),
-            Variable::Secret(_) => format!("env.{name}: a new value"),
+            .filter(|(name, value)| old.get(*name) != Some(value));
+        let changed = changed.filter_map(|(name, _)| match self.app.env.get(name) {
+            Some(Variable::Plain(text)) => Some(format!("env.{name}: {text:?}")),
+            Some(Variable::Secret(_)) => Some(format!("env.{name}: a new value")),
+            None => self
+                .current
+                .map(|_| format!("env.{name}: a new value from the recipe")),
         });
-        let removed = old.keys().filter(|name| !self.app.env.contains_key(*name));
+        let removed = old
+            .keys()
+            .filter(|name| !new.variables().contains_key(*name));
         changed
             .chain(removed.map(|name| format!("env.{name}: removed")))
             .collect()

@@ -3,6 +3,7 @@
 use super::Entry;
 use crate::format::{APPS, DEFAULT_SOURCE};
 use crate::{Result, at};
+use app_commands::recipe::Recipe;
 use servers::{Blueprint, ProjectEntry, ProjectFiles, Server};
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
@@ -24,8 +25,9 @@ pub(super) struct Project {
     archives: Vec<String>,
     /// `None` unless all archives are there.
     pub(super) archives_digest: Option<String>,
-    /// A private copy of the directory with the secret files, if there are any.
+    /// A private copy of the directory with the secret files, if there are any, or of its recipe.
     pub(super) copy: Option<TempDir>,
+    has_recipe: bool,
 }
 
 impl Project {
@@ -35,11 +37,13 @@ impl Project {
             directory,
             ..Self::default()
         };
-        let sources = entry
-            .app
-            .sources
-            .clone()
-            .unwrap_or(vec![DEFAULT_SOURCE.into()]);
+        let mut sources = entry.app.sources.clone().unwrap_or_default();
+        if let Some(recipe) = entry.recipe() {
+            (project.copy, project.has_recipe) = (Some(copy_recipe(entry, recipe)?), true);
+        }
+        if project.has_recipe || entry.app.sources.is_none() {
+            sources.insert(0, DEFAULT_SOURCE.into());
+        }
         let expected = || {
             entry.mistake(
                 "sources",
@@ -94,14 +98,7 @@ impl Project {
     }
 
     fn copy_without_archives(&self) -> io::Result<TempDir> {
-        let mut builder = tempfile::Builder::new();
-        builder
-            .prefix("trousseau-")
-            .permissions(Permissions::from_mode(0o700));
-        // An interrupted command leaves the copy, so prefer a directory in memory.
-        let copy =
-            std::env::var_os("XDG_RUNTIME_DIR").and_then(|path| builder.tempdir_in(path).ok());
-        let copy = copy.map_or_else(|| builder.tempdir(), Ok)?;
+        let copy = private_directory()?;
         for file in self.directory.read_dir()? {
             let file = file?;
             if self.archive_paths().all(|archive| archive != file.path()) {
@@ -130,7 +127,11 @@ impl Project {
         let archives = self
             .archive_paths()
             .filter(|path| needs_archives && path.exists());
-        let files = self.compose_file().into_iter().chain(archives);
+        let files = self
+            .compose_file()
+            .filter(|_| !self.has_recipe)
+            .into_iter()
+            .chain(archives);
         let reference = self.reference.clone().filter(|_| has_new_sources);
         reference
             .into_iter()
@@ -229,6 +230,25 @@ impl Entry<'_> {
             .filter_map(change)
             .collect()
     }
+}
+
+fn private_directory() -> io::Result<TempDir> {
+    let mut builder = tempfile::Builder::new();
+    builder
+        .prefix("trousseau-")
+        .permissions(Permissions::from_mode(0o700));
+    // An interrupted command leaves the copy, so prefer a directory in memory.
+    let copy = std::env::var_os("XDG_RUNTIME_DIR").and_then(|path| builder.tempdir_in(path).ok());
+    copy.map_or_else(|| builder.tempdir(), Ok)
+}
+
+fn copy_recipe(entry: Entry<'_>, recipe: &Recipe) -> Result<TempDir> {
+    if !entry.app.files.is_empty() {
+        return Err(entry.mistake("files", "a recipe takes its secrets from `env`"));
+    }
+    let copy = private_directory().map_err(at(&std::env::temp_dir()))?;
+    apps::recipes::write(recipe, copy.path()).map_err(|why| entry.mistake("recipe", why))?;
+    Ok(copy)
 }
 
 fn find_beside(compose: &Path, path: &str) -> Result<Option<PathBuf>, String> {
