@@ -110,7 +110,7 @@ def test_operator_installs_loses_a_home_and_replaces_it(log_in, wiki):
         first, address = three_homes(cluster), f"127.0.0.1:{free_port()}"
         first.put("photo", photo := bytes_of(2_000_000))
         operator = log_in(first)
-        operator.go("Applications", "Install an application")
+        operator.go("Applications", "Install an application", "Your own Compose file")
         compose = json.dumps({"services": {"web": {"image": wiki(1), "ports": [f"{address}:8080"]}}}, indent=2)
         operator.review(compose, Name="wiki", **{"Disk limit": "64"})
         operator.sees(f"listen on {address}")
@@ -243,7 +243,7 @@ def test_local_application_is_updated_restored_and_removed(home, log_in, wiki):
     operator, address = log_in(home), f"127.0.0.1:{free_port()}"
     operator.go("Applications")
     operator.check_view("applications-empty")
-    operator.go("Install an application")
+    operator.go("Install an application", "Your own Compose file")
     operator.review("services: {web: {image: 'a:1', privileged: true}}", Name="wiki")
     expect(operator.main.get_by_role("alert")).to_contain_text("privileged")
     operator.main.get_by_text("More options").click()
@@ -349,7 +349,7 @@ def test_cluster_grows_and_stays_visible_without_a_quorum(log_in, wiki):
         operator.do("Apply")
         wait_until(lambda: first.run_json("status")["cluster"]["done"], 120, "the layout is in place")
 
-        operator.go("Applications", "Install an application")
+        operator.go("Applications", "Install an application", "Your own Compose file")
         operator.review(wiki(1), Name="wiki", **{"Listen at": address, "Disk limit": "64"})
         operator.install()
         operator.run("Take a snapshot")

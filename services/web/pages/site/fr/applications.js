@@ -5,9 +5,12 @@ export default {
   "2. Review and install": "2. Vérifiez et installez",
   "A bucket that it may use": "Un bucket qu’elle peut utiliser",
   "A command is running:": "Une commande est en cours :",
+  "A recipe asks only for what it cannot generate.": "Une recette ne demande que ce qu’elle ne peut pas générer.",
   "Accept a change of its rights": "Accepter un changement de ses droits",
+  "Accept a change of its rights, and the loss of its previous version": "Accepter un changement de ses droits, et la perte de sa version précédente",
   "Address": "Adresse",
   "An application that it may use": "Une application qu’elle peut utiliser",
+  "Answers": "Réponses",
   "Back up now": "Sauvegarder maintenant",
   "Backups": "Sauvegardes",
   "Before a change": "Avant une modification",
@@ -33,8 +36,8 @@ export default {
   "Idle": "En veille",
   "Install": "Installer",
   "Install an application": "Installer une application",
-  "Install one from a Compose file or a container image. With three homes, it restarts elsewhere if its home fails.":
-    "Installez-en une à partir d’un fichier Compose ou d’une image. Avec trois foyers, elle redémarre ailleurs si le sien tombe en panne.",
+  "Install one from a recipe, a Compose file or a container image. With three homes, it restarts elsewhere if its home fails.":
+    "Installez-en une à partir d’une recette, d’un fichier Compose ou d’une image. Avec trois foyers, elle redémarre ailleurs si le sien tombe en panne.",
   "Installed": "Installée",
   "Installs it again from its source. If the new version fails to start, the old one returns with its data.":
     "La réinstalle depuis sa source. Si la nouvelle version ne démarre pas, l’ancienne revient avec ses données.",
@@ -42,12 +45,14 @@ export default {
     "Elle n’a accès ni aux autres fichiers, ni aux autres appareils de votre réseau.",
   "It restarts in another home if this one fails.": "Elle redémarre dans un autre foyer si celui-ci tombe en panne.",
   "It stays stopped until you start it, and keeps its data.": "Elle reste arrêtée jusqu’à ce que vous la démarriez, et conserve ses données.",
+  "Its data stays, and an empty password keeps its value.": "Ses données sont conservées, et un mot de passe vide garde sa valeur.",
   "Its data": "Ses données",
   "Its data is on this node only. A backup copies it into the store.":
     "Ses données ne sont que sur ce nœud. Une sauvegarde les copie dans le stockage.",
   "Its log is on the node that runs it.": "Son journal se trouve sur le nœud qui l’exécute.",
   "Its main port": "Son port principal",
   "Its node is offline": "Son nœud est hors ligne",
+  "Its recipe has no questions.": "Sa recette ne pose aucune question.",
   "Its rights": "Ses droits",
   "Last run failed": "Échec de la dernière exécution",
   "Let it connect to the internet": "L’autoriser à se connecter à Internet",
@@ -66,14 +71,18 @@ export default {
   "None yet. A snapshot lets you return to earlier data.":
     "Aucun pour l’instant. Un instantané permet de revenir à des données antérieures.",
   "Not running": "Arrêtée",
+  "Notes of its recipe": "Notes de sa recette",
   "Nothing is installed before you agree": "Rien n’est installé sans votre accord",
   "On one node": "Sur un seul nœud",
   "On this node only": "Sur ce nœud seulement",
   "One on each line.": "Une par ligne.",
+  "Open {}": "Ouvrir {}",
+  "Or any container image.": "Ou toute image de conteneur.",
   "Otherwise, such an update stops and lists the new rights.": "Sinon, une telle mise à jour s’arrête et énumère les nouveaux droits.",
   "Paste the text of a Compose file, or type the name of an image.":
     "Collez le texte d’un fichier Compose, ou saisissez le nom d’une image.",
   "Reason": "Motif",
+  "Recipe": "Recette",
   "Replaces {} and its data with its last backup up to this time.":
     "Remplace {} et ses données par sa dernière sauvegarde antérieure à cette date.",
   "Replicated": "Répliquées",
@@ -87,8 +96,10 @@ export default {
   "Scheduled": "Planifié",
   "Search the log": "Chercher dans le journal",
   "Groups that may log in (optional)": "Groupes autorisés à se connecter (facultatif)",
+  "The installation creates the bucket {}.": "L’installation crée le bucket {}.",
   "Their users log in with their account here. Separate several with spaces.": "Leurs utilisateurs se connectent avec leur compte habituel. Séparez plusieurs noms par des espaces.",
   "Admit only these users to its site": "Réserver son site à ces utilisateurs",
+  "To list your own recipes here, run:": "Pour afficher ici vos propres recettes, lancez :",
   "Where a login returns": "Adresse de retour après connexion",
   "Paths that need no login": "Chemins accessibles sans connexion",
   "Groups that it sees with LDAP": "Groupes qu’elle voit par LDAP",
@@ -167,6 +178,7 @@ export default {
   "use {} only in these containers: {}": "n’utiliser {} que dans ces conteneurs : {}",
   "connect to any web server on the internet and send it any data (no UDP)":
     "se connecter à n’importe quel serveur web sur Internet et lui envoyer n’importe quelles données (sans UDP)",
+  "Your own Compose file": "Votre propre fichier Compose",
   "{} is installed": "{} est installée",
   "{} will be allowed to:": "{} aura le droit de :",
 };

@@ -66,7 +66,7 @@ function health(application) {
     here?.memory_kb ? [t("Memory"), size(here.memory_kb * 1024)] : null,
     volume && [t("Write rate"), [`${size(volume.write_bytes_per_second)}/s `, volume.throttled && badge(t("Limited by replication"), "warn")]],
     volume && [t("Flush latency"), volume.flush_us === null ? "–" : `${Math.ceil(volume.flush_us / 1000)} ms`],
-    details && [t("Source"), details.sources.map(sourceName).join(", ") || "–"],
+    details && (details.recipe ? [t("Recipe"), details.recipe] : [t("Source"), details.sources.map(sourceName).join(", ") || "–"]),
     details && [t("Version"), details.version],
   ]);
 }
@@ -86,7 +86,7 @@ const actions = ({name, node, replicated, can_restart_on: standbys, details}) =>
       ? commandButton(t("Restart"), ["restart", name], {icon: "refresh", description: t("Stops the application, and starts it again.")})
       : allows("applications") && jobButton(t("Restart"), "restart", name, "refresh", t("Stops the application, and starts it again."))),
     allows("applications") && details?.state !== "stopped" && jobButton(t("Stop"), "stop", name, "pause", t("It stays stopped until you start it, and keeps its data.")),
-    linkButton(t("Change"), viewUrl("install", {name}), {icon: "edit"}),
+    linkButton(t("Change"), viewUrl("install", {name, recipe: details?.recipe ?? ""}), {icon: "edit"}),
     button(t("Uninstall"), () => openJob(t("Uninstall"), {
       danger: true, confirm: name, words: () => ["app", "uninstall", name], after: () => navigate("applications"),
       description: replicated ? t("Stops it on all nodes, and removes its files and rights. Its data is kept.") : t("Stops it, and removes its files and rights. Its data is kept."),

@@ -20,11 +20,11 @@ export default async function () {
       card({flush: true}, table([t("Name"), t("State"), t("Runs on"), t("Data"), t("Address"), t("Memory")], applications.map(one => {
         const {name, node, details} = one, memory = node === overview.node && details?.memory_kb;
         return [
-          identity(avatar(name), link(name, "application", {name, node: one.replicated ? "" : node ?? ""}), details?.sources.map(sourceName).join(", ")),
+          identity(avatar(name), link(name, "application", {name, node: one.replicated ? "" : node ?? ""}), details?.recipe ?? details?.sources.map(sourceName).join(", ")),
           stateBadge(one, overview), node ?? "–", dataBadge(one), details?.addresses[0] && address(details.addresses[0]), memory ? size(memory * 1024) : "",
         ];
       }), emptyState("apps", t("No applications yet"),
-        t("Install one from a Compose file or a container image. With three homes, it restarts elsewhere if its home fails.")))),
+        t("Install one from a recipe, a Compose file or a container image. With three homes, it restarts elsewhere if its home fails.")))),
     ]),
   ];
 }

@@ -2,8 +2,9 @@
 
 import {command, me} from "../session.js";
 import {
-  avatar, emblem, errorMessage, h, hint, icon, identity, linkButton, meter, notice, pageHeader, size, sizeLimit, sizePart, stylesheet, translator, viewUrl,
+  avatar, emblem, errorMessage, h, hint, icon, linkButton, meter, notice, pageHeader, size, sizeLimit, sizePart, stylesheet, translator, viewUrl,
 } from "../ui.js";
+import {tile} from "../ui/tile.js";
 import {accessBadge, fileCount, firstView} from "./bucket/header.js";
 import {newBucketButton, siteAddress, usableBuckets} from "./bucket/list.js";
 import {bucketLabel, myFiles, owns} from "./bucket/names.js";
@@ -50,12 +51,6 @@ export default async function () {
 /** @param {string} title @param {Child[]} tiles @param {{empty?: string, action?: Child}} [options] */
 const section = (title, tiles, {empty, action} = {}) => h("section", {class: "home-section", "aria-label": title},
   h("div", {class: "row"}, h("h2", {}, title), action), tiles.length ? h("ul", {class: "tiles"}, tiles) : hint(empty));
-
-/** A card that is one link. @param {Child} picture @param {string} name @param {string | null | false} href @param {Child} [details] @param {Child} [mark] */
-function tile(picture, name, href, details, mark) {
-  const title = href ? h("a", {href, ...!href.startsWith("#") && {target: "_blank", rel: "noreferrer"}}, name) : name;
-  return h("li", {class: "card"}, identity(picture, title, details), mark);
-}
 
 /** @param {{name: string, url: string | null}[]} applications */
 const applicationSection = applications => applications.length > 0 && section(t("My applications"),

@@ -18,6 +18,7 @@ const t = await translator("applications");
  * @property {{write_bytes_per_second: number, flush_us: number | null, throttled: boolean} | null} volume
  * @property {number} version
  * @property {string[]} sources
+ * @property {string | null} recipe
  * @property {Permission[]} permissions
  * @property {Record<string, string>} containers
  */
