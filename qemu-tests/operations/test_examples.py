@@ -316,10 +316,15 @@ PAGES = {
             "group add": "trousseau user invite ana && trousseau user invite ben",
         },
         replace={"compose.yaml": "site.tar --name wiki"},
-        skip={"gitea admin": "runs in Gitea's container; see test_login_applications.py"},
         files=provide_site,
     ),
     "docs/operations/directory.md": Page(before={"export home": "trousseau up"}),
+    "docs/operations/recipes.md": Page(
+        before={"recipe list": "trousseau up"},
+        skip=dict.fromkeys(
+            ["app install", "app show", "app set", "app update"], "pulls images; see recipes/test_own_recipes.py"
+        ),
+    ),
     "docs/operations/sites.md": Page(
         before={
             "site deploy": "trousseau up\nmkdir public && echo one >public/index.html",
@@ -345,8 +350,6 @@ PAGES = {
         },
         copy=keys_from("up --s3"),
     ),
-    "docs/operations/mail.md": Page(skip={"trousseau": "test_mail.py builds the image and runs it"}),
-    "docs/operations/matrix.md": Page(skip={"trousseau": "test_matrix.py builds the images and runs them"}),
     "docs/operations/monitoring.md": Page(before={"status --json": INSTALLED_NODE}),
     "docs/operations/node.md": Page(
         before={"aws s3 sync": PICTURES, "bucket create backups": "python example.py"},

@@ -2,6 +2,11 @@
 `members` and the domain of the tests; and a `Client`, which uses it as a member does."""
 
 from abc import ABC, abstractmethod
+from importlib import import_module
+from pathlib import Path
+
+RECIPES = Path(__file__).parents[3] / "services/operator/apps/recipes"
+INSTALL_TIMEOUT_S = 900
 
 
 class RecipeClient(ABC):
@@ -31,3 +36,15 @@ class RecipeClient(ABC):
     @abstractmethod
     def read(self):
         """The set of all stored words, or None if the application stores nothing."""
+
+
+def install(cluster, name, *options):
+    """Installs a recipe of the source tree on the first node, with its test images and `ANSWERS`.
+    An `--env=NAME=VALUE` among `options` replaces an answer. Returns the output."""
+    module = import_module(f"{__name__}.{name}")
+    given = {word.split("=")[1] for word in map(str, options) if word.startswith("--env=")}
+    answers = [f"--env={key}={value}" for key, value in module.ANSWERS.items() if key not in given]
+    arguments = ["--recipe", RECIPES / name, *module.images(), *answers, *options, "--yes"]
+    result = cluster[0].trousseau("app", "install", *arguments, within=INSTALL_TIMEOUT_S)
+    assert result.returncode == 0, result.stderr
+    return result.stdout
