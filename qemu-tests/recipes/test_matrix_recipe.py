@@ -70,7 +70,7 @@ def test_the_former_example_is_updated_to_the_recipe(cluster, tmp_path):
     file, keys = upload(ana, b"soup"), ana.api("GET", "/_matrix/key/v2/server")["verify_keys"]
 
     session = cluster.member("ana", "members")
-    install(cluster, "matrix", "--watch=1")
+    install(cluster, "matrix", "--name=matrix", "--watch=1")
     assert ana.read() == {"leeks"}
     assert ana.request("GET", file).body == b"soup"
     assert ana.api("GET", "/_matrix/key/v2/server")["verify_keys"] == keys
