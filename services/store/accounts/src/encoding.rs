@@ -1,6 +1,6 @@
-//! Base64url, in which WebAuthn and JSON Web Tokens write bytes.
+//! Bytes in the JSON of WebAuthn and of JSON Web Tokens.
 
-use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+pub(crate) use members::base64url::encode;
 use ring::digest::{SHA256, digest};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -23,14 +23,9 @@ impl<'de> Deserialize<'de> for Bytes {
     }
 }
 
-pub(crate) fn encode(bytes: impl AsRef<[u8]>) -> String {
-    BASE64_URL_SAFE_NO_PAD.encode(bytes)
-}
-
 /// Accepts padding, which some providers add to their keys.
 pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
-    let text = text.trim_end_matches('=');
-    BASE64_URL_SAFE_NO_PAD.decode(text).ok()
+    members::base64url::decode(text.trim_end_matches('='))
 }
 
 pub(crate) fn sha256(bytes: impl AsRef<[u8]>) -> Vec<u8> {

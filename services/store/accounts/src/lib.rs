@@ -225,7 +225,7 @@ impl Service {
 
     async fn issue_ticket(&self, purpose: &str) -> Result<String, AccountsError> {
         self.stay_for(TICKET_MS);
-        Ok(self.tickets().await?.issue(purpose, unix_ms()))
+        Ok(self.tickets().await?.issue(purpose, TICKET_MS, unix_ms()))
     }
 
     /// The expiry of the ticket, if it is valid.
@@ -234,7 +234,10 @@ impl Service {
         ticket: &str,
         purpose: &str,
     ) -> Result<Option<u64>, AccountsError> {
-        Ok(self.tickets().await?.verify(ticket, purpose, unix_ms()))
+        Ok(self
+            .tickets()
+            .await?
+            .verify(ticket, purpose, TICKET_MS, unix_ms()))
     }
 
     fn provider(&self) -> Result<&Provider, AccountsError> {

@@ -4,6 +4,7 @@
 //! refuses a login: it only withdraws the free retries of each network. So attackers cannot lock
 //! a user out, and each of their networks gets one guess a minute.
 
+use members::Rate;
 use protocol::addresses::subscriber;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hash, RandomState};
@@ -11,13 +12,6 @@ use std::net::{IpAddr, Ipv6Addr};
 
 /// The maximum number of counters. A new one replaces the counter that would end first.
 const COUNTERS_MAX: usize = 16_384;
-
-/// `burst` failures are allowed at once, and then one per `interval_ms`.
-#[derive(Clone, Copy)]
-struct Rate {
-    burst: u64,
-    interval_ms: u64,
-}
 
 const PER_ADDRESS: Rate = Rate {
     burst: 30,
@@ -106,7 +100,7 @@ impl Limits {
 
     fn delay_ms(&self, key: u64, rate: Rate, now_ms: u64) -> u64 {
         let zero_ms = self.counters.get(&key).copied().unwrap_or(0);
-        zero_ms.saturating_sub(now_ms + (rate.burst - 1) * rate.interval_ms)
+        rate.delay_ms(zero_ms, 1, now_ms)
     }
 
     fn count(&mut self, key: u64, rate: Rate, now_ms: u64) {
@@ -118,8 +112,8 @@ impl Limits {
         }
         let zero_ms = self.counters.entry(key).or_default();
         // The limit lets a user's count recover soon after an attack.
-        let limit_ms = now_ms + (rate.burst + 1) * rate.interval_ms;
-        *zero_ms = ((*zero_ms).max(now_ms) + rate.interval_ms).min(limit_ms);
+        let limit_ms = rate.count(0, rate.burst + 1, now_ms);
+        *zero_ms = rate.count(*zero_ms, 1, now_ms).min(limit_ms);
     }
 }
 

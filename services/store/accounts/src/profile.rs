@@ -5,6 +5,7 @@ use crate::actions::parse;
 use crate::proofs::link_expired;
 use crate::registry::to_error;
 use crate::sessions::Signed;
+use crate::tickets::MAIL_TICKET_MS;
 use members::profile::{Change, parse_display_name, parse_email};
 use members::{Profile, Registry as _};
 use protocol::accounts::AccountsError;
@@ -102,10 +103,11 @@ impl Service {
                 "you have changed your address too often; ask an operator"
             )));
         }
-        let token = self
-            .tickets()
-            .await?
-            .issue_for_mail(&purpose(user, &profile, &email), unix_ms());
+        let token = self.tickets().await?.issue(
+            &purpose(user, &profile, &email),
+            MAIL_TICKET_MS,
+            unix_ms(),
+        );
         let link = mailer.link(&[
             ("view", "confirm-email"),
             ("email", &email),
@@ -131,10 +133,16 @@ impl Service {
         if old.email.as_ref() == Some(&email) {
             return Ok(old);
         }
-        if !self
+        if self
             .tickets()
             .await?
-            .verify_from_mail(&token, &purpose(user, &old, &email), unix_ms())
+            .verify(
+                &token,
+                &purpose(user, &old, &email),
+                MAIL_TICKET_MS,
+                unix_ms(),
+            )
+            .is_none()
         {
             return Err(link_expired());
         }

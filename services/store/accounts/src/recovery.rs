@@ -3,6 +3,7 @@
 
 use crate::Service;
 use crate::registry::{Account, to_error};
+use crate::tickets::MAIL_TICKET_MS;
 use members::profile::find_by_email;
 use members::{Profile, Registry as _};
 use protocol::accounts::AccountsError;
@@ -76,7 +77,9 @@ impl Service {
         };
         let (mailer, token) = (
             self.mailer()?,
-            self.tickets().await?.issue_for_mail(&purpose, unix_ms()),
+            self.tickets()
+                .await?
+                .issue(&purpose, MAIL_TICKET_MS, unix_ms()),
         );
         let link = mailer.link(&[("view", "invitation"), ("user", &name), ("token", &token)]);
         let text = format!(
@@ -94,11 +97,11 @@ impl Service {
         token: &str,
     ) -> Result<bool, AccountsError> {
         Ok(match self.recovery_of(account).await? {
-            Some((_, purpose)) => {
-                self.tickets()
-                    .await?
-                    .verify_from_mail(token, &purpose, unix_ms())
-            }
+            Some((_, purpose)) => self
+                .tickets()
+                .await?
+                .verify(token, &purpose, MAIL_TICKET_MS, unix_ms())
+                .is_some(),
             None => false,
         })
     }

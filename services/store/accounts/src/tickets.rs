@@ -16,7 +16,9 @@ use std::collections::BTreeSet;
 /// How long a ticket is valid.
 pub(crate) const TICKET_MS: u64 = 10 * 60_000;
 /// The same for a link in a mail, whose delivery can be delayed.
-const MAIL_TICKET_MS: u64 = 60 * 60_000;
+pub(crate) const MAIL_TICKET_MS: u64 = 60 * 60_000;
+/// How far the clock of the issuing node may be ahead.
+const CLOCK_SKEW_MS_MAX: u64 = 10 * 60_000;
 /// The maximum number of used tickets that an account remembers.
 const USED_MAX: usize = 8;
 /// The expiry and 16 random bytes.
@@ -70,52 +72,42 @@ impl Tickets {
     }
 
     /// A new ticket that is valid only for `purpose`.
-    pub(crate) fn issue(&self, purpose: &str, now_ms: u64) -> String {
-        self.sign(purpose, now_ms + TICKET_MS)
-    }
-
-    pub(crate) fn issue_for_mail(&self, purpose: &str, now_ms: u64) -> String {
-        self.sign(purpose, now_ms + MAIL_TICKET_MS)
-    }
-
-    fn sign(&self, purpose: &str, expiry_ms: u64) -> String {
-        let expiry = expiry_ms.to_be_bytes();
+    pub(crate) fn issue(&self, purpose: &str, lifetime_ms: u64, now_ms: u64) -> String {
+        let expiry = (now_ms + lifetime_ms).to_be_bytes();
         let content = [&expiry[..], &runtime::random::<16>()].concat();
         let tag = hmac::sign(&self.key, &[&content, purpose.as_bytes()].concat());
         encode([&content, tag.as_ref()].concat())
     }
 
     /// The expiry of a ticket that is authentic and has not expired.
-    pub(crate) fn verify(&self, ticket: &str, purpose: &str, now_ms: u64) -> Option<u64> {
-        let expiry_ms = self.signed_expiry_ms(ticket, purpose)?;
-        (now_ms < expiry_ms && is_credible(expiry_ms, now_ms)).then_some(expiry_ms)
-    }
-
-    pub(crate) fn verify_from_mail(&self, ticket: &str, purpose: &str, now_ms: u64) -> bool {
-        let expiry_ms = self.signed_expiry_ms(ticket, purpose).unwrap_or(0);
-        now_ms < expiry_ms && is_credible(expiry_ms, now_ms + MAIL_TICKET_MS)
-    }
-
-    fn signed_expiry_ms(&self, ticket: &str, purpose: &str) -> Option<u64> {
+    pub(crate) fn verify(
+        &self,
+        ticket: &str,
+        purpose: &str,
+        lifetime_ms: u64,
+        now_ms: u64,
+    ) -> Option<u64> {
         let bytes = decode(ticket)?;
         let (content, tag) = bytes.split_at_checked(CONTENT_BYTES)?;
         hmac::verify(&self.key, &[content, purpose.as_bytes()].concat(), tag).ok()?;
-        Some(u64::from_be_bytes(*content.first_chunk()?))
+        let expiry_ms = u64::from_be_bytes(*content.first_chunk()?);
+        (now_ms < expiry_ms && is_credible(expiry_ms, lifetime_ms, now_ms)).then_some(expiry_ms)
     }
 }
 
 impl UsedTickets {
     /// Marks a ticket as used. False if it was used before, or is too old to tell.
     pub(crate) fn redeem(&mut self, expiry_ms: u64, now_ms: u64) -> bool {
-        self.0.retain(|used_ms| is_credible(*used_ms, now_ms));
+        self.0
+            .retain(|used_ms| is_credible(*used_ms, TICKET_MS, now_ms));
         self.0.insert(expiry_ms)
             && (self.0.len() <= USED_MAX || self.0.pop_first() != Some(expiry_ms))
     }
 }
 
-/// The issuer's clock may be ahead by the lifetime of a ticket. A later expiry comes from a wrong clock.
-fn is_credible(expiry_ms: u64, now_ms: u64) -> bool {
-    expiry_ms <= now_ms + 2 * TICKET_MS
+/// False for an expiry that only a wrong clock can have produced.
+fn is_credible(expiry_ms: u64, lifetime_ms: u64, now_ms: u64) -> bool {
+    expiry_ms <= now_ms + lifetime_ms + CLOCK_SKEW_MS_MAX
 }
 
 #[cfg(test)]
@@ -126,32 +118,42 @@ mod tests {
 
     #[test]
     fn ticket_is_valid_for_its_key_and_purpose_until_it_expires() {
-        let ticket = Tickets::new(b"key").issue("passkey", NOW_MS);
+        let ticket = Tickets::new(b"key").issue("passkey", TICKET_MS, NOW_MS);
         let (tickets, end_ms) = (Tickets::new(b"key"), NOW_MS + TICKET_MS);
-        assert_eq!(tickets.verify(&ticket, "passkey", end_ms - 1), Some(end_ms));
         assert_eq!(
-            Tickets::new(b"other").verify(&ticket, "passkey", NOW_MS),
+            tickets.verify(&ticket, "passkey", TICKET_MS, end_ms - 1),
+            Some(end_ms)
+        );
+        assert_eq!(
+            Tickets::new(b"other").verify(&ticket, "passkey", TICKET_MS, NOW_MS),
             None
         );
         // Another encoding has the same expiry, so it counts as the same ticket.
         let padded = format!("{ticket}=");
-        assert_eq!(tickets.verify(&padded, "passkey", NOW_MS), Some(end_ms));
+        assert_eq!(
+            tickets.verify(&padded, "passkey", TICKET_MS, NOW_MS),
+            Some(end_ms)
+        );
         for (ticket, purpose, now_ms) in [
             (ticket.as_str(), "provider", NOW_MS),
             (&ticket, "passkey", end_ms),
             (&ticket, "passkey", 0),
             ("", "passkey", NOW_MS),
         ] {
-            assert_eq!(tickets.verify(ticket, purpose, now_ms), None);
+            assert_eq!(tickets.verify(ticket, purpose, TICKET_MS, now_ms), None);
         }
     }
 
     #[test]
     fn link_in_a_mail_is_valid_for_an_hour() {
         let tickets = Tickets::new(b"key");
-        let ticket = tickets.issue_for_mail("recovery", NOW_MS);
+        let ticket = tickets.issue("recovery", MAIL_TICKET_MS, NOW_MS);
         let times = [0, NOW_MS, NOW_MS + 3_599_999, NOW_MS + 3_600_000];
-        let valid = times.map(|now_ms| tickets.verify_from_mail(&ticket, "recovery", now_ms));
+        let valid = times.map(|now_ms| {
+            tickets
+                .verify(&ticket, "recovery", MAIL_TICKET_MS, now_ms)
+                .is_some()
+        });
         assert_eq!(valid, [false, true, true, false]);
     }
 

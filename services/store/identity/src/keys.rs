@@ -1,8 +1,9 @@
 //! The cluster's keys for tokens, and their rotation.
 
-use crate::sealing::{SealingKey, base64url, fingerprint};
+use crate::sealing::{SealingKey, fingerprint};
 use crate::{MINUTE_MS, Service, unavailable};
 use members::Registry;
+use members::base64url;
 use protocol::accounts::AccountsError;
 use protocol::metadata::scope::members::IDENTITY_KEYS;
 use protocol::metadata::{MetadataError, VaultEntry, VaultSecret, request};
@@ -52,7 +53,7 @@ impl Keys {
             let public = PublicKeyComponents::<Vec<u8>>::from(pair.public());
             keys.push(json!({
                 "kty": "RSA", "use": "sig", "alg": "RS256", "kid": fingerprint(pair.public()),
-                "n": base64url(public.n), "e": base64url(public.e),
+                "n": base64url::encode(public.n), "e": base64url::encode(public.e),
             }));
         }
         Ok(json!({"keys": keys}))
@@ -63,12 +64,12 @@ impl Keys {
         let der = self.previous_for(NOTICE_MS, now_ms).unwrap_or(&self.newest);
         let pair = KeyPair::from_pkcs8(der).map_err(damaged)?;
         let header = json!({"alg": "RS256", "typ": "JWT", "kid": fingerprint(pair.public())});
-        let parts = [&header, claims].map(|part| base64url(part.to_string()));
+        let parts = [&header, claims].map(|part| base64url::encode(part.to_string()));
         let (text, random) = (parts.join("."), SystemRandom::new());
         let mut signature = vec![0; pair.public().modulus_len()];
         pair.sign(&RSA_PKCS1_SHA256, &random, text.as_bytes(), &mut signature)
             .map_err(damaged)?;
-        Ok(format!("{text}.{}", base64url(signature)))
+        Ok(format!("{text}.{}", base64url::encode(signature)))
     }
 
     /// The previous key, for this long after a rotation.

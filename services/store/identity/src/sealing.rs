@@ -1,8 +1,8 @@
 //! Encrypts requests, codes, tokens and cookies, so that issuing one stores nothing.
 
-use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use chacha20poly1305::XChaCha20Poly1305;
 use chacha20poly1305::aead::{Aead, KeyInit, Payload};
+use members::base64url;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -31,7 +31,7 @@ impl SealingKey {
         let msg = &postcard::to_stdvec(&(value, expires_ms)).unwrap_or_default();
         let (nonce, aad) = (runtime::random::<NONCE_BYTES>(), &[purpose as u8]);
         let sealed = self.0.encrypt(&nonce.into(), Payload { msg, aad });
-        base64url([&nonce[..], &sealed.unwrap_or_default()].concat())
+        base64url::encode([&nonce[..], &sealed.unwrap_or_default()].concat())
     }
 
     /// The value and its expiry, if it is authentic and has not expired.
@@ -41,7 +41,7 @@ impl SealingKey {
         text: &str,
         now_ms: u64,
     ) -> Option<(T, u64)> {
-        let bytes = BASE64_URL_SAFE_NO_PAD.decode(text).ok()?;
+        let bytes = base64url::decode(text)?;
         let ((nonce, msg), aad) = (bytes.split_first_chunk::<NONCE_BYTES>()?, &[purpose as u8]);
         let plain = self.0.decrypt(&(*nonce).into(), Payload { msg, aad });
         let (value, expires_ms) = postcard::from_bytes(&plain.ok()?).ok()?;
@@ -49,13 +49,9 @@ impl SealingKey {
     }
 }
 
-pub(crate) fn base64url(bytes: impl AsRef<[u8]>) -> String {
-    BASE64_URL_SAFE_NO_PAD.encode(bytes)
-}
-
 /// SHA-256 in base64url.
 pub(crate) fn fingerprint(bytes: impl AsRef<[u8]>) -> String {
-    base64url(ring::digest::digest(&ring::digest::SHA256, bytes.as_ref()))
+    base64url::encode(ring::digest::digest(&ring::digest::SHA256, bytes.as_ref()))
 }
 
 #[cfg(test)]

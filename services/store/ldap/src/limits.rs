@@ -1,5 +1,6 @@
 //! Keeps one application from using up the service.
 
+use members::Rate;
 use std::cell::Cell;
 use tokio::sync::Mutex;
 
@@ -8,8 +9,10 @@ pub(crate) const APPLICATION_CONNECTIONS_MAX: usize = 128;
 /// Of all applications. It leaves descriptors for their calls.
 pub(crate) const CONNECTIONS_MAX: usize = 768;
 /// The sustained rate of an application: 200 requests a second.
-const REQUEST_INTERVAL_MS: u64 = 5;
-const BURST_REQUESTS: u64 = 1_000;
+const REQUESTS: Rate = Rate {
+    burst: 1_000,
+    interval_ms: 5,
+};
 
 /// An application, and what it uses.
 pub(crate) struct Client {
@@ -34,9 +37,10 @@ impl Client {
     /// Counts requests, and returns their delay in milliseconds. They are never refused, because a
     /// mail server would report that as a failed login.
     pub(crate) fn charge(&self, requests: u64, now_ms: u64) -> u64 {
-        let until_ms = self.busy_until_ms.get().max(now_ms) + requests * REQUEST_INTERVAL_MS;
-        self.busy_until_ms.set(until_ms);
-        until_ms.saturating_sub(now_ms + BURST_REQUESTS * REQUEST_INTERVAL_MS)
+        let until_ms = self.busy_until_ms.get();
+        self.busy_until_ms
+            .set(REQUESTS.count(until_ms, requests, now_ms));
+        REQUESTS.delay_ms(until_ms, requests, now_ms)
     }
 }
 

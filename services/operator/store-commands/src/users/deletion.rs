@@ -59,21 +59,22 @@ pub(super) async fn delete(console: &Console, name: &str) -> Answer {
     done(sentence, fields)
 }
 
-/// Keeps the login name from later users, and removes the profile and the tokens of applications.
-/// The email address stays reserved.
+/// Removes the profile and the tokens of applications. The email address stays reserved.
 async fn retire_member(console: &Console, user: &User) -> Result<(), CommandError> {
-    let (entry, id) = (format!("{NAME_PREFIX}{}", user.name), user.id());
-    if let (None, revision) = members::vault::read::<String>(console, &entry).await? {
-        members::vault::write(console, &entry, revision, &id).await?;
-    }
+    let id = user.id();
     for entry in [members::profile::entry(&id), format!("{GRANTS_PREFIX}{id}")] {
         members::vault::delete(console, &entry).await?;
     }
     Ok(())
 }
 
-/// Records that the plain name in stored ACLs means this user, unless it means an earlier one.
+/// Records that the plain name means this user, unless it means an earlier one. Applications and
+/// ACLs each have a record, because they mean different users after a restore beside a namesake.
 async fn record_first_user(console: &Console, user: &User) -> Result<(), CommandError> {
+    let entry = format!("{NAME_PREFIX}{}", user.name);
+    if let (None, revision) = members::vault::read::<String>(console, &entry).await? {
+        members::vault::write(console, &entry, revision, &user.id()).await?;
+    }
     let entry = format!("{FIRST_USER_PREFIX}{}", user.name);
     match vault::get(console, entry.clone()).await? {
         Some(_) => Ok(()),
