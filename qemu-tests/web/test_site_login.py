@@ -11,7 +11,7 @@ from playwright.sync_api import expect
 from browser import connect
 from console import ConsoleUser, browser_profile
 from guests import app_install, archive, probe_in, python
-from home import Home
+from home import Home, wait_until
 from login_pages import submit
 from logins import PASSWORD
 from multiplexed import Http2, Http3
@@ -76,6 +76,11 @@ def logged_in(cluster, session, site="app"):
 
 def cookie(browser):
     return {"Cookie": f"{SESSION}={browser.cookies[APP][SESSION]}"}
+
+
+def closed_logins(home):
+    findings = home.run_json("status").get("findings", [])
+    return [(one["kind"], one["parameters"]) for one in findings if one["kind"].startswith("login-")]
 
 
 def identity(response):
@@ -224,13 +229,16 @@ def test_new_group_of_the_same_name_has_no_access(cluster):
     home.run_json(*command)
     home.run_json("site", "deploy", cluster.files, "--site", "scores")
     eve = logged_in(cluster, session, "scores")
+    assert closed_logins(home) == []
     for step in ["delete", "choir"], ["create", "choir"], ["add", "choir", "eve"]:
         home.run_json("user", "group", *step)
     assert home.run_json("bucket", "info", "scores")["site_login"]["groups"] == []
+    assert closed_logins(home) == [("login-without-group", {"site": "scores"})]
     with pytest.raises(NotApproved):
         eve.open(cluster.url("scores"))
     home.run_json(*command)
     assert eve.open(cluster.url("scores")).body == b"minutes"
+    assert closed_logins(home) == []
 
 
 def test_owner_restricts_a_site_in_the_console(cluster):
@@ -271,6 +279,14 @@ def test_option_takes_effect_when_its_command_returns(cluster):
     assert home.pid("web") == web
 
 
+def test_status_reports_an_application_without_a_group(cluster):
+    home = cluster[0]
+    home.run_json("app", "withdraw", "app", "--login")
+    assert closed_logins(home) == [("login-without-group", {"application": "app"})]
+    home.run_json("app", "set", "app", "--login", "staff", "--yes")
+    assert closed_logins(home) == []
+
+
 def test_node_without_an_issuer_admits_nobody(cluster):
     with Home.start() as home:
         home.run_json("user", "group", "create", "board")
@@ -281,3 +297,6 @@ def test_node_without_an_issuer_admits_nobody(cluster):
         with pytest.raises(urllib.error.HTTPError, match="503") as refusal:
             urllib.request.urlopen(request)
         assert b"console.url" in refusal.value.read()
+        assert closed_logins(home) == [("login-without-issuer", {"site": "minutes"})]
+        home.run_json("config", "set", "--cluster", "console.url=https://console.localhost")
+        wait_until(lambda: closed_logins(home) == [], 60, "the advice has ended the finding")

@@ -5,6 +5,7 @@ pub(crate) mod functions;
 pub(crate) mod import;
 pub(crate) mod keys;
 pub(crate) mod listing;
+pub(crate) mod protection;
 pub(crate) mod public;
 pub(crate) mod publication;
 pub(crate) mod settings;
@@ -49,6 +50,12 @@ pub(crate) enum Command {
     /// For `apply`: replaces a bucket's policy with the input, or removes it.
     #[command(hide = true, add = admin(""))]
     SetPolicy { bucket: String },
+    /// For `apply`: replaces the password or the login of a site with the input.
+    #[command(hide = true, add = admin(""))]
+    SetProtection {
+        bucket: String,
+        kind: protection::Kind,
+    },
     /// Show a bucket's aliases, usage, unfinished uploads, quota and web site.
     #[command(add = inspect("bucket show photos").or(Audience::BucketKeys))]
     Info {
@@ -171,6 +178,9 @@ impl Command {
                 public::check_policy(console, &bucket, crate::commands::file_content(input)?).await
             }
             Self::SetPolicy { bucket } => public::set_policy(console, &bucket, input).await,
+            Self::SetProtection { bucket, kind } => {
+                protection::set(console, &bucket, kind, input.unwrap_or_default()).await
+            }
             Self::Info { bucket } => info(console, &bucket).await,
             Self::Delete { bucket } => delete(console, &bucket).await,
             Self::Alias {

@@ -2,7 +2,7 @@
 //! Each `declared` has the fields of its table in cluster.toml.
 
 use crate::access_keys::{all_keys, authorize, right_names};
-use crate::buckets::{listing, sharing, website};
+use crate::buckets::{listing, protection, sharing, website};
 use crate::servers::Servers;
 use crate::status::Freshness;
 use crate::{domains, roles, users};
@@ -26,7 +26,7 @@ pub(crate) enum Command {
     Buckets {
         /// The last bucket of the previous page.
         after: Option<String>,
-        /// Also list the groups with which users have shared these buckets.
+        /// Also list the groups with which users have shared these buckets or their sites.
         #[arg(long)]
         shares: bool,
     },
@@ -36,6 +36,9 @@ pub(crate) enum Command {
     /// The secrets of the keys.
     #[command(add = admin(""))]
     Secrets,
+    /// The hashes of the passwords of these sites.
+    #[command(add = admin(""))]
+    Passwords { buckets: Vec<String> },
 }
 
 impl Command {
@@ -44,6 +47,14 @@ impl Command {
             Self::Buckets { after, shares } => buckets(console, after, shares).await?,
             Self::Accounts => accounts(console).await?,
             Self::Secrets => keys(console, true).await?,
+            Self::Passwords { buckets } => {
+                let mut hashes = serde_json::Map::new();
+                for name in buckets {
+                    let hash = protection::password_hash(console, &name).await?;
+                    hashes.extend(hash.map(|hash| (name, hash.into())));
+                }
+                hashes.into()
+            }
         }))
     }
 }
@@ -57,12 +68,8 @@ async fn buckets(
     let of_users = page
         .iter()
         .filter(|one| with_shares && one.owning_user().is_some());
-    let shares = stream::iter(of_users).map(|one| sharing::shares(console, &one.name));
-    let shares = shares.buffered(CONCURRENT_MAX).try_concat().await?;
-    let groups = BTreeSet::from_iter(shares.into_iter().filter_map(|(grantee, _)| match grantee {
-        Grantee::Group(name) => Some(name),
-        Grantee::User(_) => None,
-    }));
+    let groups = stream::iter(of_users).map(|one| admitted_groups(console, one));
+    let groups = BTreeSet::from_iter(groups.buffered(CONCURRENT_MAX).try_concat().await?);
     let (mut own, mut others) = (Vec::new(), Vec::new());
     for bucket in page {
         match bucket.owning_user().is_some() || is_system_bucket(console, &bucket.name).await? {
@@ -79,6 +86,18 @@ async fn buckets(
         .try_collect()
         .await?;
     Ok(json!({"buckets": rows, "others": others, "groups": groups, "next": next}))
+}
+
+/// The groups that have a share of the bucket, or may visit its site.
+async fn admitted_groups(console: &Console, bucket: &Bucket) -> Result<Vec<String>, CommandError> {
+    let login = protection::login(console, bucket).await?;
+    let mut groups = login.unwrap_or_default().groups;
+    for (grantee, _) in sharing::shares(console, &bucket.name).await? {
+        if let Grantee::Group(name) = grantee {
+            groups.push(name);
+        }
+    }
+    Ok(groups)
 }
 
 async fn is_system_bucket(console: &Console, name: &str) -> Result<bool, CommandError> {
@@ -111,7 +130,16 @@ async fn bucket(
             Grantee::Group(name) => groups.insert(name, right_names(rights)),
         };
     }
+    let is_protected = documents.kinds.has(SettingKind::SitePassword);
+    let login = match is_protected {
+        true => protection::login(console, bucket).await?,
+        false => None,
+    };
+    // A damaged setting counts as a password, as it does for visitors.
+    let password = (is_protected && login.is_none()).then(|| json!({"secret": ""}));
+    let (login, exempt) = login.map(|one| (one.groups, one.exempt)).unzip();
     let declared = json!({
+        "login": login, "login_exempt": exempt.unwrap_or_default(), "password": password,
         "max_size": usage.quota.bytes_max, "max_objects": usage.quota.objects_max,
         "policy": documents.bucket_policy, "website": site, "domains": bucket.aliases,
         "users": users, "groups": groups,

@@ -18,6 +18,7 @@ mod certificate_status;
 mod certificate_survey;
 mod certificates;
 mod clock;
+mod closed_logins;
 mod cluster_settings;
 mod commands;
 mod declarations;
@@ -70,6 +71,7 @@ mod users;
 mod web_console;
 
 pub use buckets::functions::{FunctionCommand, LimitOptions};
+pub use buckets::protection::{check_site_login, check_site_password};
 pub use commands::APPLICATION;
 pub use declarations::is_declarable_key;
 pub use key_import::Options as KeyImportOptions;

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// `overview`.
 pub(crate) async fn overview(console: &ReadOnlyConsole) -> Answer {
     let (collected, lacks_backup, stored, public) = tokio::join!(
-        status::collect(console, Freshness::Current),
+        status::collect_with_logins(console, Freshness::Current),
         risks::lacks_backup(console),
         stored(console),
         risks::public_buckets(console)

@@ -35,6 +35,11 @@ struct Scan {
 }
 
 impl Survey {
+    /// The last possible holder. The page after it is empty, but has the revision.
+    pub(crate) fn end() -> PolicyHolder {
+        PolicyHolder::Key(char::MAX.to_string())
+    }
+
     /// Continues the scan. Returns the findings of the last complete one, or else those so far.
     pub(crate) async fn findings(
         &mut self,
@@ -105,12 +110,10 @@ impl Survey {
         read_page: impl AsyncFn(Option<PolicyHolder>) -> Result<Policies, CommandError>,
         check: impl AsyncFn(&PolicyHolder, &str) -> Result<Option<Finding>, CommandError>,
     ) -> Result<(), CommandError> {
-        if let (Some(complete), None) = (&self.complete, &self.running) {
-            // The page after the last possible holder is empty, but has the revision.
-            let end = PolicyHolder::Key(char::MAX.to_string());
-            if read_page(Some(end)).await?.revision == complete.revision {
-                return Ok(());
-            }
+        if let (Some(complete), None) = (&self.complete, &self.running)
+            && read_page(Some(Self::end())).await?.revision == complete.revision
+        {
+            return Ok(());
         }
         loop {
             let (scan, after) = self.running.clone().unzip();

@@ -13,7 +13,6 @@ use protocol::membership::MemberState;
 use protocol::metadata::{Bucket, request};
 use protocol::release;
 use protocol::reserved_names::{Holder, ReservedNames};
-use protocol::site_login::SiteLogin;
 use serde_json::{Value, json};
 
 #[derive(clap::Args)]
@@ -127,11 +126,8 @@ pub(crate) async fn describe_login(
     bucket: &Bucket,
     kinds: SettingKinds,
 ) -> Result<(), CommandError> {
-    let (bucket, kind) = (bucket.id, SettingKind::SitePassword);
-    let read = request::GetBucketSetting { bucket, kind };
-    if kinds.has(kind)
-        && let Some(document) = console.read(read).await?
-        && let Some(login) = SiteLogin::from_setting(&document)
+    if kinds.has(SettingKind::SitePassword)
+        && let Some(login) = buckets::protection::login(console, bucket).await?
     {
         insert(fields, "site_password", false);
         insert(fields, "site_login", json!(login));

@@ -225,6 +225,18 @@ pub(crate) async fn collect(
     Ok(collected)
 }
 
+/// Like [`collect`], with the findings that raise no alert.
+pub(crate) async fn collect_with_logins(
+    console: &ReadOnlyConsole,
+    freshness: Freshness,
+) -> Result<Collected, CommandError> {
+    let logins = Box::pin(crate::closed_logins::findings(console, freshness));
+    let (collected, logins) = tokio::join!(collect(console, freshness), logins);
+    let mut collected = collected?;
+    collected.assessment.findings.extend(logins);
+    Ok(collected)
+}
+
 async fn read_and_assess(
     console: &ReadOnlyConsole,
     freshness: Freshness,
@@ -366,7 +378,7 @@ pub(crate) async fn status(console: &ReadOnlyConsole, freshness: Freshness) -> A
         outages,
         is_incomplete,
         ..
-    } = collect(console, freshness).await?;
+    } = collect_with_logins(console, freshness).await?;
     let risks = outages.risks();
     node.add("offline", outages.to_json());
     node.add("offline_if_lost", risks.iter().map(finding_json).collect());

@@ -46,6 +46,7 @@ impl Query for request::GetReplicaProgress {}
 impl Query for request::GetTotals {}
 impl Query for request::GetUsage {}
 impl Query for request::ListBuckets {}
+impl Query for request::ListGroups {}
 impl Query for request::ListNonSitePolicies {}
 impl Query for request::ListPolicies {}
 impl Query for request::ListVault {}

@@ -31,7 +31,7 @@ pub(crate) async fn check(
         ]
         | ["server", "app", "show"] => return Ok(()),
         ["server", "run" | "service"] | ["recovery-key" | "unlock", ..] => Permission::Host,
-        ["declarations", "secrets"] => Permission::Host,
+        ["declarations", "secrets" | "passwords"] => Permission::Host,
         ["server", ..] | ["backups", "stage"] => Permission::Applications,
         ["install", ..] if verifies_systems(console).await => return Ok(()),
         // The pieces of an application's archive arrive in the same way.
