@@ -9,6 +9,9 @@ use serde_json::from_value;
 use servers::State;
 use std::collections::BTreeSet;
 
+/// The number of sites that one command names.
+const SITES_PER_QUERY: usize = 16;
+
 #[derive(Default)]
 pub(crate) struct Observed {
     /// Without the applications.
@@ -25,6 +28,8 @@ pub(crate) struct Observed {
     pub(crate) groups_in_use: BTreeSet<String>,
     /// By the name of the key, if they were requested.
     pub(crate) key_secrets: Named<String>,
+    /// The same for the hashes of passwords, by the name of the bucket.
+    pub(crate) password_hashes: Named<String>,
     /// Counts the changes of the settings, including those of secrets.
     pub(crate) settings_serial: u64,
     /// Why this node cannot have the cluster's settings.
@@ -56,10 +61,16 @@ struct BucketPage {
 }
 
 impl Observed {
-    pub(crate) fn read(node: Node<'_>, with_secrets: bool, prunes: bool) -> Result<Self> {
+    /// A restored application counts as installed if it is `declared`.
+    pub(crate) fn read(
+        node: Node<'_>,
+        declared: Vec<String>,
+        with_secrets: bool,
+        prunes: bool,
+    ) -> Result<Self> {
         let accounts: Accounts = from_value(query(node.data, &["declarations", "accounts"])?)?;
         let mut all = Self {
-            applications: describe(node, None)?,
+            applications: describe(node, Command::DescribeWithRestored(declared))?,
             users: accounts.users,
             ..Self::default()
         };
@@ -73,6 +84,7 @@ impl Observed {
         all.read_buckets(node, &accounts.user_domains, prunes)?;
         if with_secrets {
             all.key_secrets = from_value(query(node.data, &["declarations", "secrets"])?)?;
+            all.read_password_hashes(node)?;
         }
         match node.settings(&["show"], None) {
             Ok(shown) => {
@@ -83,6 +95,17 @@ impl Observed {
             Err(why) => all.settings_problem = Some(why.to_string()),
         }
         Ok(all)
+    }
+
+    fn read_password_hashes(&mut self, node: Node<'_>) -> Result<()> {
+        let buckets = self.cluster.bucket.iter();
+        let names = buckets.filter_map(|(name, one)| one.password.as_ref().map(|_| name.as_str()));
+        for names in Vec::from_iter(names).chunks(SITES_PER_QUERY) {
+            let words = [&["declarations", "passwords"], names].concat();
+            self.password_hashes
+                .append(&mut from_value(query(node.data, &words)?)?);
+        }
+        Ok(())
     }
 
     fn read_buckets(
@@ -165,7 +188,7 @@ pub(crate) fn has_sources(one: &Description) -> bool {
     first.is_some_and(|first| !apps::is_compose_file(first.as_ref()) || !one.files.0.is_empty())
 }
 
-pub(crate) fn describe(node: Node<'_>, only: Option<&str>) -> Result<Vec<Description>> {
-    let (_, all) = (node.manage)(node.data, Command::Describe(only.map(Into::into)))?;
+pub(crate) fn describe(node: Node<'_>, command: Command) -> Result<Vec<Description>> {
+    let (_, all) = (node.manage)(node.data, command)?;
     Ok(from_value(all)?)
 }

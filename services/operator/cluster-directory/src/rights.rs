@@ -47,6 +47,16 @@ pub(crate) fn changes(before: &World<'_>, after: &World<'_>) -> Vec<RightChange>
         {
             all.add(EVERYBODY, format!("visit {name} without a login"));
         }
+        // This also shows the site of an application, whose bucket is private.
+        for (name, bucket) in &world.cluster.bucket {
+            let counterpart = other.cluster.bucket.get(name);
+            if !bucket.is_protected() && counterpart.is_some_and(Bucket::is_protected) {
+                all.add(
+                    EVERYBODY,
+                    format!("visit site {name} without a login or password"),
+                );
+            }
+        }
         all.0
     };
     let (before, after) = (rights(before, after), rights(after, before));
@@ -252,7 +262,21 @@ impl<'a> World<'a> {
                 all.add_access(&who, name, access);
             }
         }
-        if bucket.public {
+        for group in bucket.login.iter().flatten() {
+            for who in self.members(group).chain([format!("group {group}")]) {
+                all.add(&who, format!("log in to site {name}"));
+            }
+        }
+        for path in &bucket.login_exempt {
+            all.add(
+                EVERYBODY,
+                format!("visit {path} of site {name} without a login"),
+            );
+        }
+        if bucket.password.is_some() {
+            all.add("anyone with its password", format!("visit site {name}"));
+        }
+        if bucket.public && !bucket.is_protected() {
             all.add_access(EVERYBODY, name, &[Access::Read].into());
         }
         bucket

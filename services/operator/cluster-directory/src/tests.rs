@@ -95,12 +95,43 @@ fn domain_is_freed_before_it_moves() {
 }
 
 #[test]
+fn protected_site_is_open_after_no_step() {
+    let site = "[bucket.abc]\npublic = true\nlogin = []";
+    assert_eq!(
+        commands("", site, false).unwrap(),
+        [
+            "bucket create abc",
+            "bucket set-protection abc login",
+            "bucket set-policy abc"
+        ]
+    );
+    assert_eq!(
+        commands(site, "[bucket.abc]\nunprotected = true", false).unwrap(),
+        ["bucket set-policy abc", "bucket set-protection abc none"]
+    );
+}
+
+#[test]
+fn prune_keeps_a_login_with_its_bucket_and_group() {
+    let current = "[bucket.abc]\nlogin = ['board']\n[group.board]";
+    for declared in ["", "[bucket.abc]"] {
+        assert!(commands(current, declared, true).unwrap().is_empty());
+    }
+}
+
+#[test]
 fn mistake_has_its_line() {
     for text in [
         "[bucket.abc]\n\nmax_sise = 1",
         "[bucket.abc]\r\n\r\nmax_size = 'much'",
         "[bucket.abc]\n\ngroups.nobody = ['read']",
         "[bucket.abc]\n\npolicy = '{'",
+        "[bucket.abc]\n\nlogin = ['nobody']",
+        "[bucket.abc]\n\nlogin_exempt = ['/a']",
+        "[bucket.abc]\nlogin_exempt = ['/']\nlogin = []",
+        "[bucket.abc]\nlogin = []\nunprotected = true",
+        "[bucket.abc]\npassword = { secret = 'a' }\nlogin = []",
+        "[bucket.abc]\n\npassword = { secret = 'a' }",
         "[bucket.abc]\n\n[bucket.anas]",
         "[bucket.abc]\n\n[bucket.A]",
         "[key.a]\n\n[key.root]",

@@ -92,6 +92,11 @@ impl Planner<'_> {
             self.plan
                 .command(subject, &["bucket", "create", name], None);
         }
+        let mut protection = self.protection(name, &old, &mut new)?;
+        let password_change = protection.as_ref().and_then(|one| one.detail);
+        // No step may open more than the old or the new state does, because `apply` can stop there.
+        let comes_first = !old.is_protected() || new.is_protected() && new.document(name).is_some();
+        self.protect(name, protection.take_if(|_| comes_first));
         if (old.max_size, old.max_objects) != (new.max_size, new.max_objects) {
             let limits = [
                 ("--max-size", new.max_size.map(|size| size.0)),
@@ -126,9 +131,13 @@ impl Planner<'_> {
             self.plan
                 .command(subject, &["bucket", "set-policy", name], policy);
         }
+        self.protect(name, protection);
         self.shares(name, &old, &mut new);
-        self.plan
-            .record(Action::on(current), subject, differences(Some(&old), &new));
+        let mut details = differences(Some(&old), &new);
+        // The cluster does not know the name of a secret.
+        details.retain(|line| !line.starts_with("password."));
+        details.extend(password_change.map(Into::into));
+        self.plan.record(Action::on(current), subject, details);
         self.result.bucket.insert(name.into(), new);
         Ok(())
     }

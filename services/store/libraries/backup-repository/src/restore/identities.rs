@@ -8,9 +8,10 @@ use protocol::bucket_settings::SettingKind;
 use protocol::metadata::identity::{FIRST_USER_PREFIX, ID_SEPARATOR, acl_name, unqualified};
 use protocol::metadata::request::ListGroups;
 use protocol::metadata::{
-    ACCESS_LIST, ACCESS_LIST_BYTES_MAX, Grantee, StoredVersion, User, VaultEntry, VaultSecret,
-    user_id, user_of_id,
+    ACCESS_LIST, ACCESS_LIST_BYTES_MAX, Grantee, Group, StoredVersion, User, VaultEntry,
+    VaultSecret, user_id, user_of_id,
 };
+use protocol::site_login::SiteLogin;
 use s3_wire::acl::{self, AccessList, BucketAcl};
 use s3_wire::policy::rename_users;
 use std::collections::{HashMap, HashSet};
@@ -38,6 +39,8 @@ pub(super) struct Identities<'a> {
     present_first: HashMap<String, Vec<u8>>,
     /// The saved groups, with the times of their creation.
     groups: HashMap<String, (Presence, u64)>,
+    /// Whether the node's groups stand for the saved ones of the same names.
+    has_adopted_groups: bool,
 }
 
 impl<'a> Identities<'a> {
@@ -78,6 +81,7 @@ impl<'a> Identities<'a> {
             saved_first: saved_first.collect(),
             present_first: HashMap::new(),
             groups: match_groups(node, backup).await?,
+            has_adopted_groups: false,
         })
     }
 
@@ -108,6 +112,7 @@ impl<'a> Identities<'a> {
             .values_mut()
             .filter(|group| group.0 == Presence::Namesake);
         namesakes.for_each(|group| group.0 = Presence::Same);
+        self.has_adopted_groups = true;
     }
 
     pub(super) fn group_created_ms(&self, name: &str) -> u64 {
@@ -143,7 +148,24 @@ impl<'a> Identities<'a> {
         {
             return Ok(format!("{}\n{target}", self.acl_id(id).await?).into());
         }
+        if kind == SettingKind::SitePassword && self.has_adopted_groups {
+            return self.site_login(document).await;
+        }
         Ok(document.into())
+    }
+
+    /// Ties a saved login to the adopted groups. A password stays as it is.
+    async fn site_login(&self, document: &[u8]) -> Result<Vec<u8>> {
+        let saved = Vec::from_iter(self.groups.iter().map(|(name, (_, created_ms))| Group {
+            name: name.clone(),
+            members: 0,
+            created_ms: *created_ms,
+        }));
+        let Some(login) = SiteLogin::without_deleted_groups(document, &saved) else {
+            return Ok(document.into());
+        };
+        // The first group of a name counts. The missing ones return later, with their saved times.
+        Ok(login.to_setting(&[self.node.get(ListGroups).await?, saved].concat()))
     }
 
     /// Translates the ACL of a saved object.
