@@ -116,11 +116,12 @@ fn restore_applications(data: &Path, arguments: &Arguments, report: &mut Report)
     let Some(Value::Array(names)) = report.facts.get("applications") else {
         return;
     };
+    let (backup, mut has_failed) = (field(&report.facts, "backup"), false);
     for name in names.iter().filter_map(Value::as_str) {
         let mut options = AppRestoreOptions {
             name: name.into(),
             from: Some(arguments.target.clone()),
-            backup: Some(field(&report.facts, "backup").into()),
+            backup: Some(backup.into()),
             passphrase: arguments.passphrase.clone(),
             ..AppRestoreOptions::default()
         };
@@ -133,9 +134,12 @@ fn restore_applications(data: &Path, arguments: &Arguments, report: &mut Report)
                 report.lines.push(format!(
                     "The application {name} was not restored; see `trousseau app restore --help`."
                 ));
-                report.is_success = false;
+                (report.is_success, has_failed) = (false, true);
             }
         }
+    }
+    if has_failed {
+        report.lines.push(format!("The backup is unchanged. If the directory lacks an application's volume_key, set up an empty cluster, and run `trousseau backup restore TARGET --backup {backup}` there before `trousseau apply DIR --secrets FILE`."));
     }
     report.lines.push("The backup may have brought back earlier secrets and rights. To check: `trousseau plan DIR --secrets FILE`".into());
     let finish = |socket| Node::run(socket, Prepared::finish).map_err(String::from);

@@ -87,6 +87,9 @@ fn perform(node: Node<'_>, step: Step, sign_with: Option<&str>) -> Result<Option
                 ));
             }
         }
+        Step::StartRestored(options) => {
+            notice(&(node.manage)(node.data, app_commands::Command::Restore(options))?.0);
+        }
         Step::Application(command, _files) => {
             notice(&(node.manage)(node.data, app_commands::Command::Application(command))?.0);
         }

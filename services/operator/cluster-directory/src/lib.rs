@@ -11,6 +11,7 @@ mod export;
 mod format;
 mod observed;
 mod plan;
+mod rebuild;
 mod rights;
 mod secrets;
 mod settings;

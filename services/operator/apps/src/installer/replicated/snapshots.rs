@@ -164,6 +164,10 @@ impl Installer<'_> {
             None => self.servers.clone(),
         };
         let mut outcome = self.run_saved(version, "", number, options, &installed)?;
+        if self.previous(name).is_none() {
+            // `backup restore` has brought back the key that the new version replaces.
+            self.delete_key(&last)?;
+        }
         let time = snapshot.map(|one| iso8601(one.at_ms));
         if let Some(time) = &time {
             outcome.text += &format!(

@@ -368,7 +368,7 @@ async fn restore_key(node: &Node, name: &str, saved: &VaultEntry) -> Result<()> 
             }
             if node.bucket(&bucket_of(name)).await?.is_some() {
                 return refuse(format!(
-                    "this one has its own volume of {name}; uninstall it, and run `trousseau app volume delete {name}` first"
+                    "this one has its own volume of {name}; uninstall it, and run `trousseau app volume delete {name}` first. That deletes its current data, which `app volume export` can save"
                 ));
             }
             own.revision

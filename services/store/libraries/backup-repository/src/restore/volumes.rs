@@ -135,7 +135,7 @@ impl Restore<'_> {
                 None => self.is_dry_run && self.with_keys,
             };
             self.result.notes.push(match has_definition {
-                true => format!("To start {name}: `trousseau app rollback {name} --at latest`"),
+                true => format!("To start {name}: `trousseau app rollback {name} --at latest`, or `trousseau apply DIR --secrets FILE` if a directory declares it"),
                 false => format!("To start {name}: `trousseau app restore {name} --from TARGET`"),
             });
         }
