@@ -31,21 +31,22 @@ pub(crate) fn to_json(ports: &[PortMapping]) -> Option<Value> {
     (!ports.is_empty()).then(|| fields.collect())
 }
 
-/// One finding for each cause. A refusal by the router is not reported if `tests` have reached the
-/// router's address from outside: the operator has then forwarded the ports manually.
+/// One finding for each cause, unless `tests` have reached the router's address from outside: then
+/// the operator has forwarded the ports manually, or another node behind that router has them.
+///
+/// A finding triggers no alert while visitors reach all hosts, for example through other homes.
 pub(crate) fn findings(ports: &[PortMapping], tests: &[Test]) -> Vec<Finding> {
     let reached = tests.iter().filter(|test| test.reached_by.is_some());
+    let is_served = !tests.is_empty() && reached.clone().count() == tests.len();
     let reached = Vec::from_iter(reached.flat_map(|test| &test.addresses));
-    // `Taken` never counts as manual forwarding: if another device has the port, the tests may have
-    // reached a different node.
-    let is_manual = |port: &&PortMapping| {
+    let is_harmless = |port: &&PortMapping| {
         matches!(
             port.problem,
-            Some(PortProblem::LowPort | PortProblem::Refused(_))
+            Some(PortProblem::LowPort | PortProblem::Refused(_) | PortProblem::Taken)
         ) && port.public.is_some_and(|public| reached.contains(&&public))
     };
     let mut found: Vec<Finding> = Vec::new();
-    let problems = ports.iter().filter(|port| !is_manual(port));
+    let problems = ports.iter().filter(|port| !is_harmless(port));
     for problem in problems.filter_map(|port| port.problem.as_ref()) {
         let affected_ports = ports
             .iter()
@@ -67,11 +68,15 @@ pub(crate) fn findings(ports: &[PortMapping], tests: &[Test]) -> Vec<Finding> {
             });
         }
     }
+    if is_served {
+        found.iter_mut().for_each(|one| one.subject.clear());
+    }
     if ports.iter().any(|port| port.was_forgotten) {
         found.push(Finding {
             kind: Kind::new("port-forwarding"),
             level: Level::Note,
-            subject: "forgotten ports".into(),
+            // Some providers cause this every night.
+            subject: String::new(),
             message: message!(
                 "ports-forgotten",
                 "The router lost its port forwarding within the last hour, and the node has restored it."
@@ -146,25 +151,28 @@ mod tests {
     }
 
     #[test]
-    fn refusal_is_not_reported_if_the_address_is_reachable() {
-        let ports = [PortMapping {
-            port: 443,
-            public: Some([9, 9, 0, 7].into()),
-            problem: Some(PortProblem::LowPort),
-            was_forgotten: false,
-        }];
-        let count = |last: u8, reached_by: Option<&str>| {
-            let test = Test {
-                host: "s3.a.org".into(),
-                at_ms: 0,
-                addresses: vec![[9, 9, 0, last].into()],
-                reached_by: reached_by.map(Into::into),
-                obstacles: Vec::new(),
+    fn refusal_is_an_alert_only_if_visitors_are_affected() {
+        for problem in [PortProblem::LowPort, PortProblem::Taken] {
+            let ports = [PortMapping {
+                port: 443,
+                public: Some([9, 9, 0, 7].into()),
+                problem: Some(problem),
+                was_forgotten: false,
+            }];
+            let are_alerts = |last: u8, reached_by: Option<&str>| {
+                let test = Test {
+                    host: "s3.a.org".into(),
+                    at_ms: 0,
+                    addresses: vec![[9, 9, 0, last].into()],
+                    reached_by: reached_by.map(Into::into),
+                    obstacles: Vec::new(),
+                };
+                let found = findings(&ports, &[test]);
+                Vec::from_iter(found.iter().map(|one| !one.subject.is_empty()))
             };
-            findings(&ports, &[test]).len()
-        };
-        assert_eq!(count(7, Some("attic")), 0);
-        assert_eq!(count(7, None), 1);
-        assert_eq!(count(8, Some("attic")), 1);
+            assert!(are_alerts(7, Some("attic")).is_empty());
+            assert_eq!(are_alerts(7, None), [true]);
+            assert_eq!(are_alerts(8, Some("attic")), [false]);
+        }
     }
 }
