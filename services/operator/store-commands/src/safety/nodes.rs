@@ -97,6 +97,10 @@ impl<'a> Assessor<'a> {
                 );
             }
             remedy += ".";
+            remedy += message!(
+                "stolen-node",
+                " If it was stolen without disk encryption, also replace all access keys, certificates and secrets: see docs/operations/cluster.md."
+            );
         }
         self.add_alert(
             kind,
@@ -265,6 +269,10 @@ impl<'a> Assessor<'a> {
                 effect
             )
         } else {
+            remedy += message!(
+                "other-files",
+                " Or delete other files on that disk, if it has any."
+            );
             message!(
                 "disk-space-low",
                 "The disk of {name} has {free} free of {all}.{effect}",
