@@ -4,6 +4,9 @@
 //! The leader of shard 0 keeps their leases in memory. A new leader starts with none, and grants
 //! each duty to the first process that asks. So for up to [`DUTY_MS`], two processes can hold the
 //! same duty. Use duties only for work that is safe to repeat.
+//!
+//! A note exists only here and in its holder. If that process is not the first to ask a new leader,
+//! it gets its duty back, so that the note survives.
 
 use crate::proposer::{Failure, Proposer};
 use protocol::metadata::{DUTY_MS, Reply};
@@ -34,6 +37,8 @@ struct Lease {
     holder: u64,
     until: Instant,
     note: String,
+    /// Until then, a process with a note from an earlier term may take the lease back.
+    provisional_until: Instant,
 }
 
 impl Duties {
@@ -85,7 +90,15 @@ impl LeaseTable {
         if self.held.len() >= DUTIES_MAX && !self.held.contains_key(&duty) {
             self.held.retain(|_, held| held.until > now);
         }
-        let is_granted = match self.held.get(&duty) {
+        let current = self.held.get(&duty);
+        let brings_note = !note.is_empty() && current.is_none_or(|held| held.holder != holder);
+        let until = now + Duration::from_millis(DUTY_MS);
+        let provisional_until = match brings_note {
+            true => now,
+            false => current.map_or(until, |held| held.provisional_until),
+        };
+        let is_granted = match current {
+            Some(held) if brings_note && now < held.provisional_until => true,
             Some(held) => held.holder == holder || held.until <= now,
             None => self.held.len() < DUTIES_MAX,
         };
@@ -99,8 +112,9 @@ impl LeaseTable {
         };
         let held = Lease {
             holder,
-            until: now + Duration::from_millis(DUTY_MS),
+            until,
             note: note.clone(),
+            provisional_until,
         };
         self.held.insert(duty, held);
         Reply::Duty { held: true, note }
@@ -129,5 +143,17 @@ mod tests {
         assert_eq!(take(2, "", DUTY_MS + 1), (false, String::new()));
         assert_eq!(take(2, "", 2 * DUTY_MS), (true, "told".into()));
         assert_eq!(take(1, "", 2 * DUTY_MS + 1), (false, String::new()));
+    }
+
+    #[test]
+    fn holder_of_an_earlier_term_gets_its_duty_back_once() {
+        let (mut leases, now) = (LeaseTable::default(), Instant::now());
+        let mut is_granted = |holder, note: &str| {
+            let reply = leases.take("alerts".into(), holder, note.into(), now);
+            matches!(reply, Reply::Duty { held: true, .. })
+        };
+        assert!(is_granted(1, "") && is_granted(1, "nothing told"));
+        assert!(is_granted(2, "told"));
+        assert!(!is_granted(1, "nothing told"));
     }
 }
