@@ -6,7 +6,7 @@ use super::hosts::Hosts;
 use crate::POLL_INTERVAL;
 use protocol::resolver::{Lookup, Lookups, RecordKind};
 use runtime::{Bus, Link};
-use simple_dns::rdata::RData;
+use simple_dns::rdata::{OPT, RData};
 use simple_dns::{CLASS, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -55,6 +55,12 @@ impl<'a> Query<'a> {
         let mut response = Packet::new_reply(query.id());
         response.set_flags(PacketFlag::RECURSION_DESIRED | PacketFlag::RECURSION_AVAILABLE);
         response.questions.push(question.clone());
+        // RFC 6891, 6.1.1. Rspamd drops a short response that has no record at all.
+        *response.opt_mut() = query.opt().map(|_| OPT {
+            opt_codes: Vec::new(),
+            udp_packet_size: DATAGRAM_BYTES as u16,
+            version: 0,
+        });
         Some(Self {
             response,
             name: question.qname.to_string().to_ascii_lowercase(),
