@@ -104,6 +104,19 @@ def test_apply_starts_restored_applications(remains, tmp_path):
 
 
 @pytest.mark.long
+def test_rights_in_the_backup_are_listed_and_checked(remains, tmp_path):
+    path = shutil.copytree(remains, tmp_path / "copy", ignore=shutil.ignore_patterns("backup"))
+    declared = DECLARED.replace('use = ["sql"]\n', "")
+    (path / "home/cluster.toml").write_text(declared)
+    with new_cluster() as new:
+        run(new, "backup", "restore", remains / "backup")
+        assert "gains: reach sql (from the backup, until the update)" in run(new, "plan", *arguments(path))
+        (path / "home/cluster.toml").write_text(declared + '[[rule]]\nfrom = "blog"\nnever = "sql"\n')
+        assert "apply once without this rule" in run(new, "apply", *arguments(path), "--yes", status=1)
+        assert "sql" not in new.services()
+
+
+@pytest.mark.long
 def test_opposite_order_gives_advice_and_loses_nothing(remains):
     with new_cluster() as new:
         assert "restore TARGET` before `apply`" in run(new, "apply", *arguments(remains), "--yes")

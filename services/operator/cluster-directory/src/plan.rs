@@ -87,6 +87,14 @@ impl Plan {
             .map_err(|why| directory.mistake(&["app"], why))?;
         after.check_rules(directory)?;
         plan.rights = rights::changes(&before, &after);
+        if observed.installed().any(|one| one.is_unstarted) {
+            let saved = observed.installed().map(|one| one.server.clone()).collect();
+            let restored = World::new(node.built_in, &cluster, saved)
+                .map_err(|why| directory.mistake(&["app"], why))?;
+            restored.check_restored(&before, directory)?;
+            plan.rights
+                .extend(rights::temporary(&before, &restored, &after));
+        }
 
         let unused = directory.secrets.unused().into_iter();
         plan.notes

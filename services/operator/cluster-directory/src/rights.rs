@@ -68,6 +68,21 @@ pub(crate) fn changes(before: &World<'_>, after: &World<'_>) -> Vec<RightChange>
     before.symmetric_difference(&after).map(change).collect()
 }
 
+/// The rights that exist only between the start of the restored applications and their update.
+pub(crate) fn temporary(
+    before: &World<'_>,
+    restored: &World<'_>,
+    after: &World<'_>,
+) -> Vec<RightChange> {
+    let existing = BTreeSet::from_iter(changes(after, before));
+    let mut all = changes(after, restored);
+    all.retain(|one| one.gained && !existing.contains(one));
+    for one in &mut all {
+        one.right += " (from the backup, until the update)";
+    }
+    all
+}
+
 impl fmt::Display for RightChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (sign, action) = if self.gained {
@@ -115,6 +130,24 @@ impl<'a> World<'a> {
                 ),
             };
             return Err(directory.mistake(&["rule", &index.to_string()], why));
+        }
+        Ok(())
+    }
+
+    /// Fails if the start of the restored applications breaks a rule that holds `before`. A rule
+    /// may name something that only a later step creates.
+    pub(crate) fn check_restored(&self, before: &Self, directory: &Directory) -> Result<()> {
+        for (index, rule) in directory.cluster.rule.iter().enumerate() {
+            let (from, never) = (&rule.from, &rule.never);
+            if let Reach::Path(steps) = self.reach(from, never)
+                && !matches!(before.reach(from, never), Reach::Path(_))
+            {
+                let why = format!(
+                    "refused, because restored applications start with their rights in the backup, and {from} must never reach {never}:\n  {}\nTo allow this until their update, apply once without this rule. To leave an application stopped, remove its declaration and the rules that name it",
+                    steps.join("\n  ")
+                );
+                return Err(directory.mistake(&["rule", &index.to_string()], why));
+            }
         }
         Ok(())
     }
