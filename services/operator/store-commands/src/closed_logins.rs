@@ -104,7 +104,10 @@ async fn read_page(
 ) -> Result<Policies, CommandError> {
     let end = Some(Survey::end());
     let is_at_end = after == end;
-    let mut page = console.read(request::ListPolicies { after: end }).await?;
+    // Only for the revision. `ListPolicies` would wait for a lease, which a gateway never gets.
+    let mut page = console
+        .read(request::ListNonSitePolicies { after: end })
+        .await?;
     if !is_at_end {
         let after = after.map(|holder| name_of(&holder).into());
         let (buckets, next) = listing::page(console, None, after, PAGE_BUCKETS).await?;
