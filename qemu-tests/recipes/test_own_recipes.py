@@ -134,6 +134,16 @@ def test_bucket_of_a_user_is_not_taken(home, recipe):
     assert result.returncode == 2 and "taken-media belongs to user ana" in result.stderr
 
 
+@pytest.mark.long
+def test_naming_one_bucket_grants_no_other(home, recipe, archive):
+    home.run_json("app", "install", "--recipe", recipe, archive[1], "--name=lost", *ANSWERS, *AT_ONCE)
+    home.run_json("bucket", "delete", "lost-media")
+    home.client(new_user(home, "ben")).create_bucket(Bucket="lost-media")
+    result = home.trousseau("app", "set", "lost", "--bucket=other", *AT_ONCE)
+    assert result.returncode != 0 and "lost-media" in result.stderr and "ben" in result.stderr
+    home.run_json("app", "uninstall", "lost")
+
+
 def test_updates_keep_the_choices_of_the_operator(home, recipe, archive):
     home.run_json("app", "install", "--recipe", recipe, archive[1], *ANSWERS, "--site=news=web:8080", *AT_ONCE)
     assert page(home, "news") == "first hello hush"

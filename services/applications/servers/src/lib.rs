@@ -44,7 +44,7 @@ pub use kept_sources::{KeptImage, KeptSources};
 pub use listen::Listen;
 pub use manifest::manifests;
 pub use options::{Installation, Options};
-pub use outgoing::Conflict;
+pub use outgoing::{Conflict, bucket_names};
 pub use permissions::Permission;
 pub use places::Places;
 pub use project_files::{ProjectEntry, ProjectFiles, file_digest};

@@ -466,11 +466,7 @@ impl Options {
         }
         Ok(Installation {
             is_first,
-            named_buckets: self
-                .buckets
-                .iter()
-                .map(|one| outgoing::split(one).1.into())
-                .collect(),
+            named_buckets: outgoing::bucket_names(&self.buckets),
             new_buckets: BTreeSet::new(),
             storage: self.storage,
             chosen: ExplicitOptions {

@@ -66,6 +66,11 @@ pub(crate) fn split(text: &str) -> (&str, &str) {
     text.split_once('=').unwrap_or((ALL, text))
 }
 
+/// The buckets in these values of `--bucket`, without their containers.
+pub fn bucket_names(values: &[String]) -> Vec<String> {
+    values.iter().map(|one| split(one).1.into()).collect()
+}
+
 /// Parses a value of `--connect`.
 pub(crate) fn host(text: &str) -> Result<String, &'static str> {
     let (containers, host) = split(text);

@@ -8,6 +8,12 @@ impl Server {
     /// FEATURE … Upgrade that node, or WAY OUT".
     pub fn needs_newer_than_0_3(&self) -> Option<(&'static str, &'static str)> {
         let features: &[(bool, &str, &str)] = &[
+            // First, because no other change helps an application that has one.
+            (
+                self.recipe.is_some(),
+                "a recipe",
+                "install it from a Compose file",
+            ),
             // Networks and outgoing connections.
             (
                 self.has_separate_networks(),

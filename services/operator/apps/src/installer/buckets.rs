@@ -26,10 +26,14 @@ impl Installer<'_> {
             if user.is_empty() {
                 continue;
             }
+            let was_chosen = installation.server.overridden_options().contains("bucket")
+                && self
+                    .previous(name)
+                    .is_none_or(|old| old.buckets.contains(bucket));
             // Any user can create a bucket with the name that a recipe will choose.
             if installation.server.recipe.is_some()
                 && !installation.named_buckets.contains(bucket)
-                && !installation.server.overridden_options().contains("bucket")
+                && !was_chosen
             {
                 return Err(RecipeError::BucketOfUser(bucket.clone(), user.into()).into());
             }

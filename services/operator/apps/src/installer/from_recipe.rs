@@ -62,7 +62,8 @@ impl Plan {
         };
         let name = name.map_or_else(|| default_name(recipe, installed), Ok)?;
         let previous = installed.iter().find(|one| one.name == name);
-        let (is_applied, names_buckets) = (given.declared.is_some(), !given.buckets.is_empty());
+        let is_applied = given.declared.is_some();
+        let named_buckets = servers::bucket_names(&given.buckets);
         let accepts_defaults = given.yes || previous.is_some();
         let ask = |question: &Question, default: Option<&str>| {
             let hint = match default {
@@ -93,7 +94,7 @@ impl Plan {
             Self::with_options(context, sources, Some(name), options, recipe, installed)?;
         let installation = &mut plan.installation;
         installation.new_buckets = missing_buckets(context, &installation.server)?;
-        installation.named_buckets.retain(|_| names_buckets);
+        installation.named_buckets = named_buckets;
         installation.server.set_recipe(record);
         Ok(plan)
     }

@@ -38,8 +38,8 @@ pub(crate) fn load_recipes(
                     .buckets
             }
         };
-        let names = buckets.iter().filter_map(|one| one.rsplit('=').next());
-        directory.recipe_buckets.extend(names.map(String::from));
+        let names = servers::bucket_names(&buckets);
+        directory.recipe_buckets.extend(names);
         directory.recipes.insert(name.clone(), recipe);
     }
     for name in &directory.recipe_buckets {
