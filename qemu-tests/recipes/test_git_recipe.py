@@ -123,6 +123,19 @@ def test_a_new_repository_and_a_comment_survive_a_power_cut(cluster):
 
 
 @pytest.mark.long
+def test_a_start_repairs_the_empty_hooks_of_a_fork(cluster, ana):
+    ana.api("user/repos", {"name": "shared", "private": False, "auto_init": True})
+    carl = member(cluster, "carl")
+    carl.api("repos/ana/shared/forks", {"name": "copy"})
+    hook = "repositories/carl/copy.git/hooks/pre-receive.d/gitea"
+    # Whether a power cut empties it depends on timing.
+    execute(cluster, "sh", "-c", f": >{hook} && sync -f .")
+    cut_power(cluster)
+    assert carl.api("repos/carl/copy")["fork"]
+    assert "pre-receive" in execute(cluster, "cat", hook)
+
+
+@pytest.mark.long
 def test_the_login_follows_a_new_client_secret(cluster, ana):
     secret = execute(cluster, "printenv", "OIDC_CLIENT_SECRET")
     cluster[0].run_json("app", "uninstall", "git")

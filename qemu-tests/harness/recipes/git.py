@@ -86,7 +86,7 @@ class Client(RecipeClient):
         headers = self.authorization | {"Content-Type": "application/json"}
         body = body and json.dumps(body)
         response = self.cluster.request(f"{self.url}/api/v1/{path}", body, headers, method, self.node)
-        assert response.status in (200, 201), (response.status, response.body)
+        assert response.status in (200, 201, 202), (response.status, response.body)
         return json.loads(response.body)
 
     def git(self, *arguments, within=20):

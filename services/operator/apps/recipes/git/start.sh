@@ -23,6 +23,18 @@ remove_remains_of_a_crash() {
     find ssh -type f -size 0 -exec rm {} +
 }
 
+# Gitea writes the hooks of a fork after git.sh has synced it. Empty ones protect no branch.
+repair_hooks() {
+    local hook
+    for hook in repositories/*/*/hooks/{{pre-receive,update,post-receive}{,.d/gitea},proc-receive}; do
+        if [[ -f $hook && ! -s $hook ]]; then
+            gitea admin regenerate hooks || echo "Cannot repair $hook; the next start tries again." >&2
+            sync -f .
+            return
+        fi
+    done
+}
+
 create_administrator() {
     local administrators
     administrators=$(gitea admin user list --admin)
@@ -52,5 +64,6 @@ if ! grep -qsxF "$login" configured; then
     [[ -z ${OIDC_CLIENT_ID-} ]] || configure_login
     echo "$login" >configured
 fi
+repair_hooks
 unset ADMIN_PASSWORD
 exec gitea web
