@@ -2,6 +2,7 @@
 # Installs or upgrades Nextcloud, and only then starts the web server. An interrupted step runs again.
 set -euo pipefail
 config=$NEXTCLOUD_CONFIG_DIR
+login_app=/usr/src/nextcloud/store_apps/user_oidc
 download_seconds_max=90
 
 occ() {
@@ -76,14 +77,33 @@ ldapConfigurationActive 1
 SETTINGS
 }
 
+# Nextcloud unpacks an app in place, and would take a part of it for the whole.
+remove_partial_download() {
+    [[ -e /state/downloading ]] || return 0
+    rm -rf "$login_app" && finish_download
+}
+
+finish_download() {
+    sync && rm /state/downloading && sync
+}
+
+download_login_app() {
+    [[ ! -e $login_app ]] || return 0
+    record downloading </dev/null &&
+        timeout "$download_seconds_max" php occ app:install --keep-disabled user_oidc &&
+        finish_download
+}
+
 configure_login() {
-    timeout "$download_seconds_max" php occ app:enable user_oidc &&
+    download_login_app &&
+        occ app:enable user_oidc &&
         occ user_oidc:provider Trousseau --clientid="$OIDC_CLIENT_ID" --clientsecret="$OIDC_CLIENT_SECRET" \
             --discoveryuri="$OIDC_DISCOVERY_URL" --mapping-uid=preferred_username --unique-uid=0
 }
 
 [[ -e /state/version ]] || install_nextcloud
 rm -f /state/unfinished
+remove_partial_download
 
 # Nextcloud rewrites this file in place and without fsync, and it has the only copy of some keys.
 if ! grep -qs '^);' "$config/config.php"; then
@@ -106,6 +126,7 @@ if [[ -v OIDC_ISSUER ]] && ! is_recorded login "$login"; then
     if configure_login; then
         record login <<<"$login"
     else
+        remove_partial_download
         echo "Cannot set up the app user_oidc; the next start tries again. Log in with device passwords." >&2
     fi
 fi
