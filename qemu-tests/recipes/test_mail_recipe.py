@@ -22,7 +22,7 @@ from logins import PASSWORD, new_user
 from outside import DOMAIN
 from ports import free_port
 from recipes import RECIPES, install
-from recipes.mail import ANSWERS, OUTSIDER, Client, PageRefused, Relay, body_of, images, run_in
+from recipes.mail import ANSWERS, OUTSIDER, Client, PageRefused, Relay, body_of, images, message, run_in
 from router import Router
 from single_sign_on import LoginCluster
 
@@ -46,7 +46,8 @@ def cluster(tmp_path_factory):
         LoginCluster.start(tmp_path_factory.mktemp("mail")) as cluster,
         Relay().serving("127.0.0.1", port, cluster.outside.tls()) as cluster.relay,
     ):
-        install_on_loopback(cluster, *cluster.relay.options(port), f"--env=ALIASES={aliases}")
+        answers = [f"--env=ALIASES={aliases}", f"--env=POSTMASTER=ana@{DOMAIN}"]
+        install_on_loopback(cluster, *cluster.relay.options(port), *answers)
         yield cluster
 
 
@@ -103,6 +104,16 @@ def test_signature_matches_the_printed_dns_record(cluster, ana):
     # An outsider who claims a member's address gets no signature.
     ana.receive(b"forwarded", ana.address, f"old@{DOMAIN}")
     assert b"DKIM-Signature" not in relayed(cluster.relay, b"forwarded")
+    with ana.smtp() as client:
+        client.sendmail("", f"old@{DOMAIN}", message(b"false bounce", f"mailer-daemon@{DOMAIN}", f"old@{DOMAIN}"))
+    assert b"DKIM-Signature" not in relayed(cluster.relay, b"false bounce")
+
+    ana.receive(b"mistyped alias", to=f"typo@{DOMAIN}")
+    mails = cluster.relay.mails
+    [bounce] = wait_until(lambda: [mail for *_, mail in mails if b"User doesn't exist" in mail], 60, "a bounce")
+    assert verify(bounce) and b"mistyped alias" not in bounce
+    assert "nobody" not in admin(cluster, "list")
+    assert texts[f"mail.{DOMAIN}."] == "v=spf1 a ~all"
 
 
 def test_only_the_owners_of_an_address_receive_and_send(cluster, ana):
@@ -132,18 +143,25 @@ def test_only_the_owners_of_an_address_receive_and_send(cluster, ana):
             client.rset()
     with ana.submission() as client, pytest.raises(smtplib.SMTPRecipientsRefused, match=r"554.*Access denied"):
         client.sendmail(ana.address, OUTSIDER, b"no login")
-    ana.receive(b"mistyped alias", to=f"typo@{DOMAIN}")
-    wait_until(lambda: any(b"User doesn't exist" in mail for *_, mail in cluster.relay.mails), 60, "a bounce")
-    assert "nobody" not in admin(cluster, "list")
+
+
+def test_an_alias_belongs_to_its_members_and_not_to_its_namesake(cluster, ana):
+    ana.send(b"as the postmaster", sender=f"postmaster@{DOMAIN}")
+    assert b"DKIM-Signature" in relayed(cluster.relay, b"as the postmaster")
+    for name in ("webmaster", "board"):
+        namesake = member(cluster, name)
+        for sender in (namesake.address, ""):
+            with pytest.raises(smtplib.SMTPRecipientsRefused, match="not owned by user"):
+                namesake.send(b"refused", sender=sender, author=namesake.address)
 
 
 def test_spam_is_refused_or_filed(cluster, ana, monkeypatch):
-    records = {"_dmarc.savings.test": ["v=DMARC1; p=reject"], "_dmarc.grocery.test": ["v=DMARC1; p=quarantine"]}
+    records = {"_dmarc.bank.test": ["v=DMARC1; p=reject"], "_dmarc.away.test": ["v=DMARC1; p=quarantine"]}
     monkeypatch.setattr(cluster.outside, "texts", lambda name: records.get(name, []))
-    for body, sender in [(GTUBE, OUTSIDER), (b"forged", "boss@savings.test")]:
+    for body, sender in [(GTUBE, OUTSIDER), (b"forged", "boss@bank.test")]:
         with pytest.raises(smtplib.SMTPDataError, match="554"):
             ana.receive(body, sender)
-    ana.receive(b"doubtful", "sales@grocery.test")
+    ana.receive(b"doubtful", "sales@away.test")
     wait_for(ana, b"doubtful", "Junk")
     assert b"doubtful" not in ana.bodies()
 

@@ -11,6 +11,8 @@ if [ "$SMTP_HOST" ]; then
 else
     echo "; Ask each home's provider to set the reverse name (PTR) of its address to $host."
 fi
+# For the HELO name, which SPF checks for bounces. A name must not have two SPF records.
+[ "$host" = "$DOMAIN" ] || echo "$host. 3600 IN TXT \"v=spf1 a ~all\""
 cat <<END
 $DOMAIN. 3600 IN TXT "v=spf1 mx ~all"
 ; If a form asks for one value, join the two parts without a space.

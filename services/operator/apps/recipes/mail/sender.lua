@@ -11,7 +11,7 @@ rspamd_config:register_symbol({
     local user = task:get_user()
     if not user then return end
     local sender = ((task:get_from({'smtp', 'orig'}) or {})[1] or {}).addr or ''
-    -- A read receipt has no sender.
+    -- Read receipts and bounces have no sender. main.cf checks that the login owns this address.
     if sender == '' then sender = user .. '@' .. os.getenv('DOMAIN') end
     local authors = task:get_from({'mime', 'orig'}) or {}
     if task:get_header_count('From') ~= 1 or #authors ~= 1 or without_tag(authors[1].addr) ~= without_tag(sender) then

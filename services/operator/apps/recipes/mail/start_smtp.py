@@ -22,11 +22,12 @@ def answer(name: str, pattern: str, expected: str) -> str:
     return os.environ[name]
 
 
-def alias_table(domain: str) -> str:
+def alias_table(domain: str) -> dict[str, str]:
     """Members appear without the domain, so the table also lists who may send as an alias."""
+    own_domain = re.compile(rf"@{re.escape(domain)}(?=[,=]|$)")
     aliases: dict[str, str] = {}
     for entry in re.sub(r"\s*([,=])\s*", r"\1", os.environ["ALIASES"].lower().lstrip("\ufeff")).split():
-        name, _, targets = re.sub(rf"@{re.escape(domain)}(?=[,=]|$)", "", entry).partition("=")
+        name, _, targets = own_domain.sub("", entry).partition("=")
         if not re.fullmatch(NAME, name) or not re.fullmatch(TARGETS, targets):
             sys.exit(f"ALIASES: expected an entry such as board=ana,ben, but found {entry!r}")
         if name in aliases:
@@ -35,8 +36,8 @@ def alias_table(domain: str) -> str:
     for name, targets in aliases.items():
         if nested := (aliases.keys() | ROLES) & set(targets.split(",")) - {name}:
             sys.exit(f"ALIASES: {name} contains the alias {min(nested)}; list its members instead")
-    roles = dict.fromkeys(ROLES, answer("POSTMASTER", TARGETS, "a user name or an address, in lower case"))
-    return "".join(f"{name}@{domain} {targets}\n" for name, targets in (roles | aliases).items())
+    postmaster = answer("POSTMASTER", TARGETS, "a user name or an address, in lower case")
+    return dict.fromkeys(ROLES, own_domain.sub("", postmaster)) | aliases
 
 
 def delivery_settings() -> dict[str, str]:
@@ -74,12 +75,15 @@ def main() -> None:
     settings = {"mydomain": domain, "myhostname": host} | delivery_settings()
     members = {"server_host": os.environ["LDAP_URL"], "search_base": os.environ["LDAP_USERS_DN"], "version": "3"}
     members |= {"bind": "no", "domain": domain, "query_filter": "(uid=%u)", "result_attribute": "uid"}
+    aliases = alias_table(domain)
+    shadowed = [name for name, targets in aliases.items() if name not in targets.split(",")]
     files = {
         "main.cf": Path("/recipe/main.cf").read_text() + assignments(settings),
         "master.cf": Path("/recipe/master.cf").read_text(),
         "dynamicmaps.cf": "ldap postfix-ldap.so dict_ldap_open\n",
         "members": assignments(members),
-        "aliases": alias_table(domain),
+        "aliases": "".join(f"{name}@{domain} {targets}\n" for name, targets in aliases.items()),
+        "shadowed": "".join(f"{name} REJECT {name}@{domain} is not owned by user {name}\n" for name in shadowed),
     }
     for directory in (SETTINGS, QUEUE):
         directory.chmod(0o755)
