@@ -17,10 +17,6 @@ use tokio::sync::Notify;
 /// the router.
 const RANGE_RENEW_INTERVAL: Duration = Duration::from_secs(LEASE_S as u64 / 2);
 
-/// After a power cut, the nodes of a home ask for the same ports at once. The one that has got the
-/// first has this time to take the others, because the DNS records need a node with all of them.
-const HEAD_START: Duration = Duration::from_secs(3);
-
 /// One listener of an application, on all addresses of the host.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApplicationPorts {
@@ -76,13 +72,8 @@ impl Applications {
                 for (endpoint, _) in mapped.extract_if(.., is_removed) {
                     router.close(port_of(endpoint)).await;
                 }
-                let mut delay = Some(HEAD_START);
                 for ports in wanted {
                     let result = open(bus, &mut router, ports.range, &mut mapped).await;
-                    let is_taken = matches!(result, Err(Failure::Taken | Failure::Unavailable));
-                    if let Some(delay) = delay.take_if(|_| ports.is_replicated && is_taken) {
-                        tokio::time::sleep(delay).await;
-                    }
                     let first = ports.range.first.address.port();
                     results.push((ports, port_status(first, router.public_address(), result)));
                 }

@@ -2,6 +2,7 @@
 //! serve public https. No I/O.
 
 use protocol::addresses::is_public_address;
+use protocol::port_forwarding::PortProblem;
 use protocol::reach::{Home, Obstacle, Routes, Visit};
 use protocol::resolver::ADDRESSES_MAX;
 use std::collections::BTreeSet;
@@ -53,6 +54,17 @@ impl Homes {
         self.all().filter(move |other| {
             other.zone != node.zone && !other.home.addresses.iter().any(is_shared)
         })
+    }
+
+    /// Whether this problem of this node keeps visitors from a port of a replicated application.
+    /// Nodes behind one router can each have some of the ports, and all serve them alike.
+    pub(crate) fn is_obstacle(&self, problem: &PortProblem) -> bool {
+        let mut of_others = self.others.iter().flat_map(|node| &node.home.addresses);
+        match problem {
+            PortProblem::NoRouter => false,
+            PortProblem::Taken => !of_others.any(|one| self.own.home.addresses.contains(one)),
+            _ => true,
+        }
     }
 
     /// Whether this node updates a domain's records: of all candidates, only the one whose name
@@ -261,6 +273,14 @@ mod tests {
         check("0", &["a -9.0.0.1 2a01::1", "b 9.0.0.2", "c"], "1 2");
         // Visitors of another domain are forwarded to its first node.
         check("0", &["a 9.0.0.1", "b 9.0.0.2", "b 9.0.0.3"], "1");
+    }
+
+    #[test]
+    fn nodes_behind_one_router_can_divide_its_ports() {
+        let together = homes(&["a 9.0.0.1", "a 9.0.0.1"]);
+        assert!(!together.is_obstacle(&PortProblem::Taken));
+        assert!(together.is_obstacle(&PortProblem::LowPort));
+        assert!(homes(&["a 9.0.0.1", "a 9.0.0.2"]).is_obstacle(&PortProblem::Taken));
     }
 
     #[test]

@@ -184,10 +184,8 @@ impl Watch {
         if self.settings.opens_ports {
             if let Ok((ports, _)) = self.portmap.repeat(&ListPorts::Replicated).await {
                 let mut problems = ports.iter().filter_map(|port| port.problem.as_ref());
-                // Without a router, nothing has to be forwarded.
-                self.members
-                    .lacks_ports
-                    .set(problems.any(|one| *one != PortProblem::NoRouter));
+                let lacks_ports = problems.any(|one| self.homes.borrow().is_obstacle(one));
+                self.members.lacks_ports.set(lacks_ports);
             }
             let answer = self.portmap.repeat(&ports).await;
             let ports = answer.map(|(ports, _)| ports).unwrap_or_default();
