@@ -17,6 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A failover is reported for this long.
 const FAILOVER_REPORT_MS: u64 = 24 * 3_600_000;
+/// Its alert is open for this long: enough to be sent, without withholding "All clear" for a day.
+const FAILOVER_ALERT_MS: u64 = 5 * 60_000;
 
 /// The installed applications of the cluster.
 #[derive(Default)]
@@ -254,20 +256,25 @@ impl Applications {
             .as_ref()
             .filter(is_recent)
             .map(|(node, at_ms)| {
+                let age_ms = runtime::unix_ms().saturating_sub(*at_ms);
                 let message = message!(
                     "application-failover",
                     "The application {name} failed over from {node} {age} ago.",
                     name,
                     node,
-                    age = duration(runtime::unix_ms().saturating_sub(*at_ms))
+                    age = duration(age_ms)
                 );
-                finding(
+                let mut found = finding(
                     "application-failover",
                     Level::Note,
                     &format!("failover {at_ms}"),
                     message,
                     Message::default(),
-                )
+                );
+                if age_ms >= FAILOVER_ALERT_MS {
+                    found.subject.clear();
+                }
+                found
             });
         let lag = header.lag_ms.map(|ms| {
             let message = message!(
