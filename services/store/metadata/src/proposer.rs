@@ -161,7 +161,10 @@ impl Proposer {
     /// The newest release that all members support ([`protocol::release`]). The service uses newer
     /// commands and messages only after every node is upgraded.
     pub(crate) fn release(&self) -> u32 {
-        self.peer_links.lowest_peer_release(self.store.raft_id())
+        let others = self.other_members().into_iter();
+        let releases = others.map(|(member, _)| self.releases.of(&self.peer_links, member));
+        let releases = releases.map(|known| known.unwrap_or(release::FIRST));
+        releases.min().unwrap_or(release::CURRENT)
     }
 
     /// Whether every member supports `release`. An offline member is judged by its last known

@@ -202,17 +202,6 @@ impl PeerLinks {
         known.or((assumed > release::FIRST).then_some(assumed))
     }
 
-    /// Returns the lowest release that any other member runs. Commands of a later release must not
-    /// be proposed, because not every member supports them.
-    pub fn lowest_peer_release(&self, own: u64) -> u32 {
-        let roster = self.roster.borrow();
-        let members = roster.iter().flat_map(Roster::members);
-        let raft_ids = members.map(|node| raft_id_of(&node.key));
-        let others = raft_ids.filter(|raft_id| *raft_id != own);
-        let releases = others.map(|raft_id| self.release_of(raft_id));
-        releases.min().unwrap_or(release::CURRENT)
-    }
-
     /// Records the releases that gossip reports. A member that gossip has not reached since this
     /// node started has no version.
     pub fn learn_releases(&self, members: &[Member]) {
