@@ -6,9 +6,9 @@ import ssl
 from contextlib import closing
 
 
-def connect(port, host, context, address="127.0.0.1"):
+def connect(port, host, context, address="127.0.0.1", timeout=60):
     """Opens a TLS connection to this loopback port, with `host` as the server name."""
-    plain = socket.create_connection((address, port), timeout=60)
+    plain = socket.create_connection((address, port), timeout=timeout)
     return context.wrap_socket(plain, server_hostname=host)
 
 

@@ -63,11 +63,14 @@ class LoginCluster(Cluster):
             self[0].run_json("user", "group", "add", group, name)
         return session
 
+    def connect(self, host, node):
+        return connect(self.ports[node], host, self.outside.client_tls(), self.address(node))
+
     def request(self, url, body=None, headers=(), method=None, node=0):
         """One response, with the further attributes `body` and `url`."""
         parts = urlsplit(url)
         with closing(http.client.HTTPConnection(parts.netloc)) as client:
-            client.sock = connect(self.ports[node], parts.hostname, self.outside.client_tls(), self.address(node))
+            client.sock = self.connect(parts.hostname, node)
             target = (parts.path or "/") + (parts.query and f"?{parts.query}")
             client.request(method or ("GET" if body is None else "POST"), target, body, dict(headers))
             response = client.getresponse()

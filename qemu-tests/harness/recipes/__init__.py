@@ -1,5 +1,5 @@
-"""For each recipe: `images()`, which builds its images from the real programs; `ANSWERS`, for the group
-`members` and the domain of the tests; and a `Client`, which uses it as a member does."""
+"""For each recipe: `images()`, which builds its images from the real programs; `ANSWERS`, for the
+domain of the tests; and a `Client`, which uses it as a member of the group `members`."""
 
 from abc import ABC, abstractmethod
 from importlib import import_module
@@ -12,9 +12,9 @@ INSTALL_TIMEOUT_S = 900
 class RecipeClient(ABC):
     """The application and its site have the name of the recipe.
 
-    A client uses only these parts of a `LoginCluster`: `url`, `issuer`, `request`, `approve`, `address`,
-    `outside` and the commands of `cluster[0]`. `ports` maps a port that the recipe publishes to the
-    one that the test uses instead. No call waits for the network for more than 20 s, or repeats a request.
+    A client uses only these parts of a `LoginCluster`: `url`, `issuer`, `request`, `approve`,
+    `address`, `outside` and the commands of `cluster[0]`. `ports` maps a port that the recipe
+    publishes to the one that the test uses instead. No call repeats a request.
     """
 
     def __init__(self, cluster, ports=None):
@@ -31,7 +31,7 @@ class RecipeClient(ABC):
 
     @abstractmethod
     def write(self, text):
-        """Stores a unique word, at a low cost in CPU time. Raises unless the application has acknowledged it."""
+        """Stores a unique word. Raises unless the application has acknowledged it."""
 
     @abstractmethod
     def read(self):

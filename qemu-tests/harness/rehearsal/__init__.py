@@ -1,0 +1,1 @@
+"""The parts of long/test_rehearsal.py. docs/internals/rehearsal.md describes it."""
