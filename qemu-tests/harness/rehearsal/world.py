@@ -70,7 +70,7 @@ class Computer(Home):
         new.rename(self.program)
 
     def unplug(self):
-        """No peer is told that its connections have ended."""
+        """No peer is notified that its connections have ended."""
         chains = "".join(
             f"chain {hook} {{ type filter hook {hook} priority 0; policy drop; }}\n" for hook in ("input", "output")
         )
