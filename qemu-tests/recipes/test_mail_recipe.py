@@ -118,7 +118,7 @@ def test_signature_matches_the_printed_dns_record(cluster, ana):
 
 def test_only_the_owners_of_an_address_receive_and_send(cluster, ana):
     ben = member(cluster, "ben")
-    cluster.member("stranger", "others")
+    cluster.member("nonmember", "others")
     for name, readers in {"BOARD": [ana, ben], "postmaster": [ana], "ben+shop": [ben]}.items():
         ana.receive(name.encode(), to=f"{name}@{DOMAIN}")
         for reader in readers:
@@ -139,7 +139,7 @@ def test_only_the_owners_of_an_address_receive_and_send(cluster, ana):
             client.mail(sender)
             status, text = client.rcpt("other@elsewhere.test")
             assert status == 554 and b"Relay access denied" in text
-            assert [client.rcpt(f"{name}@{DOMAIN}")[0] for name in ("nobody", "stranger", "*")] == [550] * 3
+            assert [client.rcpt(f"{name}@{DOMAIN}")[0] for name in ("nobody", "nonmember", "*")] == [550] * 3
             client.rset()
     with ana.submission() as client, pytest.raises(smtplib.SMTPRecipientsRefused, match=r"554.*Access denied"):
         client.sendmail(ana.address, OUTSIDER, b"no login")

@@ -44,8 +44,8 @@ def new_editor(cluster, name):
     return client
 
 
-def app(cluster, verb, *arguments):
-    result = cluster[0].trousseau("app", verb, "wordpress", *arguments, within=300)
+def app(cluster, subcommand, *arguments):
+    result = cluster[0].trousseau("app", subcommand, "wordpress", *arguments, within=300)
     assert result.returncode == 0, result.stdout + result.stderr
     return result.stdout
 
