@@ -29,10 +29,18 @@ class PublicHomes(Cluster):
 
     def add_home(self, domain=None, config="", listen="0.0.0.0", **router):
         """`domain` is the home's label below DOMAIN, and `config` is the text of its node.toml."""
-        self.router = self.stack.enter_context(Router(self.internet, len(self) + 2, **router))
+        return self.add_node(self.add_router(**router), domain, config, listen)
+
+    def add_router(self, **options):
+        return self.stack.enter_context(Router(self.internet, len(self) + 2, **options))
+
+    def add_node(self, router, domain=None, config="", listen="0.0.0.0", address=None):
+        """A second node behind a router needs its own `address`."""
+        self.router, self.host = router, address or router.node
+        self.lan = router.add_host(address) if address else router.lan
         (self.router.directory / "node.toml").write_text(config)
         home = self.add(
-            f"z{len(self)}",
+            f"z{router.number - 2}",
             https=f"{listen}:443",
             http=f"{listen}:80",
             config=self.router.directory / "node.toml",
@@ -45,10 +53,10 @@ class PublicHomes(Cluster):
 
     def new_home(self):
         options = ["--open-ports", *self.authority.options]
-        return Home(inside=self.router.lan.inside, host=self.router.node, options=options, built=self.built)
+        return Home(inside=self.lan.inside, host=self.host, options=options, built=self.built)
 
     def mesh(self):
-        return f"{self.router.node}:3901"
+        return f"{self.host}:3901"
 
     def publish(self, home):
         """Publishes one page. Returns the command's output and its duration in seconds."""

@@ -7,6 +7,8 @@ For the mesh, the home networks also reach each other without NAT, as if over a 
 """
 
 import re
+import socket
+import struct
 
 from home import TARGET, wait_until
 from internet import SERVERS, SERVERS_V6, Network
@@ -90,6 +92,30 @@ class Router(Network):
         self.lan.ip(f"address change {self.node_v6}/64 dev lan nodad mngtmpaddr")
         route = ["ip", "route", "get", "2001:db8::1"]
         wait_until(lambda: f"{self.node_v6} " not in self.lan.run(*route), 30, "the temporary address is preferred")
+
+    def forward_to_device(self, port, seconds=600):
+        """Another device in the LAN takes a TCP port by NAT-PMP. 0 seconds releases it."""
+        address = f"192.168.{self.number}.99"
+        self.lan.ip(f"address replace {address}/24 dev lan")
+        with self.lan.entered(), socket.socket(type=socket.SOCK_DGRAM) as device:
+            device.bind((address, 0))
+            device.settimeout(30)
+            device.sendto(struct.pack(">BBHHHI", 0, 2, 0, port, port, seconds), (f"192.168.{self.number}.1", 5351))
+            assert device.recv(16)[2:4] == bytes(2)
+
+    def add_host(self, address):
+        """Returns another host in the LAN. It reaches the first one through the router."""
+        host, gateway = self.enter_context(Network()), f"192.168.{self.number}.1"
+        self.lan.ip(
+            "link add second link lan type macvlan", f"link set second netns {host.pid}",
+            f"route add {address} via {gateway}",
+        )
+        host.ip(
+            "link set second up", f"address add {address}/24 dev second", f"route add default via {gateway}",
+            f"route add {self.node} via {gateway}",
+        )
+        self.run("sysctl", "-qw", "net.ipv4.conf.all.send_redirects=0", "net.ipv4.conf.lan.send_redirects=0")
+        return host
 
     def mappings(self):
         """The protocol and the external port of each IPv4 mapping."""

@@ -2,7 +2,6 @@
 not."""
 
 import socket
-import struct
 import time
 
 import pytest
@@ -11,7 +10,7 @@ from home import Home, wait_until
 from internet import Internet
 from multiplexed import Http3
 from outside import DOMAIN
-from public_homes import RFC_2136
+from public_homes import RFC_2136, public_homes
 from quirky_upnp import quirky_upnp
 from router import Router
 from variants import long
@@ -103,15 +102,39 @@ def test_status_explains_why_port_forwarding_fails(internet, kind, problem, reme
 
 def test_port_forwarded_to_another_device_is_reported(internet):
     with Router(internet) as router:
-        router.lan.ip("address add 192.168.7.99/24 dev lan")
-        with router.lan.entered(), socket.socket(type=socket.SOCK_DGRAM) as device:
-            device.bind(("192.168.7.99", 0))
-            device.settimeout(30)
-            device.sendto(struct.pack(">BBHHHI", 0, 2, 0, 443, 443, 600), ("192.168.7.1", 5351))  # NAT-PMP
-            assert device.recv(16)[2:4] == bytes(2)
+        router.forward_to_device(443)
         with node_behind(router) as home:
             router_of(home)
             assert_finding(home, "forwards it to another device", "Remove the forwarding of port 443")
+
+
+@pytest.mark.long
+def test_second_node_behind_a_router_takes_over_its_ports():
+    def problems(home):
+        return [one["what"] for one in home.run_json("status")["findings"] if "Cannot forward" in one["what"]]
+
+    def open_ports(home):
+        return [port["port"] for port in router_of(home) if port["open"]]
+
+    with public_homes() as homes:
+        other, router = homes.add_home("club", RFC_2136), homes.add_router()
+        router.forward_to_device(80)
+        first = homes.add_node(router, "club", RFC_2136)
+        assert open_ports(first) == [443]
+        second = homes.add_node(router, "club", RFC_2136, address=f"192.168.{router.number}.21")
+        both = [other.router.public, router.public]
+        expected = ["Cannot forward port 80: the router forwards it to another device."]
+        wait_until(lambda: problems(first) == problems(second) == expected, 60, second.log)
+
+        router.forward_to_device(80, seconds=0)
+        second.run_json("reach")
+        wait_until(lambda: problems(first) == problems(second) == [], 60, second.log)
+        wait_until(lambda: homes.internet.records("s3.club") == both, 60, other.log)
+
+        first.kill_tree()
+        wait_until(lambda: homes.internet.records("s3.club") == both[:1], 60, other.log)
+        wait_until(lambda: homes.internet.records("s3.club") == both, 150, second.log)
+        assert 443 in open_ports(second)
 
 
 @pytest.mark.long

@@ -18,7 +18,11 @@ impl Conversation for Ports {
     const VERSION: u8 = 1;
     const SCOPES: &'static [&'static str] = &[MAPPINGS];
     fn is_in_scope(scope: &str, call: &ListPorts) -> bool {
-        scope == MAPPINGS && matches!(call, ListPorts::Last | ListPorts::Mesh)
+        scope == MAPPINGS
+            && matches!(
+                call,
+                ListPorts::Last | ListPorts::Mesh | ListPorts::Replicated
+            )
     }
 }
 
@@ -43,6 +47,8 @@ pub enum ListPorts {
 pub struct PortMapping {
     /// The external port on the router.
     pub port: u16,
+    /// Otherwise it is a TCP port.
+    pub is_udp: bool,
     /// The router's external address, if it has reported one, even if the port is not open. For a
     /// port in its IPv6 firewall: the address of this host.
     pub public: Option<IpAddr>,
@@ -50,6 +56,25 @@ pub struct PortMapping {
     pub problem: Option<PortProblem>,
     /// The router lost the port mapping within the last hour, and it has been restored.
     pub was_forgotten: bool,
+}
+
+impl PortMapping {
+    /// The port for which the nodes behind one router compete.
+    pub fn external(&self) -> ExternalPort {
+        match self.is_udp {
+            true => ExternalPort::Udp(self.port),
+            false => ExternalPort::Tcp(self.port),
+        }
+    }
+}
+
+/// A port of a router. The first port of a range stands for the whole range.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ExternalPort {
+    /// A TCP port.
+    Tcp(u16),
+    /// A UDP port.
+    Udp(u16),
 }
 
 /// Why a port is unreachable from the internet.

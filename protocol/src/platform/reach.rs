@@ -1,15 +1,17 @@
 //! The conversations of `reach`: whether a node's host names are reachable from the internet.
 //! The node's own services use [`Reach`]; the `reach` services of other nodes use [`Visits`].
 
+use crate::port_forwarding::ExternalPort;
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// The scope of [`ReachCall::Routes`].
 pub const ROUTES: &str = "routes";
 /// The scope of [`ReachCall::CheckHost`].
 pub const LEADS: &str = "leads";
-/// The scope of [`ReachCall::Last`]. It includes [`ROUTES`].
+/// The scope of [`ReachCall::Last`] and [`ReachCall::SiblingPorts`]. It includes [`ROUTES`].
 pub const RESULTS: &str = "results";
 /// The scope of [`ReachCall::Test`].
 pub const TESTS: &str = "tests";
@@ -28,7 +30,7 @@ impl Conversation for Reach {
         match call {
             ReachCall::Routes => scope == ROUTES || scope == RESULTS,
             ReachCall::CheckHost(_) => scope == LEADS,
-            ReachCall::Last => scope == RESULTS,
+            ReachCall::Last | ReachCall::SiblingPorts => scope == RESULTS,
             ReachCall::Test(_) => scope == TESTS,
         }
     }
@@ -47,6 +49,8 @@ pub enum ReachCall {
     /// Queries the router, updates the DNS records, and tests a host now (`None`: the node's own
     /// hosts) → [`ReachAnswer::Tests`].
     Test(Option<String>),
+    /// → [`ReachAnswer::SiblingPorts`].
+    SiblingPorts,
 }
 
 /// An answer to a service.
@@ -58,6 +62,8 @@ pub enum ReachAnswer {
     HostChecked(Result<(), String>),
     /// One result per host.
     Tests(Vec<Test>),
+    /// The ports that this node's router forwards to other running nodes.
+    SiblingPorts(BTreeSet<ExternalPort>),
 }
 
 /// The addresses and domains that `https` uses to route clients.
@@ -142,8 +148,17 @@ pub enum VisitsAnswer {
     Addresses(Result<Vec<IpAddr>, String>),
     /// `None`: the callee has no route to the address.
     Visited(Option<Visit>),
-    /// As `Home`, and whether a port of a replicated application is not forwarded to the callee.
-    HomeAndPorts(Home, bool),
+    /// As `Home`, with the callee's port forwarding.
+    HomeAndPorts(Home, RouterPorts),
+}
+
+/// The results of a node's requests for IPv4 port forwarding.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouterPorts {
+    /// The ports of https and of replicated applications that are forwarded to the node.
+    pub forwarded: BTreeSet<ExternalPort>,
+    /// The ports of replicated applications that are not.
+    pub missing: BTreeSet<ExternalPort>,
 }
 
 /// A node as the internet sees it.

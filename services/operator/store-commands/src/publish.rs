@@ -195,7 +195,7 @@ async fn causes(console: &Console, tests: &[Test]) -> Vec<String> {
     let findings = router::findings(&ports, tests)
         .into_iter()
         .chain(reach::findings(tests));
-    let public = ports.iter().find_map(|port| port.public);
+    let public = ports.https.iter().find_map(|port| port.public);
     let public = public.map(|public| format!("The router's public address is {public}."));
     findings
         .flat_map(|finding| [finding.message.into(), finding.remedy.into()])

@@ -7,8 +7,10 @@ use console::report::{Answer, CommandError, Report};
 use console::{Console, ReadOnlyConsole, optional_with_timeout};
 use protocol::message;
 use protocol::message::Message;
+use protocol::port_forwarding::ExternalPort;
 use protocol::reach::{Obstacle, Reach, ReachAnswer, ReachCall, TESTS, Test};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use stored_certificates::is_address;
 
@@ -74,6 +76,14 @@ pub(crate) async fn own_addresses(console: &ReadOnlyConsole) -> Option<Vec<IpAdd
     match query(console, &ReachCall::Routes).await {
         Some(ReachAnswer::Routes(routes)) => Some(routes.own),
         _ => None,
+    }
+}
+
+/// The ports that this node's router forwards to other running nodes.
+pub(crate) async fn sibling_ports(console: &ReadOnlyConsole) -> BTreeSet<ExternalPort> {
+    match query(console, &ReachCall::SiblingPorts).await {
+        Some(ReachAnswer::SiblingPorts(ports)) => ports,
+        _ => BTreeSet::new(),
     }
 }
 

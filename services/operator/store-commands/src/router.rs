@@ -6,24 +6,55 @@ use crate::safety::{Finding, Kind, Level};
 use console::{ReadOnlyConsole, optional_with_timeout};
 use protocol::message;
 use protocol::message::Message;
-use protocol::port_forwarding::{ListPorts, PortMapping, PortProblem, Ports};
+use protocol::port_forwarding::{ExternalPort, ListPorts, PortMapping, PortProblem, Ports};
 use protocol::reach::Test;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+/// The router's last responses.
+#[derive(Default)]
+pub(crate) struct Forwarding {
+    pub(crate) https: Vec<PortMapping>,
+    /// The ports of replicated applications that the router forwards to another host. After any
+    /// other refusal, the operator may have forwarded them manually, which no test can tell.
+    taken: Vec<PortMapping>,
+    /// The ports that it forwards to other running nodes.
+    of_siblings: BTreeSet<ExternalPort>,
+}
 
 /// The ports that the router was asked to forward. Empty if port forwarding is off, and until the
 /// router has responded.
-pub(crate) async fn ports(console: &ReadOnlyConsole) -> Vec<PortMapping> {
+pub(crate) async fn ports(console: &ReadOnlyConsole) -> Forwarding {
     if !address().is_some_and(|address| address.opens_ports) {
-        return Vec::new();
+        return Forwarding::default();
     }
-    let ports = console.query::<Ports>("portmap", &ListPorts::Last);
-    optional_with_timeout(QUERY_TIMEOUT, ports)
+    let query = async {
+        let https = console.query::<Ports>("portmap", &ListPorts::Last).await?;
+        let replicated = console.query::<Ports>("portmap", &ListPorts::Replicated);
+        replicated.await.map(|replicated| (https, replicated))
+    };
+    let (https, mut taken) = optional_with_timeout(QUERY_TIMEOUT, query)
         .await
-        .unwrap_or_default()
+        .unwrap_or_default();
+    taken.retain(|port| port.problem == Some(PortProblem::Taken));
+    let of_siblings = match https
+        .iter()
+        .chain(&taken)
+        .any(|port| port.problem.is_some())
+    {
+        true => crate::reach::sibling_ports(console).await,
+        false => BTreeSet::new(),
+    };
+    Forwarding {
+        https,
+        taken,
+        of_siblings,
+    }
 }
 
-/// The ports as JSON; `None` if there are none.
-pub(crate) fn to_json(ports: &[PortMapping]) -> Option<Value> {
+/// The ports of https as JSON; `None` if there are none.
+pub(crate) fn to_json(forwarding: &Forwarding) -> Option<Value> {
+    let ports = &forwarding.https;
     let fields = ports.iter().map(|port| {
         let problem = port.problem.as_ref().map(ToString::to_string);
         json!({"port": port.port, "public_address": port.public, "open": problem.is_none(), "problem": problem})
@@ -31,23 +62,28 @@ pub(crate) fn to_json(ports: &[PortMapping]) -> Option<Value> {
     (!ports.is_empty()).then(|| fields.collect())
 }
 
-/// One finding for each cause, unless `tests` have reached the router's address from outside: then
-/// the operator has forwarded the ports manually, or another node behind that router has them.
+/// One finding for each cause. A port is left out if another node has it, or if `tests` show that
+/// the operator has forwarded it manually.
 ///
 /// A finding triggers no alert while visitors reach all hosts, for example through other homes.
-pub(crate) fn findings(ports: &[PortMapping], tests: &[Test]) -> Vec<Finding> {
+pub(crate) fn findings(forwarding: &Forwarding, tests: &[Test]) -> Vec<Finding> {
     let reached = tests.iter().filter(|test| test.reached_by.is_some());
     let is_served = !tests.is_empty() && reached.clone().count() == tests.len();
     let reached = Vec::from_iter(reached.flat_map(|test| &test.addresses));
     let is_harmless = |port: &&PortMapping| {
-        matches!(
-            port.problem,
-            Some(PortProblem::LowPort | PortProblem::Refused(_) | PortProblem::Taken)
-        ) && port.public.is_some_and(|public| reached.contains(&&public))
+        let may_be_manual = match port.problem {
+            Some(PortProblem::LowPort | PortProblem::Refused(_)) => true,
+            // Only on this port does a certificate prove that the test has reached the cluster.
+            Some(PortProblem::Taken) => port.external() == ExternalPort::Tcp(443),
+            _ => false,
+        };
+        let is_reached = port.public.is_some_and(|public| reached.contains(&&public));
+        (may_be_manual && is_reached) || forwarding.of_siblings.contains(&port.external())
     };
     let mut found: Vec<Finding> = Vec::new();
-    let problems = ports.iter().filter(|port| !is_harmless(port));
-    for problem in problems.filter_map(|port| port.problem.as_ref()) {
+    let ports = forwarding.https.iter().chain(&forwarding.taken);
+    let ports = Vec::from_iter(ports.filter(|port| !is_harmless(port)));
+    for problem in ports.iter().filter_map(|port| port.problem.as_ref()) {
         let affected_ports = ports
             .iter()
             .filter(|port| port.problem.as_ref() == Some(problem));
@@ -71,7 +107,7 @@ pub(crate) fn findings(ports: &[PortMapping], tests: &[Test]) -> Vec<Finding> {
     if is_served {
         found.iter_mut().for_each(|one| one.subject.clear());
     }
-    if ports.iter().any(|port| port.was_forgotten) {
+    if forwarding.https.iter().any(|port| port.was_forgotten) {
         found.push(Finding {
             kind: Kind::new("port-forwarding"),
             level: Level::Note,
@@ -126,16 +162,52 @@ fn advice(problem: &PortProblem, numbers: &Message) -> Message {
 mod tests {
     use super::*;
 
+    fn https(ports: &[PortMapping]) -> Forwarding {
+        Forwarding {
+            https: ports.into(),
+            ..Forwarding::default()
+        }
+    }
+
+    #[test]
+    fn taken_port_is_reported_unless_another_node_has_it() {
+        let taken = |port| PortMapping {
+            port,
+            is_udp: false,
+            public: Some([9, 9, 0, 7].into()),
+            problem: Some(PortProblem::Taken),
+            was_forgotten: false,
+        };
+        let forwarding = Forwarding {
+            https: vec![taken(443), taken(80)],
+            taken: vec![taken(25), taken(993)],
+            of_siblings: [ExternalPort::Udp(25), ExternalPort::Tcp(993)].into(),
+        };
+        let test = Test {
+            host: "s3.a.org".into(),
+            at_ms: 0,
+            addresses: vec![[9, 9, 0, 7].into()],
+            reached_by: Some("attic".into()),
+            obstacles: Vec::new(),
+        };
+        let found = findings(&forwarding, &[test]);
+        assert!(
+            matches!(&found[..], [one] if one.message.contains("port 80 and 25:")),
+            "{found:?}"
+        );
+    }
+
     #[test]
     fn each_cause_is_reported_once() {
         let port = |port, problem: Option<PortProblem>| PortMapping {
             port,
+            is_udp: false,
             public: None,
             was_forgotten: false,
             problem,
         };
         let both = [443, 80].map(|number| port(number, Some(PortProblem::Silent)));
-        let [finding] = findings(&both, &[])
+        let [finding] = findings(&https(&both), &[])
             .try_into()
             .unwrap_or_else(|all| panic!("{all:?}"));
         assert!(
@@ -146,8 +218,8 @@ mod tests {
             finding.message
         );
         let one = [port(443, None), port(80, Some(PortProblem::Taken))];
-        assert_eq!(findings(&one, &[]).len(), 1);
-        assert_eq!(findings(&[port(443, None)], &[]).len(), 0);
+        assert_eq!(findings(&https(&one), &[]).len(), 1);
+        assert_eq!(findings(&https(&[port(443, None)]), &[]).len(), 0);
     }
 
     #[test]
@@ -155,6 +227,7 @@ mod tests {
         for problem in [PortProblem::LowPort, PortProblem::Taken] {
             let ports = [PortMapping {
                 port: 443,
+                is_udp: false,
                 public: Some([9, 9, 0, 7].into()),
                 problem: Some(problem),
                 was_forgotten: false,
@@ -167,7 +240,7 @@ mod tests {
                     reached_by: reached_by.map(Into::into),
                     obstacles: Vec::new(),
                 };
-                let found = findings(&ports, &[test]);
+                let found = findings(&https(&ports), &[test]);
                 Vec::from_iter(found.iter().map(|one| !one.subject.is_empty()))
             };
             assert!(are_alerts(7, Some("attic")).is_empty());

@@ -3,7 +3,7 @@
 
 use crate::nonce::Secret;
 use crate::router::{History, Router};
-use crate::{Failure, LEASE_S, Lease, Port, RENEW_INTERVAL, Transport, port_status};
+use crate::{Failure, LEASE_S, Lease, Port, Transport, port_status};
 use manifests::{Endpoint, EndpointRange};
 use protocol::port_forwarding::PortMapping;
 use runtime::Bus;
@@ -13,9 +13,10 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// Between these renewals, only the first port of a range is requested, which detects a restart of
-/// the router.
-const RANGE_RENEW_INTERVAL: Duration = Duration::from_secs(LEASE_S as u64 / 2);
+/// See [`lease_s`].
+const LEASE_S_MAX: u32 = 600;
+/// A router that has restarted has lost its mappings, however long their lease was.
+const ROUND_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// One listener of an application, on all addresses of the host.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +27,13 @@ pub struct ApplicationPorts {
     pub range: EndpointRange,
     /// Whether every node serves these ports.
     pub is_replicated: bool,
+}
+
+/// A port that the router has granted.
+struct Mapped {
+    endpoint: Endpoint,
+    at: Instant,
+    lease_s: u32,
 }
 
 pub(crate) struct Applications {
@@ -63,23 +71,28 @@ impl Applications {
     pub(crate) async fn keep_open(&self, bus: &Bus, secret: &Secret) -> Infallible {
         let (mut history, mut mapped) = (History::default(), Vec::new());
         loop {
-            let wanted = self.wanted.borrow().clone();
+            let mut wanted = self.wanted.borrow().clone();
+            // The other ports must not expire while a large new range is requested.
+            wanted.sort_by_key(|ports| ports.range.count);
+            let lease_s = lease_s(&wanted);
             let mut results = Vec::new();
             if !(wanted.is_empty() && mapped.is_empty()) {
                 let mut router = Router::connect(bus, secret, &mut history).await;
                 let is_removed =
-                    |(at, _): &mut (Endpoint, _)| !wanted.iter().any(|one| one.range.contains(*at));
-                for (endpoint, _) in mapped.extract_if(.., is_removed) {
+                    |old: &mut Mapped| !wanted.iter().any(|one| one.range.contains(old.endpoint));
+                for Mapped { endpoint, .. } in mapped.extract_if(.., is_removed) {
                     router.close(port_of(endpoint)).await;
                 }
                 for ports in wanted {
-                    let result = open(bus, &mut router, ports.range, &mut mapped).await;
-                    let first = ports.range.first.address.port();
+                    let result = open(bus, &mut router, ports.range, lease_s, &mut mapped).await;
+                    let first = port_of(ports.range.first);
                     results.push((ports, port_status(first, router.public_address(), result)));
                 }
             }
             self.record(results);
-            let _ = tokio::time::timeout(RENEW_INTERVAL, self.next_round.notified()).await;
+            let interval = ROUND_INTERVAL_MAX.min(Duration::from_secs(lease_s.into()) / 4);
+            let delay = history.take_delay(interval);
+            let _ = tokio::time::timeout(delay, self.next_round.notified()).await;
         }
     }
 
@@ -96,12 +109,21 @@ impl Applications {
     }
 }
 
+/// The lease grows by one second for each port, so that a slow router can renew them all in time.
+fn lease_s(wanted: &[ApplicationPorts]) -> u32 {
+    let counts = wanted.iter().map(|ports| u32::from(ports.range.count));
+    counts.sum::<u32>().clamp(LEASE_S, LEASE_S_MAX)
+}
+
 /// Opens or renews the ports of `range` up to the first refusal, and adds them to `mapped`.
+/// Until half of the lease has passed, only the first port is requested, which detects a restart of
+/// the router.
 async fn open(
     bus: &Bus,
     router: &mut Router<'_>,
     range: EndpointRange,
-    mapped: &mut Vec<(Endpoint, Instant)>,
+    lease_s: u32,
+    mapped: &mut Vec<Mapped>,
 ) -> Result<(), Failure> {
     // A mapping would expose the program that holds the port instead.
     if !bus.is_listening(range.to_string()).await {
@@ -109,26 +131,38 @@ async fn open(
             "was not asked, because this node cannot listen there".into(),
         ));
     }
+    // A permanent mapping could outlive its application.
+    let lease = Lease::Expiring(lease_s);
+    let half_lease = Duration::from_secs(lease_s.into()) / 2;
     let ip = range.first.address.ip();
     for endpoint in range.endpoints().filter(|_| ip.is_ipv6()) {
-        if router.open_firewall(port_of(endpoint), ip).await.is_none() {
+        if router
+            .open_firewall(port_of(endpoint), ip, lease)
+            .await
+            .is_none()
+        {
             break;
         }
     }
     for endpoint in range.endpoints() {
         let resets = &router.history.resets;
-        let is_fresh = |at: Instant| at.elapsed() < RANGE_RENEW_INTERVAL && !resets.is_after(at);
+        let is_fresh = |one: &Mapped| {
+            one.lease_s == lease_s && one.at.elapsed() < half_lease && !resets.is_after(one.at)
+        };
         if endpoint != range.first
             && mapped
                 .iter()
-                .any(|(one, at)| *one == endpoint && is_fresh(*at))
+                .any(|one| one.endpoint == endpoint && is_fresh(one))
         {
             continue;
         }
-        // A permanent mapping could outlive its application.
-        router.open(port_of(endpoint), Lease::Expiring).await?;
-        mapped.retain(|(one, _)| *one != endpoint);
-        mapped.push((endpoint, Instant::now()));
+        router.open(port_of(endpoint), lease).await?;
+        mapped.retain(|one| one.endpoint != endpoint);
+        mapped.push(Mapped {
+            endpoint,
+            at: Instant::now(),
+            lease_s,
+        });
     }
     Ok(())
 }

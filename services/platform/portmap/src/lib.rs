@@ -45,12 +45,12 @@ use tokio::time::sleep;
 /// The service's manifest, as TOML.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
 
-/// The lifetime of a port mapping unless it is renewed.
-const LEASE_S: u32 = 600;
-/// The interval between renewals. A router that has restarted has lost its mappings.
-const RENEW_INTERVAL: Duration = Duration::from_secs(60);
-/// The time to the next attempt after a failure.
-const RETRY_DELAY: Duration = Duration::from_secs(30);
+/// The lifetime of a port mapping unless it is renewed. Routers do not let a host delete the
+/// mappings of another, so the ports of a failed node are unusable for this long. It is the
+/// shortest lifetime that MiniUPnPd grants by PCP.
+const LEASE_S: u32 = 120;
+/// The interval between rounds of requests. A mapping survives two failed rounds.
+const RENEW_INTERVAL: Duration = Duration::from_secs(LEASE_S as u64 / 4);
 /// The kind of address in the manifest's `dials` section.
 const KIND: &str = "router";
 /// The longest datagram: PCP's limit is 1,100 bytes, and a UPnP search response fits in one packet.
@@ -84,10 +84,19 @@ impl Transport {
 enum Lease {
     /// It lasts for [`LEASE_S`], or permanently if the router supports nothing else.
     Keep,
-    /// It lasts for [`LEASE_S`].
-    Expiring,
+    /// It lasts for this many seconds.
+    Expiring(u32),
     /// It is deleted at once.
     Probe,
+}
+
+impl Lease {
+    fn seconds(self) -> u32 {
+        match self {
+            Self::Keep | Self::Probe => LEASE_S,
+            Self::Expiring(seconds) => seconds,
+        }
+    }
 }
 
 /// A port mapping that the router has created.
@@ -229,8 +238,8 @@ impl State {
     async fn keep_open(self: Rc<Self>) {
         loop {
             self.renew().await;
-            let is_open = self.last.borrow().iter().all(|port| port.problem.is_none());
-            sleep(if is_open { RENEW_INTERVAL } else { RETRY_DELAY }).await;
+            let delay = self.history.lock().await.take_delay(RENEW_INTERVAL);
+            sleep(delay).await;
         }
     }
 
@@ -265,7 +274,7 @@ impl State {
         let number = port.external;
         // An IPv6 firewall does not translate ports.
         if ip.is_ipv6() && port.external == port.internal {
-            router.open_firewall(port, ip).await;
+            router.open_firewall(port, ip, Lease::Keep).await;
         }
         // The router forwards to this host's address in its network. If the socket has another
         // address, such as that of a VPN, the mapping would expose some other program.
@@ -273,7 +282,7 @@ impl State {
             return;
         }
         let result = router.open(port, Lease::Keep).await;
-        let status = port_status(number, router.public_address(), result);
+        let status = port_status(port, router.public_address(), result);
         let line = match &status.problem {
             None => "is forwarded to this node".to_owned(),
             Some(problem) => format!("is not forwarded: {problem}"),
@@ -297,15 +306,15 @@ impl State {
                 transport: Transport::Tcp,
             };
             let result = router.open(port, Lease::Keep).await;
-            let mut opened = port_status(port.external, router.public_address(), result);
+            let mut opened = port_status(port, router.public_address(), result);
             opened.was_forgotten = opened.problem.is_none() && router.history.resets.is_recent();
             all.push(opened);
             // An IPv6 firewall does not translate ports.
             if listener.is_ipv6()
                 && port.external == port.internal
-                && let Some(own) = router.open_firewall(port, listener.ip()).await
+                && let Some(own) = router.open_firewall(port, listener.ip(), Lease::Keep).await
             {
-                all.push(port_status(port.external, Some(own), Ok(())));
+                all.push(port_status(port, Some(own), Ok(())));
             }
         }
         let before = self.last.replace(all.clone());
@@ -321,7 +330,7 @@ impl State {
     }
 }
 
-fn port_status(port: u16, public: Option<IpAddr>, result: Result<(), Failure>) -> PortMapping {
+fn port_status(port: Port, public: Option<IpAddr>, result: Result<(), Failure>) -> PortMapping {
     let problem = match result {
         _ if public.is_some_and(is_private_address) => Some(PortProblem::SharedAddress),
         Ok(()) => None,
@@ -333,7 +342,8 @@ fn port_status(port: u16, public: Option<IpAddr>, result: Result<(), Failure>) -
         Err(Failure::Other(why)) => Some(PortProblem::Refused(why)),
     };
     PortMapping {
-        port,
+        port: port.external,
+        is_udp: port.transport == Transport::Udp,
         public,
         problem,
         was_forgotten: false,
@@ -346,7 +356,7 @@ mod tests {
 
     #[test]
     fn private_router_address_is_unreachable() {
-        let opened = |public: [u8; 4]| port_status(443, Some(public.into()), Ok(())).problem;
+        let opened = |public: [u8; 4]| port_status(fuzz::PORT, Some(public.into()), Ok(())).problem;
         assert_eq!(opened([9, 9, 0, 7]), None);
         for shared in [
             [192, 168, 0, 2],
@@ -360,7 +370,7 @@ mod tests {
                 "{shared:?}"
             );
         }
-        let without_address = port_status(443, None, Ok(()));
+        let without_address = port_status(fuzz::PORT, None, Ok(()));
         assert_eq!(without_address.problem, None);
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::nonce::Secret;
 use crate::port_control::{NatPmp, Pcp, epoch_s};
-use crate::{DATAGRAM_BYTES_MAX, Failure, KIND, LEASE_S, Lease, Mapping, Port};
+use crate::{DATAGRAM_BYTES_MAX, Failure, KIND, Lease, Mapping, Port};
 use outside::OutsideDatagrams;
 use runtime::Bus;
 use std::net::{IpAddr, SocketAddr};
@@ -78,7 +78,7 @@ impl PortControlClient {
         let (own, nonce) = (self.own.ip(), self.nonce);
         let pcp = Pcp { own, nonce, port };
         let read = |bytes: &[u8]| Some(Ok((pcp.decode(bytes)?, epoch_s(bytes))));
-        let (result, epoch_s) = self.exchange(&pcp.encode(LEASE_S), read).await?;
+        let (result, epoch_s) = self.exchange(&pcp.encode(lease.seconds()), read).await?;
         self.epoch_s = epoch_s;
         let Mapping { external, public } = result?;
         self.public = Some(public);
@@ -94,7 +94,9 @@ impl PortControlClient {
     async fn open_by_nat_pmp(&self, port: Port, lease: Lease) -> Result<u16, Failure> {
         let nat_pmp = NatPmp(port);
         let read = |bytes: &[u8]| nat_pmp.decode(bytes);
-        let external = self.exchange(&nat_pmp.encode(LEASE_S), read).await?;
+        let external = self
+            .exchange(&nat_pmp.encode(lease.seconds()), read)
+            .await?;
         if lease == Lease::Probe || external != port.external {
             let _ = self.exchange(&nat_pmp.encode(0), read).await;
         }

@@ -8,12 +8,15 @@ use crate::{Failure, Lease, Port, Transport};
 use protocol::addresses::is_private_address;
 use runtime::Bus;
 use std::net::IpAddr;
+use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
 /// The default rules of MiniUPnPd and OpenWrt forbid external and internal ports up to this one.
 const LOW_PORT_MAX: u16 = 1_023;
 /// How long the result of a probe is reused. Each probe changes the router's firewall.
 const PROBE_INTERVAL: Duration = Duration::from_secs(600);
+/// The time that a router gets to remove an expired mapping.
+const EXPIRY_MARGIN: Duration = Duration::from_secs(2);
 
 /// The state that is kept between rounds of requests.
 #[derive(Default)]
@@ -21,6 +24,23 @@ pub(crate) struct History {
     pub(crate) resets: Resets,
     /// The time of the last probe, and whether it found that low ports are forbidden.
     pub(crate) probe: Option<(Instant, bool)>,
+    /// The shortest remaining lease among the wanted ports that other devices have.
+    foreign_lease_s: Option<NonZeroU32>,
+}
+
+impl History {
+    /// The time until the next round: `interval`, or less if a wanted port becomes free earlier.
+    pub(crate) fn take_delay(&mut self, interval: Duration) -> Duration {
+        self.foreign_lease_s.take().map_or(interval, |seconds| {
+            interval.min(Duration::from_secs(seconds.get().into()) + EXPIRY_MARGIN)
+        })
+    }
+
+    fn record_entry(&mut self, entry: Entry) {
+        if let Entry::Foreign(remaining_s) = entry {
+            self.foreign_lease_s = self.foreign_lease_s.into_iter().chain(remaining_s).min();
+        }
+    }
 }
 
 /// The home router, for one round of requests. The next round reconnects, because the router or
@@ -66,7 +86,12 @@ impl<'a> Router<'a> {
     /// Opens a port in the router's IPv6 firewall, if `listener` includes the public address of
     /// this host. Returns that address. Many routers have no such firewall, so no reason is
     /// reported for a failure.
-    pub(crate) async fn open_firewall(&mut self, port: Port, listener: IpAddr) -> Option<IpAddr> {
+    pub(crate) async fn open_firewall(
+        &mut self,
+        port: Port,
+        listener: IpAddr,
+        lease: Lease,
+    ) -> Option<IpAddr> {
         if self.firewall.is_none() {
             self.firewall = PortControlClient::connect(self.bus, IPV6, self.secret).await;
         }
@@ -75,7 +100,7 @@ impl<'a> Router<'a> {
         if !listener.is_unspecified() && listener != own {
             return None;
         }
-        firewall.open(port, Lease::Keep).await.ok().map(|()| own)
+        firewall.open(port, lease).await.ok().map(|()| own)
     }
 
     /// Opens or renews a port.
@@ -147,12 +172,13 @@ impl<'a> Router<'a> {
         let client = self.upnp.as_ref().ok_or(Failure::Unsupported)?;
         let client = client.as_ref().map_err(Failure::clone)?;
         let entry = client.look_up(port).await;
-        if lease == Lease::Probe && entry == Entry::Foreign {
+        if lease == Lease::Probe && matches!(entry, Entry::Foreign(_)) {
             // Some routers would replace the mapping of the other device.
             return Ok(());
         }
         let result = client.open(port, entry, lease).await;
         if lease != Lease::Probe {
+            self.history.record_entry(entry);
             self.history.resets.record_upnp(port, entry, result.is_ok());
         }
         result
@@ -165,5 +191,24 @@ impl<'a> Router<'a> {
             true => Err(Failure::DoubleNat),
             false => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn next_round_starts_when_a_foreign_lease_ends() {
+        let mut history = History::default();
+        let mut delay_s = |leases_s: &[u32]| {
+            for seconds in leases_s {
+                history.record_entry(Entry::Foreign(NonZeroU32::new(*seconds)));
+            }
+            history.take_delay(Duration::from_secs(30)).as_secs()
+        };
+        assert_eq!(delay_s(&[100, 7, 0, 20]), 9);
+        assert_eq!(delay_s(&[]), 30);
+        assert_eq!(delay_s(&[0, u32::MAX]), 30);
     }
 }

@@ -2,10 +2,11 @@
 
 use crate::http::{self, Response};
 use crate::upnp::{self, Control, Url};
-use crate::{DATAGRAM_BYTES_MAX, Failure, KIND, LEASE_S, Lease, Port};
+use crate::{DATAGRAM_BYTES_MAX, Failure, KIND, Lease, Port};
 use outside::{OutsideDatagrams, OutsideStream};
 use runtime::Bus;
 use std::net::IpAddr;
+use std::num::NonZeroU32;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -38,7 +39,8 @@ pub(crate) struct UpnpClient {
 pub(crate) enum Entry {
     Absent,
     Own,
-    Foreign,
+    /// To another device, with the remaining seconds of its lease if it has one.
+    Foreign(Option<NonZeroU32>),
     /// The router does not report it.
     Unknown,
 }
@@ -85,7 +87,10 @@ impl UpnpClient {
         match is_own {
             true if has("NewEnabled", "0".into()) => Entry::Unknown,
             true => Entry::Own,
-            false => Entry::Foreign,
+            false => {
+                let remaining_s = upnp::text_of(&answer, "NewLeaseDuration");
+                Entry::Foreign(remaining_s.and_then(|text| text.parse().ok()))
+            }
         }
     }
 
@@ -95,8 +100,8 @@ impl UpnpClient {
             let arguments = upnp::mapping(port, self.own, seconds);
             self.call("AddPortMapping", &arguments).await
         };
-        let mut added = add(LEASE_S).await?;
-        if added == Err(upnp::ONLY_PERMANENT) && lease != Lease::Expiring {
+        let mut added = add(lease.seconds()).await?;
+        if added == Err(upnp::ONLY_PERMANENT) && !matches!(lease, Lease::Expiring(_)) {
             added = add(0).await?;
         }
         if added.is_ok() && lease == Lease::Probe {
@@ -107,7 +112,7 @@ impl UpnpClient {
             _ if self.is_down => Err(Failure::Other("has no internet connection (UPnP)".into())),
             // The operator has forwarded the port manually.
             (_, Entry::Own) => Ok(()),
-            (_, Entry::Foreign) => Err(Failure::Taken),
+            (_, Entry::Foreign(_)) => Err(Failure::Taken),
             // MiniUPnPd also reports a conflict for a port that its rules forbid.
             (Err(upnp::CONFLICT), _) => Err(Failure::Unavailable),
             // Without a public address, MiniUPnPd reports no address and refuses all mappings.

@@ -2,8 +2,8 @@
 //! serve public https. No I/O.
 
 use protocol::addresses::is_public_address;
-use protocol::port_forwarding::PortProblem;
-use protocol::reach::{Home, Obstacle, Routes, Visit};
+use protocol::port_forwarding::{ExternalPort, PortMapping, PortProblem};
+use protocol::reach::{Home, Obstacle, RouterPorts, Routes, Visit};
 use protocol::resolver::ADDRESSES_MAX;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -13,14 +13,19 @@ pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) zone: String,
     pub(crate) home: Home,
-    /// Whether its router does not forward a port of a replicated application.
-    pub(crate) lacks_ports: bool,
+    pub(crate) ports: RouterPorts,
 }
 
 impl Node {
     pub(crate) fn has_family_of(&self, address: IpAddr) -> bool {
         let mut all = self.home.addresses.iter();
         all.any(|own| own.is_ipv4() == address.is_ipv4())
+    }
+
+    /// Whether `other` is another node behind the same router.
+    fn is_sibling(&self, other: &Self) -> bool {
+        let mut addresses = self.home.addresses.iter();
+        self.name != other.name && addresses.any(|one| other.home.addresses.contains(one))
     }
 
     fn reachable(&self) -> impl Iterator<Item = IpAddr> {
@@ -50,21 +55,29 @@ impl Homes {
 
     /// The nodes in other zones, except those behind the same router.
     pub(crate) fn outside_of<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = &'a Node> {
-        let is_shared = |address| node.home.addresses.contains(address);
-        self.all().filter(move |other| {
-            other.zone != node.zone && !other.home.addresses.iter().any(is_shared)
-        })
+        self.all()
+            .filter(move |other| other.zone != node.zone && !node.is_sibling(other))
     }
 
-    /// Whether this problem of this node keeps visitors from a port of a replicated application.
-    /// Nodes behind one router can each have some of the ports, and all serve them alike.
-    pub(crate) fn is_obstacle(&self, problem: &PortProblem) -> bool {
-        let mut of_others = self.others.iter().flat_map(|node| &node.home.addresses);
-        match problem {
-            PortProblem::NoRouter => false,
-            PortProblem::Taken => !of_others.any(|one| self.own.home.addresses.contains(one)),
-            _ => true,
-        }
+    /// The ports that the router of `node` forwards to other nodes that respond.
+    pub(crate) fn sibling_ports(&self, node: &Node) -> BTreeSet<ExternalPort> {
+        let siblings = self.all().filter(|other| node.is_sibling(other));
+        siblings
+            .flat_map(|other| &other.ports.forwarded)
+            .copied()
+            .collect()
+    }
+
+    /// Whether each port of a router leads to one of its nodes, which all serve it alike. They must
+    /// all agree, because a node that has just started knows of no problem yet.
+    fn has_all_ports(&self, address: &IpAddr) -> bool {
+        let mut nodes = self
+            .all()
+            .filter(|node| node.home.addresses.contains(address));
+        nodes.all(|node| {
+            !node.home.closed.contains(address)
+                && node.ports.missing.is_subset(&self.sibling_ports(node))
+        })
     }
 
     /// Whether this node updates a domain's records: of all candidates, only the one whose name
@@ -83,8 +96,10 @@ impl Homes {
     /// Whether this node has to act when `other` fails or its addresses change.
     pub(crate) fn depends_on(&self, other: &Node) -> bool {
         let (own, theirs) = (&self.own.home.domains, &other.home.domains);
-        own.iter()
-            .any(|domain| self.records_depend_on(other, domain))
+        self.own.is_sibling(other)
+            || own
+                .iter()
+                .any(|domain| self.records_depend_on(other, domain))
             || theirs
                 .iter()
                 .any(|domain| self.route_depends_on(other, domain))
@@ -114,14 +129,13 @@ impl Homes {
     /// is IPv4, adds the IPv4 addresses of the other sites, which proxy the connections. If nothing
     /// is reachable, the tests may be wrong, so all addresses of its nodes are used.
     ///
-    /// A router that refuses a port of an application is left out while another one forwards all.
+    /// A router that forwards a port to no running node is left out while another one has all.
     pub(crate) fn records(&self, domain: &String) -> Vec<IpAddr> {
         let serving = self.all().filter(|node| node.home.domains.contains(domain));
         let mut found: BTreeSet<IpAddr> = serving.clone().flat_map(Node::reachable).collect();
-        let complete = serving.clone().filter(|node| !node.lacks_ports);
-        let complete = Vec::from_iter(complete.flat_map(Node::reachable));
-        if complete.iter().any(IpAddr::is_ipv4) {
-            found.retain(|address| address.is_ipv6() || complete.contains(address));
+        let is_complete = |address: &IpAddr| address.is_ipv4() && self.has_all_ports(address);
+        if found.iter().any(is_complete) {
+            found.retain(|address| address.is_ipv6() || is_complete(address));
         }
         if !found.iter().any(IpAddr::is_ipv4) {
             found.extend(self.all().flat_map(Node::reachable).filter(IpAddr::is_ipv4));
@@ -180,11 +194,28 @@ impl Homes {
     }
 }
 
+/// Summarises the results of `portmap`. A port of https never counts as missing: it may be
+/// forwarded manually, which only the tests from outside can tell.
+pub(crate) fn router_ports(https: &[PortMapping], replicated: &[PortMapping]) -> RouterPorts {
+    let is_forwarded =
+        |port: &&PortMapping| port.problem.is_none() && port.public.is_none_or(|at| at.is_ipv4());
+    // Without a router, nothing has to be forwarded.
+    let is_missing =
+        |port: &&PortMapping| !matches!(port.problem, None | Some(PortProblem::NoRouter));
+    let forwarded = https.iter().chain(replicated).filter(is_forwarded);
+    let missing = replicated.iter().filter(is_missing);
+    RouterPorts {
+        forwarded: forwarded.map(PortMapping::external).collect(),
+        missing: missing.map(PortMapping::external).collect(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Each string is a node's domain, then its addresses. `-` marks an unreachable address.
+    /// Each string is a node's domain, then its addresses. `-` marks an unreachable address, `+` a
+    /// forwarded port, and `!` a missing one.
     fn homes(nodes: &[&str]) -> Homes {
         let mut nodes = nodes.iter().enumerate().map(|(number, text)| {
             let words = || text.split(' ');
@@ -198,11 +229,18 @@ mod tests {
                 domains: words().take(1).map(str::to_owned).collect(),
                 updates_records: true,
             };
+            let ports = |mark: char| {
+                let numbers = words().filter_map(|word| word.strip_prefix(mark)?.parse().ok());
+                numbers.map(ExternalPort::Tcp).collect()
+            };
             Node {
                 name: number.to_string(),
                 zone: number.to_string(),
                 home,
-                lacks_ports: text.ends_with("lacks-ports"),
+                ports: RouterPorts {
+                    forwarded: ports('+'),
+                    missing: ports('!'),
+                },
             }
         });
         Homes {
@@ -222,7 +260,7 @@ mod tests {
             "[9.0.0.1, 9.0.0.2]",
         );
         check(&["a -9.0.0.1", "a 9.0.0.2"], "[9.0.0.2]");
-        let lacking = "a 9.0.0.1 2a01::1 lacks-ports";
+        let lacking = "a 9.0.0.1 2a01::1 !25";
         let (beside_open, beside_closed) = ([lacking, "a 9.0.0.2"], [lacking, "a -9.0.0.2"]);
         check(&beside_open, "[9.0.0.2, 2a01::1]");
         check(&beside_closed, "[9.0.0.1, 2a01::1]");
@@ -277,10 +315,16 @@ mod tests {
 
     #[test]
     fn nodes_behind_one_router_can_divide_its_ports() {
-        let together = homes(&["a 9.0.0.1", "a 9.0.0.1"]);
-        assert!(!together.is_obstacle(&PortProblem::Taken));
-        assert!(together.is_obstacle(&PortProblem::LowPort));
-        assert!(homes(&["a 9.0.0.1", "a 9.0.0.2"]).is_obstacle(&PortProblem::Taken));
+        let is_listed = |first: &str, second: &str| {
+            let records = homes(&["a 9.0.0.2 +25 +993", first, second]).records(&"a".into());
+            records.contains(&[9, 0, 0, 1].into())
+        };
+        assert!(is_listed("a 9.0.0.1 +25 !993", "a 9.0.0.1 !25 +993"));
+        // Another device or a failed node has port 25.
+        assert!(!is_listed("a 9.0.0.1 !25 !993", "a 9.0.0.1 !25 +993"));
+        // The second node has just started.
+        assert!(!is_listed("a 9.0.0.1 !25", "a 9.0.0.1"));
+        assert!(!is_listed("a -9.0.0.1", "a 9.0.0.1"));
     }
 
     #[test]

@@ -7,11 +7,11 @@ use protocol::bus::Accept;
 use protocol::membership::{
     Member, MemberState, Membership, MembershipAnswer, MembershipCall, scope,
 };
-use protocol::reach::{Home, Visit, Visits, VisitsAnswer, VisitsCall};
+use protocol::reach::{Home, RouterPorts, Visit, Visits, VisitsAnswer, VisitsCall};
 use protocol::release;
 use protocol::resolver::{Names, Resolve, Source};
 use runtime::{Bus, Client, Link, Serve};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
@@ -54,8 +54,7 @@ struct Survey {
 pub(crate) struct Members {
     /// This node, as reported to the others.
     pub(crate) own: RefCell<Home>,
-    /// See [`Node::lacks_ports`].
-    pub(crate) lacks_ports: Cell<bool>,
+    pub(crate) ports: RefCell<RouterPorts>,
     bus: Bus,
     membership: Link<Membership>,
     resolver: Link<Names>,
@@ -71,7 +70,7 @@ impl Members {
     pub(crate) fn new(bus: &Bus, own: Home, visitor: Prober) -> Self {
         Self {
             own: RefCell::new(own),
-            lacks_ports: Cell::default(),
+            ports: RefCell::default(),
             bus: bus.clone(),
             membership: Link::in_scope(bus.clone(), "membership", scope::MEMBERS),
             resolver: Link::new(bus.clone(), "resolver"),
@@ -109,7 +108,7 @@ impl Members {
             name: own.name,
             zone: own.zone,
             home: self.own.borrow().clone(),
-            lacks_ports: self.lacks_ports.get(),
+            ports: self.ports.borrow().clone(),
         };
         let last = self.last.take().filter(|last| {
             let is_recent = asked == Asked::Needed && last.at.elapsed() < SURVEY_INTERVAL;
@@ -176,18 +175,18 @@ impl Members {
     async fn ask_for_homes(&self, members: &[&Member], deadline: Instant) -> Vec<Node> {
         let nodes = members.iter().map(async |member| {
             let home = timeout_at(deadline, self.ask_for_home(member)).await;
-            let (home, lacks_ports) = home.ok()??;
+            let (home, ports) = home.ok()??;
             Some(Node {
                 name: member.name.clone(),
                 zone: member.zone.clone(),
                 home,
-                lacks_ports,
+                ports,
             })
         });
         join_all(nodes).await.into_iter().flatten().collect()
     }
 
-    async fn ask_for_home(&self, member: &Member) -> Option<(Home, bool)> {
+    async fn ask_for_home(&self, member: &Member) -> Option<(Home, RouterPorts)> {
         let node = member.name.as_str();
         let call = match release::of_version(&member.version) < release::V0_4 {
             true => VisitsCall::Home,
@@ -198,8 +197,8 @@ impl Members {
             .borrow_mut()
             .insert(node.into(), connection);
         match self.ask(node, call).await? {
-            VisitsAnswer::Home(home) => Some((home, false)),
-            VisitsAnswer::HomeAndPorts(home, lacks_ports) => Some((home, lacks_ports)),
+            VisitsAnswer::Home(home) => Some((home, RouterPorts::default())),
+            VisitsAnswer::HomeAndPorts(home, ports) => Some((home, ports)),
             _ => None,
         }
     }
@@ -283,7 +282,7 @@ impl Serve<Visits> for Members {
         let answer = match call {
             VisitsCall::Home => VisitsAnswer::Home(self.own.borrow().clone()),
             VisitsCall::HomeAndPorts => {
-                VisitsAnswer::HomeAndPorts(self.own.borrow().clone(), self.lacks_ports.get())
+                VisitsAnswer::HomeAndPorts(self.own.borrow().clone(), self.ports.borrow().clone())
             }
             VisitsCall::Resolve(host) => {
                 VisitsAnswer::Addresses(self.resolve_locally(host, Source::Dns).await)

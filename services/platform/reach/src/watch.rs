@@ -2,7 +2,7 @@
 //! hosts.
 
 use crate::Settings;
-use crate::homes::Homes;
+use crate::homes::{Homes, router_ports};
 use crate::members::{Asked, Members};
 use crate::visitor::KIND;
 use futures_util::future::join_all;
@@ -182,13 +182,13 @@ impl Watch {
     async fn find_own_addresses(&self, ports: ListPorts) {
         let mut found = BTreeSet::new();
         if self.settings.opens_ports {
-            if let Ok((ports, _)) = self.portmap.repeat(&ListPorts::Replicated).await {
-                let mut problems = ports.iter().filter_map(|port| port.problem.as_ref());
-                let lacks_ports = problems.any(|one| self.homes.borrow().is_obstacle(one));
-                self.members.lacks_ports.set(lacks_ports);
-            }
             let answer = self.portmap.repeat(&ports).await;
             let ports = answer.map(|(ports, _)| ports).unwrap_or_default();
+            if let Ok((replicated, _)) = self.portmap.repeat(&ListPorts::Replicated).await {
+                self.members
+                    .ports
+                    .replace(router_ports(&ports, &replicated));
+            }
             found.extend(ports.iter().filter_map(|port| port.public));
             // A router that reports no address usually still has the same one.
             let mut problems = ports.iter().filter_map(|port| port.problem.as_ref());
@@ -338,6 +338,10 @@ impl Serve<Reach> for Watch {
             ReachCall::Routes => ReachAnswer::Routes(self.homes.borrow().routes()),
             ReachCall::CheckHost(host) => ReachAnswer::HostChecked(self.check_records(&host).await),
             ReachCall::Last => ReachAnswer::Tests(self.last.borrow().clone()),
+            ReachCall::SiblingPorts => {
+                let homes = self.homes.borrow();
+                ReachAnswer::SiblingPorts(homes.sibling_ports(&homes.own))
+            }
             ReachCall::Test(host) => {
                 let homes = self.refresh(ListPorts::Fresh, Asked::All).await;
                 ReachAnswer::Tests(match host {
