@@ -8,10 +8,10 @@ from functools import partial
 import pytest
 from botocore.exceptions import ClientError
 
-from guests import install
+from guests import app_install, image, install
 from home import Home, program, wait_until
 from mixed_cluster import MixedCluster
-from replicated import findings_of, output, owner, shell_image
+from replicated import SERVE, SHELL, findings_of, output, owner, shell_image
 from scheduled_backups import PASSPHRASE, bucket_keys, wait_for_backup
 from stored import RELEASE_0_3, released_program
 
@@ -266,3 +266,41 @@ def test_backup_and_lifecycle_rule_of_release_0_3_lose_nothing(tmp_path):
         for home in cluster:
             home.run_json("lifecycle")
         assert keys(old, "") == before
+
+
+def test_unchanged_image_is_stored_and_fetched_once(tmp_path):
+    size, quickly = 4 << 20, ("--yes", "--watch", 0)
+
+    def update(file, word):
+        app_install(home, "wiki", file, *OPTIONS, "--env", f"WORD={word}", "--watch", 0)
+
+    def stored():
+        return {one["Key"]: one["Size"] for one in home.s3.list_objects_v2(Bucket=BUCKET, Prefix="files/")["Contents"]}
+
+    def fetched_bytes():
+        lines = home.trousseau("metrics", "--prometheus").stdout.splitlines()
+        return sum(float(line.split()[-1]) for line in lines if line.startswith("trousseau_sent_bytes_total"))
+
+    layers = {name: {"www/cgi-bin/sh": SHELL, "name": name.encode(), "large": os.urandom(size)} for name in "ab"}
+    old, new = (image(tmp_path / f"{name}.tar", SERVE, layer, StopSignal="SIGKILL") for name, layer in layers.items())
+    with Home.start(web_domains=[]) as home:
+        update(old, 1)
+        first = stored()
+        update(old, 2)
+        home.run_json("app", "rollback", "wiki", *quickly)
+        update(old, 3)
+        assert sum(count for key, count in stored().items() if key not in first) < 50_000
+        home.run_json("backup", tmp_path / "usb")
+
+        # The first version is gone, but the kept one needs its image. This is the only download.
+        update(new, 4)
+        home.run_json("app", "rollback", "wiki", *quickly)
+        assert run(home, "cat /name") == "a"
+        wait_until(lambda: fetched_bytes() > size, 30, "the download is counted")
+        assert fetched_bytes() < 2 * size
+
+        update(new, 5)
+        update(new, 6)
+        assert not first.keys() & stored().keys() and sum(stored().values()) < 2 * size
+        home.run_json("app", "restore", "wiki", "--from", tmp_path / "usb", *quickly)
+        assert run(home, "cat /name") == "a"

@@ -135,6 +135,7 @@ impl Server {
             version: running.version,
             key: running.key.clone(),
             files_hash: running.files_hash.clone(),
+            stored_images: running.stored_images.clone(),
             kept_version: running.kept_version.clone(),
             partial_update: running.partial_update,
             ..self.clone()

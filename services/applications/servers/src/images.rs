@@ -3,6 +3,7 @@
 use crate::KeptImage;
 use container_spec::{Container, HealthCheck, Mount, Source};
 use containers::{Account, Installed};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use unpacker::{Image, ImageConfig, PATH, Purpose, Unpacked, signal};
@@ -13,6 +14,17 @@ pub(crate) const IMAGE_VOLUMES: &str = ".anonymous/";
 /// An image's volumes below these paths are not persisted, because the kernel or the sandbox
 /// provides the content, or because it must not outlive the container.
 const NOT_PERSISTED: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/tmp"];
+
+/// An unpacked image in the bucket of a replicated server. Several versions can share it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredImage {
+    /// Identifies its content, whichever node has unpacked it.
+    pub digest: String,
+    /// The key prefix of its parts, below that of the version that has uploaded it.
+    pub prefix: String,
+    /// The hash of its parts.
+    pub hash: String,
+}
 
 /// An image, and the containers that use it.
 pub struct ImageJob {

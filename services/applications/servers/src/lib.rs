@@ -38,7 +38,7 @@ pub use comparison::{Difference, Version};
 pub use container_spec::Architecture;
 pub use declaration::Declared;
 pub use folder::{Secrets, UPLOADED_PROJECTS};
-pub use images::ImageJob;
+pub use images::{ImageJob, StoredImage};
 pub use installed::{Catalog, Change, replace};
 pub use kept_sources::{KeptImage, KeptSources};
 pub use listen::Listen;

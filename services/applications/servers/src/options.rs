@@ -463,6 +463,7 @@ impl Options {
         server.check_runtime()?;
         if self.storage.local && server.volume.take().is_some() {
             (server.user, server.files_hash) = (next_user(installed), None);
+            server.stored_images.clear();
         }
         Ok(Installation {
             is_first,

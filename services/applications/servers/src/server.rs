@@ -114,6 +114,10 @@ pub struct Server {
     /// With a replicated volume: the hash of its root filesystem in the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files_hash: Option<String>,
+    /// The images that `files_hash` leaves out, by number. This requires separate networks, so
+    /// release 0.3 never gets such a definition. Before the upload: those that it may reuse.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stored_images: Vec<crate::StoredImage>,
     /// The version that the last update has replaced. Release 0.3 ignores this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_version: Option<Box<KeptVersion>>,

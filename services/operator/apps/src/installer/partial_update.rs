@@ -160,6 +160,7 @@ impl Installer<'_> {
         let (sandbox, id) = (old.sandbox_version(), runtime::random_u64());
         let mut new = settings.in_sandbox_of(old).revised();
         new.version += 1;
+        new.stored_images.clone_from(&settings.stored_images);
         new.partial_update = Some(PartialUpdate {
             sandbox,
             id,

@@ -14,6 +14,7 @@ mod restored;
 pub(crate) mod services;
 pub(crate) mod snapshot_files;
 mod snapshots;
+mod stored_images;
 pub(crate) mod sync;
 mod unstarted;
 
@@ -185,7 +186,16 @@ impl Installer<'_> {
         let tree = self.change.tree(server);
         servers::add_volume_mount_point(&tree, server)?;
         let s3 = LocalS3::open(self.data)?;
-        let hash = files::upload(&self.parts(&s3, server, "")?, &tree, server.owners());
+        let (name, owners) = (files_name(server), server.owners());
+        let known = std::mem::take(&mut server.stored_images);
+        // Release 0.3 can run any other application, and expects a single stream.
+        if server.has_separate_networks() {
+            let all = self.parts(&s3, server, "", "")?;
+            let images = stored_images::upload(&all, &name, &known, &tree, owners);
+            server.stored_images = images.map_err(Error::StoreFiles)?;
+        }
+        let images = Vec::from_iter((0..server.stored_images.len()).map(stored_images::directory));
+        let hash = files::upload(&self.parts(&s3, server, "", &name)?, &tree, owners, &images);
         server.files_hash = Some(hash.map_err(Error::StoreFiles)?);
         Ok(())
     }
@@ -194,11 +204,16 @@ impl Installer<'_> {
     fn download_files(&self, stored: &Server, prefix: &str, tree: &Path) -> Result<()> {
         let (s3, new) = (LocalS3::open(self.data)?, self.change.downloads());
         let (parts, hash) = (
-            self.parts(&s3, stored, prefix)?,
+            self.parts(&s3, stored, prefix, &files_name(stored))?,
             stored.files_hash.as_deref().unwrap_or_default(),
         );
+        let (all, images) = (self.parts(&s3, stored, prefix, "")?, &stored.stored_images);
+        let installed = self
+            .previous(&stored.name)
+            .map(|one| (self.change.tree(one), one.stored_images.as_slice()));
         let result = file_trees::remove(&new)
             .and_then(|()| files::download(&parts, hash, &new, stored.owners()))
+            .and_then(|()| stored_images::download(&all, images, installed, &new, stored.owners()))
             .and_then(|()| file_trees::remove(tree))
             .and_then(|()| std::fs::rename(&new, tree));
         result
@@ -206,9 +221,16 @@ impl Installer<'_> {
             .map_err(Error::FetchFiles)
     }
 
-    fn parts(&self, s3: &LocalS3<'_>, server: &Server, prefix: &str) -> Result<StoredParts<'_>> {
+    /// The parts of the version with this [`files_name`], or of all versions if `name` is empty.
+    fn parts(
+        &self,
+        s3: &LocalS3<'_>,
+        server: &Server,
+        prefix: &str,
+        name: &str,
+    ) -> Result<StoredParts<'_>> {
         let bucket = bucket_of(&server.name);
-        let prefix = format!("{prefix}{FILES_PREFIX}{}", files_name(server));
+        let prefix = format!("{prefix}{FILES_PREFIX}{name}");
         Ok(StoredParts {
             reader: s3.private_bucket(&format!("{bucket}/{prefix}"), false)?,
             data: self.data,
@@ -220,12 +242,18 @@ impl Installer<'_> {
 
     /// Deletes the stored root filesystems for which `selects` returns true. It gets each one's
     /// version, and whether it belongs to `server`. Anything that a failure leaves behind is
-    /// deleted after the next change.
+    /// deleted after the next change. Earlier images stay while `server` or its kept version uses
+    /// them; a version that can still be committed reuses no others.
     pub(super) fn delete_files(&self, server: &Server, selects: impl Fn(u32, bool) -> bool) {
+        let kept = server.kept_version.iter();
+        let kept = kept.flat_map(|kept| &kept.server.stored_images);
+        let used = Vec::from_iter(kept.chain(&server.stored_images));
         let is_selected = |key: &str| {
             let key = key.strip_prefix(FILES_PREFIX).unwrap_or(key);
             let version = key.split('-').next().and_then(|text| text.parse().ok());
-            version.is_some_and(|version| selects(version, key.starts_with(&files_name(server))))
+            let is_own = key.starts_with(&files_name(server));
+            let is_shared = !is_own && used.iter().any(|image| key.starts_with(&image.prefix));
+            !is_shared && version.is_some_and(|version| selects(version, is_own))
         };
         if server.volume.is_some() {
             let _ = self.delete_objects(&bucket_of(&server.name), FILES_PREFIX, is_selected);

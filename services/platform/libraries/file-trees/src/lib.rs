@@ -74,10 +74,14 @@ pub enum Kind {
 fn walk(
     root: &Path,
     owners: Owners,
+    excluded: &[PathBuf],
     mut visit: impl FnMut(Entry, Option<File>) -> Result<()>,
 ) -> Result<()> {
     let (mut pending, mut linked) = (vec![PathBuf::new()], BTreeMap::new());
     while let Some(path) = pending.pop() {
+        if excluded.contains(&path) {
+            continue;
+        }
         let full_path = PathBuf::from_iter(root.components().chain(path.components()));
         let mut step = || {
             let metadata = full_path.symlink_metadata()?;
@@ -142,7 +146,7 @@ pub fn fill(mut file: &File, pieces: impl Iterator<Item = Result<Vec<u8>>>) -> R
 /// Copies a directory or a file to a new one. Uses reflinks if the file system supports them.
 pub fn copy(from: &Path, to: &Path, owners: Owners) -> Result<()> {
     let mut writer = Writer::new(to, owners);
-    walk(from, owners, |entry, source| {
+    walk(from, owners, &[], |entry, source| {
         writer.add(&entry, |target| match &source {
             Some(source) if rustix::fs::ioctl_ficlone(target, source).is_err() => {
                 fill(target, pieces(source))

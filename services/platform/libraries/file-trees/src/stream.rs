@@ -7,7 +7,7 @@
 use crate::{CHUNK_BYTES, Entry, Owners, Writer, fill, pieces, walk};
 use std::ffi::OsString;
 use std::io::{Cursor, Error, ErrorKind, Read, Result};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Larger than any entry or chunk.
 const FRAME_BYTES_MAX: u32 = 2 << 20;
@@ -18,9 +18,15 @@ const SEGMENT_FILES: u32 = 23;
 
 /// Passes the stream of a tree to `emit`, in segments of at most about 1 MiB. A change to a file
 /// changes only the segments around it, so a backup can store equal segments once.
-pub fn encode(
+pub fn encode(root: &Path, owners: Owners, emit: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
+    encode_without(root, owners, &[], emit)
+}
+
+/// Like [`encode`], without the `excluded` subtrees, whose paths are relative to `root`.
+pub fn encode_without(
     root: &Path,
     owners: Owners,
+    excluded: &[PathBuf],
     mut emit: impl FnMut(&[u8]) -> Result<()>,
 ) -> Result<()> {
     let (mut segment, mut is_full) = (Vec::new(), false);
@@ -36,7 +42,7 @@ pub fn encode(
         Ok(())
     };
     let mut previous = OsString::new();
-    walk(root, owners, |entry, file| {
+    walk(root, owners, excluded, |entry, file| {
         let frame = postcard::to_allocvec(&entry).map_err(Error::other)?;
         add_frame(&frame, is_boundary(previous.as_ref(), entry.path.as_ref()))?;
         previous = entry.path;

@@ -2,7 +2,7 @@
 //!
 //! It is one compressed [`stream`], split into encrypted parts. The object `index` contains
 //! the hash of each part, and the signed definition contains the hash of the index. So nothing is
-//! parsed before it is verified.
+//! parsed before it is verified. Each of the [`super::stored_images`] is another such stream.
 
 use backup_repository::Node;
 use file_trees::{Owners, stream};
@@ -10,7 +10,7 @@ use node_client::control::connect_for_backup;
 use object_encryption::{SALT_BYTES, Secret, open_secret, seal_secret};
 use s3_client::{Bucket, Failure};
 use std::io::{self, Error, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const PART_BYTES: usize = 8 << 20;
 
@@ -66,8 +66,13 @@ impl Parts for StoredParts<'_> {
     }
 }
 
-/// Stores a tree, and returns its hash.
-pub(super) fn upload(parts: &impl Parts, tree: &Path, owners: Owners) -> io::Result<String> {
+/// Stores a tree without its `excluded` subtrees, and returns its hash.
+pub(super) fn upload(
+    parts: &impl Parts,
+    tree: &Path,
+    owners: Owners,
+    excluded: &[PathBuf],
+) -> io::Result<String> {
     let mut hashes = Vec::new();
     let mut store = |part: Vec<u8>| {
         let name = hashes.len().to_string();
@@ -75,7 +80,7 @@ pub(super) fn upload(parts: &impl Parts, tree: &Path, owners: Owners) -> io::Res
         parts.put(&name, &part)
     };
     let mut compressor = zstd::Encoder::new(Vec::new(), 0)?;
-    stream::encode(tree, owners, |segment| {
+    stream::encode_without(tree, owners, excluded, |segment| {
         if compressor.get_ref().len() >= PART_BYTES {
             store(std::mem::take(compressor.get_mut()))?;
         }
@@ -93,16 +98,22 @@ pub(super) fn download(
     tree: &Path,
     owners: Owners,
 ) -> io::Result<()> {
-    let index = parts.get(INDEX)?;
-    if blake3::hash(&index).to_string() != hash {
-        return Err(signature_mismatch());
-    }
+    let index = read_index(parts, hash)?;
     let hashes = index.as_chunks().0.iter().enumerate();
     let verified = hashes.map(|(number, hash)| match parts.get(&number.to_string())? {
         part if blake3::hash(&part).as_bytes() == hash => Ok(part),
         _ => Err(signature_mismatch()),
     });
     stream::decode(zstd::Decoder::new(stream::join(verified))?, tree, owners)
+}
+
+/// The hashes of the parts of the tree with this hash.
+pub(super) fn read_index(parts: &impl Parts, hash: &str) -> io::Result<Vec<u8>> {
+    let index = parts.get(INDEX)?;
+    match blake3::hash(&index).to_string() == hash {
+        true => Ok(index),
+        false => Err(signature_mismatch()),
+    }
 }
 
 fn signature_mismatch() -> Error {
@@ -139,7 +150,7 @@ mod tests {
         fs::write(at("a/d/large"), &large)
             .and(fs::write(at("a/empty"), ""))
             .unwrap();
-        let hash = upload(&parts, &at("a"), Owners::Ignored).unwrap();
+        let hash = upload(&parts, &at("a"), Owners::Ignored, &[]).unwrap();
         download(&parts, &hash, &at("b"), Owners::Ignored).unwrap();
         assert!(fs::read(at("b/d/large")).unwrap() == large && at("b/empty").is_file());
         for name in ["1", "0", INDEX] {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// A file in the root filesystem, whose time is that of the last verification.
 const STAMP: &str = ".orders/verified";
-/// A verification reads all files from the store, and most crashes have another cause.
+/// A verification copies and hashes all files, and most crashes have another cause.
 const INTERVAL_MIN: Duration = Duration::from_secs(3_600);
 
 impl Installer<'_> {

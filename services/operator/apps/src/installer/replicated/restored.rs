@@ -91,6 +91,11 @@ impl Installer<'_> {
         let server = &mut installation.server;
         (server.user, server.volume) = (saved.user, current.volume);
         server.version = server.version.max(current.version + 1);
+        server.stored_images = match prefix {
+            // The staged objects are temporary, and the current ones may be damaged.
+            STAGED_PREFIX => Vec::new(),
+            _ => saved.stored_images.clone(),
+        };
         installation.storage.apply(server, Some(saved))?;
         if let Some(volume) = &mut server.volume {
             volume.restore_from = snapshot;

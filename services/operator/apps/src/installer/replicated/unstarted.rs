@@ -13,7 +13,7 @@ impl Installer<'_> {
         matches!(problem, Error::Unsigned(_)) && self.previous(name).is_none()
     }
 
-    /// Reads its files from a temporary copy of its program, and runs nothing. Fails if its volume
+    /// Reads its files from a temporary copy of its sources, and runs nothing. Fails if its volume
     /// is incomplete.
     pub(crate) fn describe_unstarted(&self, name: &str) -> Result<Description> {
         self.check_restored_data(name, true)?;
@@ -22,7 +22,9 @@ impl Installer<'_> {
         let source = server.sources.first();
         if source.is_some_and(|one| crate::is_compose_file(one.as_ref())) {
             let copy = KeptSources(self.change.staging());
-            self.download_files(&server, "", &copy.0)?;
+            let mut without_images = server.clone();
+            without_images.stored_images.clear();
+            self.download_files(&without_images, "", &copy.0)?;
             files = ProjectFiles::installed(&server, &copy, false);
             file_trees::remove(&copy.0)?;
         }

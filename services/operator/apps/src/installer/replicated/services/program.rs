@@ -42,7 +42,8 @@ impl Installer<'_> {
 
     pub(super) fn upload_service(&self, definition: &mut Definition) -> Result<()> {
         let parts = self.program_parts(definition, "", true)?;
-        let hash = files::upload(&parts, &self.upload_tree(&definition.name), Owners::Ignored);
+        let tree = self.upload_tree(&definition.name);
+        let hash = files::upload(&parts, &tree, Owners::Ignored, &[]);
         definition.files_hash = hash.map_err(Error::StoreFiles)?;
         Ok(())
     }
