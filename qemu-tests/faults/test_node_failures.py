@@ -283,10 +283,8 @@ def test_full_disk_of_a_node_does_not_block_the_others(report):
         fill_until_free(reserve * 3 // 4)
         for number in range(30):
             put(cluster[number % 2], f"during/{number}", [2_000, 40_000, MIB, 5 * MIB][number % 4])
-        for size in (40_000, MIB):
-            with refused("InsufficientStorage", 507):
-                full.put("refused", bytes_of(size, 0))
-        put(full, "during/small", 2_000)
+        for size in (2_000, 40_000, MIB, 30 * MIB):
+            put(full, f"through/{size}", size)
         free_before = free()
         report(f"{free_before >> 10} KiB are free on the full disk, {reserve >> 11} KiB are reserved for metadata")
         for home in cluster:
@@ -299,9 +297,10 @@ def test_full_disk_of_a_node_does_not_block_the_others(report):
         assert free() > reserve // 2, "blocks do not use the metadata reserve"
         # A block that is read twice in a short time is kept for a third read.
         wait_until(lambda: free() > free_before - 4 * MIB, RECOVERY_TIMEOUT, "its space is free again")
-        # If that part of the reserve is used up, too, the other nodes serve the reads.
+        # If that part of the reserve is used up, too, only the other nodes serve large blocks.
         fill_until_free(8 * MIB)
-        put(cluster[0], "during/last", MIB)
+        put(full, "during/last", MIB)
+        assert full.get("through/40000") == expected["through/40000"]
         with refused("ServiceUnavailable", 503):
             full.get("during/last")
         for home in (cluster[0], cluster[1]):

@@ -154,7 +154,8 @@ impl Epoch {
 pub enum BlockCall {
     /// Creates an empty file. The answer comes with a write-only descriptor for it. Reserves
     /// `length` bytes ([`BlockError::Full`] if they do not fit without using the reserve). If the
-    /// store dies, the file is lost and the caller must start again.
+    /// store dies, the file is lost and the caller must start again. A full node of a cluster
+    /// returns a file in memory instead, and the commit stores the block on other nodes.
     Create {
         /// The expected length in bytes, 1 to [`BLOCK_BYTES_MAX`].
         length: u32,

@@ -42,6 +42,7 @@ impl Conversation for Copies {
             CopyCall::Fetch { .. } => &"Fetch",
             CopyCall::Forward(_) => &"Forward",
             CopyCall::RangeSums { .. } => &"RangeSums",
+            CopyCall::Replicate { .. } => &"Replicate",
         }
     }
 }
@@ -161,6 +162,14 @@ pub enum CopyCall {
         /// The digits of each range, in ascending order. At most [`RANGES_MAX`].
         prefixes: Vec<u32>,
     },
+    /// From a full node, after it has sent a client's block: replicates it as the block of a local
+    /// client → [`CopyAnswer::Kept`] when a majority has it. Needs [`crate::release::V0_4`].
+    Replicate {
+        /// The name.
+        id: BlockId,
+        /// Whether the client is a volume service.
+        is_volume: bool,
+    },
 }
 
 impl std::fmt::Debug for CopyCall {
@@ -179,6 +188,7 @@ impl std::fmt::Debug for CopyCall {
             Self::Fetch { block } => write!(f, "Fetch {:?}", block.id),
             Self::Forward(request) => write!(f, "Forward {:?} to {}", request.id, request.target),
             Self::RangeSums { partition, .. } => write!(f, "RangeSums {partition}"),
+            Self::Replicate { id, .. } => write!(f, "Replicate {id:?}"),
         }
     }
 }

@@ -7,7 +7,9 @@ import time
 
 from home import REPOSITORY
 from outside import DOMAIN
-from samples import KIB, bytes_of, refused
+from samples import KIB, MIB, bytes_of, refused
+
+from .volunteer import ARCHIVIST
 
 VOTER_REPLACEMENT_S = 300
 DAMAGING_START = """[ ! -e "$PGDATA/damaged" ] || exit 1
@@ -71,6 +73,8 @@ def full_disk(club):
         subprocess.run(["fallocate", "-l", str(shutil.disk_usage(filler.parent).free - 64 * KIB), filler], check=True)
         finding = alert(f"The disk of {computer.name} has")
         club.wait_for_clients()
+        with computer.network.entered():
+            computer.client(ARCHIVIST).put_object(Bucket="archive", Key="film", Body=bytes_of(MIB))
         club.expect("other files" in finding["do"], f"the advice omits what has filled the disk: {finding['do']}")
         filler.unlink()
 

@@ -24,6 +24,8 @@ const RIGHTS: &[(&str, &str)] = &[
     ("functions", "socket-unix"),
     ("functions", "bind-abstract"),
     ("functions", "memory-file"),
+    // Uploads through a full node.
+    ("block-store", "memory-file"),
     ("bus", "socket-inet"),
     ("bus", "socket-inet6"),
     ("bus", "socket-datagram"),

@@ -5,6 +5,7 @@
 //! only wait for a placement.
 //!
 //! - [`commit`], [`stragglers`]: a commit succeeds once a majority of the replicas has the block
+//! - [`delegation`]: a full node leaves the commit to a replica
 //! - [`transfers`]: sends blocks to a node
 //! - [`lanes`], [`parts`], [`window`], [`assembly`]: share a slow link between transfers
 //! - [`chain`], [`forward`], [`meter`]: send one copy over a slow uplink, which its receiver forwards
@@ -27,6 +28,7 @@ mod backlog;
 mod chain;
 mod commit;
 mod confirm;
+mod delegation;
 mod fetch;
 mod forward;
 mod in_flight;
@@ -430,7 +432,7 @@ impl Drop for ScopedPin<'_> {
 }
 
 /// A reference to a block that is addressed by id.
-fn block_ref(id: BlockId, length: u32) -> BlockRef {
+pub(crate) fn block_ref(id: BlockId, length: u32) -> BlockRef {
     BlockRef {
         id,
         length,

@@ -1,11 +1,12 @@
 //! The store: handles client requests.
 
 pub(crate) mod disk_scrub;
+mod memory_files;
 pub(crate) mod scrub;
 mod scrub_schedule;
 mod sweep;
+mod writes;
 
-use crate::check;
 use crate::data_dir::{DataDir, ExtraDisk, PackKind};
 use crate::disk::{Disk, DiskFile, SyncMode};
 use crate::epochs::Epochs;
@@ -16,25 +17,25 @@ use crate::occupancy::Occupancy;
 use crate::packs::Packs;
 use crate::peers::Peers;
 use crate::pins::{LocalId, SessionId};
-use crate::replication::{CopyService, FetchOutcome, Lane, Replication};
+use crate::replication::{CopyService, FetchOutcome, Replication};
 use crate::shared::Shared;
 use crate::volume_reserve::Claim;
 use crate::{DiskSettings, Error};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use memory_files::MemoryFiles;
 use protocol::applications::VOLUME_SERVICE;
 use protocol::block::{
-    BlockAnswer, BlockCall, BlockError, BlockId, BlockLocation, BlockRef, Blocks, HashKey,
-    PACKED_BYTES_MAX, Usage, WRITERS_MAX,
+    BlockAnswer, BlockCall, BlockError, BlockLocation, BlockRef, Blocks, PACKED_BYTES_MAX, Usage,
 };
 use protocol::bus::Accept;
 use protocol::disks::DiskId;
 use runtime::Serve;
 use std::cell::{Cell, RefCell};
-use std::collections::HashSet;
-use std::future::ready;
+use std::collections::HashMap;
 use std::num::NonZeroU64;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
+use writes::Writer;
 
 /// The blocks of one data directory.
 pub struct Store<D: Disk> {
@@ -42,6 +43,7 @@ pub struct Store<D: Disk> {
     pub(crate) files: Rc<Files<D>>,
     pub(crate) packs: Rc<Packs<D>>,
     pub(crate) replication: Rc<Replication<D>>,
+    memory_files: MemoryFiles,
     is_stopping: Cell<bool>,
 }
 
@@ -49,8 +51,8 @@ pub struct Store<D: Disk> {
 pub struct Session {
     shared: Rc<Shared>,
     id: SessionId,
-    /// The numbers of the files that the client is writing.
-    writers: RefCell<HashSet<u64>>,
+    /// The files that the client is writing, by number.
+    writers: RefCell<HashMap<u64, Writer>>,
     /// Create calls in progress, which count against the limit of writers.
     pending_creates: Cell<usize>,
     /// Whether the client is a volume service.
@@ -71,9 +73,11 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         self.shared.pins.borrow_mut().end_session(self.id);
-        for writer in self.writers.borrow().iter() {
-            // If this fails, the next start removes the file.
-            let _ = self.shared.data_dir.remove_temporary(*writer);
+        for (writer, place) in self.writers.take() {
+            if let Writer::Disk = place {
+                // If this fails, the next start removes the file.
+                let _ = self.shared.data_dir.remove_temporary(writer);
+            }
         }
     }
 }
@@ -129,6 +133,7 @@ impl<D: Disk + Clone> Store<D> {
             files,
             packs,
             replication: Rc::new(replication.map_err(Error::Directory)?),
+            memory_files: MemoryFiles::new(),
             is_stopping: Cell::new(false),
         };
         store.load_scrub_time().await;
@@ -196,104 +201,6 @@ impl<D: Disk> Store<D> {
         std::future::pending().await
     }
 
-    async fn create(&self, session: &Session, length: u32) -> CallResult {
-        check_length(length)?;
-        session.check_reserve(length as usize)?;
-        if session.writers.borrow().len() + session.pending_creates.get() >= WRITERS_MAX {
-            return Err(BlockError::TooManyWriters);
-        }
-        session
-            .pending_creates
-            .set(session.pending_creates.get() + 1);
-        let created = self.files.create(length).await;
-        session
-            .pending_creates
-            .set(session.pending_creates.get() - 1);
-        let (writer, file) = created?;
-        session.writers.borrow_mut().insert(writer);
-        Ok((BlockAnswer::Created { writer }, vec![file]))
-    }
-
-    async fn commit(
-        &self,
-        session: &Session,
-        writer: u64,
-        id: BlockId,
-        footer: Footer,
-    ) -> CallResult {
-        // Removed first, so that a concurrent second Commit fails.
-        if !session.writers.borrow_mut().remove(&writer) {
-            return Err(BlockError::NoSuchWriter);
-        }
-        if let Err(error) = check_pin_limit(session).and_then(|()| check_length(footer.length)) {
-            self.files.abandon(writer);
-            return Err(error);
-        }
-        match self.files.commit(session.id, writer, id, footer).await {
-            Ok(block) => self.replicate_pinned(session, block, ready(Ok(()))).await,
-            Err(error) => {
-                if error == BlockError::StillOpen {
-                    // The file is unchanged. The caller can close its descriptor and try again.
-                    session.writers.borrow_mut().insert(writer);
-                }
-                Err(error)
-            }
-        }
-    }
-
-    async fn store(
-        &self,
-        session: &Session,
-        id: BlockId,
-        key: HashKey,
-        bytes: Vec<u8>,
-    ) -> CallResult {
-        if !(1..=PACKED_BYTES_MAX).contains(&bytes.len()) {
-            let reason = format!("packed block size must be 1 to {PACKED_BYTES_MAX} bytes");
-            return Err(BlockError::Refused(reason));
-        }
-        check_pin_limit(session)?;
-        session.check_reserve(bytes.len())?;
-        // Rejects damaged bytes or a wrong id while the caller still has the block.
-        if !check::matches_id(&id, &key, &bytes) {
-            return Err(BlockError::Damaged);
-        }
-        if !self.replication.is_clustered()? {
-            let block = self.packs.append(Some(session.id), id, key, bytes).await?;
-            self.shared.unchecked.add(&block);
-            return Ok((BlockAnswer::Stored(block), Vec::new()));
-        }
-        // A position in a pack is valid on one node only. In a cluster, blocks are addressed by id.
-        let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        // Checked before anything is sent, so that a refused upload uses no space on other nodes.
-        if !self.replication.has_space_for(bytes.len())? {
-            return Err(BlockError::Full);
-        }
-        let local_id = LocalId::ById(id);
-        self.shared.pins.borrow_mut().pin(session.id, local_id);
-        let _upload = self.replication.keep_upload(&id, key, bytes.clone());
-        let stored_here = self.files.store_block(&id, key, bytes.into());
-        let place = BlockLocation::File;
-        self.replicate_pinned(session, BlockRef { id, length, place }, stored_here)
-            .await
-    }
-
-    /// Replicates a pinned block, and waits for a quorum. See [`Replication::replicate`].
-    async fn replicate_pinned(
-        &self,
-        session: &Session,
-        block: BlockRef,
-        stored_here: impl Future<Output = Result<(), BlockError>>,
-    ) -> CallResult {
-        let lane = Lane::of(block.length, session.is_volume);
-        if let Err(error) = self.replication.replicate(&block, lane, stored_here).await {
-            let local_id = LocalId::from(&block);
-            self.shared.pins.borrow_mut().unpin(session.id, local_id);
-            return Err(error);
-        }
-        Ok((BlockAnswer::Stored(block), Vec::new()))
-    }
-
     /// See [`BlockCall::Open`].
     async fn open_block(&self, block: &BlockRef, recheck: bool) -> CallResult {
         check_length(block.length)?;
@@ -344,6 +251,7 @@ impl<D: Disk> Store<D> {
                 self.replication.record_fetch(block, &fetched);
                 match fetched {
                     Ok(FetchOutcome::Stored) => self.open_local(&file).await,
+                    Ok(FetchOutcome::Bytes(bytes)) => return small_block(block, bytes),
                     Ok(FetchOutcome::Transient(transient)) => {
                         let length = block.length;
                         let file = transient.open(length).await?;
@@ -368,10 +276,7 @@ impl<D: Disk> Store<D> {
             && self.files.packs.locate(&block.id)?.is_some()
         {
             let (_, bytes) = self.files.packs.read_by_id(&block.id).await?;
-            if bytes.len() != block.length as usize {
-                return Err(length_mismatch(bytes.len(), block.length));
-            }
-            return Ok((BlockAnswer::Bytes(bytes), Vec::new()));
+            return small_block(block, bytes);
         }
         let (length, file) = self.files.open(block).await?;
         Ok((BlockAnswer::File { length }, vec![file]))
@@ -434,7 +339,7 @@ impl<D: Disk> Store<D> {
                 BlockAnswer::Bytes(read.await?)
             }
             BlockCall::Abandon { writer } => {
-                if session.writers.borrow_mut().remove(&writer) {
+                if let Some(Writer::Disk) = session.writers.borrow_mut().remove(&writer) {
                     self.files.abandon(writer);
                 }
                 BlockAnswer::Done
@@ -539,6 +444,13 @@ impl<D: Disk> Store<D> {
 
 type CallResult = Result<(BlockAnswer, Vec<OwnedFd>), BlockError>;
 
+fn small_block(block: &BlockRef, bytes: Vec<u8>) -> CallResult {
+    match bytes.len() == block.length as usize {
+        true => Ok((BlockAnswer::Bytes(bytes), Vec::new())),
+        false => Err(length_mismatch(bytes.len(), block.length)),
+    }
+}
+
 impl<D: Disk> Serve<Blocks> for Store<D> {
     type Session = Session;
 
@@ -564,12 +476,4 @@ impl<D: Disk> Serve<Blocks> for Store<D> {
             Err(error) => (Err(error), Vec::new()),
         }
     }
-}
-
-fn check_pin_limit(session: &Session) -> Result<(), BlockError> {
-    if session.shared.pins.borrow().can_pin(session.id) {
-        return Ok(());
-    }
-    let reason = "too many pinned blocks on this connection";
-    Err(BlockError::Refused(reason.into()))
 }

@@ -1,5 +1,6 @@
 //! Writes the content of an object to the block-store, and reads it back.
 
+use crate::Error;
 use crate::objects::TRANSFERS_MAX;
 use crate::retry::Failure;
 use futures_util::stream::{self, StreamExt};
@@ -161,8 +162,11 @@ async fn read(
             recheck,
         };
         let (answer, mut files) = client.call(&open, &[]).await?;
-        if matches!(answer, Err(BlockError::Damaged)) {
-            return Ok(Vec::new());
+        match answer {
+            Err(BlockError::Damaged) => return Ok(Vec::new()),
+            // The store has waited for other readers. The application needs another node.
+            Err(full @ BlockError::Full) => return Err(Error::Store(full.to_string()).into()),
+            _ => {}
         }
         match (answer?, files.pop().map(File::from)) {
             (BlockAnswer::Bytes(bytes), _) => {

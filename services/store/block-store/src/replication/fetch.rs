@@ -44,6 +44,8 @@ pub(crate) enum FetchOutcome {
     /// There is no space to keep the block, or its file name is taken. Pending reads can open this
     /// temporary file.
     Transient(Rc<TransientBlock>),
+    /// The same for a small block, which needs no file.
+    Bytes(Vec<u8>),
 }
 
 impl<D: Disk> Replication<D> {
@@ -60,17 +62,21 @@ impl<D: Disk> Replication<D> {
         let fetched = self.fetches.get_or_insert(&block.id);
         fetched
             .get_or_init(|| async {
-                if !self.has_space_for(block.length as usize)?
-                    || self.files.is_path_obstructed(&block.id)
-                {
-                    let reservation = self.files.reserve_transient(block.length).await?;
-                    let (_, bytes) = self.fetch_hedged(&replicas, block).await?;
-                    let transient = self.files.write_transient(reservation, bytes).await?;
-                    return Ok(FetchOutcome::Transient(Rc::new(transient)));
-                }
+                let fits = self.has_space_for(block.length as usize)?
+                    && !self.files.is_path_obstructed(&block.id);
+                let reservation = match !fits && block.length as usize > PACKED_BYTES_MAX {
+                    true => Some(self.files.reserve_transient(block.length).await?),
+                    false => None,
+                };
                 let (key, bytes) = self.fetch_hedged(&replicas, block).await?;
-                if !self.may_keep(&block.id, Some(key), bytes.len()) {
-                    let reservation = self.files.reserve_transient(bytes.len() as u32).await?;
+                if !fits || !self.may_keep(&block.id, Some(key), bytes.len()) {
+                    let reservation = match reservation {
+                        Some(reservation) => reservation,
+                        None if bytes.len() <= PACKED_BYTES_MAX => {
+                            return Ok(FetchOutcome::Bytes(bytes));
+                        }
+                        None => self.files.reserve_transient(bytes.len() as u32).await?,
+                    };
                     let transient = self.files.write_transient(reservation, bytes).await?;
                     return Ok(FetchOutcome::Transient(Rc::new(transient)));
                 }

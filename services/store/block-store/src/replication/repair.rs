@@ -98,9 +98,9 @@ impl<D: Disk> Replication<D> {
                 runtime::info!("repaired damaged block {id:?}");
                 Ok(())
             }
-            Ok(FetchOutcome::Transient(_)) | Err(BlockError::Full) => Err(format!(
-                "block {id:?} is damaged, and there is no space for an intact copy"
-            )),
+            Ok(FetchOutcome::Transient(_) | FetchOutcome::Bytes(_)) | Err(BlockError::Full) => Err(
+                format!("block {id:?} is damaged, and there is no space for an intact copy"),
+            ),
             Err(error) => Err(format!(
                 "block {id:?} is damaged, and no other node has an intact copy: {error}"
             )),

@@ -87,11 +87,17 @@ impl ReplicaSet {
     /// Whether a majority has the block. While blocks move, both the current and the next node list
     /// need a majority.
     pub(crate) fn has_quorum(&self, holders: &Holders) -> bool {
+        self.is_quorum(|node| holders.contains_key(&node))
+    }
+
+    /// Whether a quorum is possible without this node.
+    pub(crate) fn others_are_quorum(&self) -> bool {
+        self.is_quorum(|node| Some(node) != self.placement.own)
+    }
+
+    fn is_quorum(&self, counts: impl Fn(u8) -> bool) -> bool {
         self.node_lists().all(|nodes| {
-            let count = nodes
-                .iter()
-                .filter(|node| holders.contains_key(node))
-                .count();
+            let count = nodes.iter().filter(|node| counts(**node)).count();
             count > nodes.len() / 2
         })
     }

@@ -93,6 +93,9 @@ impl<D: Disk> Replication<D> {
             }
             CopyCall::Fetch { block } => self.answer_fetch(block).await,
             CopyCall::Forward(request) => self.answer_forward(request).await,
+            CopyCall::Replicate { id, is_volume } => {
+                Box::pin(self.answer_replicate(id, is_volume)).await
+            }
             CopyCall::Get { block } => {
                 let (key, bytes) = self.read_block(&block).await?;
                 Ok(CopyAnswer::Block { key, bytes })

@@ -65,10 +65,6 @@ fn full_disk_serves_remote_blocks_without_keeping_them() {
         let next = next.unwrap();
         disk.fill_up_to(LEFT_BYTES);
         let client = cluster.client(3);
-        assert!(matches!(
-            create(&client, 700_000).await,
-            Err(BlockError::Full)
-        ));
         let (one, other) = tokio::join!(
             open(&client, block, Some(next)),
             open(&client, block, Some(next))
@@ -104,6 +100,61 @@ fn full_disk_serves_remote_blocks_without_keeping_them() {
         disk.empty();
         assert_eq!(get(&client, block).await.unwrap(), bytes);
         assert_eq!(cluster.holders(&block), [0, 1, 2, 3]);
+    });
+}
+
+#[test]
+fn uploads_through_a_full_node_are_stored_on_the_others() {
+    // With three nodes, the full one is a replica.
+    for (nodes, holders) in [(3, &[0, 1][..]), (4, &[0, 1, 2])] {
+        run(async {
+            let Some((cluster, disk)) = cluster_with_a_small_disk(nodes).await else {
+                return;
+            };
+            disk.fill_up_to(0);
+            let (client, bytes) = (cluster.client(nodes - 1), test_bytes(1, 20_000));
+            let small = put_small(&client, &bytes).await.unwrap();
+            assert_eq!(get(&client, small).await.unwrap(), bytes);
+            // More than fits into the memory for files.
+            let bodies = Vec::from_iter((2..10).map(|seed| test_bytes(seed, 4 << 20)));
+            let puts = bodies.iter().map(|body| put_file(&client, body));
+            let large = futures_util::future::try_join_all(puts).await.unwrap();
+            tokio::time::sleep(Duration::from_secs(20)).await;
+            for (block, body) in large.iter().zip(&bodies) {
+                assert_eq!(cluster.holders(block), holders);
+                assert!(get(&cluster.client(0), *block).await.unwrap() == *body);
+            }
+            let owed = [0, 1].map(|node| cluster.replication(node).pending_count());
+            assert_eq!(owed.iter().sum::<u64>(), 9 * (3 - holders.len() as u64));
+            disk.empty();
+            tokio::time::sleep(Duration::from_secs(60)).await;
+            assert!(
+                large
+                    .iter()
+                    .all(|block| cluster.holders(block) == [0, 1, 2])
+            );
+        });
+    }
+}
+
+#[test]
+fn full_node_refuses_uploads_that_the_others_cannot_store() {
+    run(async {
+        let Some((mut cluster, disk)) = cluster_with_a_small_disk(3).await else {
+            return;
+        };
+        disk.fill_up_to(LEFT_BYTES);
+        let (client, bytes) = (cluster.client(2), test_bytes(1, 700_000));
+        cluster.crash(0).await;
+        let refused = put_file(&client, &bytes).await;
+        assert!(
+            matches!(refused, Err(BlockError::TooFewCopies(_))),
+            "{refused:?}"
+        );
+        cluster.set_placement(2, &[&[1, 2]], None).await;
+        assert_eq!(put_file(&client, &bytes).await, Err(BlockError::Full));
+        cluster.replication(2).all_run_0_4.set(false);
+        assert_eq!(create(&client, 700_000).await.err(), Some(BlockError::Full));
     });
 }
 

@@ -1,0 +1,58 @@
+//! Files in memory, to which the clients of a full node write their large blocks.
+
+use protocol::block::{BLOCK_BYTES_MAX, BlockError};
+use protocol::text::os_error;
+use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::io::Errno;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The size of all files. While a block is sent, the store needs twice its size in memory.
+const TOTAL_BYTES_MAX: usize = 6 * BLOCK_BYTES_MAX as usize;
+/// How long a writer waits for the others. Shorter than client timeouts.
+const WAIT_MAX: Duration = Duration::from_secs(45);
+
+/// The memory for these files.
+pub(super) struct MemoryFiles(Arc<Semaphore>);
+
+/// One file, and its share of that memory.
+pub(super) struct MemoryFile {
+    file: OwnedFd,
+    share: OwnedSemaphorePermit,
+}
+
+impl MemoryFiles {
+    pub(super) fn new() -> Self {
+        Self(Arc::new(Semaphore::new(TOTAL_BYTES_MAX)))
+    }
+
+    /// Creates a file for `length` bytes. Also returns a descriptor for the client, against whose
+    /// memory limit the written pages count.
+    pub(super) async fn create(&self, length: u32) -> Result<(MemoryFile, OwnedFd), BlockError> {
+        let share = self.0.clone().acquire_many_owned(length);
+        let Ok(Ok(share)) = tokio::time::timeout(WAIT_MAX, share).await else {
+            return Err(BlockError::TooManyWriters);
+        };
+        let file = memfd_create(c"block", MemfdFlags::CLOEXEC).map_err(failed)?;
+        let writer = rustix::io::fcntl_dupfd_cloexec(&file, 0).map_err(failed)?;
+        Ok((MemoryFile { file, share }, writer))
+    }
+}
+
+impl MemoryFile {
+    /// Copies the first `length` bytes, so that the client cannot change them any more.
+    pub(super) fn read(&self, length: u32) -> Result<Vec<u8>, BlockError> {
+        let mut bytes = vec![0; self.share.num_permits().min(length as usize)];
+        let read = rustix::io::pread(&self.file, bytes.as_mut_slice(), 0).map_err(failed)?;
+        match read == length as usize {
+            true => Ok(bytes),
+            false => Err(BlockError::Damaged),
+        }
+    }
+}
+
+fn failed(errno: Errno) -> BlockError {
+    BlockError::Disk(format!("a file in memory: {}", os_error(&errno)))
+}
