@@ -617,5 +617,13 @@ requests!(
             /// `Refused` unless this user owns the bucket, and is suspended.
             user: String,
         },
+        /// The sites that require a login. The text of each lists the existing groups that it
+        /// admits, separated by commas. Until all members run release 0.4, this node's copy of the
+        /// registry answers. Read.
+        #[reply(reply::Policies)]
+        ListSiteLogins {
+            /// The `next` of the previous page.
+            after: Option<PolicyHolder>,
+        },
     }
 );

@@ -110,7 +110,7 @@ impl Operation {
             Self::KmsKeys => &[OBJECTS, KEYS, BACKUP],
             Self::Duties => &[OBJECTS],
             Self::GetUsage { .. } | Self::GetBucketStates { .. } => &[BUCKETS, BACKUP],
-            Self::GetTotals { .. } => &[BUCKETS],
+            Self::GetTotals { .. } | Self::ListSiteLogins { .. } => &[BUCKETS],
             Self::GetTriggerStates { .. } => &[FUNCTIONS],
             Self::ListLockedVersions { .. } | Self::EmptyBucket { .. } => &[KEYS],
             Self::ListNonSitePolicies { .. } => &[KEYS],

@@ -504,13 +504,13 @@ impl MockNode {
                 uploads: 0,
                 bytes: 0,
             }),
-            Operation::ListPolicies { .. } | Operation::ListNonSitePolicies { .. } => {
-                Ok(Reply::Policies {
-                    revision: 1,
-                    policies: Vec::new(),
-                    next: None,
-                })
-            }
+            Operation::ListPolicies { .. }
+            | Operation::ListNonSitePolicies { .. }
+            | Operation::ListSiteLogins { .. } => Ok(Reply::Policies {
+                revision: 1,
+                policies: Vec::new(),
+                next: None,
+            }),
             Operation::NoteKeyUses { .. } => Ok(Reply::Done),
             Operation::GetKeyUses { access_keys } => Ok(Reply::KeyUses {
                 times_ms: vec![None; access_keys.len()],

@@ -1,26 +1,19 @@
 //! Findings about sites and applications to which nobody can log in. They raise no alert, because
 //! `monitor` may read neither groups nor the setting that can hold the hash of a password.
 
-use crate::buckets::{self, listing, protection};
+use crate::buckets::{self, protection};
 use crate::policy_survey::Survey;
 use crate::safety::{Finding, Kind, Level};
 use crate::status::Freshness;
 use crate::{QUERY_TIMEOUT, users};
 use console::report::CommandError;
 use console::{ReadOnlyConsole, optional_with_timeout};
-use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::issuer::Issuer;
 use protocol::message::Message;
-use protocol::metadata::reply::Policies;
-use protocol::metadata::{Bucket, PolicyHolder, request};
+use protocol::metadata::{PolicyHolder, request};
 use protocol::{Conversation, message};
 use std::sync::LazyLock;
 use tokio::sync::Mutex;
-
-/// A gateway must be able to read a page within the survey's time budget.
-const PAGE_BUCKETS: u32 = 512;
-/// The number of settings that are requested together.
-const CONCURRENT_MAX: usize = 64;
 
 /// The survey of sites, and whether this node had an issuer when it began.
 static SURVEY: LazyLock<Mutex<(Survey, bool)>> = LazyLock::new(Mutex::default);
@@ -72,10 +65,11 @@ async fn applications(
 
 /// For the survey, the policy of a site is the list of the groups that it admits.
 async fn sites(console: &ReadOnlyConsole, has_issuer: bool) -> Vec<Finding> {
-    let read_page = async |after| read_page(console, after).await;
+    let read_page = async |after| console.read(request::ListSiteLogins { after }).await;
     let read_one = async |holder: &PolicyHolder| {
         let (bucket, _) = buckets::find(console, name_of(holder)).await.ok()?;
-        Some(read_groups(console, bucket).await.ok()??.1)
+        let login = protection::login(console, &bucket).await.ok()??;
+        Some(login.groups.join(","))
     };
     let check = async |holder: &PolicyHolder, groups: &str| {
         let name = name_of(holder);
@@ -96,35 +90,6 @@ async fn sites(console: &ReadOnlyConsole, has_issuer: bool) -> Vec<Finding> {
         (*survey, *had_issuer) = (Survey::default(), has_issuer);
     }
     survey.periodic_findings(read_page, read_one, check).await
-}
-
-async fn read_page(
-    console: &ReadOnlyConsole,
-    after: Option<PolicyHolder>,
-) -> Result<Policies, CommandError> {
-    let end = Some(Survey::end());
-    let is_at_end = after == end;
-    // Only for the revision. `ListPolicies` would wait for a lease, which a gateway never gets.
-    let mut page = console
-        .read(request::ListNonSitePolicies { after: end })
-        .await?;
-    if !is_at_end {
-        let after = after.map(|holder| name_of(&holder).into());
-        let (buckets, next) = listing::page(console, None, after, PAGE_BUCKETS).await?;
-        let reads = stream::iter(buckets).map(|bucket| read_groups(console, bucket));
-        let logins: Vec<_> = reads.buffered(CONCURRENT_MAX).try_collect().await?;
-        page.policies = logins.into_iter().flatten().collect();
-        page.next = next.map(PolicyHolder::Bucket);
-    }
-    Ok(page)
-}
-
-async fn read_groups(
-    console: &ReadOnlyConsole,
-    bucket: Bucket,
-) -> Result<Option<(PolicyHolder, String)>, CommandError> {
-    let login = protection::login(console, &bucket).await?;
-    Ok(login.map(|login| (PolicyHolder::Bucket(bucket.name), login.groups.join(","))))
 }
 
 fn name_of(holder: &PolicyHolder) -> &str {

@@ -64,12 +64,14 @@ async fn buckets(
     after: Option<String>,
     with_shares: bool,
 ) -> Result<Value, CommandError> {
-    let (page, next) = listing::page(console, None, after, PAGE_MAX).await?;
+    let (page, next) = listing::page(console, None, after.clone(), PAGE_MAX).await?;
     let of_users = page
         .iter()
         .filter(|one| with_shares && one.owning_user().is_some());
-    let groups = stream::iter(of_users).map(|one| admitted_groups(console, one));
-    let groups = BTreeSet::from_iter(groups.buffered(CONCURRENT_MAX).try_concat().await?);
+    let of_users = BTreeSet::from_iter(of_users.map(|one| &one.name));
+    let mut groups = protection::admitted_groups(console, after, &of_users).await?;
+    let shared = stream::iter(of_users).map(|name| groups_with_share(console, name));
+    groups.extend(shared.buffered(CONCURRENT_MAX).try_concat().await?);
     let (mut own, mut others) = (Vec::new(), Vec::new());
     for bucket in page {
         match bucket.owning_user().is_some() || is_system_bucket(console, &bucket.name).await? {
@@ -88,11 +90,9 @@ async fn buckets(
     Ok(json!({"buckets": rows, "others": others, "groups": groups, "next": next}))
 }
 
-/// The groups that have a share of the bucket, or may visit its site.
-async fn admitted_groups(console: &Console, bucket: &Bucket) -> Result<Vec<String>, CommandError> {
-    let login = protection::login(console, bucket).await?;
-    let mut groups = login.unwrap_or_default().groups;
-    for (grantee, _) in sharing::shares(console, &bucket.name).await? {
+async fn groups_with_share(console: &Console, bucket: &str) -> Result<Vec<String>, CommandError> {
+    let mut groups = Vec::new();
+    for (grantee, _) in sharing::shares(console, bucket).await? {
         if let Grantee::Group(name) = grantee {
             groups.push(name);
         }

@@ -36,7 +36,7 @@ struct Scan {
 
 impl Survey {
     /// The last possible holder. The page after it is empty, but has the revision.
-    pub(crate) fn end() -> PolicyHolder {
+    fn end() -> PolicyHolder {
         PolicyHolder::Key(char::MAX.to_string())
     }
 

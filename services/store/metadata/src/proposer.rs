@@ -158,15 +158,6 @@ impl Proposer {
         self.peer_links.roster()
     }
 
-    /// The newest release that all members support ([`protocol::release`]). The service uses newer
-    /// commands and messages only after every node is upgraded.
-    pub(crate) fn release(&self) -> u32 {
-        let others = self.other_members().into_iter();
-        let releases = others.map(|(member, _)| self.releases.of(&self.peer_links, member));
-        let releases = releases.map(|known| known.unwrap_or(release::FIRST));
-        releases.min().unwrap_or(release::CURRENT)
-    }
-
     /// Whether every member supports `release`. An offline member is judged by its last known
     /// release.
     pub(crate) fn all_support(&self, release: u32) -> bool {

@@ -49,6 +49,7 @@ impl Query for request::ListBuckets {}
 impl Query for request::ListGroups {}
 impl Query for request::ListNonSitePolicies {}
 impl Query for request::ListPolicies {}
+impl Query for request::ListSiteLogins {}
 impl Query for request::ListVault {}
 impl Query for request::Safety {}
 impl Query for request::Schedule {}

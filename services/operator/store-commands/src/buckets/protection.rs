@@ -4,9 +4,10 @@ use super::{change, find, settings};
 use console::report::{Answer, CommandError, done};
 use console::{Console, ReadOnlyConsole};
 use protocol::bucket_settings::SettingKind::SitePassword;
-use protocol::metadata::{Bucket, request};
+use protocol::metadata::{Bucket, PolicyHolder, request};
 use protocol::site_login::SiteLogin;
 use serde_json::json;
+use std::collections::BTreeSet;
 use stored_sites::Password;
 
 #[derive(clap::ValueEnum, Clone, Copy)]
@@ -77,6 +78,31 @@ pub(crate) async fn login(
         .read(request::GetBucketSetting { bucket, kind })
         .await?;
     Ok(document.as_deref().and_then(SiteLogin::from_setting))
+}
+
+/// The groups that may visit one of `sites`, which are buckets of the page after `after`.
+pub(crate) async fn admitted_groups(
+    console: &ReadOnlyConsole,
+    mut after: Option<String>,
+    sites: &BTreeSet<&String>,
+) -> Result<BTreeSet<String>, CommandError> {
+    let mut groups = BTreeSet::new();
+    while after.as_ref() < sites.last().copied() {
+        let request = request::ListSiteLogins {
+            after: after.map(PolicyHolder::Bucket),
+        };
+        let page = console.read(request).await?;
+        for (holder, admitted) in page.policies {
+            if matches!(&holder, PolicyHolder::Bucket(name) if sites.contains(name)) {
+                groups.extend(admitted.split_terminator(',').map(String::from));
+            }
+        }
+        let Some(PolicyHolder::Bucket(next)) = page.next else {
+            break;
+        };
+        after = Some(next);
+    }
+    Ok(groups)
 }
 
 /// The hash of a site's password; `None` if it has none, or a damaged one.

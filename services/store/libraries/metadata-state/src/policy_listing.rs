@@ -1,11 +1,12 @@
-//! Lists the policies of all buckets, and then those of all access keys.
+//! Lists the policies of all buckets, and then those of all access keys; or the logins of sites.
 
 use super::changes::scan_range;
 use super::store::Rows;
-use super::{registry, rows};
+use super::{registry, rows, users};
 use crate::Error;
 use protocol::bucket_settings::SettingKind;
-use protocol::metadata::{Bucket, PAGE_MAX, PolicyHolder, Reply};
+use protocol::metadata::{Bucket, BucketId, PAGE_MAX, PolicyHolder, Reply};
+use protocol::site_login::SiteLogin;
 use std::ops::ControlFlow;
 
 /// A page ends once its names and documents exceed this many bytes.
@@ -39,12 +40,12 @@ impl Page<'_> {
         ControlFlow::Break(())
     }
 
-    /// Adds the policies of the buckets that have none of the `excluded` settings.
+    /// Adds the document that `read` returns for each bucket.
     fn add_buckets<R: Rows>(
         &mut self,
         rows: &R,
         after: Option<&PolicyHolder>,
-        excluded: &[SettingKind],
+        read: impl Fn(BucketId) -> Result<Option<Vec<u8>>, Error>,
     ) -> Result<(), Error> {
         let from = match after {
             None => rows::bucket_name(""),
@@ -54,14 +55,8 @@ impl Page<'_> {
         let end = rows::prefix_end(rows::bucket_name(""));
         scan_range(rows, &from, &end, |_, value| {
             let bucket: Bucket = rows::decode(value, "bucket")?;
-            let mut document = rows.get(&rows::setting(bucket.id, SettingKind::Policy))?;
-            for kind in excluded {
-                if document.is_some() && rows.get(&rows::setting(bucket.id, *kind))?.is_some() {
-                    document = None;
-                }
-            }
-            let document = document.as_ref().map(AsRef::as_ref);
-            Ok(self.add(PolicyHolder::Bucket(bucket.name), document))
+            let document = read(bucket.id)?;
+            Ok(self.add(PolicyHolder::Bucket(bucket.name), document.as_deref()))
         })
     }
 
@@ -102,7 +97,9 @@ pub(crate) fn find<R: Rows>(
         wanted,
         ..Page::default()
     };
-    page.add_buckets(rows, after, &[])?;
+    page.add_buckets(rows, after, |bucket| {
+        setting(rows, bucket, SettingKind::Policy)
+    })?;
     if page.next.is_none() {
         page.add_keys(rows, after)?;
     }
@@ -115,6 +112,34 @@ pub(crate) fn except_sites<R: Rows>(
     after: Option<&PolicyHolder>,
 ) -> Result<Reply, Error> {
     let mut page = Page::default();
-    page.add_buckets(rows, after, &[SettingKind::Site, SettingKind::Website])?;
+    page.add_buckets(rows, after, |bucket| {
+        let policy = setting(rows, bucket, SettingKind::Policy)?;
+        for kind in [SettingKind::Site, SettingKind::Website] {
+            if policy.is_some() && rows.get(&rows::setting(bucket, kind))?.is_some() {
+                return Ok(None);
+            }
+        }
+        Ok(policy)
+    })?;
     page.finish(rows)
+}
+
+/// See [`protocol::metadata::Operation::ListSiteLogins`].
+pub(crate) fn site_logins<R: Rows>(rows: &R, after: Option<&PolicyHolder>) -> Result<Reply, Error> {
+    let (mut page, existing) = (Page::default(), users::groups::list(rows)?);
+    page.add_buckets(rows, after, |bucket| {
+        let document = setting(rows, bucket, SettingKind::SitePassword)?;
+        let login = document.and_then(|one| SiteLogin::without_deleted_groups(&one, &existing));
+        Ok(login.map(|login| login.groups.join(",").into_bytes()))
+    })?;
+    page.finish(rows)
+}
+
+fn setting<R: Rows>(
+    rows: &R,
+    bucket: BucketId,
+    kind: SettingKind,
+) -> Result<Option<Vec<u8>>, Error> {
+    let document = rows.get(&rows::setting(bucket, kind))?;
+    Ok(document.map(|document| document.as_ref().to_vec()))
 }

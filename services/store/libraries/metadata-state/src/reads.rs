@@ -26,6 +26,7 @@ pub fn is_scanning_read(operation: &Operation) -> bool {
             | Operation::ListObjectParts { .. }
             | Operation::ListVault { .. }
             | Operation::ListNonSitePolicies { .. }
+            | Operation::ListSiteLogins { .. }
             | Operation::ReadUsers(
                 UserRead::ListUsers { .. }
                     | UserRead::ListGroups
@@ -192,6 +193,9 @@ pub fn read<R: Rows>(rows: &R, operation: &Operation) -> Result<Option<Outcome>,
         ))),
         Operation::ListNonSitePolicies { after } => {
             Ok(policy_listing::except_sites(rows, after.as_ref())?)
+        }
+        Operation::ListSiteLogins { after } => {
+            Ok(policy_listing::site_logins(rows, after.as_ref())?)
         }
         Operation::GetTotals { .. } => Ok(Reply::Totals(Some(bucket_states::totals(rows)?))),
         _ => return Ok(None),

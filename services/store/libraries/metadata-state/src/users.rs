@@ -14,7 +14,7 @@ pub(super) mod access;
 mod backups;
 pub(super) mod bounds;
 pub(super) mod buckets;
-mod groups;
+pub(super) mod groups;
 mod keys;
 mod listing;
 mod logins;
@@ -93,7 +93,7 @@ pub(super) fn read<R: Rows>(rows: &R, read: &UserRead) -> Result<Outcome, Error>
             after,
             limit,
         } => listing::users(rows, search, group.as_deref(), after.as_deref(), *limit),
-        UserRead::ListGroups => groups::list(rows),
+        UserRead::ListGroups => Ok(Ok(Reply::Groups(groups::list(rows)?))),
         UserRead::ListUserKeys { user } => keys::list(rows, user),
         UserRead::ListUserRights { user, after } => listing::rights(rows, user, after.as_deref()),
         UserRead::ListShares { bucket } => buckets::list_shares(rows, bucket),

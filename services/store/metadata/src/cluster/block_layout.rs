@@ -262,40 +262,46 @@ impl BlockLayout {
     }
 
     /// See [`protocol::metadata::Operation::EditLayout`].
-    pub(crate) async fn edit(&self, edit: LayoutEdit) -> Outcome {
+    pub(crate) async fn edit(&self, edit: LayoutEdit) -> Result<Reply, Failure> {
         self.current().await?;
         self.change(LayoutChange::Stage(edit)).await?;
-        self.report().await
+        self.report_after_change().await
     }
 
     /// See [`protocol::metadata::Operation::ApplyLayout`].
-    pub(crate) async fn apply(&self, version: u64) -> Outcome {
+    pub(crate) async fn apply(&self, version: u64) -> Result<Reply, Failure> {
         let layout = self.current().await?;
         if layout.version != version {
-            return Err(MetadataError::LayoutChanged);
+            return Err(MetadataError::LayoutChanged.into());
         }
         if !layout.has_staged() {
-            return Err(refused("no changes are staged"));
+            return Err(refused("no changes are staged").into());
         }
         let (roles, copies) = layout.with_staged();
         let roster = metadata_state::roster(self.proposer.registry().rows());
-        if let Some(roster) = roster.map_err(Failure::from)?
+        if let Some(roster) = roster?
             && let Some(key) = dropped_sole_holder(&layout, &roster, &roles)
         {
             return Err(refused(format!(
                 "{} may have the only copies of some blocks: remove it after the current move is complete",
                 roster.name_of(&key)
-            )));
+            )).into());
         }
         let proposal = propose(&layout, &roles, copies).map_err(refused)?;
         let to = arrangement(roles, copies, &proposal.assignment);
         self.change(LayoutChange::Apply { version, to }).await?;
-        self.report().await
+        self.report_after_change().await
     }
 
     /// See [`protocol::metadata::Operation::Layout`].
-    pub(crate) async fn report(&self) -> Outcome {
+    pub(crate) async fn report(&self) -> Result<Reply, Failure> {
         Ok(Reply::Layout(report(&self.current().await?)))
+    }
+
+    /// Never returns [`Failure::NotLeader`], which would make the caller repeat the change.
+    async fn report_after_change(&self) -> Result<Reply, Failure> {
+        let report = self.report().await;
+        report.map_err(|failure| Failure::Failed(failure.into()))
     }
 }
 

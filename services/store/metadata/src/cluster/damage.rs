@@ -214,7 +214,7 @@ impl DamageSearch {
         blocks: Vec<BlockRef>,
         from: Vec<u8>,
     ) -> Result<SearchPage, MetadataError> {
-        if self.proposer.release() >= release::V0_3 {
+        if self.proposer.all_support(release::V0_3) {
             let call = PeersCall::FindObjects {
                 shard: group.number(),
                 blocks: blocks.clone(),

@@ -19,6 +19,9 @@
 //! former leader can neither add nor remove a name, even if the new leader has reused the bucket's
 //! ID. Nor can it open that bucket again, because the leader of the bucket's shard refuses an ID that
 //! is in use.
+//!
+//! [`Failure::NotLeader`] sends the call to the new leader, so it is returned only before the first
+//! step that clients can see. A repeated deletion could remove a later bucket of the same name.
 
 mod recovery;
 
@@ -73,7 +76,7 @@ impl Buckets {
         owner: String,
         hash_key: HashKey,
         locked: bool,
-    ) -> Outcome {
+    ) -> Result<Reply, Failure> {
         let _guard = self.lock.lock().await;
         let id = {
             let registry = self.proposer.read(self.proposer.registry()).await?;
@@ -81,7 +84,8 @@ impl Buckets {
             if let Some(bucket) = found {
                 return Err(MetadataError::BucketExists {
                     owner: bucket.owner,
-                });
+                }
+                .into());
             }
             // Programs count against the quota of their bucket's owner.
             let source = name.strip_prefix(protocol::functions::BUCKET_PREFIX);
@@ -156,11 +160,11 @@ impl Buckets {
     }
 
     /// Deletes the bucket with this name or alias, but not its functions.
-    pub(super) async fn delete(&self, name: &str) -> Outcome {
+    pub(super) async fn delete(&self, name: &str) -> Result<Reply, Failure> {
         let _guard = self.lock.lock().await;
         let bucket = self.find(name).await?;
         self.close(bucket.id).await?;
-        self.finish_deletion(bucket.id, bucket.name).await
+        Ok(self.finish_deletion(bucket.id, bucket.name).await?)
     }
 
     /// The first step of a deletion, and the only one that can be refused.
@@ -181,7 +185,11 @@ impl Buckets {
     /// See [`protocol::metadata::Operation::PutVersioning`]. It changes the bucket's shard first,
     /// which creates the versions, and then the registry, which informs the frontends. If it is
     /// interrupted between the two, [`Buckets::repair`] takes the second step.
-    pub(crate) async fn put_versioning(&self, name: String, versioning: Versioning) -> Outcome {
+    pub(crate) async fn put_versioning(
+        &self,
+        name: String,
+        versioning: Versioning,
+    ) -> Result<Reply, Failure> {
         let _guard = self.lock.lock().await;
         let bucket = self.find(&name).await?;
         let (id, name) = (bucket.id, bucket.name);
@@ -194,13 +202,14 @@ impl Buckets {
         if bucket.versioned {
             return Ok(Reply::Done);
         }
-        self.register(AnyChange::MarkVersioned { id, name }).await
+        let marked = self.register(AnyChange::MarkVersioned { id, name }).await;
+        marked.map_err(|failure| Failure::Failed(failure.into()))
     }
 
-    pub(super) async fn find(&self, name: &str) -> Result<Bucket, MetadataError> {
+    pub(super) async fn find(&self, name: &str) -> Result<Bucket, Failure> {
         let registry = self.proposer.read(self.proposer.registry()).await?;
         let found = metadata_state::find_bucket(registry, name).map_err(unavailable)?;
-        found.ok_or(MetadataError::NoSuchBucket)
+        Ok(found.ok_or(MetadataError::NoSuchBucket)?)
     }
 
     /// Commits a change to a shard, whichever node leads it.
@@ -209,10 +218,15 @@ impl Buckets {
     }
 
     /// Commits a change to shard 0, which this node must lead.
-    async fn register(&self, change: AnyChange) -> Outcome {
+    async fn register(&self, change: AnyChange) -> Result<Reply, Failure> {
         let registry = self.proposer.registry();
-        let outcome = self.proposer.propose_locally(registry, change).await;
-        self.watch(outcome.map_err(MetadataError::from))
+        match self.proposer.propose_locally(registry, change).await {
+            Err(Failure::NotLeader(leader)) => {
+                self.interrupted_at.set(Instant::now());
+                Err(Failure::NotLeader(leader))
+            }
+            outcome => Ok(self.watch(outcome.map_err(MetadataError::from))?),
+        }
     }
 
     /// Schedules a repair if this outcome may have left a change unfinished.

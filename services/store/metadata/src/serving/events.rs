@@ -45,7 +45,7 @@ pub(crate) async fn next_from_cluster(
     webhook: &str,
 ) -> Outcome {
     let Events { events, mut lost } = NextEvents::unpack(next(proposer, webhook).await?)?;
-    if proposer.is_alone() || proposer.release() == release::FIRST {
+    if proposer.is_alone() || !proposer.all_support(release::V0_2) {
         return Ok(Reply::Events { events, lost });
     }
     let mut pages = vec![events];

@@ -53,7 +53,7 @@ impl Service {
         }
     }
 
-    async fn read_last_copy(&self, operation: Operation) -> Result<Reply, Failure> {
+    pub(super) async fn read_last_copy(&self, operation: Operation) -> Result<Reply, Failure> {
         metadata_state::check(&operation)?;
         let rows = self.proposer.registry().rows();
         let read = rows.spawn_read(move |rows| metadata_raft::read(rows, &operation));

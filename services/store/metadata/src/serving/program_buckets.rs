@@ -4,6 +4,7 @@
 //! the repair finds an interrupted deletion, and the next owner of the name finds nothing.
 
 use crate::error::unavailable;
+use crate::proposer::Failure;
 use crate::serving::service::Service;
 use futures_util::future::join_all;
 use metadata_state::{Outcome, find_bucket, program_buckets};
@@ -13,7 +14,9 @@ use protocol::metadata::request::{
     AbortUpload, DeleteKey, DeleteObject, GetBucketSetting, GetUsage, ListUploads, ListVersions,
     Snapshots,
 };
-use protocol::metadata::{Bucket, BucketId, MetadataError, Precondition, Upload, VersionEntry};
+use protocol::metadata::{
+    Bucket, BucketId, MetadataError, Precondition, Reply, Upload, VersionEntry,
+};
 use protocol::release;
 use stored_functions::Grant;
 
@@ -31,7 +34,7 @@ struct Functions {
 
 impl Service {
     /// See [`protocol::metadata::Operation::DeleteBucket`].
-    pub(super) async fn delete_bucket(&self, name: &str) -> Outcome {
+    pub(super) async fn delete_bucket(&self, name: &str) -> Result<Reply, Failure> {
         let source = self.buckets.find(name).await?;
         let Some(Functions { programs, .. }) = self.functions_of(source.id, &source.name).await?
         else {
@@ -41,11 +44,11 @@ impl Service {
         if !self.request(Snapshots { bucket }).await?.is_empty() {
             return Err(MetadataError::WrongBucketState(format!(
                 "The bucket {name} has snapshots. Its operator can remove them: trousseau bucket snapshot delete"
-            )));
+            )).into());
         }
         self.buckets.close(source.id).await?;
         let outcome = self.delete_closed_bucket(source.id, source.name).await;
-        self.buckets.watch(outcome)
+        Ok(self.buckets.watch(outcome)?)
     }
 
     /// Deletes the functions of a closed bucket, and then the bucket. Harmless to repeat.

@@ -35,17 +35,20 @@ impl Service {
     /// Carries out a call in a cluster where other nodes lead shards, too.
     pub(crate) async fn route(&self, scope: &str, mut call: Call) -> Result<Answer, MetadataError> {
         metadata_state::check(&call.operation)?;
-        if let Operation::TakeDuty { .. } | Operation::Duties = call.operation {
-            self.proposer.wait_for_support(release::V0_2).await;
-        }
         // Nodes of the first release deliver the events of the shards that they lead. While the
-        // cluster has such a node, all nodes do the same, and duties are not used.
+        // cluster has such a node, all nodes do the same, and duties are not used. A node that
+        // does not know the members yet must not assume that it holds a duty.
+        let skips_duties = matches!(
+            call.operation,
+            Operation::TakeDuty { .. } | Operation::Duties
+        ) && !self.proposer.wait_for_support(release::V0_2).await
+            && !self.proposer.others().is_empty();
         match &call.operation {
-            Operation::TakeDuty { note, .. } if self.proposer.release() == release::FIRST => {
+            Operation::TakeDuty { note, .. } if skips_duties => {
                 let (held, note) = (true, note.clone());
                 return Ok(self.answer_with(Ok(Reply::Duty { held, note })));
             }
-            Operation::Duties if self.proposer.release() == release::FIRST => {
+            Operation::Duties if skips_duties => {
                 return Ok(self.answer_with(Ok(Reply::Duties(Vec::new()))));
             }
             Operation::ReadUsers(UserRead::GetAclName { user })
@@ -153,6 +156,13 @@ impl Service {
             )),
             Operation::GetTriggerStates { .. } => Ok(Reply::TriggerStates(None)),
             Operation::GetTotals { .. } => Ok(Reply::Totals(None)),
+            // A gateway has no copy and lists nothing, but no login can be set beside an old node.
+            Operation::ListSiteLogins { .. }
+                if self.registry_lease.is_held()
+                    || self.proposer.has_member_before(release::V0_4) =>
+            {
+                Ok(self.read_last_copy(operation.clone()).await?)
+            }
             _ => {
                 let why =
                     "nodes before release 0.4 do not support this request: upgrade them first";
@@ -213,7 +223,7 @@ impl Service {
         if reads_vault && is_supported {
             return Ok(());
         }
-        if reads_vault || self.proposer.release() == release::FIRST {
+        if !is_supported {
             let why = "nodes of release 0.1 do not support this request: upgrade them first";
             return Err(self.proposer.release_error(release::V0_2, unavailable(why)));
         }
@@ -493,6 +503,7 @@ fn is_read_of_release_0_4(operation: &Operation) -> bool {
         Operation::GetBucketStates { .. }
             | Operation::GetTriggerStates { .. }
             | Operation::GetTotals { .. }
+            | Operation::ListSiteLogins { .. }
             | Operation::ReadJournal { .. }
             | Operation::SnapshotKeys { .. }
     )

@@ -533,12 +533,8 @@ impl Service {
             let registry = self.proposer.registry();
             self.proposer.propose_locally(registry, change).await
         };
-        match proposed.await {
-            Err(Failure::NotLeader(leader)) => Err(Failure::NotLeader(leader)),
-            outcome => Ok(self
-                .propagate_change(outcome.map_err(MetadataError::from))
-                .await?),
-        }
+        let outcome = proposed.await;
+        self.propagate_change(outcome).await
     }
 
     /// Checks that recently swept blocks have been stored again.
@@ -555,9 +551,12 @@ impl Service {
     }
 
     /// Waits until no node uses the registry as it was before the change.
-    async fn propagate_change(&self, outcome: Outcome) -> Outcome {
-        // This error promises nothing. Others do: "no such key" may answer a repeated deletion.
-        if !matches!(outcome, Err(MetadataError::Unavailable(_))) {
+    async fn propagate_change(&self, outcome: Result<Reply, Failure>) -> Result<Reply, Failure> {
+        // These errors promise nothing. Others do: "no such key" may answer a repeated deletion.
+        if !matches!(
+            outcome,
+            Err(Failure::NotLeader(_) | Failure::Failed(MetadataError::Unavailable(_)))
+        ) {
             self.registry_lease.propagate_change().await?;
         }
         outcome
@@ -604,6 +603,7 @@ pub(crate) fn read_target(operation: &Operation) -> Option<ReadTarget> {
         | Operation::ListVault { .. }
         | Operation::GetBucketSetting { .. }
         | Operation::ListNonSitePolicies { .. }
+        | Operation::ListSiteLogins { .. }
         | Operation::ListBuckets { .. } => Some(ReadTarget::Registry),
         Operation::GetObject { bucket, .. }
         | Operation::GetPart { bucket, .. }

@@ -18,7 +18,7 @@ impl Service {
     /// it.
     pub(crate) fn needs_local_fallback(&self, operation: &Operation) -> bool {
         matches!(operation, Operation::ListUploadEntries { .. })
-            && self.proposer.release() < release::V0_2
+            && !self.proposer.all_support(release::V0_2)
     }
 
     /// Carries out [`Operation::ListUploadEntries`] by paging through plain upload listings.

@@ -1,6 +1,8 @@
-//! The first step of a bucket's creation, when it comes from a former leader.
+//! Changes of buckets that come from a former leader.
 
 use super::*;
+use crate::proposer::Failure;
+use crate::serving::service::BlockGuard;
 use metadata_state::{AnyChange, Outcome};
 use protocol::metadata::Versioning;
 
@@ -48,5 +50,35 @@ fn creation_skips_the_id_of_an_interrupted_one() {
         let id = world.bucket("n1", "second").await;
         assert!(id > taken && world.shard_of(id) == world.shard_of(taken));
         assert_eq!(stored_bucket(&world, id), ("second".into(), false));
+    });
+}
+
+#[test]
+fn node_that_does_not_lead_redirects_bucket_changes() {
+    World::run(45, 2, |world| async move {
+        world.create_cluster(3).await;
+        world.bucket("n1", "photos").await;
+        let node = world.node(&world.other_than(&world.leader(0).unwrap()));
+        for operation in [
+            Operation::CreateBucket {
+                name: "videos".into(),
+                owner: String::new(),
+                hash_key: HashKey([3; 32]),
+                locked: false,
+            },
+            Operation::PutVersioning {
+                name: "photos".into(),
+                versioning: Versioning::Enabled,
+            },
+            Operation::DeleteBucket {
+                name: "photos".into(),
+            },
+        ] {
+            let (service, scope) = (node.parts.service.clone(), operation.scopes()[0]);
+            let (call, guard) = (operation.into(), BlockGuard::Unwitnessed);
+            let done = async move { service.execute(scope, call, guard).await };
+            let done = node.set.spawn_local(done).await.unwrap();
+            assert!(matches!(done, Err(Failure::NotLeader(_))), "{done:?}");
+        }
     });
 }

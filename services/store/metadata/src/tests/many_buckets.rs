@@ -96,6 +96,11 @@ fn usage_is_listed_beside_nodes_of_release_0_3() {
             buckets: vec![bucket],
         };
         assert_eq!(world.get(&leader, triggers).await, None);
+        let logins = request::ListSiteLogins { after: None };
+        assert_eq!(
+            world.get(&leader, logins).await.revision,
+            service.revision()
+        );
         let changed = states(&world, &leader, &[bucket], StateDetail::LastChange).await;
         assert!(changed[0].changed_ms.is_some());
         let (buckets, detail) = (vec![bucket], StateDetail::Footprint);

@@ -1,7 +1,8 @@
 //! The list of all policies.
 
 use super::*;
-use protocol::metadata::PolicyHolder;
+use protocol::metadata::{Hidden, PolicyHolder, UserChange};
+use protocol::site_login::SiteLogin;
 
 #[test]
 fn pages_contain_each_policy_once() {
@@ -66,4 +67,58 @@ fn policies_of_sites_can_be_left_out() {
     };
     let listed = query(&store, Operation::ListNonSitePolicies { after: None });
     assert_eq!(listed, Ok(expected));
+}
+
+#[test]
+fn logins_are_listed_without_passwords_or_missing_groups() {
+    let mut store = MemoryStore::default();
+    for group in ["choir", "board"] {
+        let change = UserChange::CreateGroup {
+            group: group.into(),
+        };
+        let fresh = FreshKey {
+            access_key: "unused".into(),
+            secret_key: Hidden("unused".into()),
+        };
+        run_at(&mut store, 1_000, AnyChange::Users { change, fresh }).unwrap();
+    }
+    let existing = crate::users::groups::list(&store).unwrap();
+    let login = |groups: &str| {
+        let (groups, exempt) = (groups.split(',').map(String::from).collect(), Vec::new());
+        Some(SiteLogin { groups, exempt }.to_setting(&existing))
+    };
+    let documents = [
+        login("choir,gone,board"),
+        Some("hash".into()),
+        None,
+        login("gone"),
+    ];
+    for (number, document) in (1..).zip(documents) {
+        let name = format!("site-{number}");
+        register(&mut store, number, &name, "").unwrap();
+        let change = Change::SetBucketSetting {
+            name,
+            bucket: BucketId(number),
+            kind: SettingKind::SitePassword,
+            document,
+        };
+        run(&mut store, change).unwrap();
+    }
+    let site = |name: &str| PolicyHolder::Bucket(name.into());
+    let open = (site("site-1"), "choir,board".to_owned());
+    let closed = (site("site-4"), String::new());
+    for (after, policies) in [
+        (None, vec![open, closed.clone()]),
+        (Some(site("site-1")), vec![closed]),
+    ] {
+        let expected = Reply::Policies {
+            revision: revision(&store).unwrap(),
+            policies,
+            next: None,
+        };
+        assert_eq!(
+            query(&store, Operation::ListSiteLogins { after }),
+            Ok(expected)
+        );
+    }
 }

@@ -14,13 +14,13 @@ pub(super) fn find<R: Rows>(rows: &R, name: &str) -> Checked<Group> {
     Ok(group.ok_or(MetadataError::NoSuchGroup))
 }
 
-pub(super) fn list<R: Rows>(rows: &R) -> Result<Outcome, Error> {
+pub(crate) fn list<R: Rows>(rows: &R) -> Result<Vec<Group>, Error> {
     let mut groups = Vec::new();
     scan_prefix(rows, &user_rows::group(""), |_, value| {
         groups.push(rows::decode(value, "group")?);
         Ok(ControlFlow::Continue(()))
     })?;
-    Ok(Ok(Reply::Groups(groups)))
+    Ok(groups)
 }
 
 pub(super) fn create<R: Rows>(

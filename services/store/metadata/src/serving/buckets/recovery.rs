@@ -72,6 +72,7 @@ impl Buckets {
             hash_key: HashKey(hash_key),
             versioned: bucket.versioned,
         };
-        self.register(register).await.map(drop)
+        self.register(register).await?;
+        Ok(())
     }
 }
