@@ -15,6 +15,7 @@ mod progress;
 mod repair;
 mod selection;
 pub(crate) mod staging;
+pub(crate) mod summary;
 mod users;
 mod volumes;
 
