@@ -86,6 +86,10 @@ def test_apply_starts_restored_applications(remains, tmp_path):
     (path / "home/apps/sql/motto").write_text("second")
     with new_cluster() as new:
         assert "trousseau apply DIR" in run(new, "backup", "restore", remains / "backup")
+        wait_until(lambda: new.visit("blog.localhost")[0] == 503, 30, new.log)
+        status, _, page = new.visit("sql.localhost", "/cgi-bin/sh", "POST")
+        assert status == 503 and b"The application is unavailable" in page
+        assert new.visit("other.localhost")[0] == 404
         plan = run(new, "plan", *arguments(path))
         assert "trusts the programs in the backup" in plan and "outdated" not in plan
         assert plan.index("~ settings") < plan.index("+ app sql") < plan.index("+ app blog") < plan.index("~ app sql")

@@ -187,7 +187,8 @@ pub(super) fn s3_frontend(&Facts { node, .. }: &Facts<'_>) -> s3_frontend::Setti
     }
 }
 
-pub(super) fn web(&Facts { node, policy, .. }: &Facts<'_>) -> web::Settings {
+pub(super) fn web(facts: &Facts<'_>) -> web::Settings {
+    let (node, policy) = (facts.node, facts.policy);
     let servers = policy.sites().map(|(site, server)| web::ServerSite {
         name: site.into(),
         service: server.into(),
@@ -210,6 +211,7 @@ pub(super) fn web(&Facts { node, policy, .. }: &Facts<'_>) -> web::Settings {
         trusted_proxies: node.trusted_proxies.iter().map(|one| one.0).collect(),
         login_ports: login_ports(node).unwrap_or_default(),
         servers: servers.collect(),
+        pending_sites: facts.pending_sites.to_vec(),
     }
 }
 

@@ -49,6 +49,7 @@ fn on_node(text: &str, extra: &[(&str, &str)], test: impl FnOnce(&Facts<'_>)) {
         platform,
         policy: &Policy::parse(manifests().into_iter().chain(extra.iter().copied())).unwrap(),
         is_in_setup: false,
+        pending_sites: &[],
         hosts: &[],
         identity: &Identity {
             name: "attic".into(),

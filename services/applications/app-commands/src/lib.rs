@@ -67,6 +67,9 @@ pub enum Command {
     /// has brought back, and that have not started yet.
     #[command(skip)]
     DescribeWithRestored(Vec<String>),
+    /// Reads the cluster's definitions after a restore, because a standalone node does not poll them.
+    #[command(skip)]
+    Sync,
 }
 
 /// An application, for `export` and `plan`. It has secrets.

@@ -13,6 +13,7 @@
 //! If power fails during a change, the previous version and its data stay intact.
 
 mod login_marks;
+mod pending_sites;
 mod shared_sandbox;
 
 use crate::Server;

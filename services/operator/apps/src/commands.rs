@@ -47,6 +47,7 @@ pub(crate) fn execute(context: Context<'_>, command: Command) -> Result<Output> 
         }
         Command::Describe(name) => Installer::describe(context, name.as_deref(), &[]),
         Command::DescribeWithRestored(names) => Installer::describe(context, None, &names),
+        Command::Sync => Installer::open(context).map(|_| Output::default()),
         Command::Flush(names) => Ok((String::new(), flush_all(context.data, &names)?.into())),
         Command::ReadRecipe(argument) => {
             let recipe = crate::recipes::find(context, &argument)?;

@@ -61,6 +61,7 @@ impl Catalogue for GuestReader {
             policy,
             programs,
             web: node_client::web_address::chosen_web(&self.data),
+            pending_sites: servers::Catalog(&self.data).pending_sites(),
             warnings,
         })
     }

@@ -70,6 +70,7 @@ fn restrict(data: &Path, command: &mut Command, may_run_services: bool) -> Resul
         | Command::Restore(_)
         | Command::Describe(_)
         | Command::DescribeWithRestored(_)
+        | Command::Sync
         | Command::Flush(_)
         | Command::ReadRecipe(_)
         | Command::Invalid(_) => Ok(()),

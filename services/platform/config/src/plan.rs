@@ -39,6 +39,7 @@ impl Node<'_> {
             }
         }
         (self.policy, self.state.applied.manifests) = (guests.policy, guests.manifests);
+        self.state.applied.pending_sites = guests.pending_sites;
         Ok(())
     }
 
@@ -216,6 +217,7 @@ impl Node<'_> {
             platform: state.platform,
             is_in_setup: state.is_in_setup,
             policy: &self.policy,
+            pending_sites: &state.applied.pending_sites,
             hosts: state.name_files.as_ref().map_or(&[], NameFiles::hosts),
             identity: &state.identity,
             node_key: state.node_key,

@@ -40,6 +40,8 @@ pub struct Facts<'a> {
     pub is_in_setup: bool,
     /// All manifests.
     pub policy: &'a Policy,
+    /// The sites of the cluster's applications that this node has not installed yet.
+    pub pending_sites: &'a [String],
     /// The entries of the host's `/etc/hosts`.
     pub hosts: &'a [(String, IpAddr)],
     /// What the data directory records about the node.

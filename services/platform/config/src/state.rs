@@ -53,6 +53,8 @@ pub struct State {
 pub struct Applied {
     /// The manifests of the guests: file name and text. Only an operator's command changes them.
     pub(crate) manifests: Vec<(String, String)>,
+    /// See [`crate::Facts::pending_sites`].
+    pub(crate) pending_sites: Vec<String>,
     /// The extra disks of the last plan; `None` before the first.
     pub(crate) disks: Option<Vec<Disk>>,
     /// Set while the settings are newer than the last plan: the processes that must restart.

@@ -70,8 +70,10 @@ pub struct Settings {
     pub trusted_proxies: Vec<IpNet>,
     /// The ports at which browsers reach sites with TLS. Empty if the node offers no login.
     pub login_ports: Vec<u16>,
-    /// The sites that are installed servers. This is the only setting that can change at runtime.
+    /// The sites that are installed servers. Only this setting and the next can change at runtime.
     pub servers: Vec<ServerSite>,
+    /// The sites of the cluster's applications that this node has not installed yet.
+    pub pending_sites: Vec<String>,
 }
 
 /// A site that is an installed server.
@@ -124,10 +126,12 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let pool = ThreadPool::start(&shared, request::Web)?;
     let limits = pool.limits();
     SITES.replace(settings.servers, limits);
+    *SITES.pending() = settings.pending_sites;
     pool.serve_with_updates(listener, (door, bus), &supervisor, |mut given| {
         let settings: Settings =
             given.parsed_with(ENCODED_SETTINGS, |text| serde_json::from_str(text))?;
         SITES.replace(settings.servers, limits);
+        *SITES.pending() = settings.pending_sites;
         Ok(())
     })
 }

@@ -228,7 +228,10 @@ impl<'a> WebRequest<'a> {
         }
         let response = self.serve_objects().await;
         match response.status().is_client_error() || !self.may_get_file() {
-            true => self.call_function(body, true).await.unwrap_or(response),
+            true => match self.call_function(body, true).await {
+                Some(response) => response,
+                None => self.or_unavailable(response),
+            },
             false => response,
         }
     }

@@ -20,6 +20,7 @@ pub(crate) struct Sites {
     /// Incremented on each change, so that a thread can validate its copy without locking.
     revision: AtomicU64,
     all: Mutex<Vec<Arc<Site>>>,
+    pending: Mutex<Vec<String>>,
 }
 
 /// One site. Assigning its name to another server, or a new password or login, replaces the entry.
@@ -54,6 +55,7 @@ impl Sites {
         Self {
             revision: AtomicU64::new(0),
             all: Mutex::new(Vec::new()),
+            pending: Mutex::new(Vec::new()),
         }
     }
 
@@ -64,6 +66,11 @@ impl Sites {
     pub(crate) fn lock(&self) -> MutexGuard<'_, Vec<Arc<Site>>> {
         // A panic ends the process.
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// See [`crate::Settings::pending_sites`].
+    pub(crate) fn pending(&self) -> MutexGuard<'_, Vec<String>> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Replaces the table. Unchanged sites keep their connections; all other connections are

@@ -17,6 +17,8 @@ pub struct Guests {
     pub programs: Vec<(String, Option<OwnedFd>)>,
     /// The web listener address that a command chose because none was configured.
     pub web: Option<SocketAddr>,
+    /// The sites of the cluster's applications that this node has not installed yet.
+    pub pending_sites: Vec<String>,
     /// One message for each guest that was left out.
     pub warnings: Vec<String>,
 }

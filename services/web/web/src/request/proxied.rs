@@ -4,6 +4,7 @@ use super::WebRequest;
 use crate::forward::{self, RequestBody, Transport};
 use crate::login::{self, Checked, Visitor};
 use crate::proxy::Server;
+use crate::sites::SITES;
 use crate::{password, programs, protection, server_password};
 use http::header::AUTHORIZATION;
 use http::request::Parts;
@@ -55,6 +56,17 @@ impl WebRequest<'_> {
             protection::mark_private(&mut response);
         }
         Some(response)
+    }
+
+    /// Replaces the error for a site whose application this node has not installed yet, because
+    /// clients take it as permanent. A bucket of that name keeps its pages and its password prompt.
+    pub(super) fn or_unavailable(&self, response: Response) -> Response {
+        let status = response.status();
+        let is_error = status.is_client_error() && status != StatusCode::UNAUTHORIZED;
+        match is_error && SITES.pending().contains(&self.bucket) {
+            true => forward::unavailable("it has not started yet"),
+            false => response,
+        }
     }
 
     /// `None` if the path names no function.

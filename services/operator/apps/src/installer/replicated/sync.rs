@@ -11,12 +11,15 @@ use protocol::applications::VolumeSpec;
 use protocol::cluster::NodeKey;
 use protocol::volumes::Header;
 use servers::{Catalog, Server, State};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Reading a definition takes a round trip to the leader. With more applications than this, a sync
 /// reads only those that have changed, unless the trusted members have changed, too.
 const FULL_SYNC_MAX: usize = 16;
+
+/// Limits what unsigned definitions can add to the settings of `web`.
+const PENDING_SITES_MAX: usize = 256;
 
 /// Applies the cluster's definitions, after one of them has changed.
 pub(crate) fn run(context: Context<'_>, may_run_services: bool) -> Result<()> {
@@ -60,6 +63,9 @@ impl Installer<'_> {
         let context = self.context;
         let headers = Records { context, timeout }.headers()?;
         if let Err(why) = self.end_login_changes() {
+            crate::progress::warn(&why.to_string());
+        }
+        if let Err(why) = self.announce_pending_sites(&headers) {
             crate::progress::warn(&why.to_string());
         }
         let mut names = BTreeSet::from_iter(headers.keys().cloned());
@@ -109,6 +115,30 @@ impl Installer<'_> {
             true => Ok(()),
             false => Err(Error::Sync(problems)),
         }
+    }
+
+    /// Makes `web` answer 503 for the applications that this node lacks: restored ones, and those
+    /// that it is about to download. An installed site takes precedence over this list.
+    fn announce_pending_sites(&self, headers: &BTreeMap<String, Header>) -> Result<()> {
+        let mut sites = Vec::new();
+        for (name, header) in headers {
+            if !header.is_installed || self.find(name).is_ok() {
+                continue;
+            }
+            match self.records().installed(name) {
+                Ok(Some(server)) => sites.extend(server.sites.into_iter().map(|one| one.name)),
+                // `sync_one` reports the damage.
+                Ok(None) | Err(Error::DamagedRecord) => {}
+                Err(why) => return Err(why),
+            }
+        }
+        sites.retain(|name| s3_wire::names::validate_bucket_name(name).is_ok());
+        sites.truncate(PENDING_SITES_MAX);
+        if sites != Catalog(self.data).pending_sites() {
+            self.change.set_pending_sites(&sites)?;
+            reload(self.data)?;
+        }
+        Ok(())
     }
 
     fn has_applied(&self, name: &str, header: &Header) -> bool {
