@@ -61,6 +61,23 @@ def test_update_needs_no_original_files_and_does_not_move(cluster, tmp_path):
     assert [row["version"] for home in cluster for row in home.run_json("app", "list")] == [2, 2, 2]
 
 
+def test_apply_spreads_only_its_new_applications(cluster, tmp_path):
+    first, names, declared = cluster[0], ["one", "two"], ""
+    for name in names:
+        (files := tmp_path / "apps" / name).mkdir(parents=True)
+        shell_image(files / "shell.tar")
+        declared += f'[app.{name}]\nsources = ["shell.tar"]\nsite = ["{name}"]\ndisk = "128MiB"\nsingle_user = true\n'
+    (tmp_path / "cluster.toml").write_text(declared)
+    applied = first.trousseau("apply", tmp_path, "--yes", within=300)
+    assert applied.returncode == 0, applied.stderr
+    assert owner(cluster, "one") != owner(cluster, "two"), applied.stderr
+    assert run(first, "two", "echo here") == "here"
+
+    first.run_json("app", "move", "two", f"n{owner(cluster, 'one')}")
+    first.run_json("apply", tmp_path, "--yes")
+    assert owner(cluster, "one") == owner(cluster, "two")
+
+
 @pytest.mark.long
 def test_failed_update_from_another_node_is_undone(cluster, tmp_path):
     install_project(cluster[0], "shop", tmp_path / "shop")

@@ -317,6 +317,7 @@ def test_laptop_rebuilds_a_cluster_of_three(tmp_path, is_interrupted):
                 assert any(b"the data of wiki with" in line for line in restore.stdout)
         restored = laptop.json("backup", "restore", *target)
         assert (restored["applications"], restored["withheld"]) == (["db", "wiki"], [])
+        assert len({one["node"] for one in new[0].run_json("placement")["applications"]} - {None}) == 2
         plan = laptop.run("plan", "home", "--secrets", secrets, "--check")
         assert (plan.returncode, plan.stdout) == (0, MATCHES), plan.stderr
 

@@ -104,9 +104,20 @@ impl StoreOptions {
         });
         let mut report = report.map_err(String::from)?;
         if !arguments.is_dry_run {
+            announce_volumes(&shared.data, &report);
             restore_applications(&shared.data, &arguments, &mut report);
         }
         Ok(show_report(report, shared.json))
+    }
+}
+
+/// Makes the sites of restored applications answer 503 until these start.
+fn announce_volumes(data: &Path, report: &Report) {
+    let buckets = report.facts.get("buckets").and_then(Value::as_array);
+    let mut names = buckets.into_iter().flatten().filter_map(Value::as_str);
+    if names.any(|name| protocol::volumes::application_of(name).is_some()) {
+        // Any later change of an application does this, too.
+        let _ = manage_guests(data, Command::Sync);
     }
 }
 
@@ -117,6 +128,7 @@ fn restore_applications(data: &Path, arguments: &Arguments, report: &mut Report)
         return;
     };
     let (backup, mut has_failed) = (field(&report.facts, "backup"), false);
+    let mut started = Vec::new();
     for name in names.iter().filter_map(Value::as_str) {
         let mut options = AppRestoreOptions {
             name: name.into(),
@@ -128,7 +140,10 @@ fn restore_applications(data: &Path, arguments: &Arguments, report: &mut Report)
         options.server.yes = !std::io::stdin().is_terminal();
         let command = ApplicationCommand::App(Box::new(AppCommand::Restore(options)));
         match manage_guests(data, Command::Application(command)) {
-            Ok((text, _)) => report.lines.push(text.trim_end().into()),
+            Ok((text, _)) => {
+                report.lines.push(text.trim_end().into());
+                started.push(name.to_owned());
+            }
             Err(Error::Failed(why) | Error::Usage(why)) => {
                 warn(&format!("{name}: {why}"));
                 report.lines.push(format!(
@@ -147,4 +162,5 @@ fn restore_applications(data: &Path, arguments: &Arguments, report: &mut Report)
         report.lines.push(format!("Run this command again before the applications are used, because the end of the restore was not recorded: {why}"));
         report.is_success = false;
     }
+    cluster_directory::spread(data, manage_guests, &started);
 }

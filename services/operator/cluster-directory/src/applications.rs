@@ -200,6 +200,9 @@ impl<'a> Planner<'a> {
                 };
                 self.plan.restarts.push(format!("{subject}{extent}"));
             }
+            if old.is_none() {
+                self.plan.new_applications.push(new.name.clone());
+            }
             command.sources = project.arguments(needs_sources(old, &new));
             let install = ApplicationCommand::Install(Box::new(command));
             self.plan

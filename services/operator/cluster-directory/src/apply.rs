@@ -45,14 +45,18 @@ pub(crate) fn run(node: Node<'_>, plan: Plan, sign_with: Option<&str>) -> Result
     let (mut text, mut facts) = plan.output();
     let mut generated_keys = Vec::new();
     let mut previous = String::new();
-    for (subject, step) in plan.steps {
+    let outcome: Result<()> = plan.steps.into_iter().try_for_each(|(subject, step)| {
         if subject != previous {
             notice(&format!("Applying: {subject}\n"));
             previous.clone_from(&subject);
         }
         let key = perform(node, step, sign_with).map_err(|why| Error::Step(subject, why.into()))?;
         generated_keys.extend(key);
-    }
+        Ok(())
+    });
+    // Also after a failed step, because the next plan will not count these as new.
+    crate::spread(node.data, node.manage, &plan.new_applications);
+    outcome?;
     console::report::insert(&mut facts, "generated_keys", generated_keys);
     if !plan.changes.is_empty() {
         text = format!("Applied {}.\n", count(plan.changes.len(), "change"));

@@ -15,9 +15,12 @@ mod rebuild;
 mod rights;
 mod secrets;
 mod settings;
+mod spread;
 mod store;
 #[cfg(test)]
 mod tests;
+
+pub use spread::spread;
 
 use command_syntax::local;
 use node_client::output::{self, Output};
@@ -104,10 +107,13 @@ pub struct Node<'a> {
     /// The manifests of the built-in services.
     pub built_in: manifests::BuiltIn<'a>,
     /// Runs a command of `apps`.
-    pub manage: fn(&Path, app_commands::Command) -> Result<Output, output::Error>,
+    pub manage: Manage,
     /// Sends a `config` command with the proof or the signature that it needs.
     pub configure: Call,
 }
+
+/// See [`Node::manage`].
+type Manage = fn(&Path, app_commands::Command) -> Result<Output, output::Error>;
 
 /// See [`node_client::control::call`].
 type Call = fn(&Path, &[String], bool, Option<String>) -> Result<(u8, String), output::Error>;

@@ -29,6 +29,9 @@ pub(crate) struct Plan {
     /// Whether an application is among those that wait.
     #[serde(skip)]
     pub(crate) lacks_application: bool,
+    /// The applications that the steps start for the first time in this cluster.
+    #[serde(skip)]
+    pub(crate) new_applications: Vec<String>,
     /// In the order of their execution, each with the subject of its change.
     #[serde(skip)]
     pub(crate) steps: Vec<(String, Step)>,

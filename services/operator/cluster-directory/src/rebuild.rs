@@ -56,6 +56,7 @@ fn start(directory: &Directory, saved: &Server, plan: &mut Plan) {
     if let Some(Ok(declared)) = app.map(|app| option_table::parse(&app.options)) {
         (command.server.wait, command.server.watch) = (declared.server.wait, declared.server.watch);
     }
+    plan.new_applications.push(saved.name.clone());
     plan.steps.push((subject, Step::StartRestored(command)));
 }
 
