@@ -169,7 +169,7 @@ class TestOneNode:
         assert "outdated" in directory.run("apply", "--plan", plan["id"], status=1)
         assert node.run_json("caps", "--can", "wiki/web", "outside:internet")["can"]
         directory.run("apply", "--plan", json.loads(directory.run("plan", "--json"))["id"])
-        assert "outside:internet" not in node.run_json("caps", "--can", "wiki/web", "spawn")["reachable"]
+        assert not node.run_json("caps", "--can", "wiki/web", "outside:internet")["can"]
         assert directory.run("plan", "--check") == MATCHES
 
     def test_secrets_rotate(self, node, directory):

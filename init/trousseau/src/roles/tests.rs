@@ -85,6 +85,9 @@ fn reachability_is_proved_or_disproved() {
         policy.can("s3-frontend", "nowhere"),
         Reach::Unknown("nowhere".into())
     );
+    for target in manifests::OUTSIDE {
+        assert!(matches!(policy.can("pages", target), Reach::Never(_)));
+    }
 }
 
 #[test]

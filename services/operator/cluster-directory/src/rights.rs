@@ -4,7 +4,7 @@
 use crate::Result;
 use crate::directory::Directory;
 use crate::format::{Access, Bucket, Cluster, Document, Key, items, word};
-use manifests::{BuiltIn, Policy, Reach};
+use manifests::{BuiltIn, OUTSIDE, Policy, Reach};
 use s3_wire::policy::PolicyOwner;
 use serde::Serialize;
 use servers::Server;
@@ -12,13 +12,6 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 const EVERYBODY: &str = "everybody";
-/// These names exist even if no manifest mentions them.
-const OUTSIDE: [&str; 4] = [
-    "outside:internet",
-    "outside:host",
-    "outside:s3",
-    "outside:any-udp",
-];
 
 /// One state of the cluster.
 pub(crate) struct World<'a> {
@@ -167,12 +160,7 @@ impl<'a> World<'a> {
             .can(&self.policy.full_name(from), &self.policy.full_name(never))
         {
             // A named host can be on the internet, too.
-            Reach::Never(_) | Reach::Unknown(_) if never == "outside:internet" => {
-                self.reach(from, "outside:host")
-            }
-            Reach::Unknown(name) if name != from && OUTSIDE.contains(&name.as_str()) => {
-                Reach::Never(BTreeSet::new())
-            }
+            Reach::Never(_) if never == "outside:internet" => self.reach(from, "outside:host"),
             reach => reach,
         }
     }

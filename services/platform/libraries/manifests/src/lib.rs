@@ -34,6 +34,6 @@ pub use outside::{
     port_of_any_host,
 };
 pub use policy::{
-    APP_SPAWNER, BuiltIn, ELSEWHERE, ENCODED_SETTINGS, GUEST_MANIFESTS, Policy, Reach,
+    APP_SPAWNER, BuiltIn, ELSEWHERE, ENCODED_SETTINGS, GUEST_MANIFESTS, OUTSIDE, Policy, Reach,
     SERVICE_RANK_MIN, STRANGER, UNAVAILABLE_PREFIX, VOLUME_MOUNT,
 };

@@ -2,7 +2,7 @@
 
 mod graph;
 
-pub use graph::Reach;
+pub use graph::{OUTSIDE, Reach};
 
 use crate::manifest::RESERVED_PREFIX;
 use crate::{Call, Diagnostic, EndpointRange, Grant, Manifest, ManifestError, Outside, Serve};

@@ -9,6 +9,14 @@ use protocol::server_connections::LDAP_SERVICE;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
+/// The outside targets of applications. These names exist even if no manifest mentions them.
+pub const OUTSIDE: [&str; 4] = [
+    "outside:internet",
+    "outside:host",
+    "outside:s3",
+    "outside:any-udp",
+];
+
 /// Whether a process can ever reach a target.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Reach {
@@ -269,7 +277,7 @@ impl Policy {
                     .iter()
                     .any(|(reached, _)| reached == to)
         });
-        if !mentioned {
+        if !mentioned && !OUTSIDE.contains(&to) {
             return Reach::Unknown(to.into());
         }
         let mut parents: BTreeMap<String, (String, String)> = BTreeMap::new();
