@@ -198,21 +198,15 @@ impl Command {
         })
     }
 
-    /// Parses the words after `server`. `install` without a source installs the uploaded file.
-    /// With `--recipe`, only the source `-` does.
+    /// Parses the words after `server`. The uploaded file can replace the source of `install`.
     pub fn parse_remote(mut words: Vec<String>) -> Self {
         let mut options = words.iter().take_while(|word| *word != "--");
         if options.any(|word| word.starts_with("--passphrase-file")) {
             return Self::Invalid("--passphrase-file does not apply to applications".into());
         }
-        let mut options = words.iter().take_while(|word| *word != "--");
-        let has_recipe = options.any(|word| word.split('=').next() == Some("--recipe"));
-        let takes_upload = match &words[..] {
-            [first, second, ..] if first == "install" => {
-                second == "-" || second.starts_with('-') && !has_recipe
-            }
-            _ => false,
-        };
+        let takes_upload = words.split_first().is_some_and(|(first, arguments)| {
+            first == "install" && command_syntax::install_takes_upload(arguments)
+        });
         if takes_upload && words.get(1).is_some_and(|word| word != "-") {
             words.insert(1, "-".into()); // The parser requires a source.
         }

@@ -15,16 +15,13 @@ const CHUNK_BYTES: usize = 24_000;
 /// The maximum number of inputs queued while a chunk is sent. Beyond that, the client blocks.
 pub(crate) const INPUTS_MAX: usize = 8;
 
-/// Whether the command starts a job that needs a file. The name of an image precedes the options.
+/// Whether the command starts a job that needs a file.
 pub(crate) fn is_for_job(line: &CommandLine) -> bool {
     let words = Vec::from_iter(line.words.iter().map(String::as_str));
     let mut options = words.iter().take_while(|word| **word != "--");
-    let has_recipe = options
-        .clone()
-        .any(|word| word.split('=').next() == Some("--recipe"));
     match words[..] {
         _ if options.any(|word| ["--help", "-h"].contains(word)) => false,
-        ["app", "install", first, ..] => first == "-" || first.starts_with('-') && !has_recipe,
+        ["app", "install", ref arguments @ ..] => command_syntax::install_takes_upload(arguments),
         ["service", "run" | "install", _, ..] => true,
         _ => false,
     }

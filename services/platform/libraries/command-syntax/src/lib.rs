@@ -22,11 +22,13 @@ mod parse;
 mod spellings;
 #[cfg(test)]
 mod tests;
+mod upload;
 
 pub use help::{examples, is_runnable, runnable_commands, synopsis};
 pub use listing::{Spellings, listing};
 pub use parse::{Parsed, Rejection, parse};
 pub use spellings::{Place, Spelling, sections, word_before_secrets};
+pub use upload::install_takes_upload;
 
 use clap::builder::CommandExt;
 use clap::{Command, Subcommand};
