@@ -314,6 +314,15 @@ def test_bad_aliases_are_explained(aliases, error):
     assert result.returncode == 1 and error in result.stderr.decode()
 
 
+def test_bad_aliases_fail_the_update_without_retries(cluster, ana):
+    result = cluster[0].trousseau("app", "set", "mail", "--env=ALIASES=board", "--yes", within=180)
+    output = result.stdout + result.stderr
+    assert result.returncode == 1 and "ALIASES: expected an entry" in output, output
+    assert "check exited with status 1" in output
+    ana.receive(b"the old aliases apply", to=f"postmaster@{DOMAIN}")
+    wait_for(ana, b"the old aliases apply")
+
+
 @pytest.mark.long
 def test_direct_delivery_follows_the_mx_record(tmp_path):
     with (

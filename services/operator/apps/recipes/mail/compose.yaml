@@ -22,7 +22,7 @@ services:
   smtp:
     <<: *container
     entrypoint: [python3, /recipe/start_smtp.py]
-    environment:
+    environment: &answers
       <<: *names
       POSTMASTER: ${POSTMASTER:?a member}
       ALIASES: ${ALIASES:-}
@@ -45,6 +45,19 @@ services:
       - {source: start_smtp.py, target: /recipe/start_smtp.py}
       - {source: main.cf, target: /recipe/main.cf}
       - {source: master.cf, target: /recipe/master.cf}
+
+  # An invalid answer fails the installation or update at once, whereas smtp would be restarted.
+  check:
+    <<: *container
+    entrypoint: [python3, /recipe/start_smtp.py, --check]
+    environment: *answers
+    restart: "no"
+    user: "5001:5001"
+    network_mode: none
+    mem_limit: 128m
+    healthcheck: {disable: true}
+    configs:
+      - {source: start_smtp.py, target: /recipe/start_smtp.py}
 
   imap:
     <<: *container

@@ -1,4 +1,4 @@
-"""Checks the answers, writes the settings of Postfix, and runs it."""
+"""Checks the answers, writes the settings of Postfix, and runs it. `--check` only checks."""
 
 import os
 import re
@@ -55,9 +55,8 @@ def delivery_settings() -> dict[str, str]:
     }
     if not (os.environ["SMTP_USER"] or os.environ["SMTP_PASSWORD"]):
         return settings
-    user, password = answer("SMTP_USER", r"[^\s:]+", "a user name"), answer("SMTP_PASSWORD", ".+", "one line of text")
-    (SETTINGS / "relay").touch(0o600)
-    (SETTINGS / "relay").write_text(f"{relay} {user}:{password}\n")
+    answer("SMTP_USER", r"[^\s:]+", "a user name")
+    answer("SMTP_PASSWORD", ".+", "one line of text")
     return settings | {
         "smtp_sasl_auth_enable": "yes",
         "smtp_sasl_security_options": "noanonymous",
@@ -73,9 +72,12 @@ def main() -> None:
     domain = answer("DOMAIN", rf"[a-z0-9-]+\.{HOST}", "a domain in lower case, such as example.org")
     host = os.environ["SITE"].partition(":")[0]
     settings = {"mydomain": domain, "myhostname": host} | delivery_settings()
+    aliases = alias_table(domain)
+    if sys.argv[1:] == ["--check"]:
+        return
+
     members = {"server_host": os.environ["LDAP_URL"], "search_base": os.environ["LDAP_USERS_DN"], "version": "3"}
     members |= {"bind": "no", "domain": domain, "query_filter": "(uid=%u)", "result_attribute": "uid"}
-    aliases = alias_table(domain)
     shadowed = [name for name, targets in aliases.items() if name not in targets.split(",")]
     files = {
         "main.cf": Path("/recipe/main.cf").read_text() + assignments(settings),
@@ -85,6 +87,9 @@ def main() -> None:
         "aliases": "".join(f"{name}@{domain} {targets}\n" for name, targets in aliases.items()),
         "shadowed": "".join(f"{name} REJECT {name}@{domain} is not owned by user {name}\n" for name in shadowed),
     }
+    if user := os.environ["SMTP_USER"]:
+        (SETTINGS / "relay").touch(0o600)
+        files["relay"] = f"{settings['relayhost']} {user}:{os.environ['SMTP_PASSWORD']}\n"
     for directory in (SETTINGS, QUEUE):
         directory.chmod(0o755)
     for name, text in files.items():

@@ -19,13 +19,16 @@ use std::path::Path;
 use std::time::Duration;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(45);
+/// Short, because a failed update is taken back only afterwards.
+const TAIL_TIMEOUT: Duration = Duration::from_secs(2);
+const TAIL_LINES: usize = 5;
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
 /// The last lines of an application, as far as they fit into `bytes_max` of JSON.
 pub fn read_log(data: &Path, options: &LogsOptions, bytes_max: usize) -> Result<Output> {
     let (name, mut lines) = (&options.name, Vec::new());
     match stored_query(data, options)? {
-        Some(mut query) => each_line(data, name, &mut query, &mut |line| {
+        Some(mut query) => each_line(data, name, &mut query, READ_TIMEOUT, &mut |line| {
             lines.push(line);
             true
         })?,
@@ -55,7 +58,7 @@ pub fn follow_log(data: &Path, options: &LogsOptions, is_json: bool) -> Result<b
     };
     loop {
         let mut is_open = true;
-        let result = each_line(data, &options.name, &mut query, &mut |line| {
+        let result = each_line(data, &options.name, &mut query, READ_TIMEOUT, &mut |line| {
             let line = if is_json {
                 json!(line).to_string()
             } else {
@@ -76,6 +79,22 @@ pub fn follow_log(data: &Path, options: &LogsOptions, is_json: bool) -> Result<b
             Ok(()) => (query.follows, query.count) = (true, usize::MAX),
         }
     }
+}
+
+/// The last lines of a container on any node, for the message about its failure.
+pub(crate) fn container_tail(data: &Path, name: &str, container: &str) -> Result<String> {
+    let mut query = Query {
+        container: Some(container.into()),
+        after_us: 0,
+        count: TAIL_LINES,
+        follows: false,
+    };
+    let mut text = String::new();
+    each_line(data, name, &mut query, TAIL_TIMEOUT, &mut |line| {
+        text.extend([line.as_str(), "\n"]);
+        true
+    })?;
+    Ok(text)
 }
 
 /// `None` if the application's lines are only in the log of this node.
@@ -107,11 +126,12 @@ fn each_line(
     data: &Path,
     name: &str,
     query: &mut Query,
+    timeout: Duration,
     show: &mut (dyn FnMut(String) -> bool + Send),
 ) -> Result<()> {
     let (request, timeout) = (
         Request::Log(query.clone()),
-        (!query.follows).then_some(READ_TIMEOUT),
+        (!query.follows).then_some(timeout),
     );
     let ((input, _), (lines, output)) = (io::pipe()?, io::pipe()?);
     std::thread::scope(move |threads| {

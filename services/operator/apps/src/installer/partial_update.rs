@@ -7,6 +7,7 @@
 use super::replicated::Placement;
 use super::{APPLICATION_TIMEOUT, Installer, watch};
 use crate::commands::list::crash_loops;
+use crate::commands::logs::container_tail;
 use crate::flush::wait_for_write_lag;
 use crate::progress::notice;
 use crate::running_application::call;
@@ -127,6 +128,8 @@ impl Installer<'_> {
             if names.is_empty() {
                 return Err(Error::Uncertain(why.into()));
             }
+            let tail = |container: &String| container_tail(self.data, name, container).ok();
+            notice(&String::from_iter(names.iter().map_while(tail)));
             let taken_back = Installer::open(self.context)
                 .and_then(|current| current.take_back(old, &new, names));
             Err(
