@@ -264,7 +264,14 @@ mod tests {
 
     #[test]
     fn each_built_in_recipe_parses_and_resolves() {
-        let local = Path::new(env!("CARGO_MANIFEST_DIR")).join("recipes");
+        // A copy, because recipes share files through links, which `read` refuses.
+        let copy = tempfile::tempdir().unwrap();
+        let local = copy.path().join("recipes");
+        let status = std::process::Command::new("cp")
+            .args(["-RL", concat!(env!("CARGO_MANIFEST_DIR"), "/recipes")])
+            .arg(&local)
+            .status();
+        assert!(status.unwrap().success());
         let recipes = read_all(&HostPath {
             name: local.clone(),
             local,

@@ -41,6 +41,7 @@ services:
       POSTGRES_PASSWORD: ${DB_PASSWORD}
     configs:
       - {source: start_database, target: /recipe/start-database.sh}
+      - {source: postgres, target: /recipe/postgres.sh}
     volumes:
       - db:/var/lib/postgresql/data
     tmpfs: [/tmp]
@@ -66,6 +67,7 @@ configs:
   logging: {file: ./logging.yaml}
   bucket_media: {file: ./bucket_media.py}
   start_database: {file: ./start-database.sh}
+  postgres: {file: ./postgres.sh}
   homeserver:
     content: |
       server_name: "${SERVER_NAME}"

@@ -61,6 +61,7 @@ services:
     tmpfs: [/tmp]
     configs:
       - { source: database, target: /recipe/database.sh }
+      - { source: postgres, target: /recipe/postgres.sh }
     restart: always
     mem_limit: 512m
     stop_grace_period: 30s
@@ -80,5 +81,6 @@ volumes:
 configs:
   apache: { file: ./apache.conf }
   database: { file: ./database.sh }
+  postgres: { file: ./postgres.sh }
   settings: { file: ./recipe.config.php }
   start: { file: ./start.sh }

@@ -9,6 +9,7 @@ services:
       PGHOST: /tmp
     configs:
       - {source: start, target: /recipe/start.sh}
+      - {source: postgres, target: /recipe/postgres.sh}
       - {source: database, target: /recipe/database.sh}
       - {source: access, target: /recipe/pg_hba.conf}
     volumes:
@@ -32,5 +33,6 @@ volumes:
 
 configs:
   start: {file: ./start.sh}
+  postgres: {file: ./postgres.sh}
   database: {file: ./database.sh}
   access: {file: ./pg_hba.conf}
