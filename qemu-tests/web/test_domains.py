@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import time
 
 import pytest
 
@@ -216,9 +217,11 @@ def test_checks_and_domains_of_a_user_are_limited(world):
     for number in range(20):
         ana.add(f"host{number}.limit.test")
     assert "limit is 20 domains" in ana.error("domain", "add", "more.limit.test", "--site", ana.site)
-    errors = [ana.error("domain", "verify", "host0.limit.test") for _ in range(12)]
-    assert ["too many checks" in error for error in errors] == [False] * 10 + [True] * 2
-    assert world.outside.queried_names.count("_trousseau.host0.limit.test") == 10
+    start, checks = time.monotonic(), 0
+    while "too many checks" not in ana.error("domain", "verify", "host0.limit.test"):
+        checks += 1
+        assert checks <= 10 + (time.monotonic() - start) / 6
+    assert world.outside.queried_names.count("_trousseau.host0.limit.test") == checks >= 10
 
 
 def test_namesake_does_not_inherit_a_proof(world, tmp_path):

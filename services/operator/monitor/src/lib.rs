@@ -11,15 +11,13 @@ use manifests::{BuiltIn, Destinations, ENCODED_SETTINGS};
 use protocol::bus::Accept;
 use protocol::inspect::TEXT_BYTES_MAX;
 use protocol::monitor::{ReportAnswer, ReportCall, Reports};
-use runtime::{Conversations, Given, Serve};
+use runtime::{Conversations, Given, IdleTimer, Serve};
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::time::Duration;
 use store_commands::{PublicAddress, monitoring};
-use tokio::sync::Notify;
-use tokio::time::timeout;
 
 /// The service's manifest.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
@@ -53,7 +51,7 @@ pub fn run(mut given: Given, settings: Settings, built_in: BuiltIn<'_>) -> Resul
         };
         let service = Rc::new(Service {
             console: console.clone(),
-            activity: Notify::new(),
+            idle: IdleTimer::new(IDLE_TIMEOUT),
         });
         let conversations = Conversations::of::<Reports, _>(service.clone());
         supervisor.ready("")?;
@@ -61,15 +59,15 @@ pub fn run(mut given: Given, settings: Settings, built_in: BuiltIn<'_>) -> Resul
             biased;
             stopped = runtime::supervise_with_updates(&supervisor, || true, update) => Ok(stopped?),
             ended = runtime::answer_door(door, conversations) => match ended? {},
-            () = service.idle() => Ok(()),
+            // Clients repeat a call that the exit aborts.
+            () = service.idle.wait(|| false) => Ok(()),
         }
     })
 }
 
 struct Service {
     console: Rc<ReadOnlyConsole>,
-    /// Notified by each call.
-    activity: Notify,
+    idle: IdleTimer,
 }
 
 /// The lines of metrics that a connection has not read yet.
@@ -88,7 +86,7 @@ impl Serve<Reports> for Service {
         call: ReportCall,
         _: Vec<OwnedFd>,
     ) -> (ReportAnswer, Vec<OwnedFd>) {
-        self.activity.notify_one();
+        self.idle.record_use();
         let answer = self.report(unread, call).await;
         let answer = answer.unwrap_or_else(|error| ReportAnswer::Failed(error.message()));
         (answer, Vec::new())
@@ -114,14 +112,6 @@ impl Service {
                 .ok_or_else(|| CommandError::Failed("monitor has restarted; try again".into()))?,
         };
         Ok(first_part(lines, unread))
-    }
-
-    /// Returns after [`IDLE_TIMEOUT`] without a call. Clients repeat a call that the exit aborts.
-    async fn idle(&self) {
-        while timeout(IDLE_TIMEOUT, self.activity.notified())
-            .await
-            .is_ok()
-        {}
     }
 }
 

@@ -12,7 +12,7 @@ use manifests::ENCODED_SETTINGS;
 use protocol::bus::Accept;
 use protocol::inspect::TEXT_BYTES_MAX;
 use protocol::self_service::{UserAnswer, UserCall, UserCommands};
-use runtime::{Conversations, Given, Serve, since_boot_ms};
+use runtime::{Conversations, Given, IdleTimer, Serve};
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::os::fd::OwnedFd;
@@ -25,7 +25,7 @@ use store_commands::{PublicAddress, WebConsoleSettings};
 pub const MANIFEST: &str = include_str!("../manifest.toml");
 
 /// The process stays for at least this long after a command.
-const IDLE_MS: u64 = 30_000;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The service's part of the node configuration.
 #[derive(Serialize, Deserialize)]
@@ -53,15 +53,16 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
         let service = Rc::new(Service {
             console: Console::for_self_service(bus, store_commands::APPLICATION)?,
             sessions: Rc::default(),
-            last_use_ms: Cell::new(since_boot_ms()),
+            idle: IdleTimer::new(IDLE_TIMEOUT),
         });
         let conversations = Conversations::of::<UserCommands, _>(service.clone());
+        let is_busy = || Rc::strong_count(&service.sessions) > 1;
         supervisor.ready("")?;
         tokio::select! {
             biased;
             stopped = runtime::supervise_with_updates(&supervisor, || true, update) => Ok(stopped?),
             ended = runtime::answer_door(door, conversations) => match ended? {},
-            () = service.idle() => Ok(()),
+            () = service.idle.wait_past(confined::rate_limits_end_ms, is_busy) => Ok(()),
         }
     })
 }
@@ -70,8 +71,7 @@ struct Service {
     console: Console,
     /// Each [`Session`] holds a clone.
     sessions: Rc<()>,
-    /// In milliseconds since boot.
-    last_use_ms: Cell<u64>,
+    idle: IdleTimer,
 }
 
 /// One connection, which lasts until its command has ended.
@@ -103,7 +103,7 @@ impl Serve<UserCommands> for Service {
         _: Vec<OwnedFd>,
     ) -> (UserAnswer, Vec<OwnedFd>) {
         let answer = Box::pin(self.advance(session, call)).await;
-        self.last_use_ms.set(since_boot_ms());
+        self.idle.record_use();
         let answer = answer.unwrap_or_else(|error| UserAnswer::Failed(error.message()));
         (answer, Vec::new())
     }
@@ -134,18 +134,5 @@ impl Service {
         let more = end < output.len();
         session.step.set(more.then_some(Step::Output(output, end)));
         Ok(UserAnswer::Output { text, more })
-    }
-
-    /// Returns when an exit would abort no command, and reset no rate limit.
-    async fn idle(&self) {
-        loop {
-            let end_ms = confined::rate_limits_end_ms().max(self.last_use_ms.get() + IDLE_MS);
-            let wait_ms = match end_ms.saturating_sub(since_boot_ms()) {
-                0 if Rc::strong_count(&self.sessions) == 1 => return,
-                0 => IDLE_MS,
-                left_ms => left_ms,
-            };
-            tokio::time::sleep(Duration::from_millis(wait_ms)).await;
-        }
     }
 }

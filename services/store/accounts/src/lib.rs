@@ -42,7 +42,7 @@ use protocol::bus::Accept;
 use provider::Provider;
 use registry::Registry;
 use runtime::log::LimitWarning;
-use runtime::{AbuseReports, Given, Serve, since_boot_ms, unix_ms};
+use runtime::{AbuseReports, Given, IdleTimer, Serve, since_boot_ms, unix_ms};
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
@@ -56,7 +56,7 @@ use tokio::sync::{Mutex, OnceCell, mpsc};
 pub const MANIFEST: &str = include_str!("../manifest.toml");
 
 /// The process stays for at least this long after a call.
-const IDLE_MS: u64 = 10_000;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 static PROVIDER_FAILURE: LimitWarning = LimitWarning::new();
 
@@ -127,7 +127,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
             hashing: Mutex::default(),
             creating_parent: Mutex::default(),
             running_calls: Cell::new(0),
-            needed_until_ms: Cell::new(since_boot_ms() + IDLE_MS),
+            idle: IdleTimer::new(IDLE_TIMEOUT),
         });
         tokio::task::spawn_local(service.clone().send_recovery_links(queue));
         supervisor.ready("")?;
@@ -136,7 +136,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
             stopped = runtime::serve::<Accounts, _>(door, supervisor, service.clone()) => {
                 stopped.map_err(Error::Runtime)
             }
-            () = service.idle() => Ok(()),
+            () = service.wait_until_idle() => Ok(()),
         }
     })
 }
@@ -155,15 +155,14 @@ struct Service {
     /// Held while a session for STS is created.
     creating_parent: Mutex<()>,
     running_calls: Cell<usize>,
-    /// In milliseconds since boot.
-    needed_until_ms: Cell<u64>,
+    idle: IdleTimer,
 }
 
 impl Serve<Accounts> for Service {
     type Session = ();
 
     fn connected(&self, _: Accept) {
-        self.stay_for(IDLE_MS);
+        self.idle.record_use();
     }
 
     async fn answer(
@@ -191,30 +190,17 @@ impl Serve<Accounts> for Service {
             PROVIDER_FAILURE.log(format_args!("{error}"));
         }
         self.running_calls.set(self.running_calls.get() - 1);
-        self.stay_for(IDLE_MS);
+        self.idle.record_use();
         (answer, Vec::new())
     }
 }
 
 impl Service {
     /// Returns when an exit would lose nothing.
-    async fn idle(&self) {
-        loop {
-            let end_ms = self.limits.borrow().end_ms();
-            let end_ms = end_ms.max(self.needed_until_ms.get());
-            let wait_ms = match end_ms.saturating_sub(since_boot_ms()) {
-                0 if self.running_calls.get() == 0 => return,
-                0 => IDLE_MS,
-                left_ms => left_ms,
-            };
-            tokio::time::sleep(Duration::from_millis(wait_ms)).await;
-        }
-    }
-
-    fn stay_for(&self, duration_ms: u64) {
-        let until_ms = self.needed_until_ms.get();
-        let until_ms = until_ms.max(since_boot_ms() + duration_ms);
-        self.needed_until_ms.set(until_ms);
+    async fn wait_until_idle(&self) {
+        let end_ms = || self.limits.borrow().end_ms();
+        let is_busy = || self.running_calls.get() > 0;
+        self.idle.wait_past(end_ms, is_busy).await;
     }
 
     async fn tickets(&self) -> Result<&Tickets, AccountsError> {
@@ -224,7 +210,7 @@ impl Service {
     }
 
     async fn issue_ticket(&self, purpose: &str) -> Result<String, AccountsError> {
-        self.stay_for(TICKET_MS);
+        self.idle.stay_for(Duration::from_millis(TICKET_MS));
         Ok(self.tickets().await?.issue(purpose, TICKET_MS, unix_ms()))
     }
 
@@ -244,7 +230,7 @@ impl Service {
         let why = "this node has no OpenID Connect provider; see [oidc] in node.toml";
         let provider = self.provider.as_ref();
         let provider = provider.ok_or_else(|| AccountsError::Invalid(why.into()))?;
-        self.stay_for(provider::CACHE_DURATION.as_secs() * 1_000);
+        self.idle.stay_for(provider::CACHE_DURATION);
         Ok(provider)
     }
 

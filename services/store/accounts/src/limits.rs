@@ -4,14 +4,10 @@
 //! refuses a login: it only withdraws the free retries of each network. So attackers cannot lock
 //! a user out, and each of their networks gets one guess a minute.
 
-use members::Rate;
 use protocol::addresses::subscriber;
-use std::collections::BTreeMap;
+use runtime::{Rate, RateLimit};
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
-
-/// The maximum number of counters. A new one replaces the counter that would end first.
-const COUNTERS_MAX: usize = 16_384;
 
 const PER_ADDRESS: Rate = Rate {
     burst: 30,
@@ -38,33 +34,35 @@ const MAILS_PER_USER: Rate = Rate {
 #[derive(Default)]
 pub(crate) struct Limits {
     hasher: RandomState,
-    /// For each counter, the time at which it is back at zero.
-    counters: BTreeMap<u64, u64>,
+    counters: RateLimit<u64>,
 }
 
 impl Limits {
     /// The number of milliseconds until this address may try again; 0 if it may now.
     pub(crate) fn address_delay_ms(&self, address: IpAddr, now_ms: u64) -> u64 {
-        self.delay_ms(self.key(subscriber(address)), PER_ADDRESS, now_ms)
+        self.counters
+            .delay_ms(&self.key(subscriber(address)), PER_ADDRESS, now_ms)
     }
 
     pub(crate) fn count_failure(&mut self, address: IpAddr, now_ms: u64) {
-        self.count(self.key(subscriber(address)), PER_ADDRESS, now_ms);
+        self.counters
+            .count(self.key(subscriber(address)), PER_ADDRESS, now_ms);
     }
 
     /// The number of milliseconds until this address may try a password of this user again.
     pub(crate) fn password_delay_ms(&self, user: &str, address: IpAddr, now_ms: u64) -> u64 {
         let mut rate = PER_USER_AND_NETWORK;
-        if self.delay_ms(self.key(user), PER_USER, now_ms) > 0 {
+        if self.counters.delay_ms(&self.key(user), PER_USER, now_ms) > 0 {
             rate.burst = 1;
         }
-        self.delay_ms(self.key((user, network(address))), rate, now_ms)
+        self.counters
+            .delay_ms(&self.key((user, network(address))), rate, now_ms)
     }
 
     pub(crate) fn count_wrong_password(&mut self, user: &str, address: IpAddr, now_ms: u64) {
         let pair = self.key((user, network(address)));
-        self.count(pair, PER_USER_AND_NETWORK, now_ms);
-        self.count(self.key(user), PER_USER, now_ms);
+        self.counters.count(pair, PER_USER_AND_NETWORK, now_ms);
+        self.counters.count(self.key(user), PER_USER, now_ms);
     }
 
     /// Counts a request for a recovery link, or returns the milliseconds until one is allowed.
@@ -82,38 +80,16 @@ impl Limits {
     }
 
     fn take(&mut self, key: u64, rate: Rate, now_ms: u64) -> u64 {
-        let delay_ms = self.delay_ms(key, rate, now_ms);
-        if delay_ms == 0 {
-            self.count(key, rate, now_ms);
-        }
-        delay_ms
+        self.counters.admit(key, rate, now_ms).err().unwrap_or(0)
     }
 
     /// The time until which the counters must be kept.
     pub(crate) fn end_ms(&self) -> u64 {
-        self.counters.values().copied().max().unwrap_or(0)
+        self.counters.end_ms()
     }
 
     fn key(&self, of: impl Hash) -> u64 {
         self.hasher.hash_one(of)
-    }
-
-    fn delay_ms(&self, key: u64, rate: Rate, now_ms: u64) -> u64 {
-        let zero_ms = self.counters.get(&key).copied().unwrap_or(0);
-        rate.delay_ms(zero_ms, 1, now_ms)
-    }
-
-    fn count(&mut self, key: u64, rate: Rate, now_ms: u64) {
-        if self.counters.len() >= COUNTERS_MAX && !self.counters.contains_key(&key) {
-            let first = self.counters.iter().min_by_key(|(_, zero_ms)| **zero_ms);
-            if let Some((&first, _)) = first {
-                self.counters.remove(&first);
-            }
-        }
-        let zero_ms = self.counters.entry(key).or_default();
-        // The limit lets a user's count recover soon after an attack.
-        let limit_ms = rate.count(0, rate.burst + 1, now_ms);
-        *zero_ms = rate.count(*zero_ms, 1, now_ms).min(limit_ms);
     }
 }
 
@@ -164,11 +140,9 @@ mod tests {
     }
 
     #[test]
-    fn full_table_keeps_the_highest_counts() {
+    fn address_waits_after_thirty_failures() {
         let mut limits = Limits::default();
         (0..30).for_each(|_| limits.count_failure(address(0), 0));
-        (1..COUNTERS_MAX as u32 + 9).for_each(|at| limits.count_failure(address(at), 0));
-        assert_eq!(limits.counters.len(), COUNTERS_MAX);
         assert_eq!(limits.address_delay_ms(address(0), 0), 10_000);
         assert_eq!(limits.address_delay_ms(address(0), 10_000), 0);
     }

@@ -13,7 +13,7 @@ use protocol::backup_access::Access;
 use protocol::block::scope::OBJECT_BLOCKS;
 use protocol::metadata::scope::BACKUP;
 use protocol::wire;
-use runtime::{AsyncChannel, Bus, CallError, Given};
+use runtime::{AsyncChannel, Bus, CallError, Given, IdleTimer};
 use rustix::net::{Shutdown, SocketFlags, accept_with, shutdown};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -67,11 +67,12 @@ async fn accept(listener: &AsyncChannel, bus: &Bus) -> io::Result<()> {
         let permit = clients.clone().acquire_owned().await;
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let accepted = listener.readable(|listener| accept_with(listener, flags));
-        let socket = match tokio::time::timeout(IDLE_TIMEOUT, accepted).await {
-            Ok(socket) => socket?,
-            // The only permit in use is the one for the next client.
-            Err(_) if clients.available_permits() == CLIENTS_MAX - 1 => return Ok(()),
-            Err(_) => continue,
+        let idle = IdleTimer::new(IDLE_TIMEOUT);
+        let socket = tokio::select! {
+            biased;
+            socket = accepted => socket?,
+            // One permit is for the next client.
+            () = idle.wait(|| clients.available_permits() < CLIENTS_MAX - 1) => return Ok(()),
         };
         let bus = bus.clone();
         tokio::task::spawn_local(async move {

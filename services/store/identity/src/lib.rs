@@ -29,23 +29,21 @@ use protocol::bus::Accept;
 use protocol::identity::{Identity, IdentityAnswer, IdentityCall};
 use protocol::metadata::{Metadata, MetadataError, scope};
 pub use runtime::Error;
-use runtime::{Given, Link, RateLimit, Serve, since_boot_ms};
+use runtime::{Given, IdleTimer, Link, Rate, RateLimit, Serve, since_boot_ms};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::Notify;
-use tokio::time::timeout;
 
 /// The service's manifest.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
 
 const MINUTE_MS: u64 = 60_000;
-/// Longer than any call, and than the window of the rate limit.
+/// Longer than any call, and than the period of the rate limit.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 /// For each address outside the cluster, and for each user of an application.
-const REQUESTS_PER_MINUTE: u32 = 600;
+const REQUESTS: Rate = Rate::per_period(600, MINUTE_MS);
 
 /// The service's part of the node configuration.
 #[derive(Serialize, Deserialize)]
@@ -67,15 +65,14 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
             accounts: Link::in_scope(bus.clone(), accounts::SERVICE, accounts::SESSION_CHECKS),
             registry: Link::in_scope(bus, "metadata", scope::IDENTITY),
             keys: KeyCache::default(),
-            requests: RefCell::new(RateLimit::new(REQUESTS_PER_MINUTE, MINUTE_MS)),
-            activity: Notify::new(),
+            requests: RefCell::default(),
+            idle: IdleTimer::new(IDLE_TIMEOUT),
         });
-        let next_call = || timeout(IDLE_TIMEOUT, service.activity.notified());
         supervisor.ready("")?;
         tokio::select! {
             biased;
             stopped = runtime::serve::<Identity, _>(door, supervisor, service.clone()) => stopped,
-            () = async { while next_call().await.is_ok() {} } => Ok(()),
+            () = service.idle.wait(|| false) => Ok(()),
         }
     })
 }
@@ -86,7 +83,7 @@ struct Service {
     accounts: Link<Accounts>,
     keys: KeyCache,
     requests: RefCell<RateLimit>,
-    activity: Notify,
+    idle: IdleTimer,
 }
 
 impl Serve<Identity> for Service {
@@ -100,7 +97,7 @@ impl Serve<Identity> for Service {
         call: IdentityCall,
         _: Vec<OwnedFd>,
     ) -> (Result<IdentityAnswer, AccountsError>, Vec<OwnedFd>) {
-        self.activity.notify_one();
+        self.idle.record_use();
         (Box::pin(self.dispatch(call)).await, Vec::new())
     }
 }
@@ -125,7 +122,8 @@ impl Service {
 
     /// Counts a request against the rate limit.
     fn admit(&self, client: &str) -> Result<(), AccountsError> {
-        let admitted = self.requests.borrow_mut().admit(client, since_boot_ms());
+        let mut requests = self.requests.borrow_mut();
+        let admitted = requests.admit(client.into(), REQUESTS, since_boot_ms());
         admitted.map_err(AccountsError::throttled)
     }
 }

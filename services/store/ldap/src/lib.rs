@@ -28,8 +28,8 @@ use limits::{APPLICATION_CONNECTIONS_MAX, CONNECTIONS_MAX, Client};
 use protocol::bus::Accept;
 use protocol::server_connections::Port;
 use runtime::log::LimitWarning;
-use runtime::{Given, Serve};
-use std::cell::{Cell, RefCell};
+use runtime::{Given, IdleTimer, Serve};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -40,8 +40,8 @@ use tokio::net::UnixStream;
 /// The service's manifest.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
 
-/// The process exits after a whole interval without a connection.
-const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+/// The process exits if it has no connection, and no client has connected for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 static REFUSED_CONNECTION: LimitWarning = LimitWarning::new();
 
@@ -56,13 +56,13 @@ pub fn run(mut given: Given) -> Result<(), runtime::Error> {
         let service = Rc::new(Service {
             links: Rc::new(Links::new(bus)),
             clients: RefCell::default(),
-            was_used: Cell::new(true),
+            idle: IdleTimer::new(IDLE_TIMEOUT),
         });
         supervisor.ready("")?;
         tokio::select! {
             biased;
             stopped = runtime::serve::<Port, _>(door, supervisor, service.clone()) => stopped,
-            () = service.idle() => Ok(()),
+            () = service.idle.wait(|| service.connections() > 0) => Ok(()),
         }
     })
 }
@@ -71,15 +71,14 @@ struct Service {
     links: Rc<Links>,
     /// By the name of the application.
     clients: RefCell<BTreeMap<String, Rc<Client>>>,
-    /// In the current [`IDLE_INTERVAL`].
-    was_used: Cell<bool>,
+    idle: IdleTimer,
 }
 
 impl Serve<Port> for Service {
     type Session = Rc<Client>;
 
     fn connected(&self, accept: Accept) -> Rc<Client> {
-        self.was_used.set(true);
+        self.idle.record_use();
         let mut clients = self.clients.borrow_mut();
         let client = clients.entry(accept.client);
         Rc::clone(client.or_insert_with_key(|name| Rc::new(Client::new(name))))
@@ -121,11 +120,5 @@ impl Service {
     fn connections(&self) -> usize {
         let clients = self.clients.borrow();
         clients.values().map(|one| one.connections.get()).sum()
-    }
-
-    async fn idle(&self) {
-        while self.was_used.take() || self.connections() > 0 {
-            tokio::time::sleep(IDLE_INTERVAL).await;
-        }
     }
 }

@@ -1,6 +1,6 @@
 //! Keeps one application from using up the service.
 
-use members::Rate;
+use runtime::Rate;
 use std::cell::Cell;
 use tokio::sync::Mutex;
 

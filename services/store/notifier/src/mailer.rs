@@ -9,8 +9,7 @@ use crate::{Error, ReceiverSettings, mail};
 use outside::Tls;
 use protocol::bus::Accept;
 use protocol::mail::{Mail, SendMail};
-use runtime::{Bus, Given, Serve};
-use std::cell::Cell;
+use runtime::{Bus, Given, IdleTimer, Serve};
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::time::Duration;
@@ -25,14 +24,14 @@ const CONNECTIONS_MAX: usize = 4;
 /// Includes the wait for a connection.
 const SEND_TIMEOUT: Duration = Duration::from_secs(20);
 /// Longer than [`SEND_TIMEOUT`], so that no call is running at the exit.
-const IDLE_TIME: Duration = Duration::from_secs(25);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(25);
 
 struct Mailer {
     bus: Bus,
     tls: Tls,
     relay: MailRelay,
     connections: Semaphore,
-    was_called: Cell<bool>,
+    idle: IdleTimer,
 }
 
 /// Takes the descriptors, and answers calls until the service is idle.
@@ -52,20 +51,15 @@ pub fn run(mut given: Given, relay: Option<ReceiverSettings>) -> Result<(), Erro
             tls,
             relay,
             connections: Semaphore::new(CONNECTIONS_MAX),
-            was_called: Cell::new(true),
+            idle: IdleTimer::new(IDLE_TIMEOUT),
         });
-        let idle = async {
-            while mailer.was_called.take() {
-                tokio::time::sleep(IDLE_TIME).await;
-            }
-        };
         supervisor.ready("")?;
         tokio::select! {
             biased;
             stopped = runtime::serve::<Mail, _>(door, supervisor, mailer.clone()) => {
                 stopped.map_err(Error::Runtime)
             }
-            () = idle => Ok(()),
+            () = mailer.idle.wait(|| false) => Ok(()),
         }
     })
 }
@@ -81,7 +75,7 @@ impl Serve<Mail> for Mailer {
         call: SendMail,
         _: Vec<OwnedFd>,
     ) -> (Result<(), String>, Vec<OwnedFd>) {
-        self.was_called.set(true);
+        self.idle.record_use();
         (
             with_timeout(SEND_TIMEOUT, self.send(call)).await,
             Vec::new(),

@@ -13,40 +13,32 @@ use protocol::message::Message;
 use protocol::metadata::Bucket;
 use protocol::resolver::{DomainProofs, FindProofs};
 use protocol::wire::Conversation;
-use runtime::RateLimit;
+use runtime::{Rate, RateLimit};
 use serde_json::json;
 use std::cell::RefCell;
-use std::thread::LocalKey;
 
-/// The maximum number of DNS lookups of one user in a minute.
-const LOOKUPS_PER_MINUTE_MAX: u32 = 10;
-/// The maximum number of certificate orders that one user causes in a day. The CA limits the orders
-/// of the whole cluster.
-const ORDERS_PER_DAY_MAX: u32 = 20;
+/// The DNS lookups of one user.
+const LOOKUPS: Rate = Rate::per_period(10, 60_000);
+/// The certificate orders that one user causes. The CA limits the orders of the whole cluster.
+const ORDERS: Rate = Rate::per_period(20, 86_400_000);
 
 thread_local! {
-    static LOOKUPS: RefCell<RateLimit> =
-        const { RefCell::new(RateLimit::new(LOOKUPS_PER_MINUTE_MAX, 60_000)) };
-    static ORDERS: RefCell<RateLimit> =
-        const { RefCell::new(RateLimit::new(ORDERS_PER_DAY_MAX, 86_400_000)) };
+    /// By user, and by the interval that tells the two rates apart.
+    static USES: RefCell<RateLimit<(String, u64)>> = RefCell::default();
 }
 
 /// When the limits on users' domains have nothing left to remember, in milliseconds since boot.
 pub fn rate_limits_end_ms() -> u64 {
-    let lookups_ms = LOOKUPS.with_borrow(RateLimit::end_ms);
-    lookups_ms.max(ORDERS.with_borrow(RateLimit::end_ms))
+    USES.with_borrow(RateLimit::end_ms)
 }
 
 /// Counts one use by a user without a role.
-fn admit(
-    caller: &Caller,
-    limit: &'static LocalKey<RefCell<RateLimit>>,
-    what: &str,
-) -> Result<(), CommandError> {
+fn admit(caller: &Caller, rate: Rate, what: &str) -> Result<(), CommandError> {
     let Some(user) = caller.confined_user()? else {
         return Ok(());
     };
-    let admitted = limit.with_borrow_mut(|limit| limit.admit(user, runtime::since_boot_ms()));
+    let key = (user.to_owned(), rate.interval_ms);
+    let admitted = USES.with_borrow_mut(|uses| uses.admit(key, rate, runtime::since_boot_ms()));
     admitted.or_else(|wait_ms| {
         let wait = duration_up(wait_ms);
         fail(format!("too many {what}; try again in {wait}"))
@@ -82,7 +74,7 @@ pub(super) async fn verify(console: &Console, caller: &Caller, domain: &str) -> 
     let site = managed_site(console, caller, &claim.site).await?;
     let is_new = !is_attached(claim);
     if is_new {
-        admit(caller, &ORDERS, "new domains today")?;
+        admit(caller, ORDERS, "new domains today")?;
         take(console, claim, &site, holder.as_ref()).await?;
     }
     let certificate = request_certificate(console, caller, domain, is_new).await?;
@@ -101,7 +93,7 @@ async fn proved<'a>(
     domain: &str,
     claims: &'a [Claim],
 ) -> Result<Vec<&'a Claim>, CommandError> {
-    admit(caller, &LOOKUPS, "checks")?;
+    admit(caller, LOOKUPS, "checks")?;
     let call = FindProofs {
         domain: proof_parent(domain).into(),
     };
@@ -200,7 +192,7 @@ async fn request_certificate(
         CertificateState::Ordering => ordering.into(),
         CertificateState::None | CertificateState::Failed => {
             if !is_new {
-                admit(caller, &ORDERS, "certificate orders today")?;
+                admit(caller, ORDERS, "certificate orders today")?;
             }
             match certificates::order(console, domain).await {
                 Ok(_) => ordering.into(),

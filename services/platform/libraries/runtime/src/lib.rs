@@ -18,6 +18,7 @@ mod client;
 mod clock;
 mod given;
 pub mod heap;
+mod idle;
 pub mod log;
 mod operator;
 mod poll_server;
@@ -37,10 +38,11 @@ pub use channel::AsyncChannel;
 pub use client::{Bus, CallError, Client, Link};
 pub use clock::{since_boot_ms, unix_ms, until_tick};
 pub use given::{Error, Given, Supervisor};
+pub use idle::IdleTimer;
 pub use operator::ask_console;
 pub use poll_server::PollServer;
 pub use random::{random, random_u64};
-pub use rate_limit::RateLimit;
+pub use rate_limit::{Rate, RateLimit};
 pub use serve::{
     CALLS_MAX, Conversations, Serve, answer_door, event_loop, run, serve, serve_accepted,
     serve_all, supervise, supervise_with_handler, supervise_with_updates,

@@ -1,6 +1,6 @@
 //! What applications know about users, and which users may log in to them. The records are JSON
 //! values in the vault and in backups, so fields may only be added. The crate also has the
-//! encoding and the rate limit that `accounts`, `identity` and `ldap` share.
+//! encoding that the login services share.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
@@ -11,11 +11,9 @@ pub mod import;
 pub mod link;
 mod member;
 pub mod profile;
-mod rate;
 pub mod vault;
 
 pub use application::Application;
 pub use member::{find_member, login_name, to_member, user_name};
 pub use profile::Profile;
-pub use rate::Rate;
 pub use vault::Registry;

@@ -8,7 +8,7 @@ use protocol::identity::{
     Identity, IdentityAnswer, IdentityCall, Member, ProtectedSite, SERVICE, SITE_LOGINS,
 };
 use protocol::metadata::Hidden;
-use runtime::{Link, RateLimit};
+use runtime::{Link, Rate, RateLimit};
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -34,7 +34,7 @@ const CHECKS_MAX: usize = 1_024;
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How many calls the requests of one address may cause on one thread.
-const CALLS_PER_MINUTE: u32 = 3_000;
+const CALL_RATE: Rate = Rate::per_period(3_000, 60_000);
 
 /// A site and a cookie.
 type Key = Rc<(ProtectedSite, String)>;
@@ -49,7 +49,7 @@ struct Check {
 thread_local! {
     static LINK: std::cell::OnceCell<Rc<Link<Identity>>> = const { std::cell::OnceCell::new() };
     static CHECKS: RefCell<HashMap<Key, Rc<Check>>> = RefCell::default();
-    static CALLS: RefCell<RateLimit> = const { RefCell::new(RateLimit::new(CALLS_PER_MINUTE, 60_000)) };
+    static CALLS: RefCell<RateLimit> = RefCell::default();
 }
 
 /// A user with a valid cookie.
@@ -145,7 +145,8 @@ pub(crate) fn tick() {
 /// Counts a call against the rate limit of the request's address.
 pub(super) fn admit(request: &WebRequest<'_>) -> Result<(), AccountsError> {
     let address = protocol::addresses::subscriber(request.client.address).to_string();
-    let admitted = CALLS.with_borrow_mut(|calls| calls.admit(&address, runtime::since_boot_ms()));
+    let admitted =
+        CALLS.with_borrow_mut(|calls| calls.admit(address, CALL_RATE, runtime::since_boot_ms()));
     admitted.map_err(AccountsError::throttled)
 }
 
