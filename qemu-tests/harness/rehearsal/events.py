@@ -51,7 +51,6 @@ def replace(club, lost, finding):
     """Gives up a computer, and puts a new one into its home."""
     club.volunteer.follow(finding, "If it never comes back")
     lost.end()
-    club.world.restart_routers([lost])  # Otherwise its ports stay with the lost computer for ten minutes.
     club.world.buy_computer(lost.zone)
     club.volunteer.follow(club.volunteer.wait_for_finding("node-unused"), "To use it")
 

@@ -164,7 +164,7 @@ async fn read(
         let (answer, mut files) = client.call(&open, &[]).await?;
         match answer {
             Err(BlockError::Damaged) => return Ok(Vec::new()),
-            // The store has waited for other readers. The application needs another node.
+            // Other files have taken this node's reserve, so the application needs another node.
             Err(full @ BlockError::Full) => return Err(Error::Store(full.to_string()).into()),
             _ => {}
         }

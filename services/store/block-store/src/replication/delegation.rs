@@ -2,7 +2,7 @@
 //! replicates the block and owes its missing copies.
 
 use super::commit::Upload;
-use super::transfers::{SEND_TIMEOUT, unexpected_response};
+use super::transfers::{SEND_TIMEOUT, unexpected_response, unless_stalled};
 use super::{Lane, Replication, ScopedPin};
 use crate::disk::Disk;
 use crate::peers::PeerError;
@@ -11,6 +11,11 @@ use protocol::block::{BlockError, BlockId, BlockRef};
 use protocol::copies::{CopyAnswer, CopyCall};
 use std::future::ready;
 use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The next replica is tried when one has accepted nothing for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl<D: Disk> Replication<D> {
     /// Whether other nodes can store a client's block without this one.
@@ -54,7 +59,10 @@ impl<D: Disk> Replication<D> {
         is_volume: bool,
     ) -> Result<Result<(), BlockError>, PeerError> {
         let (id, lane) = (block.id, Lane::of(block.length, is_volume));
-        self.send(node, block, lane).await?;
+        let start = Instant::now();
+        let progress = || Some(self.last_progress(node, lane, start));
+        let sent = unless_stalled(STALL_TIMEOUT, progress, self.send(node, block, lane)).await;
+        sent.ok_or_else(|| PeerError::Unreachable("the transfer has stalled".into()))??;
         let call = CopyCall::Replicate { id, is_volume };
         match self.call_peer(node, call, SEND_TIMEOUT).await {
             Ok(CopyAnswer::Kept(_)) => Ok(Ok(())),

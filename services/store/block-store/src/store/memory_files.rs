@@ -9,13 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The size of all files. While a block is sent, the store needs twice its size in memory.
-const TOTAL_BYTES_MAX: usize = 6 * BLOCK_BYTES_MAX as usize;
+/// The size of all files of uploads, in full blocks. While a block is sent, the store needs twice
+/// its size in memory.
+const UPLOAD_BLOCKS_MAX: usize = 5;
+/// The same for volumes, which must not wait for slow uploads.
+const VOLUME_BLOCKS_MAX: usize = 1;
 /// How long a writer waits for the others. Shorter than client timeouts.
 const WAIT_MAX: Duration = Duration::from_secs(45);
 
 /// The memory for these files.
-pub(super) struct MemoryFiles(Arc<Semaphore>);
+pub(super) struct MemoryFiles {
+    uploads: Arc<Semaphore>,
+    volumes: Arc<Semaphore>,
+}
 
 /// One file, and its share of that memory.
 pub(super) struct MemoryFile {
@@ -25,13 +31,25 @@ pub(super) struct MemoryFile {
 
 impl MemoryFiles {
     pub(super) fn new() -> Self {
-        Self(Arc::new(Semaphore::new(TOTAL_BYTES_MAX)))
+        let memory = |blocks| Arc::new(Semaphore::new(blocks * BLOCK_BYTES_MAX as usize));
+        Self {
+            uploads: memory(UPLOAD_BLOCKS_MAX),
+            volumes: memory(VOLUME_BLOCKS_MAX),
+        }
     }
 
     /// Creates a file for `length` bytes. Also returns a descriptor for the client, against whose
     /// memory limit the written pages count.
-    pub(super) async fn create(&self, length: u32) -> Result<(MemoryFile, OwnedFd), BlockError> {
-        let share = self.0.clone().acquire_many_owned(length);
+    pub(super) async fn create(
+        &self,
+        length: u32,
+        is_volume: bool,
+    ) -> Result<(MemoryFile, OwnedFd), BlockError> {
+        let memory = match is_volume {
+            true => &self.volumes,
+            false => &self.uploads,
+        };
+        let share = memory.clone().acquire_many_owned(length);
         let Ok(Ok(share)) = tokio::time::timeout(WAIT_MAX, share).await else {
             return Err(BlockError::TooManyWriters);
         };

@@ -47,7 +47,7 @@ impl<D: Disk> Store<D> {
         match on_disk.await {
             Ok((number, file)) => Ok((number, Writer::Disk, file)),
             Err(BlockError::Full) if self.replication.can_delegate() => {
-                let (own, file) = self.memory_files.create(length).await?;
+                let (own, file) = self.memory_files.create(length, session.is_volume).await?;
                 let number = self.files.next_number(DATA_DIRECTORY);
                 Ok((number, Writer::Memory(own), file))
             }
