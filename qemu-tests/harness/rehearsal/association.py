@@ -37,6 +37,8 @@ class Association:
         self.volunteer.write_directory(recipes)
         self.volunteer.form_cluster()
         self.volunteer.apply()
+        nodes = [one["node"] for one in self.volunteer.placement()]
+        self.expect(len(set(nodes)) == len(recipes), f"the applications share nodes: {nodes}")
         self.wait_for_records()
 
     def move_in(self, size):

@@ -12,6 +12,7 @@ from samples import KIB, MIB, bytes_of, refused
 from .volunteer import ARCHIVIST
 
 VOTER_REPLACEMENT_S = 300
+FAILOVER_ALERT_S = 300
 DAMAGING_START = """[ ! -e "$PGDATA/damaged" ] || exit 1
 (sleep 45; touch "$PGDATA/damaged"; kill -QUIT $$) &
 """
@@ -161,10 +162,13 @@ def rolling_upgrade(club):
 
 
 def quiet_time(club, seconds):
+    """Begins after the alerts of earlier events. That about a failover can be two minutes late."""
+    failovers = [one["last_failover"] for one in club.volunteer.placement() if one["last_failover"]]
+    time.sleep(max([0, *(at_ms / 1000 + FAILOVER_ALERT_S - time.time() for _node, at_ms in failovers)]))
+    club.volunteer.wait(lambda: club.world.alerts[-1]["safe"], 'the last message is "All clear"')
     with club.event("quiet time"):
         before = len(club.world.alerts)
         time.sleep(seconds)
-        club.volunteer.wait(lambda: club.world.alerts[-1]["safe"], 'the last message is "All clear"')
         raised = [finding["what"] for alert in club.world.alerts[before:] for finding in alert["new"]]
         club.expect(not raised, f"alerts without an event: {raised}")
 

@@ -86,6 +86,9 @@ class Volunteer:
     def status(self):
         return json.loads(self.world[0].trousseau("status", "--json").stdout or "{}")
 
+    def placement(self):
+        return self.world[0].run_json("placement")["applications"]
+
     def wait(self, condition, what):
         return wait_until(
             condition, PATIENCE, lambda: f"{what}\n{self.world[0].trousseau('status').stdout}", POLL_INTERVAL
