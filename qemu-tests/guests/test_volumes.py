@@ -303,9 +303,12 @@ def test_idle_compose_application_survives_restarts_of_its_nodes(cluster, tmp_pa
     wait_until(lambda: first.services()["blog"]["state"] == "idle", 60, "it stops, and unmounts its volume")
     assert run_on_site(cluster[1], "blog", "cat /srv/post") == "not flushed"
 
+    logs = {home: len(home.log()) for home in cluster}
     first.run_json("restart", "--rolling")
     wait_until(lambda: any("rolling restart: complete" in home.log() for home in cluster), 300, first.log)
     number = owner(cluster, "blog")
+    moves = sum(home.log()[start:].count("scheduled blog on") for home, start in logs.items())
+    assert moves == 2, "only the first node has no restarted node to move it to"
     run_on_site(first, "blog", "echo twice >> /srv/post")
     assert cluster[number].stop() == 0
     assert run_on_site(cluster[number - 1], "blog", "cat /srv/post") == "not flushed\ntwice"

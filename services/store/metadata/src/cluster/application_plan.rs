@@ -5,6 +5,7 @@
 //! be running it.
 
 use crate::cluster::service_plan::{Node, Services};
+use metadata_state::RollingRestart;
 use protocol::applications::{Activity, ApplicationOffer, ApplicationStatus, LocalApplications};
 use protocol::cluster::NodeKey;
 use std::cmp::Reverse;
@@ -16,8 +17,8 @@ pub(crate) struct Plan<'a> {
     pub(crate) current_schedule: &'a Services,
     /// The nodes whose lease may be valid. Any other node runs nothing.
     pub(crate) nodes: Vec<(&'a Node, &'a LocalApplications)>,
-    /// The node that a rolling restart is about to restart.
-    pub(crate) leaving: Option<NodeKey>,
+    /// The rolling restart for which applications move.
+    pub(crate) rolling: Option<&'a RollingRestart>,
 }
 
 /// A node that has installed an application.
@@ -115,6 +116,9 @@ impl<'a> Plan<'a> {
                 Reverse(host.offer.serial),
                 !host.has_room(schedule),
                 !host.has_partner(schedule),
+                // It would have to move again.
+                self.rolling
+                    .is_some_and(|rolling| !rolling.done.contains(&host.node.key)),
                 host.used_mb(schedule),
                 host.node.key,
             )
@@ -185,7 +189,8 @@ impl<'a> Plan<'a> {
     }
 
     fn is_fit(&self, host: &Host<'_>) -> bool {
-        host.offer.is_fit && !host.node.draining && Some(host.node.key) != self.leaving
+        let leaving = self.rolling.and_then(|rolling| rolling.now);
+        host.offer.is_fit && !host.node.draining && Some(host.node.key) != leaving
     }
 }
 

@@ -360,7 +360,13 @@ impl ServiceSchedule {
         if let Some(nodes) = node_table.nodes(roster, &next.draining) {
             let planned = service_plan::next(&stored.services, &nodes);
             next.services = service_plan::postpone_replacements(&stored.services, planned);
-            let leaving = stored.rolling.as_ref().and_then(|rolling| rolling.now);
+            // A leader that is about to restart leaves the moves to its successor, which could
+            // finish none during its first lease.
+            let is_other = |key| raft_id_of(&key) != self.proposer.store().raft_id();
+            let rolling = stored
+                .rolling
+                .as_ref()
+                .filter(|rolling| rolling.now.is_none_or(is_other));
             // The release of a new member is unknown for a moment, which must not stop anything.
             let is_supported =
                 stored.needs_release_0_4() || self.proposer.all_support(protocol::release::V0_4);
@@ -372,7 +378,7 @@ impl ServiceSchedule {
             node_table.plan_applications(
                 &stored.services,
                 &nodes,
-                leaving,
+                rolling,
                 &mut next.services,
                 count_max,
             );
@@ -389,7 +395,7 @@ impl ServiceSchedule {
             node_table.record_wait(None, "");
         }
         let must_hand_over =
-            |key: &NodeKey| !rolling.is_ordered && node_table.can_hand_over(key, &stored.draining);
+            |key: &NodeKey| !rolling.is_ordered && node_table.awaits_moves(key, &stored.draining);
         let step = match rolling.now.filter(must_hand_over) {
             Some(key) => Step::Wait(format!(
                 "the applications of {} are moving",

@@ -7,6 +7,7 @@ struct Cluster {
     nodes: Vec<(Node, LocalApplications)>,
     schedule: Services,
     requests: BTreeMap<String, NodeKey>,
+    rolling: Option<RollingRestart>,
 }
 
 impl Cluster {
@@ -46,6 +47,7 @@ impl Cluster {
             nodes,
             schedule,
             requests: BTreeMap::new(),
+            rolling: None,
         }
     }
 
@@ -55,7 +57,7 @@ impl Cluster {
         self.schedule = Plan {
             current_schedule: &self.schedule,
             nodes,
-            leaving: None,
+            rolling: self.rolling.as_ref(),
         }
         .next(&self.requests);
         ["app", "db"].map(|name| self.schedule[name].first().map(|key| key.0[0]))
@@ -108,4 +110,17 @@ fn unfit_node_waits_for_a_node_with_its_definition() {
     assert_eq!(cluster.plan(), [Some(0); 2]);
     cluster.nodes[2].1.offers[0].serial = 2;
     assert_eq!(cluster.plan(), [None, Some(0)]);
+}
+
+#[test]
+fn rolling_restart_moves_applications_to_a_restarted_node() {
+    let mut cluster = Cluster::new();
+    cluster.rolling = Some(RollingRestart {
+        done: [NodeKey([2; 32])].into(),
+        now: Some(NodeKey([0; 32])),
+        is_ordered: false,
+    });
+    assert_eq!(cluster.plan(), [None; 2]);
+    cluster.nodes[0].0.may_run.clear();
+    assert_eq!(cluster.plan(), [Some(2); 2]);
 }

@@ -19,6 +19,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A request to move an application expires after this time, not counting the handover.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long a rolling restart waits for an application to start on its next node.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The reports and leases of all nodes.
 #[derive(Default)]
@@ -34,6 +36,8 @@ pub(super) struct NodeTable {
     moves: BTreeMap<String, (NodeKey, Instant)>,
     /// The node from which each application last failed over, and when, in milliseconds since 1970.
     failovers: BTreeMap<String, (NodeKey, u64)>,
+    /// The applications that a rolling restart moves, and when their old node last served them.
+    departures: BTreeMap<String, Instant>,
 }
 
 struct NodeState {
@@ -144,23 +148,22 @@ impl NodeTable {
         &'a self,
         current_schedule: &'a Services,
         nodes: &'a [Node],
-        leaving: Option<NodeKey>,
+        rolling: Option<&'a RollingRestart>,
     ) -> Plan<'a> {
         let with_offers = |node: &'a Node| Some((node, &self.nodes.get(&node.key)?.applications));
         Plan {
             current_schedule,
             nodes: nodes.iter().filter_map(with_offers).collect(),
-            leaving,
+            rolling,
         }
     }
 
-    /// Adds the replicated applications to the schedule `next`. `leaving`: the node that a rolling
-    /// restart is about to restart.
+    /// Adds the replicated applications to the schedule `next`.
     pub(super) fn plan_applications(
         &mut self,
         current_schedule: &Services,
         nodes: &[Node],
-        leaving: Option<NodeKey>,
+        rolling: Option<&RollingRestart>,
         next: &mut Services,
         count_max: usize,
     ) {
@@ -169,7 +172,7 @@ impl NodeTable {
             .iter()
             .map(|(name, (key, _))| (name.clone(), *key));
         let planned = self
-            .plan(current_schedule, nodes, leaving)
+            .plan(current_schedule, nodes, rolling)
             .next(&requests.collect());
         let planned = postpone_replacements(current_schedule, planned);
         self.moves.retain(|name, (key, at)| {
@@ -233,8 +236,25 @@ impl NodeTable {
             })
     }
 
+    /// Whether the restart of a node must wait, because its applications do not serve elsewhere yet.
+    pub(super) fn awaits_moves(&mut self, key: &NodeKey, draining: &BTreeSet<NodeKey>) -> bool {
+        let can_hand_over = self.can_hand_over(key, draining);
+        for (node, state) in &self.nodes {
+            let offers = state.applications.offers.iter();
+            for offer in offers.filter(|offer| offer.activity == Activity::Serving) {
+                match node == key && can_hand_over {
+                    true => self.departures.insert(offer.name.clone(), Instant::now()),
+                    false => self.departures.remove(&offer.name),
+                };
+            }
+        }
+        self.departures
+            .retain(|_, at| at.elapsed() < ARRIVAL_TIMEOUT);
+        can_hand_over || !self.departures.is_empty()
+    }
+
     /// Whether a node runs an application that another node could take over.
-    pub(super) fn can_hand_over(&self, key: &NodeKey, draining: &BTreeSet<NodeKey>) -> bool {
+    fn can_hand_over(&self, key: &NodeKey, draining: &BTreeSet<NodeKey>) -> bool {
         let offers = self
             .nodes
             .get(key)
