@@ -351,7 +351,7 @@ class Home(Store):
         return self
 
     def __exit__(self, *failure):
-        if failure[0]:
+        if failure[0] and self.log_path.exists():
             self.keep_log()
         self.end()
 

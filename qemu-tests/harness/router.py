@@ -61,6 +61,7 @@ class Router(Network):
         if self.daemon:
             self.daemon.kill()
             self.daemon.wait()
+            wait_until(lambda: "miniupnpd" not in self.run("ss", "-tulnp"), 30, "the daemon has ended")
         self.run("nft", "-f", "-", text=TABLES)
 
     def restart(self, public=None):
@@ -79,8 +80,8 @@ class Router(Network):
             "".join(f"{name}={value}\n" for name, value in settings.items()) + self.rules
         )
         if self.port_control or self.upnp:
-            # -d keeps it in the foreground, but then it takes seconds to log each forbidden port.
-            command = [*IN_PID_NAMESPACE, DAEMON] if self.rules else [DAEMON, "-d"]
+            # -d would keep it in the foreground, but writes a slow debug log to the host's console.
+            command = [*IN_PID_NAMESPACE, DAEMON]
             (self.directory / "pid").unlink(missing_ok=True)
             self.daemon = self.start(*command, "-f", self.directory / "conf", "-P", self.directory / "pid")
             port = ":5351" if self.port_control else ":1900"
