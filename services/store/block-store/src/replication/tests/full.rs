@@ -115,8 +115,8 @@ fn uploads_through_a_full_node_are_stored_on_the_others() {
             let (client, bytes) = (cluster.client(nodes - 1), test_bytes(1, 20_000));
             let small = put_small(&client, &bytes).await.unwrap();
             assert_eq!(get(&client, small).await.unwrap(), bytes);
-            // More than fits into the memory for files.
-            let bodies = Vec::from_iter((2..10).map(|seed| test_bytes(seed, 4 << 20)));
+            // Too much for the files in memory, but not for the emptied disk.
+            let bodies = Vec::from_iter((2..8).map(|seed| test_bytes(seed, 4 << 20)));
             let puts = bodies.iter().map(|body| put_file(&client, body));
             let large = futures_util::future::try_join_all(puts).await.unwrap();
             tokio::time::sleep(Duration::from_secs(20)).await;
@@ -125,7 +125,7 @@ fn uploads_through_a_full_node_are_stored_on_the_others() {
                 assert!(get(&cluster.client(0), *block).await.unwrap() == *body);
             }
             let owed = [0, 1].map(|node| cluster.replication(node).pending_count());
-            assert_eq!(owed.iter().sum::<u64>(), 9 * (3 - holders.len() as u64));
+            assert_eq!(owed.iter().sum::<u64>(), 7 * (3 - holders.len() as u64));
             disk.empty();
             tokio::time::sleep(Duration::from_secs(60)).await;
             assert!(
