@@ -127,7 +127,9 @@ fn uploads_through_a_full_node_are_stored_on_the_others() {
             let owed = [0, 1].map(|node| cluster.replication(node).pending_count());
             assert_eq!(owed.iter().sum::<u64>(), 7 * (3 - holders.len() as u64));
             disk.empty();
-            tokio::time::sleep(Duration::from_secs(60)).await;
+            for node in [0, 1] {
+                cluster.replication(node).copy_pending().await;
+            }
             assert!(
                 large
                     .iter()
