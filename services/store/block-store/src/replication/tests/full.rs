@@ -124,12 +124,17 @@ fn uploads_through_a_full_node_are_stored_on_the_others() {
                 assert_eq!(cluster.holders(block), holders);
                 assert!(get(&cluster.client(0), *block).await.unwrap() == *body);
             }
-            let owed = [0, 1].map(|node| cluster.replication(node).pending_count());
-            assert_eq!(owed.iter().sum::<u64>(), 7 * (3 - holders.len() as u64));
+            let owed_after_a_round = async || {
+                let mut owed = 0;
+                for node in 0..nodes {
+                    cluster.replication(node).copy_pending().await;
+                    owed += cluster.replication(node).pending_count();
+                }
+                owed
+            };
+            assert_eq!(owed_after_a_round().await, 7 * (3 - holders.len() as u64));
             disk.empty();
-            for node in [0, 1] {
-                cluster.replication(node).copy_pending().await;
-            }
+            assert_eq!(owed_after_a_round().await, 0);
             assert!(
                 large
                     .iter()
