@@ -90,7 +90,8 @@ def test_service_stays_while_it_counts_checks_of_domains(home):
     eve = new_user(home, "eve")
     result(home, eve, "bucket", "create", "site")
     result(home, eve, "domain", "add", "eve.test", "--site", "site")
-    assert "no TXT record" in command(home, eve, "domain", "verify", "eve.test")["failed"]
+    for _ in range(10):  # The counter falls by one every six seconds.
+        assert "no TXT record" in command(home, eve, "domain", "verify", "eve.test")["failed"]
     time.sleep(IDLE_S + 5)
     assert state(home) == "ready"
 
