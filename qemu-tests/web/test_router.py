@@ -12,6 +12,7 @@ from multiplexed import Http3
 from outside import DOMAIN
 from public_homes import RFC_2136, public_homes
 from quirky_upnp import quirky_upnp
+from replicated import findings_of
 from router import Router
 from variants import long
 
@@ -111,7 +112,7 @@ def test_port_forwarded_to_another_device_is_reported(internet):
 @pytest.mark.long
 def test_second_node_behind_a_router_takes_over_its_ports():
     def problems(home):
-        return [one["what"] for one in home.run_json("status")["findings"] if "Cannot forward" in one["what"]]
+        return [one["what"] for one in findings_of(home, "port-forwarding") if "Cannot forward" in one["what"]]
 
     def open_ports(home):
         return [port["port"] for port in router_of(home) if port["open"]]
