@@ -14,7 +14,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from cluster import SHARDS, Cluster
 from faults import PROCESSES
 from home import START_TIMEOUT, STOP_TIMEOUT, wait_until
-from samples import MIB, bytes_of, keys_of, refused
+from samples import MIB, bytes_of, keys_of
 from small_disk import small_disk
 
 RECOVERY_TIMEOUT = 120
@@ -297,18 +297,17 @@ def test_full_disk_of_a_node_does_not_block_the_others(report):
         assert free() > reserve // 2, "blocks do not use the metadata reserve"
         # A block that is read twice in a short time is kept for a third read.
         wait_until(lambda: free() > free_before - 4 * MIB, RECOVERY_TIMEOUT, "its space is free again")
-        # If that part of the reserve is used up, too, only the other nodes serve large blocks.
+        # If that part of the reserve is used up, too, large blocks pass through memory.
         fill_until_free(8 * MIB)
         put(full, "during/last", MIB)
-        assert full.get("through/40000") == expected["through/40000"]
-        with refused("ServiceUnavailable", 503):
-            full.get("during/last")
-        for home in (cluster[0], cluster[1]):
+        with ThreadPoolExecutor(len(large)) as threads:
+            assert all(threads.map(lambda key: full.get(key) == expected[key], large))
+        for home in cluster:
             assert all(home.get(key) == body for key, body in expected.items()), home.name
         filler.unlink()
         cluster.wait_until_replicas_match(RECOVERY_TIMEOUT)
         assert all(full.get(key) == body for key, body in expected.items())
-        assert full.restarts()["metadata"] == 0
+        assert full.restarts()["metadata"] == full.restarts()["block-store"] == 0
         full.put("after", b"room again")
         for home in cluster:
             assert home.get("after") == b"room again"

@@ -412,6 +412,9 @@ pub enum BlockAnswer {
     /// The block is on disk.
     Stored(BlockRef),
     /// Comes with one read-only descriptor. The block is its bytes 0 to `length`.
+    ///
+    /// A full node may send two descriptors instead: a pipe, then a private file in memory. The
+    /// store empties the file when the client closes the pipe.
     File {
         /// The length in bytes.
         length: u32,

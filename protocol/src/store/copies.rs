@@ -43,6 +43,8 @@ impl Conversation for Copies {
             CopyCall::Forward(_) => &"Forward",
             CopyCall::RangeSums { .. } => &"RangeSums",
             CopyCall::Replicate { .. } => &"Replicate",
+            CopyCall::AnnouncePins => &"AnnouncePins",
+            CopyCall::FindPinned { .. } => &"FindPinned",
         }
     }
 }
@@ -170,6 +172,15 @@ pub enum CopyCall {
         /// Whether the client is a volume service.
         is_volume: bool,
     },
+    /// From a full node, repeatedly, while it pins blocks that only other nodes store →
+    /// [`CopyAnswer::Received`]. Sweeps then call it with [`CopyCall::FindPinned`]. Both calls need
+    /// [`crate::release::V0_4`].
+    AnnouncePins,
+    /// Asks a full node which of these blocks its uploads still need → [`CopyAnswer::Pinned`].
+    FindPinned {
+        /// At most [`IDS_MAX`].
+        blocks: Vec<BlockId>,
+    },
 }
 
 impl std::fmt::Debug for CopyCall {
@@ -189,6 +200,8 @@ impl std::fmt::Debug for CopyCall {
             Self::Forward(request) => write!(f, "Forward {:?} to {}", request.id, request.target),
             Self::RangeSums { partition, .. } => write!(f, "RangeSums {partition}"),
             Self::Replicate { id, .. } => write!(f, "Replicate {id:?}"),
+            Self::AnnouncePins => write!(f, "AnnouncePins"),
+            Self::FindPinned { blocks } => write!(f, "FindPinned of {}", blocks.len()),
         }
     }
 }
@@ -220,7 +233,7 @@ pub enum CopyAnswer {
         /// The XOR of their names.
         names: [u8; 32],
     },
-    /// The node has the part in memory.
+    /// The node has the part or the announcement in memory.
     Received,
     /// The node has discarded the parts of this transfer. The caller sends the block whole.
     Discarded,
@@ -243,4 +256,6 @@ pub enum CopyAnswer {
     },
     /// The response to [`CopyCall::RangeSums`], in the same order.
     RangeSums(Vec<RangeSums>),
+    /// The response to [`CopyCall::FindPinned`].
+    Pinned(Vec<BlockId>),
 }

@@ -13,7 +13,7 @@
 //! Losing a mark is always safe: the block stays until the next sweep.
 
 use protocol::block::{BlockId, BlockLocation, BlockRef, Epoch};
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 /// The maximum number of blocks that one connection can pin.
 pub(crate) const PINS_MAX: usize = 1 << 17;
@@ -66,6 +66,8 @@ pub(crate) struct Pins {
     /// In a cluster, the epochs in which a quorum confirmed each pinned block, after the version of
     /// the placement that defined this quorum.
     confirmed: HashMap<LocalId, (u64, Vec<Epoch>)>,
+    /// The pinned blocks that only other nodes store, because this one is full.
+    delegated: BTreeSet<LocalId>,
     marks: HashMap<LocalId, Mark>,
     /// The marks, oldest first. Some entries are stale, because their marks have been removed.
     mark_order: VecDeque<(u64, LocalId)>,
@@ -132,6 +134,7 @@ impl Pins {
             if *total == 0 {
                 self.pinned.remove(&local_id);
                 self.confirmed.remove(&local_id);
+                self.delegated.remove(&local_id);
             }
         }
     }
@@ -180,6 +183,18 @@ impl Pins {
     pub(crate) fn confirmed(&self, local_id: LocalId) -> Option<(u64, &[Epoch])> {
         let (version, epochs) = self.confirmed.get(&local_id)?;
         Some((*version, epochs))
+    }
+
+    /// Records that only other nodes store a pinned block. This ends with its last pin.
+    pub(crate) fn set_delegated(&mut self, local_id: LocalId) {
+        if self.is_pinned(local_id) {
+            self.delegated.insert(local_id);
+        }
+    }
+
+    /// See [`Pins::set_delegated`].
+    pub(crate) fn delegated(&self) -> &BTreeSet<LocalId> {
+        &self.delegated
     }
 
     /// Removes the mark of a block, because it was reported to another node as present, or because

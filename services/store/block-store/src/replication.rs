@@ -5,7 +5,7 @@
 //! only wait for a placement.
 //!
 //! - [`commit`], [`stragglers`]: a commit succeeds once a majority of the replicas has the block
-//! - [`delegation`]: a full node leaves the commit to a replica
+//! - [`delegation`]: a full node leaves the commit to a replica; [`remote_pins`] protects its blocks
 //! - [`transfers`]: sends blocks to a node
 //! - [`lanes`], [`parts`], [`window`], [`assembly`]: share a slow link between transfers
 //! - [`chain`], [`forward`], [`meter`]: send one copy over a slow uplink, which its receiver forwards
@@ -42,6 +42,7 @@ mod placement_file;
 mod pull;
 mod ranges;
 mod reconcile;
+mod remote_pins;
 mod repair;
 mod repair_rate;
 mod replica_set;
@@ -123,6 +124,7 @@ pub(crate) struct Replication<D: Disk> {
     assemblies: Assemblies,
     uplink: chain::Uplink,
     forwards: forward::Forwards,
+    announcements: remote_pins::Announcements,
     pulls: Pulls,
     pub(crate) repair_rate: RepairRate,
     /// Number of prefetches in progress, which no read has requested yet.
@@ -190,6 +192,7 @@ impl<D: Disk> Replication<D> {
             assemblies: Assemblies::default(),
             uplink: chain::Uplink::default(),
             forwards: forward::Forwards::default(),
+            announcements: remote_pins::Announcements::default(),
             pulls: Pulls::default(),
             repair_rate: RepairRate::default(),
             prefetch_count: Cell::new(0),

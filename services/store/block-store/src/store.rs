@@ -202,12 +202,12 @@ impl<D: Disk> Store<D> {
     }
 
     /// See [`BlockCall::Open`].
-    async fn open_block(&self, block: &BlockRef, recheck: bool) -> CallResult {
+    async fn open_block(&self, session: &Session, block: &BlockRef, recheck: bool) -> CallResult {
         check_length(block.length)?;
         if recheck {
             self.shared.check_cache.borrow_mut().remove(&block.id);
         }
-        let mut opened = self.open_or_fetch(block).await;
+        let mut opened = self.open_or_fetch(session, block).await;
         if recheck && matches!(opened, Err(BlockError::NoSuchBlock)) {
             let reason = "it is missing, and no other node has it";
             opened = Err(self.shared.report_damage(LocalId::from(block), reason));
@@ -220,7 +220,7 @@ impl<D: Disk> Store<D> {
         opened
     }
 
-    async fn open_or_fetch(&self, block: &BlockRef) -> CallResult {
+    async fn open_or_fetch(&self, session: &Session, block: &BlockRef) -> CallResult {
         let local_error = match block.place {
             BlockLocation::File => match self.open_local(block).await {
                 Err(error) => error,
@@ -257,6 +257,11 @@ impl<D: Disk> Store<D> {
                         let file = transient.open(length).await?;
                         return Ok((BlockAnswer::File { length }, vec![file]));
                     }
+                    // An application moves to another node instead, which can cache its blocks.
+                    Err(BlockError::Full) if !session.is_volume => {
+                        // Boxed, because it would enlarge the future of every call.
+                        return Box::pin(self.open_in_memory(block, local_error)).await;
+                    }
                     // No other node has the block, so report the error from this disk.
                     Err(BlockError::NoSuchBlock) => Err(local_error),
                     Err(error) => Err(error),
@@ -269,6 +274,17 @@ impl<D: Disk> Store<D> {
             damaged.replace(LocalId::from(block));
         }
         opened
+    }
+
+    /// Serves a block of another node if the disk has no space even for a temporary file.
+    async fn open_in_memory(&self, block: &BlockRef, local_error: BlockError) -> CallResult {
+        let (length, fetch) = (block.length, self.replication.fetch_bytes(block));
+        let descriptors = self.memory_files.lend(length, fetch).await;
+        self.replication.record_fetch(block, &descriptors);
+        match descriptors {
+            Err(BlockError::NoSuchBlock) => Err(local_error),
+            descriptors => Ok((BlockAnswer::File { length }, descriptors?)),
+        }
     }
 
     async fn open_local(&self, block: &BlockRef) -> CallResult {
@@ -325,7 +341,7 @@ impl<D: Disk> Store<D> {
                 if let Some(next) = next {
                     self.replication.prefetch(next);
                 }
-                return self.open_block(&block, recheck).await;
+                return self.open_block(session, &block, recheck).await;
             }
             BlockCall::ReadPart {
                 block,

@@ -268,7 +268,7 @@ pub(crate) async fn get(client: &Client<Blocks>, block: BlockRef) -> Result<Vec<
         (BlockAnswer::Bytes(bytes), _) => Ok(bytes),
         (BlockAnswer::File { length }, descriptors) => {
             let mut bytes = vec![0; length as usize];
-            let read = rustix::io::pread(&descriptors[0], &mut bytes[..], 0).unwrap();
+            let read = rustix::io::pread(descriptors.last().unwrap(), &mut bytes[..], 0).unwrap();
             assert_eq!(read, bytes.len());
             Ok(bytes)
         }
@@ -358,7 +358,7 @@ fn truncate(path: &Path, length: u64) {
     file.set_len(length).unwrap();
 }
 
-fn open_call(block: BlockRef) -> BlockCall {
+pub(crate) fn open_call(block: BlockRef) -> BlockCall {
     let (next, recheck) = (None, false);
     BlockCall::Open {
         block,

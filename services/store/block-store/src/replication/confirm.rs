@@ -85,7 +85,15 @@ impl<D: Disk> Replication<D> {
     ) -> Result<(), BlockError> {
         let incomplete = candidates.iter().filter(|one| {
             let others = one.replicas.others();
+            // A full node has neither a copy to send nor space for a marker.
+            let is_delegated = self
+                .shared
+                .pins
+                .borrow()
+                .delegated()
+                .contains(&LocalId::from(&one.block));
             others.iter().any(|node| !one.holders.contains_key(node))
+                && !(is_delegated && self.has_block(&one.block.id) == Ok(false))
         });
         let marks = incomplete.map(|one| {
             let holders = one.holders.keys().map(|node| one.replicas.name(*node));

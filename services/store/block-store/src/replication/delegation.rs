@@ -1,8 +1,8 @@
 //! Uploads through a full node. It sends each block to one replica, the *delegate*, which
 //! replicates the block and owes its missing copies.
 
-use super::commit::Upload;
-use super::transfers::{SEND_TIMEOUT, unexpected_response, unless_stalled};
+use super::commit::{REPLICATE_TIMEOUT, Upload};
+use super::transfers::{unexpected_response, unless_stalled};
 use super::{Lane, Replication, ScopedPin};
 use crate::disk::Disk;
 use crate::peers::PeerError;
@@ -16,6 +16,10 @@ use tokio::time::Instant;
 
 /// The next replica is tried when one has accepted nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause between two probes of a delegate during its commit.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+/// A delegate ends a stalled commit itself. This limit is for one whose disk hangs.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 impl<D: Disk> Replication<D> {
     /// Whether other nodes can store a client's block without this one.
@@ -23,9 +27,9 @@ impl<D: Disk> Replication<D> {
         self.all_run_0_4.get() && self.placement().is_some_and(|all| all.nodes.len() > 1)
     }
 
-    /// Like [`Self::replicate`], for a verified block that is not stored here.
+    /// Like [`Self::replicate`], for a verified and pinned block that is not stored here.
     pub(crate) async fn delegate(
-        &self,
+        self: &Rc<Self>,
         block: &BlockRef,
         (key, bytes): Upload,
         is_volume: bool,
@@ -35,6 +39,7 @@ impl<D: Disk> Replication<D> {
             .replicas(&block.id)
             .filter(|replicas| self.can_delegate() && replicas.others_are_quorum())
             .ok_or(BlockError::Full)?;
+        self.extend_pin(block.id);
         let _upload = self.keep_upload(&block.id, key, bytes);
         let mut nodes = self.nodes_by_distance(&replicas, &block.id);
         nodes.truncate(replicas.others().len());
@@ -64,13 +69,28 @@ impl<D: Disk> Replication<D> {
         let sent = unless_stalled(STALL_TIMEOUT, progress, self.send(node, block, lane)).await;
         sent.ok_or_else(|| PeerError::Unreachable("the transfer has stalled".into()))??;
         let call = CopyCall::Replicate { id, is_volume };
-        match self.call_peer(node, call, SEND_TIMEOUT).await {
+        let answer = tokio::select! {
+            biased;
+            answer = self.call_peer(node, call, COMMIT_TIMEOUT) => answer,
+            error = self.probe_until_failure(node) => Err(error),
+        };
+        match answer {
             Ok(CopyAnswer::Kept(_)) => Ok(Ok(())),
             Ok(_) => Err(unexpected_response()),
             Err(PeerError::Refused(error @ (BlockError::Full | BlockError::TooFewCopies(_)))) => {
                 Ok(Err(error))
             }
             Err(error) => Err(error),
+        }
+    }
+
+    async fn probe_until_failure(&self, node: &str) -> PeerError {
+        loop {
+            tokio::time::sleep(PROBE_INTERVAL).await;
+            let probe = CopyCall::Lacking { blocks: Vec::new() };
+            if let Err(error) = self.call_peer(node, probe, REPLICATE_TIMEOUT).await {
+                return error;
+            }
         }
     }
 

@@ -90,6 +90,12 @@ impl<D: Disk> Replication<D> {
             .clone()
     }
 
+    /// Like [`Self::fetch`], without using the disk. The caller limits the memory.
+    pub(crate) async fn fetch_bytes(&self, block: &BlockRef) -> Result<Vec<u8>, BlockError> {
+        let replicas = self.replicas(&block.id).ok_or(BlockError::NoSuchBlock)?;
+        Ok(self.fetch_hedged(&replicas, block).await?.1)
+    }
+
     /// Whether the volumes' reserve lets a fetched block stay. A damaged copy is always replaced.
     fn may_keep(&self, id: &BlockId, key: Option<HashKey>, bytes: usize) -> bool {
         let checked = match self.is_stray(id) {

@@ -96,28 +96,16 @@ impl<D: Disk> Replication<D> {
             CopyCall::Replicate { id, is_volume } => {
                 Box::pin(self.answer_replicate(id, is_volume)).await
             }
+            CopyCall::AnnouncePins => {
+                self.announcements.record(node);
+                Ok(CopyAnswer::Received)
+            }
+            CopyCall::FindPinned { blocks } => self.answer_find_pinned(blocks),
             CopyCall::Get { block } => {
                 let (key, bytes) = self.read_block(&block).await?;
                 Ok(CopyAnswer::Block { key, bytes })
             }
-            CopyCall::Lacking { blocks } => {
-                if blocks.len() > IDS_MAX {
-                    return Err(BlockError::Refused(format!("more than {IDS_MAX} ids")));
-                }
-                let mut missing = Vec::new();
-                for id in blocks {
-                    match self.has_block(&id)? {
-                        // The other node relies on this response, so no sweep in progress may
-                        // remove the block.
-                        true => self.shared.pins.borrow_mut().unmark(LocalId::ById(id)),
-                        false => missing.push(id),
-                    }
-                }
-                // No other task has run since the first check, so this epoch holds for all blocks.
-                let epoch = self.shared.epochs.current();
-                let blocks = missing;
-                Ok(CopyAnswer::Lacking { blocks, epoch })
-            }
+            CopyCall::Lacking { blocks } => self.answer_lacking(blocks),
             CopyCall::RangeSums {
                 partition,
                 digits,
@@ -128,6 +116,26 @@ impl<D: Disk> Replication<D> {
                 Ok(CopyAnswer::Sum { files, names })
             }
         }
+    }
+
+    /// See [`CopyCall::Lacking`].
+    fn answer_lacking(&self, blocks: Vec<BlockId>) -> Result<CopyAnswer, BlockError> {
+        if blocks.len() > IDS_MAX {
+            return Err(BlockError::Refused(format!("more than {IDS_MAX} ids")));
+        }
+        let mut missing = Vec::new();
+        for id in blocks {
+            match self.has_block(&id)? {
+                // The other node relies on this response, so no sweep in progress may
+                // remove the block.
+                true => self.shared.pins.borrow_mut().unmark(LocalId::ById(id)),
+                false => missing.push(id),
+            }
+        }
+        // No other task has run since the first check, so this epoch holds for all blocks.
+        let epoch = self.shared.epochs.current();
+        let blocks = missing;
+        Ok(CopyAnswer::Lacking { blocks, epoch })
     }
 
     /// See [`CopyCall::Put`].

@@ -1,7 +1,7 @@
 //! Blocks that are damaged or missing here, and that no other node could deliver. Metadata finds
 //! their objects, and reports them to the operator.
 
-use super::{FetchOutcome, Replication, block_ref};
+use super::{Replication, block_ref};
 use crate::disk::Disk;
 use crate::pins::LocalId;
 use futures_util::future::join_all;
@@ -21,11 +21,7 @@ pub(super) struct UnreadableBlocks(BTreeMap<(BlockId, BlockLocation), u32>);
 
 impl<D: Disk> Replication<D> {
     /// Records the result of a fetch.
-    pub(crate) fn record_fetch(
-        &self,
-        block: &BlockRef,
-        fetched: &Result<FetchOutcome, BlockError>,
-    ) {
+    pub(crate) fn record_fetch<T>(&self, block: &BlockRef, fetched: &Result<T, BlockError>) {
         match fetched {
             Err(BlockError::NoSuchBlock | BlockError::Damaged | BlockError::TooFewCopies(_)) => {
                 self.record_unreadable(block);

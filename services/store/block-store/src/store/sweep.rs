@@ -248,7 +248,7 @@ impl<D: Disk> Store<D> {
         }
     }
 
-    /// Marks these blocks. Returns those that exist and are not pinned.
+    /// Marks these blocks. Returns those that exist and are not pinned, here or by a full node.
     pub(crate) async fn condemn(
         &self,
         session: SessionId,
@@ -271,6 +271,7 @@ impl<D: Disk> Store<D> {
                 marked.push(block);
             }
         }
+        Box::pin(self.replication.unmark_remote_pins(&mut marked)).await;
         Ok(BlockAnswer::Condemned {
             blocks: marked,
             next: None,

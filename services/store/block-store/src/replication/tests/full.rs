@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::tests::full::SmallDisk;
-use crate::tests::{call, create};
+use crate::tests::{call, condemn, create, delete, open_call, unpin};
 use protocol::block::BlockAnswer;
 use std::os::fd::OwnedFd;
 
@@ -179,26 +179,16 @@ fn transient_blocks_leave_half_of_the_reserve() {
         disk.fill_up_to(LEFT_BYTES);
         let client = cluster.client(3);
         // All at once: no reader closes its file in time for the others.
-        let all = || {
-            futures_util::future::join_all(blocks.iter().map(|block| open(&client, *block, None)))
-        };
-        let (opened, refused): (Vec<_>, Vec<_>) = all().await.into_iter().partition(Result::is_ok);
-        assert_eq!((opened.len(), refused.len()), (2, 4));
-        assert!(
-            refused
-                .into_iter()
-                .all(|one| one.err() == Some(BlockError::Full))
-        );
+        let opens = blocks.iter().map(|block| call(&client, open_call(*block)));
+        let opened = futures_util::future::try_join_all(opens).await.unwrap();
+        let in_memory = opened.iter().filter(|(_, files)| files.len() == 2);
+        assert_eq!(in_memory.count(), 4);
         assert!(
             disk.free_bytes() >= DISK_BYTES / 16,
             "{}",
             disk.free_bytes()
         );
-        assert_eq!(
-            cluster.network.gets.get(),
-            2,
-            "no block was fetched without a reader"
-        );
+        assert_eq!(cluster.network.gets.get(), 6, "each block was fetched once");
         drop(opened);
         // One after another: a read that waits for space continues when another reader has
         // finished.
@@ -211,13 +201,82 @@ fn transient_blocks_leave_half_of_the_reserve() {
             }
         });
         futures_util::future::join_all(reads).await;
-        // If other files use the space, the read fails at once, because no reader can free any.
+        // If other files use the space, the read does not wait, because no reader can free any.
         tokio::time::sleep(Duration::from_secs(60)).await;
         disk.empty();
         disk.fill_up_to(DISK_BYTES / 16 + 100_000);
         let start_time = Instant::now();
-        assert_eq!(get(&client, blocks[0]).await, Err(BlockError::Full));
+        assert_eq!(get(&client, blocks[0]).await, Ok(test_bytes(0, 400_000)));
         assert!(start_time.elapsed() < Duration::from_secs(1));
+    });
+}
+
+#[test]
+fn reads_without_temporary_space_use_bounded_memory() {
+    run(async {
+        let Some((cluster, disk)) = cluster_with_a_small_disk(4).await else {
+            return;
+        };
+        let bytes = test_bytes(1, 4 << 20);
+        let block = put_file(&cluster.client(1), &bytes).await.unwrap();
+        disk.fill_up_to(0);
+        let (client, mut readers) = (cluster.client(3), Vec::new());
+        for _ in 0..8 {
+            readers.push(call(&client, open_call(block)).await.unwrap().1);
+        }
+        let gets = cluster.network.gets.get();
+        assert_eq!(get(&client, block).await.err(), Some(BlockError::Full));
+        assert_eq!(cluster.network.gets.get(), gets, "nothing was fetched");
+        // One reader closes its pipe, but keeps its file.
+        let file = readers.pop().unwrap().pop().unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert!(get(&client, block).await.unwrap() == bytes);
+        assert_eq!(rustix::fs::fstat(&file).unwrap().st_size, 0);
+        assert_eq!(rustix::fs::tell(&readers[0][1]), Ok(0));
+        assert!(read(&readers[0][1], bytes.len()) == bytes);
+    });
+}
+
+#[test]
+fn sweeps_keep_the_blocks_that_a_full_node_pins() {
+    run(async {
+        let Some((cluster, disk)) = cluster_with_a_small_disk(4).await else {
+            return;
+        };
+        disk.fill_up_to(0);
+        let client = cluster.client(3);
+        let small = put_small(&client, &test_bytes(1, 9_000)).await.unwrap();
+        let large = put_file(&client, &test_bytes(2, 90_000)).await.unwrap();
+        let sweep = async |node, expected: &[BlockRef]| {
+            let metadata = cluster.client(node);
+            assert_eq!(condemn(&metadata, &[small, large]).await, expected);
+            assert_eq!(delete(&metadata, &[small, large]).await, expected);
+        };
+        tokio::time::sleep(Duration::from_secs(600)).await;
+        for node in 0..3 {
+            sweep(node, &[]).await;
+        }
+        unpin(&client, &[small]).await;
+        sweep(0, &[small]).await;
+        cluster.isolate(3);
+        sweep(0, &[large]).await;
+    });
+}
+
+#[test]
+fn full_node_waits_for_a_delegate_on_a_slow_line() {
+    run(async {
+        let Some((cluster, disk)) = cluster_with_a_small_disk(4).await else {
+            return;
+        };
+        disk.fill_up_to(0);
+        cluster.slow_down(300).await;
+        cluster.network.uplinks.borrow_mut().remove("n3");
+        let (bytes, start) = (test_bytes(1, 4 << 20), Instant::now());
+        put_file(&cluster.client(3), &bytes).await.unwrap();
+        assert!(start.elapsed() > Duration::from_secs(100));
+        let sent = (0..3).map(|node| cluster.network.transmitted("n3", &name(node)));
+        assert_eq!(sent.sum::<u64>(), 4 * MIB, "one delegate got the block");
     });
 }
 

@@ -18,7 +18,7 @@ use protocol::block::{BlockAnswer, BlockCall, BlockError, BlockRef, Blocks};
 use runtime::{Bus, CallError, Link};
 use s3_wire::error::{ErrorCode, S3Error};
 use std::cell::RefCell;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -43,9 +43,31 @@ pub struct BlockLink {
 #[derive(Clone)]
 pub enum OpenBlock {
     /// A file that contains exactly this block. Its offset is undefined.
-    File(Rc<OwnedFd>),
+    File(Rc<BlockFile>),
     /// The bytes of the block.
     Bytes(Bytes),
+}
+
+/// The descriptors of [`BlockAnswer::File`].
+#[derive(Debug)]
+pub struct BlockFile {
+    file: OwnedFd,
+    /// For a file in block-store's memory, which lasts until this pipe is closed.
+    pipe: Option<OwnedFd>,
+}
+
+impl AsFd for BlockFile {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.file.as_fd()
+    }
+}
+
+#[cfg(test)]
+impl From<std::fs::File> for BlockFile {
+    fn from(file: std::fs::File) -> Self {
+        let (file, pipe) = (file.into(), None);
+        Self { file, pipe }
+    }
 }
 
 /// Why a block could not be stored or opened.
@@ -154,7 +176,10 @@ impl BlockLink {
             recheck,
         };
         let open = self.request_block(call, &block).await?;
-        self.cache.insert(&block, &open);
+        // Other readers may be waiting for block-store's memory.
+        if !matches!(&open, OpenBlock::File(file) if file.pipe.is_some()) {
+            self.cache.insert(&block, &open);
+        }
         Ok(open)
     }
 
@@ -165,7 +190,8 @@ impl BlockLink {
             let file = descriptors.pop();
             match (answer, file) {
                 (Ok(BlockAnswer::File { length }), Some(file)) if length == block.length => {
-                    return Ok(OpenBlock::File(Rc::new(file)));
+                    let pipe = descriptors.pop();
+                    return Ok(OpenBlock::File(Rc::new(BlockFile { file, pipe })));
                 }
                 (Ok(BlockAnswer::Bytes(bytes)), None)
                     if u32::try_from(bytes.len()) == Ok(block.length) =>

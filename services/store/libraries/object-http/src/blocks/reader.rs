@@ -215,10 +215,12 @@ async fn renew(admission: &Admission, block: BlockRef) -> Result<OpenBlock, Read
 fn open_error(admission: &Admission, block: &BlockRef, failure: Failure) -> ReadFailure {
     match failure {
         Failure::Store(BlockError::NoSuchBlock) => ReadFailure::Gone,
-        // A read needs disk space only while the block passes through from another node. The client
+        // A read needs space only while the block passes through from another node. The client
         // can simply retry; nobody has to free up space.
         Failure::Store(BlockError::Full) => {
-            runtime::warn!("read failed: no disk space to buffer a block from another node");
+            runtime::warn!(
+                "read failed: no disk space or memory to buffer a block from another node"
+            );
             ReadFailure::Error(ErrorCode::ServiceUnavailable.into())
         }
         Failure::Store(BlockError::Damaged) => {

@@ -10,6 +10,7 @@
 //! is too short or the disk cannot read it, the rest of the range is read from a replacement file.
 //! This happens at most once.
 
+use crate::blocks::BlockFile;
 use crate::sys::Reservation;
 use bytes::{Buf, Bytes};
 use protocol::block::BLOCK_BYTES_MAX;
@@ -17,7 +18,7 @@ use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 use std::cell::RefCell;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
@@ -38,7 +39,7 @@ struct Slots {
 
 /// A file that is being sent.
 struct SentFile {
-    file: Rc<OwnedFd>,
+    file: Rc<BlockFile>,
     replacement: Replacement,
 }
 
@@ -51,7 +52,7 @@ enum Replacement {
 }
 
 /// Fetches another file with the same bytes; `None` if there is none.
-pub type ReplacementFuture = Pin<Box<dyn Future<Output = Option<Rc<OwnedFd>>>>>;
+pub type ReplacementFuture = Pin<Box<dyn Future<Output = Option<Rc<BlockFile>>>>>;
 /// Starts to fetch a replacement. Lazy, to save memory: most files never need a replacement.
 pub type ReplacementSource = Box<dyn FnOnce() -> ReplacementFuture>;
 
@@ -200,7 +201,7 @@ impl FileRange {
     /// range exceeds a block.
     pub fn new(
         placeholders: &Rc<Placeholders>,
-        file: Rc<OwnedFd>,
+        file: Rc<BlockFile>,
         (from, to): (u32, u32),
         replacement: ReplacementSource,
     ) -> Option<Self> {
@@ -278,7 +279,7 @@ mod tests {
     use std::io::{Read, Write};
     use std::os::unix::net::UnixStream;
 
-    fn file_of(bytes: &[u8]) -> Rc<OwnedFd> {
+    fn file_of(bytes: &[u8]) -> Rc<BlockFile> {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(bytes).unwrap();
         Rc::new(file.into())

@@ -190,6 +190,8 @@ impl Ciphertext {
                         .as_ref()
                         .is_none_or(|(extent, _)| extent.from >= extent.to)
                     {
+                        // Closed first, because a full node may need its space for the next block.
+                        *open = None;
                         *open = reader.next().await?;
                     }
                     let Some((extent, block)) = open else {
