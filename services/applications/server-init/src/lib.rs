@@ -137,7 +137,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
             proxy,
         );
         let gate = gate::Gate::new(network.clone());
-        let clients = Conversations::of::<Port, _>(gate.clone());
+        let clients = Conversations::of::<Port, _>(gate.clone()).and::<Tunnel, _>(gate.clone());
         if let Some(proxy) = &network.proxy {
             match containers::requests::serve(proxy.clone()) {
                 Ok(requests) => drop(spawn_local(requests)),
@@ -175,7 +175,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
             spawn_local(control::follow_stopped(workload.clone()));
         }
         let operator = Rc::new(remote_requests::server::Server(workload.clone()));
-        let conversations = clients.and::<Tunnel, _>(gate.clone()).and(operator);
+        let conversations = clients.and(operator);
         spawn_local(runtime::answer_door(door, conversations));
         // Outlives `serve`, so that open connections last until the program has stopped.
         let tasks = &mut tokio::task::JoinSet::new();

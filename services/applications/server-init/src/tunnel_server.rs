@@ -62,6 +62,11 @@ impl Serve<Tunnel> for Network {
 
 impl Streams {
     async fn answer(&self, network: &Network, call: TunnelCall) -> io::Result<TunnelAnswer> {
+        // During a move, the caller may be ahead of this node or behind it, and retries. Forwarding
+        // its stream could form a loop.
+        if network.proxy.is_some() {
+            return Ok(TunnelAnswer::Failed);
+        }
         let find = |number| {
             self.open
                 .borrow()
