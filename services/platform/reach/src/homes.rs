@@ -68,8 +68,8 @@ impl Homes {
             .collect()
     }
 
-    /// Whether each port of a router leads to one of its nodes, which all serve it alike. They must
-    /// all agree, because a node that has just started knows of no problem yet.
+    /// Whether a router forwards each port to one of its nodes; any of them can serve it. All nodes
+    /// must agree, because one that has just started has not detected any problem yet.
     fn has_all_ports(&self, address: &IpAddr) -> bool {
         let mut nodes = self
             .all()
@@ -210,6 +210,15 @@ pub(crate) fn router_ports(https: &[PortMapping], replicated: &[PortMapping]) ->
     }
 }
 
+/// Release 0.3 does not report its ports, so it may have those of https. If another device has
+/// them, `status` on that node reports it.
+pub(crate) fn assumed_router_ports() -> RouterPorts {
+    RouterPorts {
+        forwarded: [80, 443].map(ExternalPort::Tcp).into(),
+        missing: BTreeSet::new(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -325,6 +334,16 @@ mod tests {
         // The second node has just started.
         assert!(!is_listed("a 9.0.0.1 !25", "a 9.0.0.1"));
         assert!(!is_listed("a -9.0.0.1", "a 9.0.0.1"));
+    }
+
+    #[test]
+    fn old_node_may_have_port_80_of_its_own_router_only() {
+        for (other, expected) in [("a 9.0.0.1", true), ("a 9.0.0.2", false)] {
+            let mut homes = homes(&["a 9.0.0.1", other]);
+            homes.others[0].ports = assumed_router_ports();
+            let ports = homes.sibling_ports(&homes.own);
+            assert_eq!(ports.contains(&ExternalPort::Tcp(80)), expected);
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The client and server for calls between the `reach` services of different nodes.
 
-use crate::homes::{Homes, Node};
+use crate::homes::{Homes, Node, assumed_router_ports};
 use crate::visitor::Prober;
 use futures_util::future::{join, join_all};
 use protocol::bus::Accept;
@@ -197,7 +197,7 @@ impl Members {
             .borrow_mut()
             .insert(node.into(), connection);
         match self.ask(node, call).await? {
-            VisitsAnswer::Home(home) => Some((home, RouterPorts::default())),
+            VisitsAnswer::Home(home) => Some((home, assumed_router_ports())),
             VisitsAnswer::HomeAndPorts(home, ports) => Some((home, ports)),
             _ => None,
         }
