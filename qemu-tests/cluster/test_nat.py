@@ -19,6 +19,8 @@ from router import Router
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 TIMEOUT = 120
+RECONNECT_TIMEOUT = 12
+"""TCP alone needs 20 s."""
 WEB_PORT = 3902
 UPLOAD_MIB = int(os.environ.get("UPLOAD_MIB", "1024"))
 
@@ -38,6 +40,10 @@ def wait_for_paths(home, **expected):
 def only_relay(home):
     findings = home.run_json("findings")["findings"]
     return next((item["what"] for item in findings if item["subject"] == "only relay"), None)
+
+
+def connections_to(address, *homes):
+    return "".join(home.computer.run("ss", "-Htn", "state", "established", "dst", address) for home in homes).strip()
 
 
 def exchange_objects(*homes):
@@ -97,6 +103,17 @@ def test_homes_behind_routers_form_a_cluster_by_invitations(internet):
         wait_for_paths(brest, lille="direct", nantes="direct")
         wait_for_paths(nantes, lille="direct", brest="reverse")
         wait_until(lambda: not any(map(only_relay, cluster)), TIMEOUT, "the finding is gone")
+
+        # Nothing resets the connections to a former address.
+        former = shared_home.public
+        assert connections_to(former, lille)
+        shared_home.change_address("9.9.0.109")
+        wait_until(
+            lambda: not connections_to(former, lille, nantes), RECONNECT_TIMEOUT,
+            lambda: f"these are closed: {connections_to(former, lille, nantes)}",
+        )
+        wait_until(lambda: "with outdated addresses" in lille.log(), TIMEOUT, "the bus has closed them")
+
         lille.kill_tree()
         exchange_objects(nantes, brest)
 

@@ -3,12 +3,14 @@
 //! datagrams pass through the bus.
 
 use crate::datagrams::Forwarder;
+use crate::mesh::TestedLinks;
 use protocol::Channel;
 use protocol::channel::ReceiveBuffer;
 use protocol::cluster::NodeKey;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::{Shutdown, shutdown};
+use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Instant;
 
@@ -41,6 +43,9 @@ pub(crate) struct RemotePeer {
     pub(crate) relayed: bool,
     /// The member through which this node has connected, if it had no other path.
     pub(crate) via: Option<NodeKey>,
+    /// The remote address of the TCP connection.
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) opened: Instant,
     /// The time at which the bus cuts the connection unconditionally.
     pub(crate) until: Option<Instant>,
 }
@@ -179,6 +184,16 @@ impl Connections {
     /// Like [`Connections::cut_remote`], but only for outgoing connections.
     pub(crate) fn cut_outgoing(&mut self, matches: impl Fn(&RemotePeer) -> bool) -> u32 {
         self.cut_if(|one| one.client.is_some() && one.peer.as_ref().is_some_and(&matches))
+    }
+
+    /// Cuts the connections with or through a member that have died with a public address.
+    pub(crate) fn cut_dead(&mut self, tested: &TestedLinks) -> u32 {
+        self.cut_remote(|peer| {
+            peer.via.unwrap_or(peer.key) == tested.member
+                && peer
+                    .address
+                    .is_some_and(|ip| tested.is_dead(ip, peer.opened))
+        })
     }
 
     fn cut_if(&mut self, matches: impl Fn(&Connection) -> bool) -> u32 {

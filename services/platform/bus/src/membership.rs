@@ -3,7 +3,7 @@
 
 use crate::broker::Broker;
 use crate::mesh::{Dial, Purpose};
-use crate::remote_nodes::{RemoteNodes, dial_deadline};
+use crate::remote_nodes::{RemoteNodes, dial_deadline, log_outdated};
 use protocol::cluster::{Admission, NodeKey, Roster};
 use protocol::membership::{Membership, MembershipAnswer, MembershipCall};
 use protocol::mesh::OpenRemote;
@@ -136,13 +136,7 @@ impl Broker {
             let both = before.zip(roster.member(key));
             both.is_some_and(|(before, now)| before.mesh != now.mesh)
         };
-        let moved = self.connections.cut_outgoing(|peer| has_moved(&peer.key));
-        if moved > 0 {
-            runtime::info!(
-                "closed {} to outdated addresses",
-                count(moved, "connection")
-            );
-        }
+        log_outdated(self.connections.cut_outgoing(|peer| has_moved(&peer.key)));
         // Membership returns the same version again if an address has changed.
         if roster.version > known {
             runtime::info!(

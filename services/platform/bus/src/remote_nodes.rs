@@ -8,6 +8,7 @@ use crate::mesh::{
     Authorization, AuthorizedSession, Crossing, Dial, Event, Identity, Mesh, Opened, Purpose,
     TlsBackend,
 };
+use crate::sockets::remote_address;
 use protocol::Channel;
 use protocol::bus::{
     Accept, BusError, ConnectAnswer, Door, NAME_BYTES_MAX, Origin, REMOTE_TIMEOUT_MS,
@@ -17,6 +18,7 @@ use protocol::membership::MembershipCall;
 use protocol::mesh::OpenRemote;
 use protocol::paths::Path;
 use protocol::relay::{ABOUT_BYTES_MAX, RELAYED_MAX, Relay, RelayRequest};
+use protocol::text::count;
 use protocol::tls::SessionKeys;
 use protocol::trace::Side;
 use protocol::wire::Conversation;
@@ -160,6 +162,7 @@ impl Broker {
                 Event::Gossip(datagram) => {
                     self.call_membership(MembershipCall::Datagram(datagram), &[]);
                 }
+                Event::LinksTested(tested) => log_outdated(self.connections.cut_dead(&tested)),
                 Event::PathsChanged => {
                     self.cut_outdated_relaying(&remote_nodes);
                     self.report_paths(&mut remote_nodes);
@@ -211,6 +214,8 @@ impl Broker {
                 member: true,
                 relayed: true,
                 via: None,
+                address: remote_address(socket.as_fd()),
+                opened: Instant::now(),
                 until: None,
             };
             let kept = self
@@ -293,6 +298,8 @@ impl Broker {
             member,
             relayed: self.needs_relay(remote_nodes, &open.service),
             via: None,
+            address: remote_address(socket.as_fd()),
+            opened: Instant::now(),
             until: (!member).then(|| Instant::now() + ADMISSION_TIMEOUT),
         };
         let about = match &origin {
@@ -342,6 +349,8 @@ impl Broker {
                         Path::Relayed(relay) => Some(relay),
                         Path::Direct(_) | Path::Reverse => None,
                     },
+                    address: remote_address(socket.as_fd()),
+                    opened: Instant::now(),
                     until: is_join.then(|| Instant::now() + ADMISSION_TIMEOUT),
                 };
                 let about = format!("{client} to {service} on {node}");
@@ -463,6 +472,16 @@ fn send_to_relay(
 /// The deadline of a connection attempt that starts now.
 pub(crate) fn dial_deadline() -> Instant {
     Instant::now() + Duration::from_millis(REMOTE_TIMEOUT_MS)
+}
+
+/// Logs the number of connections that were cut after a change of address.
+pub(crate) fn log_outdated(cut: u32) {
+    if cut > 0 {
+        runtime::info!(
+            "closed {} with outdated addresses",
+            count(cut, "connection")
+        );
+    }
 }
 
 /// Logs a denied request from another node.

@@ -276,6 +276,12 @@ fn local_address(socket: Result<OwnedFd, Errno>) -> Option<IpAddr> {
     Some(source.and_then(SocketAddr::try_from).ok()?.ip())
 }
 
+/// The address of the other end; `None` if the connection has failed.
+pub(crate) fn remote_address(socket: BorrowedFd<'_>) -> Option<IpAddr> {
+    let remote = rustix::net::getpeername(socket).ok()??;
+    Some(SocketAddr::try_from(remote).ok()?.ip().to_canonical())
+}
+
 /// Accepts a connection at the mesh listener. Returns the configured socket and the peer's address.
 pub(crate) fn accept(listener: BorrowedFd<'_>) -> Result<(OwnedFd, IpAddr), Errno> {
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;

@@ -26,7 +26,7 @@ pub(super) struct Link {
     session: Session,
     /// The address that was dialled, or from which the peer has connected.
     pub(super) remote: SocketAddr,
-    opened: Instant,
+    pub(super) opened: Instant,
     pub(super) last_received: Instant,
     /// When the outstanding ping was sent.
     ping: Option<Instant>,
@@ -117,6 +117,30 @@ mod tests {
     use crate::mesh::Identity;
     use crate::mesh::peer::Peer;
     use std::os::unix::net::UnixStream;
+
+    #[test]
+    fn new_address_closes_only_silent_links() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let identity = Identity::from_seed(&[1; 32]).unwrap();
+        let link = |host: u8, opened| {
+            let (socket, _) = UnixStream::pair().unwrap();
+            let session = Session::new(socket.into(), identity.dial(identity.key()).unwrap());
+            Link::new(session, ([9, 9, 0, host], 3901).into(), opened)
+        };
+        for (last_received, round_trip_ms, is_kept) in [(4, 0, false), (6, 0, true), (4, 400, true)]
+        {
+            let (mut peer, mut old) = (Peer::default(), link(1, start));
+            old.last_received = at(last_received);
+            old.round_trip = Duration::from_millis(round_trip_ms);
+            peer.add_outgoing(old);
+            peer.add_incoming(link(2, at(5)));
+            assert!(peer.finish_test(identity.key(), at(5)).is_none());
+            peer.finish_test(identity.key(), at(7));
+            assert_eq!(peer.direct().is_some(), is_kept);
+            assert_eq!(peer.links().count(), 1 + usize::from(is_kept));
+        }
+    }
 
     #[test]
     fn incoming_link_is_rarely_pinged() {

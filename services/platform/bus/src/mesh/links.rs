@@ -4,6 +4,8 @@
 //! Each node tries to keep an outgoing link to every member. So an outgoing link proves that a
 //! direct connection works, and an incoming link proves that the member can connect back.
 
+use super::address_change::TestedLinks;
+use super::candidates::Candidates;
 use super::link::{Link, PING_INTERVAL};
 use super::peer::Peer;
 use super::session::Session;
@@ -11,7 +13,7 @@ use super::topology::Topology;
 use crate::sockets::{INTERNET_V4, source_for, stable_ipv6_address};
 use protocol::cluster::{NodeKey, Roster, address_of};
 use protocol::mesh::{LinkMessage, View};
-use protocol::paths::{AddressBook, Contact, OnlyRelay, Path, Paths};
+use protocol::paths::{ADDRESSES_MAX, AddressBook, Contact, OnlyRelay, Path, Paths};
 use rustix::event::PollFd;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -34,6 +36,8 @@ pub(crate) struct Links {
     /// The address of the mesh listener.
     bound: SocketAddr,
     own_addresses: Vec<SocketAddr>,
+    /// The addresses at which neighbours have seen this node.
+    reported_addresses: Candidates,
     /// The node through which this one has joined.
     inviter: Option<Contact>,
     peers: BTreeMap<NodeKey, Peer>,
@@ -45,6 +49,7 @@ pub(crate) struct Links {
     next_refresh: Instant,
     /// Whether the topology must be recomputed.
     is_outdated: bool,
+    computed_at: Instant,
 }
 
 impl Links {
@@ -52,6 +57,7 @@ impl Links {
         Self {
             bound,
             own_addresses: Vec::new(),
+            reported_addresses: Candidates::default(),
             inviter: None,
             peers: BTreeMap::new(),
             topology: Topology {
@@ -63,6 +69,7 @@ impl Links {
             next_ping: Instant::now(),
             next_refresh: Instant::now(),
             is_outdated: true,
+            computed_at: Instant::now(),
         }
     }
 
@@ -169,15 +176,20 @@ impl Links {
     /// Reads all links, and closes those that have failed. Applies received views, and returns all
     /// other messages with their senders.
     pub(super) fn receive(&mut self, now: Instant) -> Vec<(NodeKey, LinkMessage)> {
-        let mut received = Vec::new();
+        let (mut received, mut has_any_failed) = (Vec::new(), false);
         for (key, peer) in &mut self.peers {
             let (messages, has_failed) = peer.receive(now);
             received.extend(messages.into_iter().map(|message| (*key, message)));
-            self.is_outdated |= has_failed;
+            has_any_failed |= has_failed;
+        }
+        if has_any_failed {
+            self.is_outdated = true;
+            // A change of this node's address breaks all links at once.
+            self.peers.values_mut().for_each(|one| one.ping_public(now));
         }
         let others = received.into_iter().filter_map(|received| match received {
             (key, LinkMessage::View(view)) => {
-                self.apply_view(key, view);
+                self.apply_view(key, view, now);
                 None
             }
             other => Some(other),
@@ -185,14 +197,46 @@ impl Links {
         others.collect()
     }
 
-    fn apply_view(&mut self, sender: NodeKey, view: View) {
+    fn apply_view(&mut self, sender: NodeKey, view: View, now: Instant) {
         for (key, neighbour) in &view.neighbours {
-            if let Some(peer) = self.peers.get_mut(key) {
-                peer.learn(neighbour.addresses.iter().copied());
+            for address in neighbour.addresses.iter().take(ADDRESSES_MAX) {
+                if let Some(peer) = self.peers.get_mut(key) {
+                    peer.learn_reported(*address, now);
+                } else if *key == self.topology.own {
+                    self.learn_own(*address, now);
+                }
             }
         }
         self.topology.views.insert(sender, view);
         self.is_outdated = true;
+    }
+
+    fn learn_own(&mut self, address: SocketAddr, now: Instant) {
+        if self.reported_addresses.is_change(address.ip()) {
+            for peer in self.peers.values_mut() {
+                peer.test_links(address.ip(), now);
+            }
+        }
+        self.reported_addresses.learn(address);
+    }
+
+    /// See [`Peer::ping_public`].
+    pub(super) fn ping_public(&mut self, key: &NodeKey) {
+        if let Some(peer) = self.peers.get_mut(key) {
+            peer.ping_public(Instant::now());
+        }
+    }
+
+    pub(super) fn test_deadline(&self) -> Option<Instant> {
+        self.peers.values().filter_map(Peer::test_deadline).min()
+    }
+
+    /// Ends the link tests that are due, at most one for each member.
+    pub(super) fn finish_tests(&mut self, now: Instant) -> Vec<TestedLinks> {
+        let peers = self.peers.iter_mut();
+        let tested = Vec::from_iter(peers.filter_map(|(key, peer)| peer.finish_test(*key, now)));
+        self.is_outdated |= !tested.is_empty();
+        tested
     }
 
     /// Sends the pings that are due, recomputes the topology, and sends changes to the neighbours.
@@ -209,9 +253,13 @@ impl Links {
             let since = self.only_relay.take().map_or(now, |(_, since)| since);
             self.only_relay = found.map(|found| (found, since));
         }
+        // Two homes with new addresses may be waiting for a relay.
+        let has_settled = |link: &Link| link.is_settled(now) && !link.is_settled(self.computed_at);
+        self.is_outdated |= self.peers.values().flat_map(Peer::links).any(has_settled);
         if !std::mem::take(&mut self.is_outdated) {
             return false;
         }
+        self.computed_at = now;
         let view = self.own_view(now);
         let views = &mut self.topology.views;
         views.retain(|key, _| view.neighbours.contains_key(key));

@@ -5,6 +5,7 @@
 //! sessions have total, per-address, size and time limits, so slow or unauthenticated peers cannot
 //! block members.
 
+mod address_change;
 mod candidates;
 mod crossings;
 mod identity;
@@ -20,6 +21,7 @@ mod session;
 mod tests;
 mod topology;
 
+pub(crate) use address_change::TestedLinks;
 pub(crate) use crossings::Crossing;
 pub(crate) use identity::Identity;
 pub(crate) use incoming::{Authorization, AuthorizedSession};
@@ -115,6 +117,8 @@ pub(crate) enum Event {
     Crossing(Crossing),
     /// A datagram for membership.
     Gossip(Vec<u8>),
+    /// The links with a member were tested after a change of address.
+    LinksTested(TestedLinks),
     /// The paths to members may have changed.
     PathsChanged,
 }
@@ -186,6 +190,10 @@ impl Mesh {
         let path = best.or(address.map(Path::Direct));
         let path =
             path.ok_or_else(|| BusError::Unreachable(format!("{} has no address", dial.node)))?;
+        if dial.purpose != Purpose::Link {
+            // A service that reconnects is the first sign that this node's address has changed.
+            self.links.ping_public(&dial.key);
+        }
         let state = State::begin(path, dial.key, &mut self.links)
             .map_err(|error| self.report_failure(&dial, path, &error))?;
         self.calls.push(Outgoing {
@@ -320,6 +328,12 @@ impl Mesh {
         for call in std::mem::take(&mut self.calls) {
             events.extend(self.advance_outgoing(call, now));
         }
+        for tested in self.links.finish_tests(now) {
+            for call in &mut self.calls {
+                call.repeat_request(tested.member, &mut self.links);
+            }
+            events.push(Event::LinksTested(tested));
+        }
         if self.links.refresh(self.roster.as_ref(), now) {
             for call in &mut self.calls {
                 call.reroute(&mut self.links);
@@ -434,10 +448,11 @@ impl Mesh {
         sessions.chain(self.links.poll_set())
     }
 
-    /// The next deadline of a session. Links need no deadline, because the bus's heartbeat wakes it
-    /// often enough.
+    /// The next deadline of a session or of a link test. For the other timers of links, the bus's
+    /// heartbeat wakes it often enough.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let calls = self.calls.iter().map(|call| call.until);
-        calls.chain(self.incoming.deadline()).min()
+        let sessions = calls.chain(self.incoming.deadline());
+        sessions.chain(self.links.test_deadline()).min()
     }
 }

@@ -123,6 +123,19 @@ impl Outgoing {
         self.state = State::begin(path, self.dial.key, links).unwrap_or_else(State::Failed);
     }
 
+    /// Repeats an unanswered request to `member`, because it may have been sent on a dead link.
+    pub(super) fn repeat_request(&mut self, member: NodeKey, links: &mut Links) {
+        let is_waiting = match self.state {
+            State::AwaitingCallback(_) => self.dial.key == member,
+            State::AwaitingRelay(_) => self.path == Path::Relayed(member),
+            _ => false,
+        };
+        if is_waiting {
+            self.state =
+                State::begin(self.path, self.dial.key, links).unwrap_or_else(State::Failed);
+        }
+    }
+
     /// Makes progress. Returns the other bus's response when it has arrived.
     pub(super) fn advance(
         &mut self,

@@ -1,11 +1,14 @@
 //! The link state of another member: its addresses, its open links, and the time of the next
 //! connection attempt.
 
+use super::address_change::{LinkTest, TestedLinks};
 use super::candidates::{Candidates, rank};
 use super::link::Link;
+use protocol::addresses::is_public_address;
+use protocol::cluster::NodeKey;
 use protocol::mesh::{LinkMessage, Neighbour, View};
 use protocol::paths::ADDRESSES_MAX;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 /// The first delay between attempts to open a link. It doubles each time.
@@ -17,6 +20,8 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 /// The maximum number of incoming links. A member tries all addresses at once, and then closes the
 /// links that it does not need.
 const INCOMING_MAX: usize = ADDRESSES_MAX + 2;
+/// The maximum number of link tests in progress: one for each end and address family.
+const TESTS_MAX: usize = 4;
 
 #[derive(Default)]
 pub(super) struct Peer {
@@ -31,6 +36,7 @@ pub(super) struct Peer {
     incoming: Vec<Link>,
     /// The last attempt to open a link, and the delay after it.
     last_attempt: Option<(Instant, Duration)>,
+    tests: Vec<LinkTest>,
 }
 
 impl Peer {
@@ -99,6 +105,48 @@ impl Peer {
         }
     }
 
+    /// Learns an address at which another member has seen this one.
+    pub(super) fn learn_reported(&mut self, address: SocketAddr, now: Instant) {
+        if self.candidates.is_change(address.ip()) {
+            self.test_links(address.ip(), now);
+        }
+        self.learn([address]);
+    }
+
+    /// Pings the links that may be dead now that one of the two nodes has `new_address`.
+    pub(super) fn test_links(&mut self, new_address: IpAddr, now: Instant) {
+        let is_pending = self.tests.iter().any(|one| one.new_address == new_address);
+        if is_pending || self.tests.len() >= TESTS_MAX || !is_public_address(new_address) {
+            return;
+        }
+        let round_trip = self.links().map(|link| link.round_trip).max();
+        let test = LinkTest::new(new_address, round_trip.unwrap_or_default(), now);
+        for link in self.links_mut().filter(|one| test.covers(one.remote.ip())) {
+            link.ping(now);
+        }
+        self.tests.push(test);
+    }
+
+    pub(super) fn test_deadline(&self) -> Option<Instant> {
+        self.tests.iter().map(|test| test.until).min()
+    }
+
+    /// Ends one test that is due, and closes the links that have not responded.
+    pub(super) fn finish_test(&mut self, member: NodeKey, now: Instant) -> Option<TestedLinks> {
+        let due = self.tests.iter().position(|test| test.until <= now)?;
+        let test = self.tests.remove(due);
+        for links in [&mut self.outgoing, &mut self.incoming] {
+            links.retain(|one| one.last_received >= test.started || !test.covers(one.remote.ip()));
+        }
+        self.retry_soon();
+        let working = self.links().map(|link| (link.remote.ip(), link.opened));
+        Some(TestedLinks {
+            member,
+            test,
+            working: working.collect(),
+        })
+    }
+
     /// Keeps the link unless there is a link to a better address in the same family.
     pub(super) fn add_outgoing(&mut self, new: Link) {
         if self.would_improve(new.remote) {
@@ -110,6 +158,9 @@ impl Peer {
     }
 
     pub(super) fn add_incoming(&mut self, link: Link) {
+        if self.links().all(|old| old.remote.ip() != link.remote.ip()) {
+            self.test_links(link.remote.ip(), link.opened);
+        }
         if self.incoming.len() >= INCOMING_MAX {
             self.incoming.remove(0);
         }
@@ -126,6 +177,15 @@ impl Peer {
             .last_mut()
             .filter(|link| self.outgoing.is_empty() && link.needs_measurement(now));
         for link in self.outgoing.iter_mut().chain(incoming) {
+            link.ping(now);
+        }
+    }
+
+    /// Pings the outgoing links that cross the internet. If this node's address has changed, the
+    /// member resets them, and they are opened again.
+    pub(super) fn ping_public(&mut self, now: Instant) {
+        let links = self.outgoing.iter_mut();
+        for link in links.filter(|link| is_public_address(link.remote.ip())) {
             link.ping(now);
         }
     }
