@@ -94,6 +94,7 @@ impl StoreOptions {
             name: self.name,
             with_keys: self.with_keys,
             is_dry_run: self.dry_run,
+            is_terminal: std::io::stdout().is_terminal(),
             ..arguments(self.target, self.passphrase, self.buckets)
         };
         if arguments.name.is_some() && arguments.buckets.len() != 1 {

@@ -24,6 +24,8 @@ pub struct Arguments {
     pub is_new: bool,
     /// The command runs on another computer than the node.
     pub is_remote: bool,
+    /// The output goes to a terminal, so long lists may be shortened.
+    pub is_terminal: bool,
     /// Only list the changes.
     pub is_dry_run: bool,
     /// Also restore access keys.

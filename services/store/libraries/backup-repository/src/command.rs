@@ -230,10 +230,10 @@ pub(crate) fn restore_report(
     }
     let damage = repository.files.damage();
 
-    let buckets = restore::summary::buckets(&result.buckets);
-    let steps = |heading: &str, all: &[String]| match arguments.is_dry_run {
-        true => section(heading, all),
-        false => section(heading, &restore::summary::steps(all)),
+    let shorten = |all: &[String]| restore::summary::shorten(all, arguments);
+    let buckets = match result.buckets.as_slice() {
+        [] => "no bucket".into(),
+        names => shorten(names).join(", "),
     };
     let (action, changes) = match arguments.is_dry_run {
         true => ("Would restore", "Dry run; planned steps:"),
@@ -263,8 +263,8 @@ pub(crate) fn restore_report(
     let absent_lines: Vec<String> = absent.iter().map(describe).collect();
     let mut lines = [
         vec![summary],
-        steps(changes, &result.changes),
-        steps(skipped, &result.withheld),
+        section(changes, &shorten(&result.changes)),
+        section(skipped, &shorten(&result.withheld)),
         result.notes.clone(),
         section("This backup does not contain these buckets:", &absent_lines),
         section("The backup has damaged files:", &damage),
