@@ -126,12 +126,12 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let pool = ThreadPool::start(&shared, request::Web)?;
     let limits = pool.limits();
     SITES.replace(settings.servers, limits);
-    *SITES.pending() = settings.pending_sites;
+    SITES.replace_pending(settings.pending_sites);
     pool.serve_with_updates(listener, (door, bus), &supervisor, |mut given| {
         let settings: Settings =
             given.parsed_with(ENCODED_SETTINGS, |text| serde_json::from_str(text))?;
         SITES.replace(settings.servers, limits);
-        *SITES.pending() = settings.pending_sites;
+        SITES.replace_pending(settings.pending_sites);
         Ok(())
     })
 }

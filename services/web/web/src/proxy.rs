@@ -47,10 +47,12 @@ static LINKS: AtomicUsize = AtomicUsize::new(0);
 static ALL_SITES_FULL: LimitWarning = LimitWarning::new();
 
 thread_local! {
-    /// The revision of [`SITES`] that `SERVERS` reflects.
+    /// The revision of [`SITES`] that `SERVERS` and `PENDING` reflect.
     static REVISION: Cell<u64> = const { Cell::new(0) };
     /// The servers, by site name.
     static SERVERS: RefCell<BTreeMap<String, Rc<Server>>> = const { RefCell::new(BTreeMap::new()) };
+    /// See [`crate::Settings::pending_sites`].
+    static PENDING: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
 /// One thread's handle to the server of a site.
@@ -89,12 +91,19 @@ impl Server {
         SERVERS.with_borrow(|servers| servers.get(name).cloned())
     }
 
+    /// Whether the site belongs to an application that this node has not installed yet.
+    pub(crate) fn is_pending(name: &str) -> bool {
+        Self::refresh();
+        PENDING.with_borrow(|names| names.iter().any(|one| one == name))
+    }
+
     /// Updates this thread's copy of the site table, and closes the links of removed sites.
     pub(crate) fn refresh() {
         let revision = SITES.revision();
         if REVISION.replace(revision) == revision {
             return;
         }
+        PENDING.set(SITES.pending().clone());
         let sites = SITES.lock();
         SERVERS.with_borrow_mut(|servers| {
             servers.retain(|_, server| !server.site.is_removed());

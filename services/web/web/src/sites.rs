@@ -73,6 +73,11 @@ impl Sites {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn replace_pending(&self, names: Vec<String>) {
+        *self.pending() = names;
+        self.revision.fetch_add(1, Ordering::Release);
+    }
+
     /// Replaces the table. Unchanged sites keep their connections; all other connections are
     /// closed.
     pub(crate) fn replace(&self, servers: Vec<ServerSite>, limits: ConnectionLimits) {

@@ -9,14 +9,21 @@ impl Catalog<'_> {
     /// Their names. They can be from unsigned definitions, so they must only select an error page.
     pub fn pending_sites(self) -> Vec<String> {
         let text = fs::read_to_string(self.0.join(FILE)).unwrap_or_default();
-        text.lines().map(String::from).collect()
+        text.lines().skip(1).map(String::from).collect()
+    }
+
+    /// One line that identifies the definitions from which the names were read.
+    pub fn pending_sites_source(self) -> String {
+        let text = fs::read_to_string(self.0.join(FILE)).unwrap_or_default();
+        text.lines().next().unwrap_or_default().into()
     }
 }
 
 impl Change<'_> {
-    /// Replaces [`Catalog::pending_sites`].
-    pub fn set_pending_sites(&self, names: &[String]) -> Result<(), String> {
+    /// Replaces [`Catalog::pending_sites`] and their source.
+    pub fn set_pending_sites(&self, source: &str, names: &[String]) -> Result<(), String> {
         let path = self.data.join(FILE);
-        replace(&path, |new| fs::write(new, names.join("\n"))).map_err(at(&path))
+        let text = format!("{source}\n{}", names.join("\n"));
+        replace(&path, |new| fs::write(new, &text)).map_err(at(&path))
     }
 }

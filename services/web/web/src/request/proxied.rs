@@ -4,7 +4,6 @@ use super::WebRequest;
 use crate::forward::{self, RequestBody, Transport};
 use crate::login::{self, Checked, Visitor};
 use crate::proxy::Server;
-use crate::sites::SITES;
 use crate::{password, programs, protection, server_password};
 use http::header::AUTHORIZATION;
 use http::request::Parts;
@@ -63,7 +62,7 @@ impl WebRequest<'_> {
     pub(super) fn or_unavailable(&self, response: Response) -> Response {
         let status = response.status();
         let is_error = status.is_client_error() && status != StatusCode::UNAUTHORIZED;
-        match is_error && SITES.pending().contains(&self.bucket) {
+        match is_error && Server::is_pending(&self.bucket) {
             true => forward::unavailable("it has not started yet"),
             false => response,
         }

@@ -117,14 +117,22 @@ impl Installer<'_> {
         }
     }
 
-    /// Makes `web` answer 503 for the applications that this node lacks: restored ones, and those
-    /// that it is about to download. An installed site takes precedence over this list.
+    /// Makes `web` answer 503 for the applications that this node has not installed: restored ones,
+    /// and those that it is about to download. An installed site takes precedence over this list.
+    /// Reads the definitions only if their headers have changed.
     fn announce_pending_sites(&self, headers: &BTreeMap<String, Header>) -> Result<()> {
-        let mut sites = Vec::new();
+        let (mut pending, mut source) = (Vec::new(), String::new());
         for (name, header) in headers {
-            if !header.is_installed || self.find(name).is_ok() {
-                continue;
+            if header.is_installed && self.find(name).is_err() {
+                pending.push(name);
+                source += &format!("{name:?} {} {};", header.serial, header.deployment);
             }
+        }
+        if source == Catalog(self.data).pending_sites_source() {
+            return Ok(());
+        }
+        let mut sites = Vec::new();
+        for name in pending {
             match self.records().installed(name) {
                 Ok(Some(server)) => sites.extend(server.sites.into_iter().map(|one| one.name)),
                 // `sync_one` reports the damage.
@@ -134,8 +142,9 @@ impl Installer<'_> {
         }
         sites.retain(|name| s3_wire::names::validate_bucket_name(name).is_ok());
         sites.truncate(PENDING_SITES_MAX);
-        if sites != Catalog(self.data).pending_sites() {
-            self.change.set_pending_sites(&sites)?;
+        let has_changed = sites != Catalog(self.data).pending_sites();
+        self.change.set_pending_sites(&source, &sites)?;
+        if has_changed {
             reload(self.data)?;
         }
         Ok(())
