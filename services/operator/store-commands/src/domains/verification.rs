@@ -16,30 +16,48 @@ use protocol::wire::Conversation;
 use runtime::{Rate, RateLimit};
 use serde_json::json;
 use std::cell::RefCell;
+use std::thread::LocalKey;
 
-/// The DNS lookups of one user.
-const LOOKUPS: Rate = Rate::per_period(10, 60_000);
-/// The certificate orders that one user causes. The CA limits the orders of the whole cluster.
-const ORDERS: Rate = Rate::per_period(20, 86_400_000);
+/// A rate that applies to each user.
+struct Limit {
+    rate: Rate,
+    uses: RefCell<RateLimit>,
+}
+
+impl Limit {
+    fn new(rate: Rate) -> Self {
+        let uses = RefCell::default();
+        Self { rate, uses }
+    }
+
+    fn admit(&self, user: &str) -> Result<(), u64> {
+        let now_ms = runtime::since_boot_ms();
+        self.uses.borrow_mut().admit(user.into(), self.rate, now_ms)
+    }
+
+    fn end_ms(&self) -> u64 {
+        self.uses.borrow().end_ms()
+    }
+}
 
 thread_local! {
-    /// By user, and by the interval that tells the two rates apart.
-    static USES: RefCell<RateLimit<(String, u64)>> = RefCell::default();
+    /// The DNS lookups of one user.
+    static LOOKUPS: Limit = Limit::new(Rate::per_period(10, 60_000));
+    /// The certificate orders that one user causes. The CA limits the orders of the whole cluster.
+    static ORDERS: Limit = Limit::new(Rate::per_period(20, 86_400_000));
 }
 
 /// When the limits on users' domains have nothing left to remember, in milliseconds since boot.
 pub fn rate_limits_end_ms() -> u64 {
-    USES.with_borrow(RateLimit::end_ms)
+    LOOKUPS.with(Limit::end_ms).max(ORDERS.with(Limit::end_ms))
 }
 
 /// Counts one use by a user without a role.
-fn admit(caller: &Caller, rate: Rate, what: &str) -> Result<(), CommandError> {
+fn admit(caller: &Caller, limit: &'static LocalKey<Limit>, what: &str) -> Result<(), CommandError> {
     let Some(user) = caller.confined_user()? else {
         return Ok(());
     };
-    let key = (user.to_owned(), rate.interval_ms);
-    let admitted = USES.with_borrow_mut(|uses| uses.admit(key, rate, runtime::since_boot_ms()));
-    admitted.or_else(|wait_ms| {
+    limit.with(|limit| limit.admit(user)).or_else(|wait_ms| {
         let wait = duration_up(wait_ms);
         fail(format!("too many {what}; try again in {wait}"))
     })
@@ -74,7 +92,7 @@ pub(super) async fn verify(console: &Console, caller: &Caller, domain: &str) -> 
     let site = managed_site(console, caller, &claim.site).await?;
     let is_new = !is_attached(claim);
     if is_new {
-        admit(caller, ORDERS, "new domains today")?;
+        admit(caller, &ORDERS, "new domains today")?;
         take(console, claim, &site, holder.as_ref()).await?;
     }
     let certificate = request_certificate(console, caller, domain, is_new).await?;
@@ -93,7 +111,7 @@ async fn proved<'a>(
     domain: &str,
     claims: &'a [Claim],
 ) -> Result<Vec<&'a Claim>, CommandError> {
-    admit(caller, LOOKUPS, "checks")?;
+    admit(caller, &LOOKUPS, "checks")?;
     let call = FindProofs {
         domain: proof_parent(domain).into(),
     };
@@ -192,7 +210,7 @@ async fn request_certificate(
         CertificateState::Ordering => ordering.into(),
         CertificateState::None | CertificateState::Failed => {
             if !is_new {
-                admit(caller, ORDERS, "certificate orders today")?;
+                admit(caller, &ORDERS, "certificate orders today")?;
             }
             match certificates::order(console, domain).await {
                 Ok(_) => ordering.into(),
