@@ -304,3 +304,13 @@ def test_unchanged_image_is_stored_and_fetched_once(tmp_path):
         assert not first.keys() & stored().keys() and sum(stored().values()) < 2 * size
         home.run_json("app", "restore", "wiki", "--from", tmp_path / "usb", *quickly)
         assert run(home, "cat /name") == "a"
+
+        # An update stores an unchanged image again if it has lost a block.
+        earlier = home.blocks()
+        update(new, 7)
+        before = stored()
+        for name, path in home.blocks().items():
+            if name not in earlier and path.stat().st_size >= size:
+                path.unlink()
+        update(new, 8)
+        assert sum(count for key, count in stored().items() if key not in before) > size

@@ -1,10 +1,10 @@
 //! Lists, writes and deletes the objects of applications, which S3 does not allow for volumes.
 
 use crate::Result;
-use crate::node::Node;
+use crate::node::{Node, concurrently};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::block::BLOCK_BYTES_MAX;
-use protocol::metadata::request::{Authorize, DeleteObject, ListVersions, PutObject};
+use protocol::metadata::request::{Authorize, DeleteObject, GetObject, ListVersions, PutObject};
 use protocol::metadata::{
     AfterVersion, Bucket, BucketId, Content, EventKind, NewObject, PAGE_MAX, Precondition,
     VersionEntry, reply,
@@ -46,6 +46,26 @@ impl Node {
     /// Whether any key has this prefix.
     pub async fn has_objects(&self, bucket: BucketId, prefix: &str) -> Result<bool> {
         Ok(!self.page(bucket, prefix, None).await?.entries.is_empty())
+    }
+
+    /// Whether these objects from [`Node::put_bytes`] exist, and each of their blocks is on a
+    /// reachable node. Reads no contents, so damage counts only once the store has detected it.
+    pub async fn are_available(&self, bucket: BucketId, keys: Vec<String>) -> Result<bool> {
+        let lookups = keys.into_iter().map(|key| {
+            self.try_get(GetObject {
+                bucket,
+                key,
+                version: None,
+            })
+        });
+        let mut all = Vec::new();
+        for found in concurrently(lookups).await? {
+            match found.map(|object| object.content) {
+                Ok(Content::Blocks(blocks)) => all.extend(blocks),
+                _ => return Ok(false),
+            }
+        }
+        Ok(self.missing_blocks(&all).await?.is_empty())
     }
 
     /// The current objects with this prefix.

@@ -20,6 +20,8 @@ const INDEX: &str = "index";
 pub(super) trait Parts {
     fn put(&self, name: &str, plain: &[u8]) -> io::Result<()>;
     fn get(&self, name: &str) -> io::Result<Vec<u8>>;
+    /// Whether none of these parts is missing or known to be damaged. Transfers none of them.
+    fn are_available(&self, names: &[String]) -> io::Result<bool>;
 }
 
 /// The objects below one prefix of a volume's bucket.
@@ -64,6 +66,16 @@ impl Parts for StoredParts<'_> {
             ))
         })
     }
+
+    fn are_available(&self, names: &[String]) -> io::Result<bool> {
+        let keys = Vec::from_iter(names.iter().map(|name| format!("{}{name}", self.prefix)));
+        let check = async |node: &Node| match node.bucket(&self.bucket).await? {
+            Some(bucket) => node.are_available(bucket.id, keys).await,
+            None => Ok(false),
+        };
+        let socket = connect_for_backup(self.data).map_err(Error::other)?;
+        Node::run(socket, check).map_err(Error::other)
+    }
 }
 
 /// Stores a tree without its `excluded` subtrees, and returns its hash.
@@ -107,8 +119,17 @@ pub(super) fn download(
     stream::decode(zstd::Decoder::new(stream::join(verified))?, tree, owners)
 }
 
+/// Whether the index and all parts of the tree with this hash are available. False if unknown.
+pub(super) fn is_stored(parts: &impl Parts, hash: &str) -> bool {
+    read_index(parts, hash).is_ok_and(|index| {
+        let numbers = 0..index.len() / blake3::OUT_LEN;
+        let names = Vec::from_iter(numbers.map(|number| number.to_string()));
+        parts.are_available(&names).unwrap_or(false)
+    })
+}
+
 /// The hashes of the parts of the tree with this hash.
-pub(super) fn read_index(parts: &impl Parts, hash: &str) -> io::Result<Vec<u8>> {
+fn read_index(parts: &impl Parts, hash: &str) -> io::Result<Vec<u8>> {
     let index = parts.get(INDEX)?;
     match blake3::hash(&index).to_string() == hash {
         true => Ok(index),
@@ -135,6 +156,10 @@ mod tests {
 
         fn get(&self, name: &str) -> io::Result<Vec<u8>> {
             Ok(self.borrow()[name].clone())
+        }
+
+        fn are_available(&self, names: &[String]) -> io::Result<bool> {
+            Ok(names.iter().all(|name| self.borrow().contains_key(name)))
         }
     }
 

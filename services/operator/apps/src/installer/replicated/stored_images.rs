@@ -21,6 +21,11 @@ impl<P: Parts> Parts for Prefixed<'_, P> {
     fn get(&self, name: &str) -> io::Result<Vec<u8>> {
         self.0.get(&format!("{}{name}", self.1))
     }
+
+    fn are_available(&self, names: &[String]) -> io::Result<bool> {
+        let names = names.iter().map(|name| format!("{}{name}", self.1));
+        self.0.are_available(&Vec::from_iter(names))
+    }
 }
 
 /// The directory of an image, relative to the root filesystem.
@@ -28,7 +33,8 @@ pub(super) fn directory(number: usize) -> PathBuf {
     Path::new(IMAGES).join(number.to_string())
 }
 
-/// Lists the images of `tree` by number. Stores those that are not `known` below `prefix`.
+/// Lists the images of `tree` by number. Stores each below `prefix`, unless it is `known` and its
+/// stored copy is complete.
 pub(super) fn upload(
     parts: &impl Parts,
     prefix: &str,
@@ -36,8 +42,6 @@ pub(super) fn upload(
     tree: &Path,
     owners: Owners,
 ) -> io::Result<Vec<StoredImage>> {
-    let is_stored =
-        |one: &StoredImage| files::read_index(&Prefixed(parts, &one.prefix), &one.hash).is_ok();
     let mut all = Vec::new();
     loop {
         let path = image_path(tree, all.len())?;
@@ -46,7 +50,7 @@ pub(super) fn upload(
         }
         let digest = digest(&path)?;
         if let Some(same) = known.iter().find(|one| one.digest == digest)
-            && is_stored(same)
+            && files::is_stored(&Prefixed(parts, &same.prefix), &same.hash)
         {
             all.push(same.clone());
             continue;
@@ -85,7 +89,7 @@ pub(super) fn download(
     Ok(())
 }
 
-/// Refuses a link, with which a tree from a backup could lead to the node's files.
+/// Refuses a symbolic link, because one from a backup could point to the node's files.
 fn image_path(tree: &Path, number: usize) -> io::Result<PathBuf> {
     match tree.join(IMAGES).symlink_metadata()?.is_dir() {
         true => Ok(tree.join(directory(number))),
@@ -153,6 +157,10 @@ mod tests {
             self.bytes.update(|sum| sum + plain.len());
             Ok(plain)
         }
+
+        fn are_available(&self, names: &[String]) -> io::Result<bool> {
+            self.objects.are_available(names)
+        }
     }
 
     /// A root filesystem with an incompressible image for each seed.
@@ -191,7 +199,10 @@ mod tests {
         assert_eq!(fetch(), 2);
 
         store.objects.borrow_mut().remove("1/images/0/index");
-        upload(&store, "3/", &second, new.path(), OWNERS).unwrap();
+        let third = upload(&store, "3/", &second, new.path(), OWNERS).unwrap();
+        assert_eq!(transferred(), 1);
+        store.objects.borrow_mut().remove("1/images/1/0");
+        upload(&store, "4/", &third, new.path(), OWNERS).unwrap();
         assert_eq!(transferred(), 1);
     }
 
