@@ -1,7 +1,5 @@
 """The rights of the recipe `nextcloud`. Nextcloud itself does not run here."""
 
-import shutil
-
 from recipes import RECIPES
 from single_sign_on import LoginCluster
 
@@ -9,9 +7,8 @@ from single_sign_on import LoginCluster
 def test_only_the_web_server_reaches_the_internet(tmp_path):
     with LoginCluster.start(tmp_path) as cluster:
         cluster[0].run_json("user", "group", "create", "staff")
-        recipe = shutil.copytree(RECIPES / "nextcloud", tmp_path / "nextcloud")
         options = ["--name=cloud", "--env=GROUP=staff", "--dry-run"]
-        rights = cluster[0].run_json("app", "install", "--recipe", recipe, *options)["rights"]
+        rights = cluster[0].run_json("app", "install", "--recipe", RECIPES / "nextcloud", *options)["rights"]
     assert [right for right in rights if not right.startswith(("read these files beside", "store ", "keep "))] == [
         "run its containers (cron, db, web) and use 2 GiB of memory",
         "serve the web site cloud to all visitors, from the container web, at its port 80",

@@ -44,9 +44,7 @@ def install(cluster, name, *options):
     module = import_module(f"{__name__}.{name}")
     given = {word.split("=")[1] for word in map(str, options) if word.startswith("--env=")}
     answers = [f"--env={key}={value}" for key, value in module.ANSWERS.items() if key not in given]
-    # `--recipe DIR` refuses links. The built-in recipe has the files that they point to.
-    recipe = name if any(path.is_symlink() for path in (RECIPES / name).iterdir()) else RECIPES / name
-    arguments = ["--recipe", recipe, *module.images(), *answers, *options, "--yes"]
+    arguments = ["--recipe", RECIPES / name, *module.images(), *answers, *options, "--yes"]
     result = cluster[0].trousseau("app", "install", *arguments, within=INSTALL_TIMEOUT_S)
     assert result.returncode == 0, result.stderr
     return result.stdout

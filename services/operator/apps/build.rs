@@ -1,5 +1,4 @@
 //! Packs the directories in `recipes` into one compressed text, which the program includes.
-//! Recipes share a file through a symbolic link, and each gets a copy of it here.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -263,15 +263,16 @@ mod tests {
     use app_commands::recipe::{Lists, Question};
 
     #[test]
+    fn copies_of_the_postgresql_script_are_identical() {
+        let (all, script) = (built_in().unwrap(), "postgres.sh");
+        for name in ["matrix", "nextcloud"] {
+            assert_eq!(all[name][script], all["postgresql"][script], "{name}");
+        }
+    }
+
+    #[test]
     fn each_built_in_recipe_parses_and_resolves() {
-        // A copy, because recipes share files through links, which `read` refuses.
-        let copy = tempfile::tempdir().unwrap();
-        let local = copy.path().join("recipes");
-        let status = std::process::Command::new("cp")
-            .args(["-RL", concat!(env!("CARGO_MANIFEST_DIR"), "/recipes")])
-            .arg(&local)
-            .status();
-        assert!(status.unwrap().success());
+        let local = Path::new(env!("CARGO_MANIFEST_DIR")).join("recipes");
         let recipes = read_all(&HostPath {
             name: local.clone(),
             local,
