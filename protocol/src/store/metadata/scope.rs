@@ -91,7 +91,7 @@ impl Operation {
                     | SettingKind::SitePassword,
                 ..
             } => &[OBJECTS, PUBLIC_OBJECTS, BUCKETS, BACKUP],
-            Self::GetObject { .. } => &[OBJECTS, PUBLIC_OBJECTS, VOLUME],
+            Self::GetObject { .. } => &[OBJECTS, PUBLIC_OBJECTS, BACKUP, VOLUME],
             Self::GetPart { .. } => &[OBJECTS, PUBLIC_OBJECTS],
             Self::OpenVolume | Self::RequireRelease { .. } | Self::RequireSpace => &[VOLUME],
             Self::ListObjects { .. } => &[OBJECTS, VOLUME, IMPORT],
