@@ -70,7 +70,9 @@ def test_apply_spreads_only_its_new_applications(cluster, tmp_path):
     (tmp_path / "cluster.toml").write_text(declared)
     applied = first.trousseau("apply", tmp_path, "--yes", within=300)
     assert applied.returncode == 0, applied.stderr
+    assert "cannot spread" not in applied.stderr
     assert owner(cluster, "one") != owner(cluster, "two"), applied.stderr
+    assert cluster[1].run_json("destination", "unknown", "one,two") == {"node": None, "awaits_download": False}
     assert run(first, "two", "echo here") == "here"
 
     first.run_json("app", "move", "two", f"n{owner(cluster, 'one')}")

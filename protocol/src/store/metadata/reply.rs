@@ -353,6 +353,13 @@ replies!(
         TriggerStates(Option<Vec<(super::BucketId, super::TriggerState)>>),
         /// The state of the cluster, with the replication backlog and the damaged objects.
         CodedSafety(Box<health::Safety>),
+        /// The best node for a replicated application.
+        Destination {
+            /// The best of the nodes that can run it now; `None` if it should stay.
+            node: Option<String>,
+            /// Whether a better node has not installed it yet.
+            awaits_download: bool,
+        },
     }
 );
 

@@ -625,5 +625,16 @@ requests!(
             /// The `next` of the previous page.
             after: Option<PolicyHolder>,
         },
+        /// The node that the scheduler would choose for a replicated application if it ran nowhere.
+        /// Read. Since release 0.4.
+        #[reply(reply::Destination)]
+        GetDestination {
+            /// The application.
+            name: String,
+            /// The applications that move afterwards. They count as running nowhere, too.
+            pending: Vec<String>,
+            /// The nodes that are not downloading the applications that they have not installed.
+            failed_nodes: Vec<NodeKey>,
+        },
     }
 );

@@ -173,6 +173,7 @@ impl Operation {
             | Self::Recover { .. }
             | Self::Contact { .. }
             | Self::Applications
+            | Self::GetDestination { .. }
             | Self::MoveApplication { .. }
             | Self::RestartRolling => &[CLUSTER],
         }

@@ -14,6 +14,7 @@ use protocol::applications::{ApplicationStatus, HANDOVER_FLUSH_MS_MAX};
 use protocol::cluster::NodeKey;
 use protocol::inspect::InspectCall;
 use protocol::metadata::request;
+use protocol::schedule::REPORT_INTERVAL_MS;
 use protocol::volumes::{TRUST_PREFIX, VAULT_PREFIX};
 use serde_json::json;
 use std::cell::{Cell, RefCell};
@@ -93,7 +94,9 @@ fn request_sync() {
     IS_REQUESTED.set(true);
 }
 
-async fn sync_if_changed(console: &Console) -> Result<(), CommandError> {
+/// The sum of the revisions that a sync applies, whether there are applications, and the revision
+/// of the cluster's settings.
+async fn read_revisions(console: &Console) -> Result<(u64, bool, u64), CommandError> {
     let (mut sum, mut has_applications, mut settings) = (0, false, 0);
     vault::each(console, VAULT_PREFIX, |entry| {
         if entry.name == protocol::cluster_settings::ENTRY {
@@ -104,6 +107,11 @@ async fn sync_if_changed(console: &Console) -> Result<(), CommandError> {
         has_applications |= !entry.name.starts_with(TRUST_PREFIX);
     })
     .await?;
+    Ok((sum, has_applications, settings))
+}
+
+async fn sync_if_changed(console: &Console) -> Result<(), CommandError> {
+    let (sum, has_applications, settings) = read_revisions(console).await?;
     cluster_settings::observe(console, settings).await;
     let (synced, retry_at) = SYNCED.get();
     if !IS_REQUESTED.take() && sum == synced && retry_at.is_none_or(|at| Instant::now() < at) {
@@ -130,7 +138,7 @@ async fn sync_if_changed(console: &Console) -> Result<(), CommandError> {
         runtime::warn!("cannot install the cluster's applications: {why}");
     }
     PROBLEM.set(problem);
-    if sync_problem::publish(console).await.is_none() {
+    if sync_problem::publish(console, sum).await.is_none() {
         SYNCED.set((SYNCED.get().0, Some(Instant::now() + SYNC_RETRY_DELAY)));
     }
     Ok(())
@@ -242,6 +250,26 @@ async fn describe_move(
         Some(node) => format!("is starting on {node}"),
     };
     format!("{} {state} ({elapsed}).\n", status.name)
+}
+
+/// For `apply`: asks the scheduler for the best node for an application.
+pub(crate) async fn destination(console: &Console, name: String, pending: Vec<String>) -> Answer {
+    let (sum, ..) = read_revisions(console).await?;
+    let failed_nodes = sync_problem::failed_nodes(console, sum).await?;
+    if !failed_nodes.is_empty() {
+        // One of them may have just installed this application, and failed for another.
+        sleep(Duration::from_millis(2 * REPORT_INTERVAL_MS)).await;
+    }
+    let request = request::GetDestination {
+        name,
+        pending,
+        failed_nodes,
+    };
+    let found = console.read(request).await?;
+    Ok(Report::Facts(json!({
+        "node": found.node,
+        "awaits_download": found.awaits_download,
+    })))
 }
 
 /// For the command line: where the applications run, and whether new ones should be replicated.

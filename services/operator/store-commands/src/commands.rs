@@ -220,6 +220,13 @@ pub(crate) enum Command {
     /// For `install` and `apps`: where the replicated applications run.
     #[command(hide = true, add = inspect(""))]
     Placement,
+    /// For `apply`: the best node for an application, before the pending ones move.
+    #[command(hide = true, add = inspect(""))]
+    Destination {
+        application: String,
+        #[arg(value_delimiter = ',')]
+        pending: Vec<String>,
+    },
     /// For `export` and `plan`.
     #[command(hide = true, subcommand)]
     Declarations(crate::declarations::Command),
@@ -312,6 +319,10 @@ impl Command {
                 no_wait,
             } => applications::move_to(console, &application, &node, !no_wait).await,
             Self::Trust { node } => applications::trust(console, &node).await,
+            Self::Destination {
+                application,
+                pending,
+            } => applications::destination(console, application, pending).await,
             Self::Placement => applications::placement(console).await,
             Self::Declarations(command) => command.run(console).await,
             Self::Shards => maintenance::shards(console).await,

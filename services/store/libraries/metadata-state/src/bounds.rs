@@ -71,6 +71,17 @@ pub fn check(operation: &Operation) -> Result<(), MetadataError> {
             bound(keys.len() <= SNAPSHOT_KEYS_MAX, "number of keys")?;
             keys.iter().try_for_each(|key| object_key(key))
         }
+        Operation::GetDestination {
+            pending,
+            failed_nodes,
+            ..
+        } => {
+            bound(
+                pending.len() <= crate::SCHEDULED_MAX,
+                "number of applications",
+            )?;
+            bound(failed_nodes.len() <= NODES_MAX, "number of nodes")
+        }
         Operation::Recover { lost, .. } => bound(lost.len() <= NODES_MAX, "number of nodes"),
         Operation::Invite { for_ms } => bound(
             (INVITATION_MS_MIN..=INVITATION_MS_MAX).contains(for_ms),

@@ -54,14 +54,39 @@ impl Host<'_> {
     }
 
     fn fits_beside(&self, used_mb: u64) -> bool {
-        used_mb + u64::from(self.offer.memory_mb) <= self.all.memory_mb
+        // A node reports its memory only with its first application.
+        self.all.offers.is_empty()
+            || used_mb + u64::from(self.offer.memory_mb) <= self.all.memory_mb
     }
 
+    /// Whether this node runs an application that `--use` connects to this one, even indirectly.
     fn has_partner(&self, schedule: &Services) -> bool {
-        self.colocated_offers(schedule).any(|other| {
-            other.uses.contains(&self.offer.name) || self.offer.uses.contains(&other.name)
-        })
+        let (mut partners, mut unvisited) = (BTreeSet::new(), vec![self.offer]);
+        while let Some(one) = unvisited.pop() {
+            unvisited.extend(self.all.offers.iter().filter(|&other| {
+                (other.uses.contains(&one.name) || one.uses.contains(&other.name))
+                    && partners.insert(&other.name)
+            }));
+        }
+        self.colocated_offers(schedule)
+            .any(|other| partners.contains(&other.name))
     }
+}
+
+/// How well a node suits an application. The lowest is the best, and earlier fields decide first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_unfit: bool,
+    serial: Reverse<u64>,
+    /// Memory limits are upper bounds, so a node without room is better than none.
+    is_full: bool,
+    has_no_partner: bool,
+    /// A gateway reads the whole volume from other nodes.
+    is_gateway: bool,
+    /// The application would have to move again.
+    awaits_restart: bool,
+    used_mb: u64,
+    zone_used_mb: u64,
 }
 
 impl<'a> Plan<'a> {
@@ -87,12 +112,9 @@ impl<'a> Plan<'a> {
         let alive = || hosts.iter().filter(|host| host.node.alive);
         let requested = alive().find(|host| Some(&host.node.key) == request);
         if let Some(current) = hosts.iter().find(|host| self.is_assigned(host)) {
-            // A node with an older definition could not open the volume.
-            let can_take_over =
-                |host: &Host<'_>| self.is_fit(host) && host.offer.serial >= current.offer.serial;
             let stays = match requested {
                 Some(requested) => requested.node.key == current.node.key,
-                None => self.is_fit(current) || !alive().any(can_take_over),
+                None => self.is_fit(current) || !self.has_successor(current.offer),
             };
             if stays {
                 return Some(current.node.key);
@@ -109,21 +131,77 @@ impl<'a> Plan<'a> {
         {
             return None;
         }
-        // Memory limits are upper bounds, so a node without room is better than none.
-        let best = alive().min_by_key(|host| {
-            (
-                !self.is_fit(host),
-                Reverse(host.offer.serial),
-                !host.has_room(schedule),
-                !host.has_partner(schedule),
-                // It would have to move again.
-                self.rolling
-                    .is_some_and(|rolling| !rolling.done.contains(&host.node.key)),
-                host.used_mb(schedule),
-                host.node.key,
-            )
-        });
+        let best = alive().min_by_key(|host| (self.rank(host, schedule), host.node.key));
         requested.or(best).map(|host| host.node.key)
+    }
+
+    fn rank(&self, host: &Host<'_>, schedule: &Services) -> Rank {
+        let zone = self
+            .nodes
+            .iter()
+            .filter(|(node, _)| node.zone == host.node.zone);
+        let offer = host.offer;
+        Rank {
+            is_unfit: !self.is_fit(host),
+            serial: Reverse(offer.serial),
+            is_full: !host.has_room(schedule),
+            has_no_partner: !host.has_partner(schedule),
+            is_gateway: host.node.is_gateway,
+            awaits_restart: self
+                .rolling
+                .is_some_and(|rolling| !rolling.done.contains(&host.node.key)),
+            used_mb: host.used_mb(schedule),
+            zone_used_mb: zone
+                .map(|&(node, all)| Host { node, all, offer }.used_mb(schedule))
+                .sum(),
+        }
+    }
+
+    /// Whether some node can take over from an unfit node with this offer.
+    pub(crate) fn has_successor(&self, current: &ApplicationOffer) -> bool {
+        let hosts = self.hosts(&current.name);
+        hosts.iter().any(|host| self.can_take_over(host, current))
+    }
+
+    fn can_take_over(&self, host: &Host<'_>, current: &ApplicationOffer) -> bool {
+        // A node with an older definition could not open the volume.
+        host.node.alive && self.is_fit(host) && host.offer.serial >= current.serial
+    }
+
+    /// The node to which an application should move, and whether a better one has not installed it
+    /// yet. See [`protocol::metadata::Operation::GetDestination`].
+    pub(crate) fn destination(
+        &self,
+        name: &str,
+        pending: &[String],
+        failed_nodes: &[NodeKey],
+    ) -> (Option<NodeKey>, bool) {
+        let hosts = self.hosts(name);
+        let offers = hosts.iter().map(|host| host.offer);
+        let Some(newest) = offers.max_by_key(|offer| offer.serial) else {
+            return (None, false);
+        };
+        let mut schedule = self.current_schedule.clone();
+        schedule.retain(|other, _| !pending.contains(other));
+        let rank = |host: &Host<'_>| self.rank(host, &schedule);
+        let best = hosts
+            .iter()
+            .filter(|host| self.can_take_over(host, newest))
+            .min_by_key(|host| (rank(host), !self.is_assigned(host), host.node.key));
+        // The offer of any node after its download.
+        let offer = &ApplicationOffer {
+            is_fit: true,
+            ..newest.clone()
+        };
+        let awaits_download = self.nodes.iter().any(|&(node, all)| {
+            let host = Host { node, all, offer };
+            all.offer(name).is_none_or(|old| old.serial < newest.serial)
+                && !failed_nodes.contains(&node.key)
+                && self.can_take_over(&host, newest)
+                && best.is_none_or(|best| rank(&host) < rank(best))
+        });
+        let other = best.filter(|host| !self.is_assigned(host));
+        (other.map(|host| host.node.key), awaits_download)
     }
 
     /// The state of each application, without its last failover.

@@ -24,6 +24,8 @@ pub(crate) struct Node {
     /// no new ones.
     pub(crate) alive: bool,
     pub(crate) draining: bool,
+    /// Whether it stores no blocks.
+    pub(crate) is_gateway: bool,
     pub(crate) offers: Vec<Offer>,
     /// The services that it runs, or may run because of an earlier assignment.
     pub(crate) may_run: BTreeSet<String>,

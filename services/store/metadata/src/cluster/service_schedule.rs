@@ -41,6 +41,8 @@ use tokio::time::{Instant, timeout};
 mod applications;
 mod node_table;
 mod orchestrator;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use applications::AppSpawner;
 
@@ -360,13 +362,7 @@ impl ServiceSchedule {
         if let Some(nodes) = node_table.nodes(roster, &next.draining) {
             let planned = service_plan::next(&stored.services, &nodes);
             next.services = service_plan::postpone_replacements(&stored.services, planned);
-            // A leader that is about to restart leaves the moves to its successor, which could
-            // finish none during its first lease.
-            let is_other = |key| raft_id_of(&key) != self.proposer.store().raft_id();
-            let rolling = stored
-                .rolling
-                .as_ref()
-                .filter(|rolling| rolling.now.is_none_or(is_other));
+            let rolling = restart_to_prepare(stored, self.proposer.store().raft_id());
             // The release of a new member is unknown for a moment, which must not stop anything.
             let is_supported =
                 stored.needs_release_0_4() || self.proposer.all_support(protocol::release::V0_4);
@@ -395,7 +391,7 @@ impl ServiceSchedule {
             node_table.record_wait(None, "");
         }
         let must_hand_over =
-            |key: &NodeKey| !rolling.is_ordered && node_table.awaits_moves(key, &stored.draining);
+            |key: &NodeKey| !rolling.is_ordered && node_table.awaits_moves(key, stored, roster);
         let step = match rolling.now.filter(must_hand_over) {
             Some(key) => Step::Wait(format!(
                 "the applications of {} are moving",
@@ -539,6 +535,13 @@ impl ServiceSchedule {
             stopped: stored.stopped,
         }))
     }
+}
+
+/// The rolling restart for which this leader moves applications. One that is about to restart leaves
+/// the moves to its successor, which could finish none during its first lease.
+fn restart_to_prepare(stored: &StoredSchedule, leader: u64) -> Option<&RollingRestart> {
+    let rolling = stored.rolling.as_ref();
+    rolling.filter(|rolling| rolling.now.is_none_or(|key| raft_id_of(&key) != leader))
 }
 
 fn led_shard(group: &Rc<Group>) -> LedShard {

@@ -404,6 +404,7 @@ impl Service {
                 | Operation::Schedule
                 | Operation::Drain { .. }
                 | Operation::RestartRolling
+                | Operation::GetDestination { .. }
                 | Operation::Applications
                 | Operation::MoveApplication { .. }
                 | Operation::ChangeUsers(_)
@@ -439,6 +440,7 @@ fn is_poll(operation: &Operation) -> bool {
         Operation::ListVault { prefix, .. } => prefix.starts_with(VAULT_PREFIX),
         Operation::VaultEntry { name } => name.starts_with(VAULT_PREFIX),
         Operation::Applications
+        | Operation::GetDestination { .. }
         | Operation::MoveApplication { .. }
         | Operation::GetTriggerStates { .. }
         | Operation::GetTotals { .. } => true,
@@ -504,6 +506,7 @@ fn is_read_of_release_0_4(operation: &Operation) -> bool {
             | Operation::GetTriggerStates { .. }
             | Operation::GetTotals { .. }
             | Operation::ListSiteLogins { .. }
+            | Operation::GetDestination { .. }
             | Operation::ReadJournal { .. }
             | Operation::SnapshotKeys { .. }
     )

@@ -342,6 +342,14 @@ impl Service {
             }
             Operation::RestartRolling => self.service_schedule.restart().await?,
             Operation::Applications => self.service_schedule.applications().await?,
+            Operation::GetDestination {
+                name,
+                pending,
+                failed_nodes,
+            } => {
+                let schedule = &self.service_schedule;
+                schedule.destination(&name, &pending, &failed_nodes).await?
+            }
             Operation::MoveApplication { name, key } => {
                 self.service_schedule.move_application(name, key).await?
             }

@@ -27,6 +27,7 @@ impl Cluster {
                 zone: String::new(),
                 alive: true,
                 draining: false,
+                is_gateway: false,
                 offers: Vec::new(),
                 may_run: BTreeSet::new(),
             };
@@ -51,15 +52,32 @@ impl Cluster {
         }
     }
 
-    /// Plans one round. Returns the nodes of `app` and `db`.
-    fn plan(&mut self) -> [Option<u8>; 2] {
-        let nodes = self.nodes.iter().map(|(node, all)| (node, all)).collect();
-        self.schedule = Plan {
+    /// Like [`Cluster::new`], but `app` does not use `db`.
+    fn without_partners() -> Self {
+        let mut cluster = Self::new();
+        for (_, all) in &mut cluster.nodes {
+            all.offers[0].uses.clear();
+        }
+        cluster
+    }
+
+    fn inputs(&self) -> Plan<'_> {
+        Plan {
             current_schedule: &self.schedule,
-            nodes,
+            nodes: self.nodes.iter().map(|(node, all)| (node, all)).collect(),
             rolling: self.rolling.as_ref(),
         }
-        .next(&self.requests);
+    }
+
+    /// The destination of `app`, and whether it awaits a download.
+    fn destination(&self, pending: &[String], failed_nodes: &[NodeKey]) -> (Option<u8>, bool) {
+        let (key, waits) = self.inputs().destination("app", pending, failed_nodes);
+        (key.map(|key| key.0[0]), waits)
+    }
+
+    /// Plans one round. Returns the nodes of `app` and `db`.
+    fn plan(&mut self) -> [Option<u8>; 2] {
+        self.schedule = self.inputs().next(&self.requests);
         ["app", "db"].map(|name| self.schedule[name].first().map(|key| key.0[0]))
     }
 }
@@ -123,4 +141,49 @@ fn rolling_restart_moves_applications_to_a_restarted_node() {
     assert_eq!(cluster.plan(), [None; 2]);
     cluster.nodes[0].0.may_run.clear();
     assert_eq!(cluster.plan(), [Some(2); 2]);
+}
+
+#[test]
+fn new_application_moves_only_to_a_better_node() {
+    assert_eq!(Cluster::new().destination(&[], &[]), (None, false));
+    let mut cluster = Cluster::without_partners();
+    assert_eq!(cluster.destination(&["db".into()], &[]), (None, false));
+    assert_eq!(cluster.destination(&[], &[]), (Some(1), false));
+    cluster.nodes[2].0.zone = "other".into();
+    assert_eq!(cluster.destination(&[], &[]), (Some(2), false));
+    cluster.nodes[2].0.is_gateway = true;
+    assert_eq!(cluster.destination(&[], &[]), (Some(1), false));
+    cluster.nodes[1].1.offers[0].is_fit = false;
+    assert_eq!(cluster.destination(&[], &[]), (None, false));
+}
+
+#[test]
+fn only_the_download_of_a_better_node_is_awaited() {
+    let mut cluster = Cluster::without_partners();
+    cluster.nodes[1].1 = LocalApplications::default();
+    assert_eq!(cluster.destination(&[], &[]), (Some(2), false));
+    cluster.nodes[1].0.zone = "other".into();
+    assert_eq!(cluster.destination(&[], &[]), (Some(2), true));
+    let failed_nodes = [NodeKey([1; 32])];
+    assert_eq!(cluster.destination(&[], &failed_nodes), (Some(2), false));
+    cluster.nodes[2].1.offers[0].serial = 0;
+    assert_eq!(cluster.destination(&[], &failed_nodes), (None, true));
+    cluster.nodes[2].0.draining = true;
+    assert_eq!(cluster.destination(&[], &failed_nodes), (None, false));
+}
+
+#[test]
+fn clients_of_one_database_share_a_node() {
+    let mut cluster = Cluster::new();
+    for (_, all) in &mut cluster.nodes {
+        let blog = ApplicationOffer {
+            name: "blog".into(),
+            ..all.offers[0].clone()
+        };
+        all.offers.push(blog);
+    }
+    cluster
+        .schedule
+        .insert("blog".into(), [NodeKey([2; 32])].into());
+    assert_eq!(cluster.destination(&["db".into()], &[]), (Some(2), false));
 }

@@ -144,6 +144,7 @@ impl World {
                     zone: host.zone.clone(),
                     alive: unresponsive < REPORT_TIMEOUT,
                     draining: host.draining,
+                    is_gateway: false,
                     offers: host.offers.clone(),
                     may_run: reported.may_run.clone(),
                 })
@@ -320,6 +321,7 @@ fn node(number: u8, zone: &str, runs: &[&str]) -> Node {
         zone: zone.into(),
         alive: true,
         draining: false,
+        is_gateway: false,
         offers: vec![offer("s", 2, ZoneRule::Distinct)],
         may_run: runs.iter().map(|one| (*one).to_owned()).collect(),
     }

@@ -104,6 +104,27 @@ impl ServiceSchedule {
         )))
     }
 
+    /// See [`protocol::metadata::Operation::GetDestination`].
+    pub(crate) async fn destination(
+        &self,
+        name: &str,
+        pending: &[String],
+        failed_nodes: &[NodeKey],
+    ) -> Result<Reply, Failure> {
+        self.await_reports().await?;
+        let rows = self.proposer.registry().rows();
+        let stored = metadata_state::schedule(rows)?;
+        let roster = metadata_state::roster(rows)?.ok_or(MetadataError::NoSuchNode)?;
+        let node_table = self.node_table.borrow();
+        let nodes = node_table.reported_nodes(&roster, &stored.draining);
+        let plan = node_table.plan(&stored.services, &nodes, stored.rolling.as_ref());
+        let (key, awaits_download) = plan.destination(name, pending, failed_nodes);
+        Ok(Reply::Destination {
+            node: key.map(|key| roster.name_of(&key)),
+            awaits_download,
+        })
+    }
+
     /// See [`protocol::metadata::Operation::MoveApplication`].
     pub(crate) async fn move_application(
         &self,

@@ -4,7 +4,7 @@
 use crate::cluster::application_plan::Plan;
 use crate::cluster::rolling_restart::Member;
 use crate::cluster::service_plan::{Node, Services, postpone_replacements};
-use metadata_state::RollingRestart;
+use metadata_state::{RollingRestart, Schedule};
 use protocol::applications::{Activity, ApplicationStatus, LocalApplications};
 use protocol::cluster::{NodeEntry, NodeKey, Roster};
 use protocol::schedule::{LEASE_MS, MARGIN_PERCENT, Report};
@@ -36,7 +36,7 @@ pub(super) struct NodeTable {
     moves: BTreeMap<String, (NodeKey, Instant)>,
     /// The node from which each application last failed over, and when, in milliseconds since 1970.
     failovers: BTreeMap<String, (NodeKey, u64)>,
-    /// The applications that a rolling restart moves, and when their old node last served them.
+    /// The applications that a rolling restart moves, and when their old node last ran them.
     departures: BTreeMap<String, Instant>,
 }
 
@@ -137,6 +137,7 @@ impl NodeTable {
                 zone: entry.map_or_else(String::new, |entry| entry.zone.clone()),
                 alive: report_age < REPORT_TIMEOUT && entry.is_some(),
                 draining: draining.contains(key) || entry.is_none(),
+                is_gateway: entry.is_some_and(|entry| entry.capacity_bytes == 0),
                 offers: state.report.here.offers.clone(),
                 may_run: state.may_run.clone(),
             })
@@ -144,7 +145,7 @@ impl NodeTable {
         self.nodes.iter().filter_map(node).collect()
     }
 
-    fn plan<'a>(
+    pub(super) fn plan<'a>(
         &'a self,
         current_schedule: &'a Services,
         nodes: &'a [Node],
@@ -237,37 +238,48 @@ impl NodeTable {
     }
 
     /// Whether the restart of a node must wait, because its applications do not serve elsewhere yet.
-    pub(super) fn awaits_moves(&mut self, key: &NodeKey, draining: &BTreeSet<NodeKey>) -> bool {
-        let can_hand_over = self.can_hand_over(key, draining);
-        for (node, state) in &self.nodes {
-            let offers = state.applications.offers.iter();
-            for offer in offers.filter(|offer| offer.activity == Activity::Serving) {
-                match node == key && can_hand_over {
-                    true => self.departures.insert(offer.name.clone(), Instant::now()),
-                    false => self.departures.remove(&offer.name),
-                };
+    pub(super) fn awaits_moves(
+        &mut self,
+        key: &NodeKey,
+        stored: &Schedule,
+        roster: &Roster,
+    ) -> bool {
+        let leaving = self.leaving_applications(key, stored, roster);
+        let nodes = self.nodes.iter();
+        for (node, state) in nodes.filter(|(_, state)| state.at.elapsed() < REPORT_TIMEOUT) {
+            for offer in &state.applications.offers {
+                let is_leaving = node == key && leaving.contains(&offer.name);
+                let is_serving = offer.activity == Activity::Serving;
+                // One that did not serve here may never serve elsewhere.
+                if is_leaving && (is_serving || self.departures.contains_key(&offer.name)) {
+                    self.departures.insert(offer.name.clone(), Instant::now());
+                } else if is_serving {
+                    self.departures.remove(&offer.name);
+                }
             }
         }
         self.departures
             .retain(|_, at| at.elapsed() < ARRIVAL_TIMEOUT);
-        can_hand_over || !self.departures.is_empty()
+        // A new leader may not know the standbys yet.
+        !self.is_complete(roster) || !leaving.is_empty() || !self.departures.is_empty()
     }
 
-    /// Whether a node runs an application that another node could take over.
-    fn can_hand_over(&self, key: &NodeKey, draining: &BTreeSet<NodeKey>) -> bool {
-        let offers = self
-            .nodes
-            .get(key)
-            .into_iter()
-            .flat_map(|state| &state.applications.offers);
-        let others = || {
-            self.nodes
-                .iter()
-                .filter(|(other, _)| *other != key && !draining.contains(other))
-        };
-        offers
+    /// The applications that still run on the restarting node, and that the plan moves away.
+    fn leaving_applications(
+        &self,
+        key: &NodeKey,
+        stored: &Schedule,
+        roster: &Roster,
+    ) -> BTreeSet<String> {
+        let nodes = self.reported_nodes(roster, &stored.draining);
+        let plan = self.plan(&stored.services, &nodes, stored.rolling.as_ref());
+        let is_unassigned = |name: &str| stored.services.get(name).is_some_and(BTreeSet::is_empty);
+        let own = plan.nodes.iter().filter(|(node, _)| node.key == *key);
+        own.flat_map(|(_, all)| &all.offers)
             .filter(|offer| offer.activity != Activity::Standby)
-            .any(|offer| others().any(|(_, state)| state.offers(&offer.name)))
+            .filter(|offer| is_unassigned(&offer.name) || plan.has_successor(offer))
+            .map(|offer| offer.name.clone())
+            .collect()
     }
 
     /// The state of the applications that some node offers.
